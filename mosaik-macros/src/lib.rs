@@ -49,6 +49,7 @@ use proc_macro::TokenStream;
 /// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that producers and consumers require of each other; if repeated, all tickets are required |
 /// | `samples("ETH-USD", 8453)` | | further guesses for tracing the types that check their values |
 /// | `schema = "…"` | traced | a version that identifies the type's schema, if the schema cannot be traced |
+/// | `codec = json` | postcard, if the type allows it | sends each datum as JSON |
 /// | `derive(none)` | | adds no derives |
 /// | `derive(skip(Clone, …))` | | omits the listed derives out of `Clone`, `Serialize`, `Deserialize` |
 /// | `crate = path` | `::mosaik` | the path of the runtime crate |
@@ -58,7 +59,7 @@ use proc_macro::TokenStream;
 /// # Durable topics
 ///
 /// With `retain`, the datums are stored, and the handles are those of `mosaik::topics`. Such a type is not generic. Of the
-/// options above, it takes `name`, `lag` (`block` or `drop_oldest`), `ticket`, `samples`, `schema`, `derive` and `crate`.
+/// options above, it takes `name`, `lag` (`block` or `drop_oldest`), `ticket`, `samples`, `schema`, `codec`, `derive` and `crate`.
 ///
 /// | option | default | meaning |
 /// |---|---|---|
@@ -78,11 +79,11 @@ use proc_macro::TokenStream;
 /// An instantiation must implement `Serialize`, `DeserializeOwned`, `Send` and `Sync`. With the
 /// added derives, it does so if its arguments do. Each instantiation is declared on first use.
 ///
-/// # What cannot be sent
+/// # Encoding
 ///
-/// Datums are encoded with [postcard], which has no field names. Serde attributes that need field
-/// names are compile errors, such as `skip_serializing_if`, `untagged`, `tag`, `content` and
-/// `flatten`.
+/// Datums are encoded with [postcard], which has no field names. So `skip_serializing_if` is a compile error,
+/// unless the item has `codec = json`. The serde attributes `untagged`, `tag` and `flatten` imply that option.
+/// The module `mosaik::json` has the rules.
 ///
 /// [postcard]: https://postcard.jamesmunns.com
 #[proc_macro_attribute]
@@ -393,6 +394,7 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `timeout = "…"`, `handler_timeout = "…"` | replace the service's options |
 /// | `name = "…"` | the name on the wire, by default the method's name |
 /// | `schema = "v1"` | a version for types that cannot be traced |
+/// | `codec = json` | sends the requests and answers as JSON |
 /// | `deny_unknown_arguments` | a server that lacks an argument takes no call that gives it a value |
 ///
 /// Arguments are matched by name, and may have `#[serde(…)]` attributes.

@@ -20,7 +20,7 @@ pub use crate::collections::{
     listing_of, transaction_of, views_of,
 };
 pub use crate::declare::{
-    Declared, GenericDecl, GroupDecl, Lag, Location, SchemaSource, Submission, TopicDecl,
+    Codec, Declared, GenericDecl, GroupDecl, Lag, Location, SchemaSource, Submission, TopicDecl,
     TopicOptions,
 };
 pub use crate::groups::{
@@ -86,6 +86,16 @@ pub const fn application<T: Application>() {}
 /// Traces the schema of `T`.
 pub fn trace<T: DeserializeOwned>() -> Result<Schema, SchemaError> {
     Schema::trace::<T>()
+}
+
+/// Traces the schema of the datum `T`, or falls back to JSON.
+pub fn trace_datum<T: DeserializeOwned + 'static>() -> Result<Schema, SchemaError> {
+    Codec::Automatic.traced(crate::declare::traced::<T>)
+}
+
+/// The schema of a datum with `codec = json`.
+pub fn json_datum() -> Result<Schema, SchemaError> {
+    Ok(Schema::json(None))
 }
 
 /// Traces the schema of the collections of `D`.

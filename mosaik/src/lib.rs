@@ -92,6 +92,7 @@ pub mod fuzz;
 pub mod groups;
 mod id;
 pub mod insight;
+pub mod json;
 mod key;
 pub mod keyed;
 mod mesh;

@@ -20,7 +20,7 @@ use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
 /// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups, services}`,
 /// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets. All modules may use `compact`.
-const DIRECTION: [(&str, &str); 30] = [
+const DIRECTION: [(&str, &str); 31] = [
     ("compact", ""),
     ("wire", ""),
     ("id", "wire"),
@@ -32,6 +32,7 @@ const DIRECTION: [(&str, &str); 30] = [
     ("discovery", "id wire rt transport metrics"),
     ("tickets", "id rt discovery"),
     ("schema", "wire rt"),
+    ("json", "schema"),
     ("declare", "id wire rt discovery tickets schema"),
     ("mesh", "id wire rt transport discovery tickets declare"),
     (

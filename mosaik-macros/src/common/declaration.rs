@@ -23,9 +23,18 @@ pub(crate) fn name(declared: &Declared, given: Option<&Name>, runtime: &Runtime)
 
 /// An expression for the source of the schema.
 pub(crate) fn schema(stated: Option<&Name>, runtime: &Runtime) -> TokenStream {
+    schema_by(&quote!(trace::<Self>), stated, runtime)
+}
+
+/// Like [`schema`], with another function of the runtime for the trace.
+pub(crate) fn schema_by(
+    trace: &TokenStream,
+    stated: Option<&Name>,
+    runtime: &Runtime,
+) -> TokenStream {
     let private = runtime.private();
     match stated.map(|it| it.expand(runtime)) {
         Some(version) => quote!(#private::SchemaSource::Stated(#version)),
-        None => quote!(#private::SchemaSource::Traced(#private::trace::<Self>)),
+        None => quote!(#private::SchemaSource::Traced(#private::#trace)),
     }
 }

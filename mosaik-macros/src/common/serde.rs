@@ -1,37 +1,61 @@
-//! Rejects the serde attributes that postcard does not support.
+//! Rejects the serde attributes that postcard does not support, unless the item travels as JSON.
 
 use proc_macro2::TokenTree;
-use syn::{Attribute, Meta};
+use syn::{Attribute, Ident, Meta, parse::ParseStream};
 
 use super::item::Declared;
 
 /// Returns an error for each unsupported serde attribute of the item, its fields or its variants.
-pub(crate) fn check(declared: &Declared, carrier: &str) -> Vec<syn::Error> {
-    let attributes = declared.attributes().iter();
-    let attributes = attributes.chain(declared.field_attributes());
-    let attributes = attributes.chain(declared.variant_attributes());
-    let errors = attributes.filter_map(|attribute| error(attribute, carrier));
+pub(crate) fn check(declared: &Declared, carrier: &str, is_json: bool) -> Vec<syn::Error> {
+    let error = |word: Ident| {
+        let why = match FORBIDDEN.iter().find(|(name, _)| word == name) {
+            Some(("skip_serializing_if", _)) | None if is_json => return None,
+            Some((_, why)) => *why,
+            None if is_self_describing(&word) => {
+                "move this part into a type of its own, and hold that type as `mosaik::json::Json<T>`"
+            }
+            None => return None,
+        };
+        Some(syn::Error::new(
+            word.span(),
+            format!("a {carrier} cannot carry `{word}`: {why}"),
+        ))
+    };
+    let errors =
+        attributes(declared).filter_map(|attribute| keys(attribute).into_iter().find_map(error));
     errors.collect()
 }
 
+/// Whether an attribute of the item needs a self-describing format.
+pub(crate) fn needs_json(declared: &Declared) -> bool {
+    attributes(declared)
+        .flat_map(keys)
+        .any(|word| is_self_describing(&word))
+}
+
+/// Parses the value of the option `codec`.
+pub(crate) fn codec(input: ParseStream<'_>) -> syn::Result<()> {
+    let span = input.span();
+    match input.parse::<Option<Ident>>()? {
+        Some(codec) if codec == "json" => Ok(()),
+        _ => Err(syn::Error::new(
+            span,
+            "write `codec = json` without quotes, or remove the option for postcard",
+        )),
+    }
+}
+
+fn is_self_describing(word: &Ident) -> bool {
+    ["untagged", "tag", "content", "flatten"]
+        .iter()
+        .any(|name| word == name)
+}
+
 /// The unsupported serde attributes, each with the reason.
-const FORBIDDEN: [(&str, &str); 7] = [
+const FORBIDDEN: [(&str, &str); 3] = [
     (
         "skip_serializing_if",
         "the encoding has every field, and `None` takes one byte: remove this attribute",
-    ),
-    ("untagged", "a variant cannot be guessed from its content"),
-    (
-        "tag",
-        "variants are told apart by their position, not by a field",
-    ),
-    (
-        "content",
-        "variants are told apart by their position, not by a field",
-    ),
-    (
-        "flatten",
-        "the encoding has no field names to merge by: nest the struct",
     ),
     (
         "skip_serializing",
@@ -43,26 +67,27 @@ const FORBIDDEN: [(&str, &str); 7] = [
     ),
 ];
 
-/// Returns an error at the first forbidden key in a serde attribute.
-fn error(attribute: &Attribute, carrier: &str) -> Option<syn::Error> {
-    let Meta::List(list) = &attribute.meta else {
-        return None;
-    };
-    if !list.path.is_ident("serde") {
-        return None;
-    }
-    let mut starts = true;
-    for token in list.tokens.clone() {
-        if let TokenTree::Ident(word) = &token
-            && starts
-            && let Some((_, why)) = FORBIDDEN.iter().find(|(name, _)| word == name)
-        {
-            return Some(syn::Error::new(
-                word.span(),
-                format!("a {carrier} cannot carry `{word}`: {why}"),
-            ));
+fn attributes(declared: &Declared) -> impl Iterator<Item = &Attribute> {
+    let attributes = declared.attributes().iter();
+    let attributes = attributes.chain(declared.field_attributes());
+    attributes.chain(declared.variant_attributes())
+}
+
+/// The keys of a serde attribute.
+fn keys(attribute: &Attribute) -> Vec<Ident> {
+    let mut keys = Vec::new();
+    if let Meta::List(list) = &attribute.meta
+        && list.path.is_ident("serde")
+    {
+        let mut starts = true;
+        for token in list.tokens.clone() {
+            if let TokenTree::Ident(word) = &token
+                && starts
+            {
+                keys.push(word.clone());
+            }
+            starts = matches!(&token, TokenTree::Punct(punct) if punct.as_char() == ',');
         }
-        starts = matches!(&token, TokenTree::Punct(punct) if punct.as_char() == ',');
     }
-    None
+    keys
 }

@@ -9,7 +9,7 @@ const UNORDERED: [(&str, &str); 2] = [("HashMap", "BTreeMap"), ("HashSet", "BTre
 
 pub(super) fn check(declared: &Declared) -> Vec<syn::Error> {
     let mut errors = declared.lifetimes("the state of a group cannot borrow: it must own its data");
-    errors.extend(serde::check(declared, "group"));
+    errors.extend(serde::check(declared, "group", false));
     let fields = declared.fields().into_iter();
     let fields = fields.filter(|field| !field.attrs.iter().any(is_exception));
     let unordered = fields.flat_map(|field| unordered(&field.ty));

@@ -261,6 +261,10 @@ fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
     let idempotent = call.options.is_idempotent.then(|| quote!(.idempotent()));
     let long_poll = call.options.is_long_poll.then(|| quote!(.long_poll()));
     let deny = (call.options.denies_unknown).then(|| quote!(.deny_unknown_arguments()));
+    let codec = call
+        .options
+        .is_json
+        .then(|| quote!(.codec(#root::declare::Codec::Json)));
     let settings = chain(&call.options.settings);
     quote! {
         #(#cfgs)*
@@ -270,7 +274,7 @@ fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
 
         #(#cfgs)*
         const #method: #root::services::Method<#arguments, #answer> =
-            #root::services::Method::new(#name) #idempotent #long_poll #deny #settings;
+            #root::services::Method::new(#name) #idempotent #long_poll #deny #codec #settings;
     }
 }
 

@@ -8,6 +8,7 @@ use crate::{
         arguments::{self, Names, value},
         literal::{self, Name},
         samples::Samples,
+        serde,
     },
     path::Runtime,
 };
@@ -42,6 +43,7 @@ const CALL: &[&str] = &[
     "handler_timeout",
     "name",
     "schema",
+    "codec",
     "deny_unknown_arguments",
 ];
 const OF_SERVICE: Names<'static> = Names {
@@ -131,6 +133,7 @@ pub(super) struct CallOptions {
     pub(super) is_idempotent: bool,
     pub(super) is_long_poll: bool,
     pub(super) denies_unknown: bool,
+    pub(super) is_json: bool,
     /// The place of the option `refusable`.
     pub(super) refusable: Option<Path>,
     /// The place of the option `hedge`.
@@ -160,6 +163,10 @@ impl CallOptions {
             }
             "refusable" if is_bare(meta) => self.refusable = Some(meta.path.clone()),
             "refusable" => return Err(meta.error("`refusable` takes no value")),
+            "codec" => {
+                serde::codec(value(meta)?)?;
+                self.is_json = true;
+            }
             "schema" => {
                 let version = literal::name(literal::text(value(meta)?)?)?;
                 self.settings.push(setting(key, parse_quote!(#version)));

@@ -32,8 +32,8 @@ const OF_GROUP: [&str; 13] = [
     "preference",
 ];
 /// The options that a durable topic shares with a volatile topic.
-const SHARED: [&str; 7] = [
-    "name", "lag", "ticket", "samples", "schema", "derive", "crate",
+const SHARED: [&str; 8] = [
+    "name", "lag", "ticket", "samples", "schema", "codec", "derive", "crate",
 ];
 
 /// The options that only a durable topic has.

@@ -31,7 +31,14 @@ fn implementation(declared: &Declared, options: &Options) -> TokenStream {
     let serde = options.runtime.serde();
     let ident = &declared.ident;
     let name = declaration::name(declared, options.name.as_ref(), &options.runtime);
-    let schema = declaration::schema(options.schema.as_ref(), &options.runtime);
+    let trace = match options.is_json {
+        true => quote!(json_datum),
+        false => quote!(trace_datum::<Self>),
+    };
+    let codec = options
+        .is_json
+        .then(|| quote!(.codec(#private::Codec::Json)));
+    let schema = declaration::schema_by(&trace, options.schema.as_ref(), &options.runtime);
     let setters = options.settings.iter().map(|(setter, value)| {
         let value = Literal::u64_unsuffixed(*value);
         quote!(.#setter(#value))
@@ -76,7 +83,7 @@ fn implementation(declared: &Declared, options: &Options) -> TokenStream {
             ::core::file!(),
             ::core::line!(),
             #schema,
-            #private::Options::DEFAULT #(#setters)* #(#checks)* #lag #key #durable .build(),
+            #private::Options::DEFAULT #(#setters)* #(#checks)* #lag #codec #key #durable .build(),
         )
     };
     if is_durable {

@@ -8,7 +8,7 @@ mod valid;
 
 use proc_macro2::TokenStream;
 
-use crate::common::{error, item};
+use crate::common::{error, item, serde};
 
 /// The error message for an unsupported kind of item.
 const UNSUPPORTED_ITEM: &str =
@@ -20,11 +20,12 @@ pub(crate) fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
         Ok(declared) => declared,
         Err(error) => return error::unsupported(&error, &item),
     };
-    let (options, mut errors) = options::parse(args);
+    let (mut options, mut errors) = options::parse(args);
+    options.is_json |= serde::needs_json(&declared);
     if errors.is_empty() {
         errors.extend(options.durable.check(&declared, options.lag.as_ref()));
     }
-    errors.extend(valid::check(&declared));
+    errors.extend(valid::check(&declared, options.is_json));
     match error::combined(errors) {
         None => expand::expand(&declared, &options),
         Some(error) => fallback::fallback(&error, &declared, &options),

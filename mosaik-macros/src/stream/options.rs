@@ -13,11 +13,12 @@ use crate::{
         derives::{self, Derives},
         literal::{self, MAX_NAME, Name},
         samples::Samples,
+        serde,
     },
     path::Runtime,
 };
 
-const VALID: [&str; 18] = [
+const VALID: [&str; 19] = [
     "name",
     "capacity",
     "capacity_bytes",
@@ -34,6 +35,7 @@ const VALID: [&str; 18] = [
     "ticket",
     "samples",
     "schema",
+    "codec",
     "derive",
     "crate",
 ];
@@ -54,6 +56,7 @@ pub(crate) struct Options {
     pub(crate) name: Option<Name>,
     pub(crate) samples: Samples,
     pub(crate) schema: Option<Name>,
+    pub(crate) is_json: bool,
     pub(crate) runtime: Runtime,
     /// The derives that the user opted out of.
     pub(crate) skip: Derives,
@@ -103,6 +106,10 @@ impl Options {
             "stall" => {
                 let millis = literal::duration(&literal::time(value(meta)?)?)?;
                 self.setting(meta, millis);
+            }
+            "codec" => {
+                self.is_json = true;
+                serde::codec(value(meta)?)?;
             }
             "lag" => self.lag = Some(valid::lag(value(meta)?)?),
 

@@ -22,7 +22,7 @@ pub(crate) fn lag(input: ParseStream<'_>) -> syn::Result<Ident> {
     }
 }
 
-pub(crate) fn check(declared: &Declared) -> Vec<syn::Error> {
+pub(crate) fn check(declared: &Declared, is_json: bool) -> Vec<syn::Error> {
     let mut errors = declared.lifetimes(
         "a datum cannot borrow, because it outlives the call that sends it: use `String` for `&str`, `Vec<T>` for \
          `&[T]`",
@@ -39,7 +39,7 @@ pub(crate) fn check(declared: &Declared) -> Vec<syn::Error> {
         };
         errors.push(syn::Error::new_spanned(key, message));
     }
-    errors.extend(serde::check(declared, "stream"));
+    errors.extend(serde::check(declared, "stream", is_json));
     errors
 }
 

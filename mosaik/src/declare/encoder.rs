@@ -13,17 +13,27 @@ use super::{
     rules::KeyOf,
 };
 use crate::{
-    schema::{Effort, Schema, SchemaError, Writable},
+    rt,
+    schema::{
+        Effort, Schema, SchemaError, Writable,
+        leaf::{self, Rewrite, ToJson},
+    },
     wire::{self, EncodeError, ReadBack, Rules, Unwritable},
 };
 
+const USE_JSON: &str =
+    "declare `codec = json` on both sides, or call the builder's `codec(Codec::Json)`";
+
 /// The encoding rules for one type. The default is plain postcard.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct DatumEncoder {
     rules: Rules,
     /// Verifies each datum by decoding it. Only set if tracing the type was incomplete.
     read_back: Option<ReadBack>,
     key: Option<KeyOf>,
+    is_json: bool,
+    /// `None` for an encoder without a type.
+    rewrite: Option<Rewrite>,
 }
 
 impl DatumEncoder {
@@ -32,34 +42,53 @@ impl DatumEncoder {
     ///
     /// # Errors
     /// Fails if the wire format does not support `T`.
-    pub(crate) fn of<T>(is_stated: bool) -> Result<Arc<Self>, SchemaError>
+    pub(crate) fn of<T>(schema: Option<&Schema>) -> Result<Arc<Self>, SchemaError>
     where
         T: Serialize + DeserializeOwned + 'static,
     {
-        Self::of_writable(TypeId::of::<T>(), Writable::of::<T>(), is_stated)
+        Self::of_writable(
+            TypeId::of::<T>(),
+            Writable::of::<T>(),
+            leaf::rewrite::<T>,
+            schema,
+        )
     }
 
     fn of_writable(
         id: TypeId,
         ty: Writable<'_>,
-        is_stated: bool,
+        rewrite: Rewrite,
+        schema: Option<&Schema>,
     ) -> Result<Arc<Self>, SchemaError> {
         static FOUND: LazyLock<TypeCache<Result<Arc<DatumEncoder>, SchemaError>>> =
             LazyLock::new(TypeCache::default);
+        let plain = Self {
+            is_json: schema.is_some_and(Schema::is_json),
+            rewrite: Some(rewrite),
+            ..Self::default()
+        };
+        if plain.is_json {
+            return Ok(Arc::new(plain));
+        }
+        let is_stated = schema.is_some_and(Schema::is_stated);
         once(&FOUND, id, || {
             let (schema, rules) = Schema::of_writable(ty, Effort::new(is_stated));
             if let Err(error) = schema
                 && error.forbids_carrying()
             {
-                return Err(error);
+                return Err(error.or_with_json(USE_JSON));
             }
             let read_back = rules.is_partial().then_some(ty.read_back);
             Ok(Arc::new(Self {
                 rules,
                 read_back,
-                key: None,
+                ..plain
             }))
         })
+    }
+
+    pub(crate) fn is_json(&self) -> bool {
+        self.is_json
     }
 
     pub(crate) fn rules(&self) -> &Rules {
@@ -74,9 +103,8 @@ impl DatumEncoder {
         match key {
             None => self,
             key => Arc::new(Self {
-                rules: self.rules.clone(),
-                read_back: self.read_back,
                 key,
+                ..Self::clone(&self)
             }),
         }
     }
@@ -107,16 +135,50 @@ impl DatumEncoder {
         datum: &T,
         out: &mut Vec<u8>,
     ) -> Result<(), EncodeError> {
-        let start = out.len();
-        wire::write(datum, &self.rules, out)?;
-        if let Some(read_back) = self.read_back {
-            read_back(&out[start..], &self.rules)?;
+        if self.is_json {
+            return self.write_json(datum, out);
         }
-        Ok(())
+        let start = out.len();
+        let written = match (wire::write(datum, &self.rules, out), self.read_back) {
+            (Ok(()), Some(read_back)) => read_back(&out[start..], &self.rules),
+            (written, _) => written,
+        };
+        match written {
+            Ok(()) => Ok(()),
+            Err(error) => Err(self.with_remedy(error, datum)),
+        }
+    }
+
+    fn write_json(&self, datum: &dyn ToJson, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        let text = self
+            .json_of(datum)
+            .map_err(|why| Unwritable::new(format!("it travels as JSON: {why}")))?;
+        Ok(wire::write(&text, &self.rules, out)?)
+    }
+
+    fn json_of(&self, datum: &dyn ToJson) -> Result<String, String> {
+        let rewrite = self.rewrite.ok_or("the handle has no type")?;
+        leaf::verified(leaf::to_text(datum)?, rewrite)
+    }
+
+    /// Names the codec JSON, if that codec would carry the datum.
+    #[cold]
+    fn with_remedy(&self, error: Unwritable, datum: &dyn ToJson) -> EncodeError {
+        // A type that has only met binary formats may panic in another format.
+        match rt::caught(|| self.json_of(datum)) {
+            Ok(Ok(_)) => {
+                Unwritable::new(format!("{error}; JSON can carry this value: {USE_JSON}")).into()
+            }
+            _ => error.into(),
+        }
     }
 
     /// Encodes a datum of at most `limit` bytes. Returns `None`, after little work, for a longer datum or an error.
     pub(crate) fn write_short<T: Serialize>(&self, datum: &T, limit: usize) -> Option<Vec<u8>> {
+        // The length of JSON is known only after all the work.
+        if self.is_json {
+            return None;
+        }
         let mut out = Capped {
             bytes: Vec::with_capacity(64),
             limit,
@@ -187,7 +249,7 @@ mod tests {
     #[test]
     fn untraced_type_is_read_back() {
         type Datum = (Code, Side, HashMap<u8, u8>);
-        let writing = DatumEncoder::of::<Datum>(false).unwrap();
+        let writing = DatumEncoder::of::<Datum>(None).unwrap();
         let write = |side| {
             let fees = (0..50).map(|n| (n, n + 100));
             let datum: Datum = (Code("XNAS".into()), side, fees.collect());
@@ -206,7 +268,7 @@ mod tests {
 
     #[test]
     fn traced_type_is_not_read_back() {
-        let writing = DatumEncoder::of::<Side>(false).unwrap();
+        let writing = DatumEncoder::of::<Side>(None).unwrap();
         assert!(writing.read_back.is_none());
         let mut out = Vec::new();
         writing.write(&Side::Cancel, &mut out).unwrap();
@@ -245,7 +307,7 @@ mod tests {
         fn check<T: Serialize + DeserializeOwned + PartialEq + fmt::Debug + 'static>(datum: T) {
             Schema::check_stated(Readable::of::<T>()).unwrap();
             let mut out = Vec::new();
-            let writing = DatumEncoder::of::<T>(true).unwrap();
+            let writing = DatumEncoder::of::<T>(Some(&Schema::stated("datum", "v1"))).unwrap();
             writing.write(&datum, &mut out).unwrap();
             assert_eq!(wire::decode(&out), Ok(datum));
         }

@@ -6,6 +6,7 @@
 //!
 //! This layer is above discovery, because options hold ticket validators that read catalog entries.
 
+mod codec;
 mod description;
 mod encoder;
 mod once;
@@ -18,6 +19,7 @@ mod verdict;
 pub use crate::schema::{
     Fingerprint, MAX_SCHEMA, Resolver, Sample, Schema, SchemaError, add_samples,
 };
+pub use codec::Codec;
 pub use registry::{
     ConflictError, check_declarations, declarations, generic_origin, topic_of_type,
 };

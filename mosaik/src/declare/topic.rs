@@ -4,7 +4,11 @@ use std::{any::TypeId, fmt, sync::Mutex, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::rules::{KeyOf, Predicates};
+use super::{
+    codec::Codec,
+    once::checked,
+    rules::{KeyOf, Predicates},
+};
 use crate::{
     compact::VecMap,
     rt::lock,
@@ -33,6 +37,19 @@ pub struct TopicDecl {
     pub schema: SchemaSource,
     /// The options set in the declaration.
     pub options: TopicOptions,
+}
+
+impl TopicDecl {
+    /// The schema of the declared type `T`, in the codec that its datums travel in.
+    pub(crate) fn schema_of<T: DeserializeOwned + 'static>(
+        &self,
+        name: &str,
+    ) -> Result<Schema, SchemaError> {
+        match self.schema {
+            SchemaSource::Traced(trace) => self.options.codec.traced(trace),
+            SchemaSource::Stated(version) => self.options.codec.stated(name, version, checked::<T>),
+        }
+    }
 }
 
 /// How the schema of a declared type is found.
@@ -122,6 +139,8 @@ pub struct TopicOptions {
     /// Memory of each share for the jobs of failing keys, in bytes. Each job counts 256 bytes more than its size.
     /// Beyond this reserve, such jobs take capacity from other keys. Default 64 MiB.
     pub reserve_bytes: usize,
+    /// The encoding of the datums. Default [`Codec::Automatic`].
+    pub codec: Codec,
     /// The predicates that a producer applies to its consumers.
     pub(crate) producer_requires: Predicates,
     /// The predicates that a consumer applies to its producers.
@@ -146,6 +165,7 @@ impl TopicOptions {
         history: 0,
         history_bytes: 16 * 1024 * 1024,
         reserve_bytes: 64 * 1024 * 1024,
+        codec: Codec::Automatic,
         producer_requires: Predicates::NONE,
         consumer_requires: Predicates::NONE,
         key: None,
@@ -197,6 +217,13 @@ macro_rules! topic_setters {
         #[must_use]
         pub fn lag(mut self, policy: Lag) -> Self {
             self.options.lag = policy;
+            self
+        }
+
+        /// Sets [`TopicOptions::codec`].
+        #[must_use]
+        pub fn codec(mut self, codec: $crate::declare::Codec) -> Self {
+            self.options.codec = codec;
             self
         }
 

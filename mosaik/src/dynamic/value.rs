@@ -78,7 +78,10 @@ impl Answer {
                 .context("the method ran, but its result cannot be shown")
                 .with_outcome(Outcome::Ran)
         })?;
-        let is_err = schema.name() == Some("Result") && value.get("Err").is_some();
+        // A schema does not see inside JSON, where only the form reveals a `Result`.
+        let is_variant =
+            schema.is_json() && value.as_object().is_some_and(|object| object.len() == 1);
+        let is_err = (is_variant || schema.name() == Some("Result")) && value.get("Err").is_some();
         Ok(Self { value, is_err })
     }
 }

@@ -15,6 +15,7 @@ use super::{
     Kind, Schema, SchemaError, Type,
     format::Format,
     forms::{Guide, Style},
+    leaf::{Node, PARSED},
     lengths,
     model::{Body, Field, OR, Ref, Table, Variant},
     render,
@@ -251,12 +252,23 @@ impl<'a> Writer<'a> {
             Type::Tuple(items) => self.tuple(items.iter().copied(), path, json),
             Type::Map { key, value } => self.map(*key, *value, path, json),
             ty if let Some(len) = lengths::fixed_len(ty) => check_len(len, path, json),
+            ty if ty.is_json() => self.json_leaf(ty, path, json),
             Type::Struct { body, .. } => self.body(body, path, json),
             Type::Enum { variants, .. } => self.variant(variants, path, json),
             leaf => self.leaf(leaf, path, json),
         };
         self.depth -= 1;
         written
+    }
+
+    fn json_leaf(&mut self, ty: &Type, path: &str, json: &str) -> Written {
+        let sorted = Node::parse(json).and_then(|node| node.sorted());
+        let sorted = sorted.map_err(|why| format!("`{path}` cannot be sent: {why}"))?;
+        // Only the text of a wrapper is compared. Elsewhere the order of keys may have a meaning.
+        match ty.name() {
+            Some(PARSED) => self.put(&json),
+            _ => self.put(&sorted),
+        }
     }
 
     fn leaf(&mut self, ty: &Type, path: &str, json: &str) -> Written {

@@ -10,6 +10,7 @@ use super::{
     SchemaError, Type,
     format::Format,
     forms::{Guide, Style},
+    leaf::Node,
     model::{Body, OR, Ref, Table},
 };
 
@@ -138,6 +139,7 @@ impl<'a> Reader<'a> {
             Type::Array { item, len } => self.repeat(*item, *len as usize, depth),
             Type::Tuple(items) => self.tuple(items, depth),
             Type::Map { key, value } => self.map(*key, *value, depth),
+            ty if ty.is_json() => self.json_leaf(),
             Type::Struct { body, .. } => self.body(body, depth),
             Type::Enum { variants, .. } => {
                 let index = self.take::<u32>()?;
@@ -155,6 +157,19 @@ impl<'a> Reader<'a> {
             }
             leaf => self.leaf(leaf),
         }
+    }
+
+    fn json_leaf(&mut self) -> Result<Value, SchemaError> {
+        let text = self.take::<&'a str>()?;
+        // One of these signs precedes each nested value, which is held twice for a moment.
+        let values = text.matches(['[', '{', ',', ':']).count();
+        self.spend(
+            values
+                .saturating_mul(4 * VALUE_COST)
+                .saturating_add(text.len()),
+        )?;
+        // A program that takes the leaf for a string can write any text.
+        Ok(Node::parse(text).map_or_else(|_| text.into(), |node| node.to_value()))
     }
 
     fn leaf(&mut self, ty: &Type) -> Result<Value, SchemaError> {

@@ -112,7 +112,8 @@ pub(super) fn pairs<'a>(
         let our_type = ours.get(here);
         let their_type = theirs.get(there);
         for (member, here, there) in children((here, our_type), (there, their_type), &mut work) {
-            if seen.insert((here, there)) {
+            // All JSON fields share one type, and each needs its own label.
+            if seen.insert((here, there)) || theirs.get(there).is_json() {
                 queue.push_back((member.or_else(|| label.clone()), here, there));
             }
         }

@@ -12,6 +12,8 @@ mod forms;
 mod from_json;
 mod given;
 mod json;
+pub(crate) mod leaf;
+mod leaves;
 mod lengths;
 mod model;
 mod parts;
@@ -92,10 +94,23 @@ impl Schema {
     ///
     /// # Errors
     /// Fails if `T` needs a self-describing format (`untagged`, `tag`, `flatten`,
-    /// `serde_json::Value`). Such a type cannot be sent. Also fails if `T` rejects all samples; in
+    /// `serde_json::Value`). Such a type travels as [JSON](crate::json). Also fails if `T` rejects all samples; in
     /// that case, put `samples(…)` on the declaration.
     pub fn trace<T: DeserializeOwned>() -> Result<Self, SchemaError> {
-        Self::of_readable(Readable::of::<T>(), Effort::Search)
+        Self::trace_as_released(Readable::of::<T>())
+    }
+
+    /// Programs may match the variants of these errors.
+    fn trace_as_released(ty: Readable) -> Result<Self, SchemaError> {
+        Self::of_readable(ty, Effort::Search).map_err(|error| match error {
+            SchemaError::NeedsJson {
+                type_name,
+                reason,
+                is_searched: true,
+            } => SchemaError::Untraceable { type_name, reason },
+            SchemaError::NeedsJson { type_name, .. } => SchemaError::SelfDescribing { type_name },
+            error => error,
+        })
     }
 
     pub(crate) fn of_readable(ty: Readable, effort: Effort) -> Result<Self, SchemaError> {
@@ -201,7 +216,8 @@ impl Schema {
     /// Names the type from which [`forms`](Self::forms) learns.
     pub(crate) fn with_origin(self, origin: Origin) -> Self {
         Self {
-            origin: Some(Arc::new(origin)),
+            // The trace of a type says nothing about its JSON.
+            origin: (!self.is_json()).then(|| Arc::new(origin)),
             ..self
         }
     }
@@ -330,6 +346,7 @@ impl Schema {
             return false;
         };
         let root = match table.get(Table::ROOT) {
+            root if root.is_json() => return false,
             Type::Struct {
                 body: model::Body::NewType(item),
                 ..
@@ -429,18 +446,28 @@ impl fmt::Debug for Fingerprint {
 #[non_exhaustive]
 pub enum SchemaError {
     /// The type needs a self-describing format, as `serde_json::value::RawValue` does. With
-    /// postcard, its values could be sent but not decoded. Store that part as a `String` of JSON,
-    /// or implement `Serialize` and `Deserialize` without `deserialize_any`.
+    /// postcard, its values could be sent but not decoded. See [`json`](crate::json).
     #[error(
         "`{type_name}` cannot be carried: it needs a self-describing format, as `untagged`, `tag`, `flatten` and \
-         dynamic values such as `serde_json::Value` do, but the format is postcard; use an enum without these \
-         attributes, or hold that part as a `String` of JSON"
+         dynamic values such as `serde_json::Value` do, but the format is postcard; wrap that part as \
+         `mosaik::json::Json<T>`"
     )]
     SelfDescribing {
         /// The type that was traced.
         type_name: &'static str,
     },
-    /// `Serialize` and `Deserialize` use different fields, or a field is a `Decimal` without a format.
+    /// A part of the type needs a self-describing format, in a place that does not fall back to [JSON](crate::json).
+    #[error("`{type_name}` cannot be carried: {reason}")]
+    #[non_exhaustive]
+    NeedsJson {
+        /// The type that was traced.
+        type_name: &'static str,
+        /// The field, and the type to wrap.
+        reason: String,
+        /// Whether that part follows a type which checks its values.
+        is_searched: bool,
+    },
+    /// `Serialize` and `Deserialize` use different fields.
     /// Change the type's attributes as `reason` explains.
     #[error("`{type_name}` cannot be carried: {reason}")]
     Mismatched {
@@ -493,6 +520,19 @@ pub enum SchemaError {
 impl SchemaError {
     /// Whether the type cannot be sent even with a stated schema.
     pub(crate) fn forbids_carrying(&self) -> bool {
-        matches!(self, Self::SelfDescribing { .. } | Self::Mismatched { .. })
+        match self {
+            // Such a type runs without a schema as long as its values avoid that part.
+            Self::NeedsJson { is_searched, .. } => !is_searched,
+            error => matches!(error, Self::SelfDescribing { .. } | Self::Mismatched { .. }),
+        }
+    }
+
+    /// Adds the `remedy` for a type whose mismatched fields do no harm in JSON.
+    pub(crate) fn or_with_json(mut self, remedy: &str) -> Self {
+        if let Self::Mismatched { reason, .. } = &mut self {
+            *reason +=
+                &format!("; if the type is meant for JSON, as a struct with `tag` is, {remedy}");
+        }
+        self
     }
 }

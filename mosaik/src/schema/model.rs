@@ -6,7 +6,10 @@ use std::collections::{HashMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use super::MAX_NAME;
+use super::{
+    MAX_NAME,
+    leaf::{PARSED, WRAPPED},
+};
 
 /// Position of a type in its table.
 pub(super) type Ref = u32;
@@ -201,6 +204,19 @@ impl Type {
         }
     }
 
+    /// The JSON leaf that readers parse. `text` refers to the string type.
+    pub(super) fn parsed_json(text: Ref) -> Self {
+        Self::Struct {
+            name: PARSED.into(),
+            body: Body::NewType(text),
+        }
+    }
+
+    /// Whether this is a JSON leaf. Versions up to 0.1.3 see a newtype around a string.
+    pub(super) fn is_json(&self) -> bool {
+        matches!(self.name(), Some(PARSED | WRAPPED))
+    }
+
     /// The name of a struct or an enum.
     pub(super) fn name(&self) -> Option<&str> {
         match self {
@@ -234,7 +250,7 @@ impl Type {
         }
     }
 
-    fn for_each_ref(&mut self, mut each: impl FnMut(&mut Ref)) {
+    pub(super) fn for_each_ref(&mut self, mut each: impl FnMut(&mut Ref)) {
         match self {
             Self::Option(item) | Self::Seq(item) | Self::Array { item, .. } => each(item),
             Self::Map { key, value } => {

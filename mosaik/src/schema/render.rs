@@ -14,10 +14,11 @@ const MAX_DEPTH: usize = 16;
 /// Renders the definition of every named type in the table.
 pub(super) fn definitions(table: &Table) -> String {
     let mut text = Text::new(table);
-    if table.get(Table::ROOT).name().is_none() {
+    let is_defined = |ty: &Type| ty.name().is_some() && !ty.is_json();
+    if !is_defined(table.get(Table::ROOT)) {
         text.type_at(Table::ROOT, 0);
     }
-    for ty in table.iter().filter(|ty| ty.name().is_some()) {
+    for ty in table.iter().filter(|ty| is_defined(ty)) {
         if !text.out.is_empty() {
             text.push("; ");
         }
@@ -119,6 +120,7 @@ impl<'a> Text<'a> {
                 self.items("{", &[*key], ": ", inner);
                 self.items("", &[*value], "}", inner);
             }
+            ty if ty.is_json() => self.push("JSON"),
             Type::Struct { name, .. } | Type::Enum { name, .. } => self.push(name),
             leaf => self.push(leaf_name(leaf)),
         }

@@ -31,6 +31,7 @@ impl ServiceExplanation {
             queued,
             streams,
             methods,
+            json_methods,
             ..
         } = server;
         Self {
@@ -39,7 +40,16 @@ impl ServiceExplanation {
             lines: vec![format!(
                 "{clients} client(s), {running} running call(s), {queued} queued call(s), {streams} open stream(s)"
             )],
-        }.with_problems(&service, &methods, names)
+        }.with_json(&json_methods).with_problems(&service, &methods, names)
+    }
+
+    fn with_json(mut self, methods: &[&str]) -> Self {
+        for method in methods {
+            self.lines.push(format!(
+                "the requests or answers of `{method}` travel as JSON"
+            ));
+        }
+        self
     }
 
     fn with_problems(mut self, service: &str, methods: &[MethodFacts], names: &PeerNames) -> Self {
@@ -79,6 +89,7 @@ impl ServiceExplanation {
             cause: client.waits.map(|why| names.apply(&why.sentence())),
             lines,
         }
+        .with_json(&client.json_methods)
         .with_problems(
             &client.service,
             asked.get(&client.service).map_or(&[], Vec::as_slice),

@@ -10,6 +10,8 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct ServerFacts {
     pub(super) service: String,
+    /// The methods whose requests or answers travel as JSON.
+    pub(super) json_methods: Vec<&'static str>,
     pub(super) is_online: bool,
     /// Whether the server is paused, and has not closed.
     pub(super) is_paused: bool,
@@ -43,6 +45,8 @@ pub(super) struct MethodFacts {
 #[derive(Debug)]
 pub(super) struct ClientFacts {
     pub(super) service: String,
+    /// The methods whose requests or answers travel as JSON.
+    pub(super) json_methods: Vec<&'static str>,
     /// Why the client is not online.
     pub(super) waits: Option<Missing>,
     /// Whether the client is new, and is still opening a session.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    method::Method,
+    method::{Method, MethodOptions},
     value::{Message, Tracer},
 };
 use crate::{
@@ -67,8 +67,8 @@ impl ServiceListing {
         self.methods = self.methods.and_then(|mut methods| {
             let types = MethodTypes {
                 is_stream,
-                request: full_schema::<Req>(options.name, options.stated)?,
-                answer: full_schema::<Res>(options.name, options.stated)?,
+                request: full_schema::<Req>(&options)?,
+                answer: full_schema::<Res>(&options)?,
             };
             methods.insert(options.name.into(), types);
             Ok(methods)
@@ -77,11 +77,8 @@ impl ServiceListing {
     }
 }
 
-fn full_schema<T: Message>(
-    method: &str,
-    stated: Option<&str>,
-) -> Result<Arc<FullSchema>, SchemaError> {
-    let schema = Tracer::of::<T>().schema(method, stated)?;
+fn full_schema<T: Message>(options: &MethodOptions) -> Result<Arc<FullSchema>, SchemaError> {
+    let schema = Tracer::of::<T>().schema(options.name, options.stated, options.codec)?;
     let (_, rules) = Schema::trace_written::<T>(schema.is_stated());
     let mut full = FullSchema::of::<T>(&schema, &rules);
     full.record_values();

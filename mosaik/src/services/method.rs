@@ -16,9 +16,9 @@ use super::{
 };
 use crate::{
     compact::Order as _,
-    declare::{self, DatumEncoder, Draft, Place},
+    declare::{self, Codec, DatumEncoder, Draft, Place},
     rt,
-    schema::{FullSchema, Lengths, Plan, Schema, SchemaError},
+    schema::{FullSchema, Lengths, Plan, Schema, SchemaError, leaf},
     status::Verdict,
 };
 
@@ -48,6 +48,7 @@ pub(super) struct MethodOptions {
     pub(super) timeout: Option<Duration>,
     pub(super) handler_timeout: Option<Duration>,
     pub(super) stated: Option<&'static str>,
+    pub(super) codec: Codec,
     /// Set if the method denies unknown arguments. Only such a method compiles the search for defaults.
     request_defaults: Option<fn() -> Result<FullSchema, SchemaError>>,
 }
@@ -77,6 +78,7 @@ impl<Req, Res> Method<Req, Res> {
             timeout: None,
             handler_timeout: None,
             stated: None,
+            codec: Codec::Automatic,
             request_defaults: None,
         };
         Self {
@@ -135,6 +137,13 @@ impl<Req, Res> Method<Req, Res> {
         self
     }
 
+    /// Chooses the encoding of the requests and the answers. Default [`Codec::Automatic`].
+    #[must_use]
+    pub const fn codec(mut self, codec: Codec) -> Self {
+        self.options.codec = codec;
+        self
+    }
+
     /// States a version for types that cannot be traced. Only sides with the same version meet.
     #[must_use]
     pub const fn schema(mut self, version: &'static str) -> Self {
@@ -177,6 +186,7 @@ pub(super) struct Declaration {
 pub(super) struct Reading {
     plan: Option<Arc<Plan>>,
     denies_unknown: bool,
+    is_json: bool,
 }
 
 impl Declaration {
@@ -196,8 +206,17 @@ impl Declaration {
                 "`{name}` has a `hedge`, which needs an idempotent method with one answer"
             ));
         }
+        if options.codec == Codec::Json && options.request_defaults.is_some() {
+            return Err(format!(
+                "`{name}` cannot deny unknown arguments inside JSON: remove `codec`, and wrap single arguments as `mosaik::json::Json<T>`"
+            ));
+        }
         let refused = |error: SchemaError| format!("a type of `{name}` cannot be used: {error}");
-        let schema = |tracer: Tracer| tracer.schema(name, options.stated).map_err(refused);
+        let schema = |tracer: Tracer| {
+            tracer
+                .schema(name, options.stated, options.codec)
+                .map_err(refused)
+        };
         let writes = schema(types.written)?.with_aliases();
         let reads = schema(types.read)?;
         let defaults = options.request_defaults.filter(|_| !writes.is_stated());
@@ -211,7 +230,7 @@ impl Declaration {
                 lengths: writes.lengths().map(Lengths::encode),
             },
             types: *types,
-            encoder: (types.encoder)(writes.is_stated()).map_err(refused)?,
+            encoder: (types.encoder)(Some(&writes)).map_err(refused)?,
             // A stated schema has no types.
             reads_result: reads.is_result()
                 || (types.read_name)().starts_with("core::result::Result<"),
@@ -247,6 +266,11 @@ impl Declaration {
         })
     }
 
+    /// The method's name, if its requests or its answers travel as JSON.
+    pub(super) fn name_if_json(&self) -> Option<&'static str> {
+        (self.reads.is_json() || self.encoder.is_json()).then_some(self.options.name)
+    }
+
     /// The signature of a peer with the same types, and the signature of this side.
     pub(super) fn both_sides(&self) -> (Signature, Signature) {
         let other = Signature {
@@ -264,7 +288,7 @@ impl Declaration {
             (Place::Takes(name.into()), self.types.read),
             (Place::Returns(name.into()), self.types.written),
         ] {
-            let schema = tracer.schema(name, self.options.stated)?;
+            let schema = tracer.schema(name, self.options.stated, self.options.codec)?;
             draft
                 .types
                 .push((place, schema.with_origin((tracer.origin)())));
@@ -293,12 +317,17 @@ impl Declaration {
             return Err("only one side declares an answer stream".into());
         }
         let written = Self::written(other)?;
+        let is_json = self.reads.is_json();
         match self.reads.with_aliases().difference(&written) {
-            None => Ok(Reading::default()),
+            None => Ok(Reading {
+                is_json,
+                ..Reading::default()
+            }),
             Some(difference) if self.reads.is_stated() || written.is_stated() => Err(difference),
             Some(_) => (self.types.resolve)(&self.reads, &written).map(|it| Reading {
                 plan: Some(it.into()),
                 denies_unknown: false,
+                is_json,
             }),
         }
     }
@@ -342,6 +371,14 @@ impl Declaration {
 }
 
 impl Reading {
+    /// Whether an encoded `Result` is an `Err`.
+    pub(super) fn is_err(&self, result: &[u8]) -> bool {
+        match self.is_json {
+            true => leaf::is_err(result),
+            false => result.first() == Some(&1),
+        }
+    }
+
     /// The plan, if it skips any field.
     pub(super) fn skipping_plan(&self) -> Option<&Arc<Plan>> {
         self.plan
@@ -366,10 +403,11 @@ impl Reading {
         let by_position = types.decode_by_position;
         let (is_large, reading) = (bytes.len() > LARGE, self.clone());
         let decode = move || match reading.plan {
+            _ if reading.is_json => by_name(None, &bytes),
             Some(plan) if reading.denies_unknown => plan
                 .check_unknown(&bytes, None)
-                .and_then(|()| by_name(&plan, &bytes)),
-            Some(plan) => by_name(&plan, &bytes),
+                .and_then(|()| by_name(Some(&*plan), &bytes)),
+            Some(plan) => by_name(Some(&*plan), &bytes),
             None => by_position(&bytes).map_err(|error| error.to_string()),
         };
         let decoded = if is_large {
@@ -406,7 +444,7 @@ fn subject(outcome: Outcome) -> &'static str {
 }
 
 fn defaults<T: Message>() -> Result<FullSchema, SchemaError> {
-    let encoder = DatumEncoder::of::<T>(false)?;
+    let encoder = DatumEncoder::of::<T>(None)?;
     Ok(FullSchema::of::<T>(
         &declare::traced::<T>()?,
         encoder.rules(),

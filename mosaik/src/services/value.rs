@@ -11,8 +11,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::proto::frame::LARGE;
 use crate::{
-    declare::{self, DatumEncoder},
-    schema::{Origin, Plan, Schema, SchemaError},
+    declare::{self, Codec, DatumEncoder},
+    schema::{Origin, Plan, Schema, SchemaError, leaf},
     wire::{self, DecodeError, EncodeError},
 };
 
@@ -69,17 +69,21 @@ fn wrong_type() -> ! {
     unreachable!("a value has the type that its method declares")
 }
 
+type DecodeByName = fn(Option<&Plan>, &[u8]) -> Result<Incoming, String>;
+type FindEncoder = fn(Option<&Schema>) -> Result<Arc<DatumEncoder>, SchemaError>;
+
 /// The functions of the type that one side of a method writes, and of the type that this side reads.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Types {
     /// Identifies the pair of the written and the read type.
     pub(super) id: TypeId,
     pub(super) written: Tracer,
-    pub(super) encoder: fn(bool) -> Result<Arc<DatumEncoder>, SchemaError>,
+    pub(super) encoder: FindEncoder,
     pub(super) read: Tracer,
     pub(super) read_name: fn() -> &'static str,
     pub(super) resolve: fn(&Schema, &Schema) -> Result<Plan, String>,
-    pub(super) decode_by_name: fn(&Plan, &[u8]) -> Result<Incoming, String>,
+    /// Without a plan, the value is JSON.
+    pub(super) decode_by_name: DecodeByName,
     pub(super) decode_by_position: fn(&[u8]) -> Result<Incoming, DecodeError>,
 }
 
@@ -100,8 +104,12 @@ impl Types {
 }
 
 // A `match` saves the copy of `Result::map` for each type.
-fn decode_by_name<T: Message>(plan: &Plan, bytes: &[u8]) -> Result<Incoming, String> {
-    match plan.decode::<T>(bytes) {
+fn decode_by_name<T: Message>(plan: Option<&Plan>, bytes: &[u8]) -> Result<Incoming, String> {
+    let decoded = match plan {
+        Some(plan) => plan.decode::<T>(bytes),
+        None => leaf::read_datum(bytes),
+    };
+    match decoded {
         Ok(value) => Ok(Incoming::new(value)),
         Err(error) => Err(error),
     }
@@ -132,10 +140,15 @@ impl Tracer {
     }
 
     /// Traces the type, unless its `method` has a `stated` version.
-    pub(super) fn schema(self, method: &str, stated: Option<&str>) -> Result<Schema, SchemaError> {
+    pub(super) fn schema(
+        self,
+        method: &str,
+        stated: Option<&str>,
+        codec: Codec,
+    ) -> Result<Schema, SchemaError> {
         match stated {
-            Some(version) => (self.checked)().map(|()| Schema::stated(method, version)),
-            None => (self.traced)(),
+            Some(version) => codec.stated(method, version, self.checked),
+            None => codec.traced(self.traced),
         }
     }
 }

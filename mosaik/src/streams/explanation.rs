@@ -9,7 +9,7 @@ use super::{
     node::Node,
     producer::topic_producer::TopicProducer,
 };
-use crate::id::PeerNames;
+use crate::{id::PeerNames, schema::leaf};
 
 /// A report on one producer, consumer or worker, returned by `explain()`.
 ///
@@ -87,6 +87,9 @@ impl fmt::Display for StreamsExplanation {
                 )
             };
             writeln!(f, "producer of `{}`: {state}", producer.topic)?;
+            if producer.is_json {
+                writeln!(f, "  {}", leaf::EXPLAINED)?;
+            }
             if let Some(reason) = &producer.unchecked {
                 writeln!(f, "  unchecked: {reason}")?;
             }
@@ -104,6 +107,9 @@ impl fmt::Display for StreamsExplanation {
             writeln!(f, "consumer of `{}`: {state}", consumer.topic)?;
             if let Some(share) = &consumer.share {
                 writeln!(f, "  works in share `{share}`")?;
+            }
+            if consumer.is_json {
+                writeln!(f, "  {}", leaf::EXPLAINED)?;
             }
             if let Some(reason) = &consumer.unchecked {
                 writeln!(f, "  unchecked: {reason}")?;

@@ -63,6 +63,7 @@ pub(super) struct ProducerFacts {
     pub(super) is_feed: bool,
     /// Why the topic's type is not compared.
     pub(super) unchecked: Option<String>,
+    pub(super) is_json: bool,
     pub(super) waits: Option<Missing>,
     pub(super) online_when: usize,
     pub(super) is_online: bool,
@@ -89,6 +90,7 @@ impl ProducerFacts {
             topic: topic.name.clone(),
             is_feed: topic.options.is_feed,
             unchecked: topic.unchecked.as_ref().map(ToString::to_string),
+            is_json: topic.is_json(),
             waits,
             online_when: topic.options.online_when,
             is_online,
@@ -112,6 +114,7 @@ pub(super) struct ConsumerFacts {
     pub(super) share: Option<String>,
     /// Why the topic's type is not compared.
     pub(super) unchecked: Option<String>,
+    pub(super) is_json: bool,
     pub(super) waits: Option<Missing>,
     pub(super) is_closed: bool,
     /// The greatest known fencing token, and the number of datums that were dropped for a smaller one.
@@ -133,6 +136,7 @@ impl ConsumerFacts {
             is_feed: topic.options.is_feed,
             share: queue.share().map(Into::into),
             unchecked: topic.unchecked.as_ref().map(ToString::to_string),
+            is_json: topic.is_json(),
             waits: node.why_consumer_waits(queue),
             is_closed: queue.is_closed(),
             fenced: (queue.fence(), queue.fenced()),

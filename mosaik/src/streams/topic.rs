@@ -5,11 +5,11 @@ use std::any::TypeId;
 use serde::de::DeserializeOwned;
 
 use crate::{
-    declare::{self, AnyDatum, SchemaSource, TopicDecl, TopicOptions, checked, traced},
+    declare::{self, AnyDatum, Codec, TopicDecl, TopicOptions, checked, traced},
     discovery::Entry,
     discovery::MAX_LISTED,
     id::TopicId,
-    schema::{Fingerprint, Lengths, Origin, Plan, Schema, SchemaError},
+    schema::{Fingerprint, Lengths, Origin, Plan, Schema, SchemaError, leaf},
     wire,
 };
 
@@ -32,11 +32,23 @@ pub(crate) struct Topic {
 
 /// [`Schema::resolve`] for the topic's type.
 type Resolve = fn(&Schema, &Schema) -> Result<Plan, String>;
-pub(crate) type DecodeAny = fn(&[u8]) -> AnyDatum;
+/// Takes a datum, and whether it is JSON.
+pub(crate) type DecodeAny = fn(&[u8], bool) -> AnyDatum;
 
-fn decode_any<T: DeserializeOwned + 'static>(bytes: &[u8]) -> AnyDatum {
-    match wire::decode::<T>(bytes) {
+fn decode_any<T: DeserializeOwned + 'static>(bytes: &[u8], is_json: bool) -> AnyDatum {
+    match decode_own::<T>(bytes, is_json) {
         Ok(datum) => Ok(Box::new(datum)),
+        Err(error) => Err(error),
+    }
+}
+
+/// Decodes a datum that has this node's schema.
+pub(crate) fn decode_own<T: DeserializeOwned>(bytes: &[u8], is_json: bool) -> Result<T, String> {
+    if is_json {
+        return leaf::read_datum(bytes);
+    }
+    match wire::decode(bytes) {
+        Ok(datum) => Ok(datum),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -60,20 +72,21 @@ impl Topic {
                 place = origin.location,
             ));
         }
-        Self::undeclared::<T>(declare::default_topic_name::<T>())
+        Ok(Self::undeclared::<T>(
+            declare::default_topic_name::<T>(),
+            Codec::Automatic,
+        ))
     }
 
     /// A topic of any name for datums of type `T`.
-    ///
-    /// # Errors
-    /// Fails if the wire format does not support `T`.
-    pub(crate) fn undeclared<T: DeserializeOwned + 'static>(name: &str) -> Result<Self, String> {
-        let (schema, unchecked) = match traced::<T>() {
-            Ok(schema) => (Some(schema), None),
-            Err(error) if error.forbids_carrying() => return Err(error.to_string()),
-            Err(error) => (None, Some(error)),
+    pub(crate) fn undeclared<T: DeserializeOwned + 'static>(name: &str, codec: Codec) -> Self {
+        let (schema, unchecked) = match (codec, traced::<T>()) {
+            (Codec::Automatic, Ok(schema)) => (Some(schema), None),
+            // Versions up to 0.1.3 send such a type as postcard, even if a later part needs JSON.
+            (Codec::Automatic, Err(error)) if !error.forbids_carrying() => (None, Some(error)),
+            _ => (Some(Schema::json(None)), None),
         };
-        Ok(Self {
+        Self {
             id: TopicId::from_name(name),
             name: name.into(),
             schema,
@@ -82,17 +95,18 @@ impl Topic {
             unchecked,
             options: TopicOptions::default(),
             fence: None,
-        })
+        }
     }
 
     /// A topic of any name whose schema is stated as `version`.
     pub(crate) fn stated<T: DeserializeOwned + 'static>(
         name: &str,
         version: &str,
+        codec: Codec,
     ) -> Result<Self, String> {
-        checked::<T>().map_err(|error| error.to_string())?;
+        let schema = codec.stated(name, version, checked::<T>);
         Ok(Self {
-            schema: Some(Schema::stated(name, version)),
+            schema: Some(schema.map_err(|error| error.to_string())?),
             ..Self::raw(name)
         })
     }
@@ -123,10 +137,7 @@ impl Topic {
             ));
         }
         let refused = |error| format!("`{}` at {}: {error}", decl.type_name, decl.location);
-        if let SchemaSource::Stated(_) = decl.schema {
-            checked::<T>().map_err(refused)?;
-        }
-        let schema = decl.schema.resolve(decl.name).map_err(refused)?;
+        let schema = decl.schema_of::<T>(decl.name).map_err(refused)?;
         Ok(Self {
             id: TopicId::from_name(decl.name),
             name: decl.name.into(),
@@ -153,6 +164,11 @@ impl Topic {
     /// Whether the schema was stated explicitly instead of traced.
     pub(crate) fn is_stated(&self) -> bool {
         self.schema.as_ref().is_some_and(Schema::is_stated)
+    }
+
+    /// Whether the datums travel as JSON.
+    pub(crate) fn is_json(&self) -> bool {
+        self.schema.as_ref().is_some_and(Schema::is_json)
     }
 
     /// The fingerprint to announce, which includes the names of aliased members.
@@ -300,7 +316,7 @@ mod tests {
     }
 
     fn topic<T: DeserializeOwned + 'static>() -> Topic {
-        Topic::undeclared::<T>("orders").unwrap()
+        Topic::undeclared::<T>("orders", Codec::Automatic)
     }
 
     #[test]

@@ -488,7 +488,9 @@ pub(crate) fn append_arguments(
 }
 
 fn unencodable(type_name: &str, error: &Unwritable) -> GroupError {
-    GroupError::Encoding(format!("{error} (type `{type_name}`)"))
+    GroupError::Encoding(format!(
+        "{error} (type `{type_name}`); if a part is meant for JSON, wrap it as `mosaik::json::Json<T>`"
+    ))
 }
 
 /// The error for a batch with too many commands.

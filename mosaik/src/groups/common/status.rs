@@ -286,6 +286,8 @@ pub struct GroupExplanation {
     pub(crate) status: GroupStatus,
     pub(crate) tasks: Vec<TaskFailures>,
     pub(crate) layers: LayerStatus,
+    /// A line from the handle of a higher layer.
+    pub(crate) note: Option<&'static str>,
     pub(crate) names: PeerNames,
 }
 
@@ -304,6 +306,9 @@ impl fmt::Display for GroupExplanation {
         }
         writeln!(f)?;
         status.phase(f, names)?;
+        if let Some(note) = self.note {
+            writeln!(f, "  {note}")?;
+        }
         if let Some(obstacle) = &self.obstacle {
             let why = names.apply(&status.describe_fully(obstacle));
             writeln!(f, "  not available: {why}")?;

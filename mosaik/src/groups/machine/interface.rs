@@ -124,6 +124,16 @@ pub(crate) enum InterfaceError {
          depends on the order, mark the state's field or the command's argument with `#[nondeterministic_ok]`"
     )]
     Unordered { what: &'static str, found: String },
+    /// An older member would drop the fields that it does not know, or stop at a text that it cannot read.
+    #[error(
+        "{what}: `{place}` has `#[serde(with = \"mosaik::json\")]`, but members must keep the same text: write \
+         `mosaik::json::Json<T>` in place of the attribute"
+    )]
+    ParsedJson { what: String, place: String },
+    #[error(
+        "a key of a collection needs a self-describing format, and JSON cannot be a key: use a `String` or a number as the key"
+    )]
+    JsonKey,
     /// A hand-written state machine has an invalid range. The macro checks its own option.
     #[error("`REVISIONS` is {0:?}: begin with the oldest revision, which is at least 1")]
     Revisions(RangeInclusive<u32>),
@@ -197,6 +207,10 @@ impl Interface {
         keys: Trace,
     ) -> Self {
         let (mut interface, layout) = Self::with_layout(schema, layout);
+        // The layout's fault would advise the wrapper, which no key can have.
+        if interface.fault.is_some() && matches!(keys(), Err(SchemaError::SelfDescribing { .. })) {
+            interface.fault = Some(InterfaceError::JsonKey);
+        }
         interface.program.store_layout = Some(layout);
         let snapshot = describe_snapshot(&interface.derived(snapshot), &interface.rules);
         interface.program.add(schema::STATE, STATE.into(), snapshot);
@@ -330,7 +344,7 @@ impl Interface {
     /// Declares the type of the events that commands emit.
     pub fn event<E: Serialize + DeserializeOwned + 'static>(&mut self) {
         let (schema, rules) = Schema::trace_written_with::<E>(self.effort(false));
-        let schema = schema.unwrap_or_else(|error| self.stated("the events".into(), error));
+        let schema = self.admitted("the events".into(), schema);
         let read_back: Option<wire::ReadBack> = rules.is_partial().then_some(wire::read_back::<E>);
         self.program.events = Some(Arc::new(FullSchema::of::<E>(&schema, &rules)));
         self.event = Some(Arc::new(EventType {
@@ -474,7 +488,25 @@ impl Interface {
             rules.add_read_back(number(name), of.read_back);
         }
         Arc::make_mut(&mut self.rules).add(rules);
-        schema.unwrap_or_else(|error| self.stated(what(), error))
+        self.admitted(what(), schema)
+    }
+
+    /// Records the fault of a type that members cannot exchange.
+    fn admitted(&mut self, what: String, traced: Result<Schema, SchemaError>) -> Schema {
+        let schema = match traced {
+            Ok(schema) => schema,
+            Err(error) => {
+                return self.stated(
+                    what,
+                    error.or_with_json("wrap it as `mosaik::json::Json<T>`"),
+                );
+            }
+        };
+        if let Some(place) = schema.parsed_json_place() {
+            self.fault
+                .get_or_insert(InterfaceError::ParsedJson { what, place });
+        }
+        schema
     }
 
     /// With a stated version, a search would replace stated signatures by traced signatures.

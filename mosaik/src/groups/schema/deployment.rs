@@ -64,6 +64,21 @@ impl GroupTypes {
         }
     }
 
+    /// The places that hold JSON. The parts of a store repeat the types of its state.
+    pub(crate) fn json_places(&self) -> Vec<String> {
+        let mut places = Vec::new();
+        for ((role, _), part) in &self.current.parts {
+            if *role == Role::State || self.current.collections.is_empty() {
+                places.extend(part.full.schema.json_places());
+            }
+        }
+        // `replacing` reports a damaged type.
+        if let Ok(Some(Some(events))) = self.events() {
+            places.extend(events.schema.json_places());
+        }
+        places
+    }
+
     /// Lists the leaves that accept other values than in `deployed`.
     pub(crate) fn value_changes(&self, deployed: &Self) -> Result<Vec<ValueChange>, String> {
         let previous = self.previous.as_deref();

@@ -20,6 +20,7 @@ impl GroupFacts {
     pub(crate) fn explain(self, names: PeerNames) -> GroupExplanation {
         let is_over = matches!(self.status.phase, Phase::Ended(_) | Phase::Superseded);
         GroupExplanation {
+            note: None,
             name: self.name,
             id: self.id,
             names,

@@ -249,8 +249,9 @@ impl ProgramSchemas {
                 successor: successor.cloned(),
             }));
         };
-        let mut verdict =
-            Verdict::from(compare_datums(old, new)).with_values(old.value_changes(new));
+        let mut verdict = Verdict::from(compare_datums(old, new))
+            .with_values(old.value_changes(new))
+            .with_json(new.schema.json_places());
         if let (Some(old), Some(new)) = (old_options, saved::read::<SavedTopic>(Some(new))?) {
             verdict.compare_topics(name, &old, &new);
         }
@@ -259,7 +260,9 @@ impl ProgramSchemas {
 }
 
 fn compare_groups(old: &GroupTypes, new: &GroupTypes) -> Verdict {
-    Verdict::from(new.replacing(old)).with_values(new.value_changes(old))
+    Verdict::from(new.replacing(old))
+        .with_values(new.value_changes(old))
+        .with_json(new.json_places())
 }
 
 fn diff_method(old: &SavedService, new: &SavedService, path: &str, method: &str) -> Finding {
@@ -269,7 +272,9 @@ fn diff_method(old: &SavedService, new: &SavedService, path: &str, method: &str)
         (Some(old), Some(new)) => Finding::Compared(
             Verdict::from(compare_methods(old, new))
                 .with_values(old.request.value_changes(&new.request))
-                .with_values(old.answer.value_changes(&new.answer)),
+                .with_values(old.answer.value_changes(&new.answer))
+                .with_json(new.request.schema.json_places())
+                .with_json(new.answer.schema.json_places()),
         ),
     }
 }
@@ -280,6 +285,8 @@ fn compare_methods(old: &MethodTypes, new: &MethodTypes) -> Result<String, Strin
             "only one program declares an answer stream; add a method with another name".into(),
         );
     }
+    check_codec(&old.request, &new.request)?;
+    check_codec(&old.answer, &new.answer)?;
     let mut note = "unchanged";
     for (written, read, harm) in [
         (
@@ -315,11 +322,21 @@ fn compare_datums(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<String
     if !old.differs_from(new) {
         return Ok("unchanged".into());
     }
+    check_codec(old, new)?;
     Transcoder::check_reader(old, new)
         .map_err(|why| format!("new consumers cannot read old producers: {why}"))?;
     Transcoder::check_reader(new, old)
         .map_err(|why| format!("deploy the consumers first: {why}"))?;
     Ok("read by name in both directions".into())
+}
+
+fn check_codec(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<(), String> {
+    // A string has the bytes of a leaf, and gets its own objection.
+    if new.schema.is_json() && !old.schema.is_json() && Transcoder::new(old, new).is_err() {
+        return Err("the whole type now travels as JSON, which old nodes cannot read; wrap only the new part as \
+            `mosaik::json::Json<T>`, or use another name".into());
+    }
+    Ok(())
 }
 
 fn added<'a, T>(

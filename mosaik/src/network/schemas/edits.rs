@@ -41,6 +41,14 @@ impl Verdict {
         self
     }
 
+    pub(super) fn with_json(mut self, places: Vec<String>) -> Self {
+        for place in places {
+            let note = format!("`{place}` is JSON, whose content is not compared");
+            self.note_if(!self.notes.contains(&note), &note);
+        }
+        self
+    }
+
     /// Turns the changes of accepted values into notes and objections.
     pub(super) fn judge_values(mut self, accepted: &[String]) -> Self {
         const ORDER: &str = "deploy everywhere first, and only then write them";

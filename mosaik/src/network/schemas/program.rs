@@ -92,8 +92,8 @@ impl ProgramSchemas {
         limits: Option<SavedLimits>,
     ) -> Result<Self, SchemaError> {
         let schema = match declared {
-            Some(declared) => declared.schema.resolve(name)?,
-            None => Schema::trace::<T>()?,
+            Some(declared) => declared.schema_of::<T>(name)?,
+            None => Schema::or_json(declare::traced::<T>())?,
         };
         let (_, rules) = Schema::trace_written::<T>(schema.is_stated());
         let datum = FullSchema::of::<T>(&schema, &rules);

@@ -10,7 +10,7 @@ use serde::de::{
 
 use super::{
     error::ReadError,
-    source::{Container, Empty, Identifier, Layout, Mark, Member, Names, RustType, Source},
+    source::{Container, Empty, Form, Identifier, Layout, Mark, Member, Names, RustType, Source},
 };
 
 /// The deserializer for the current position of a source.
@@ -167,17 +167,49 @@ impl<'de, S: Source<'de> + ?Sized> Deserializer<'de> for Reader<'_, S> {
         deserialize_unit() => Empty::Unit;
         deserialize_unit_struct(name: &'static str) => Empty::Struct(name);
         deserialize_ignored_any() => Empty::Ignored;
-        deserialize_any() => Empty::Any;
-        deserialize_identifier() => Empty::Any;
     }
 
     containers! {
-        deserialize_newtype_struct(name: &'static str) => visit_newtype_struct(Container::Newtype(name));
         deserialize_seq() => visit_seq(Container::Seq);
         deserialize_map() => visit_map(Container::Map);
         deserialize_tuple(len: usize) => visit_seq(Container::Tuple(len));
         deserialize_tuple_struct(name: &'static str, len: usize) => visit_seq(Container::TupleStruct(name, len));
         deserialize_enum(name: &'static str, names: Names) => visit_enum(Container::Enum(name, names));
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        match self.0.form() {
+            Form::Empty => self.empty(Empty::Any, visitor),
+            Form::Bool => self.deserialize_bool(visitor),
+            Form::U64 => self.deserialize_u64(visitor),
+            Form::I64 => self.deserialize_i64(visitor),
+            Form::F64 => self.deserialize_f64(visitor),
+            Form::Str => self.deserialize_str(visitor),
+            Form::Seq => self.deserialize_seq(visitor),
+            Form::Map => self.deserialize_map(visitor),
+            Form::Verbatim(name) => self.deserialize_newtype_struct(name, visitor),
+        }
+    }
+
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        match self.0.is_human_readable() {
+            true => self.deserialize_str(visitor),
+            false => self.empty(Empty::Any, visitor),
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        mut self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, ReadError> {
+        let container = &Container::Newtype(name);
+        let value = match self.begin::<V::Value>(container)? {
+            Layout::ByName => visitor.visit_map(Reader(&mut *self.0)),
+            _ => visitor.visit_newtype_struct(Reader(&mut *self.0)),
+        };
+        self.0.end(container, error_of(&value))?;
+        value
     }
 
     fn deserialize_option<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, ReadError> {
@@ -199,7 +231,7 @@ impl<'de, S: Source<'de> + ?Sized> Deserializer<'de> for Reader<'_, S> {
     }
 
     fn is_human_readable(&self) -> bool {
-        false
+        self.0.is_human_readable()
     }
 }
 

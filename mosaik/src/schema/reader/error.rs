@@ -14,6 +14,14 @@ struct Failure {
     cause: TraceError,
     /// The type's own message, if `cause` lacks it.
     message: Option<String>,
+    wanted: Option<Wanted>,
+}
+
+/// A member that the type has asked for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Wanted {
+    Field(&'static str),
+    Variant(&'static [&'static str]),
 }
 
 impl ReadError {
@@ -26,8 +34,18 @@ impl ReadError {
     }
 
     pub(crate) fn into_text(self) -> String {
-        let Failure { cause, message } = *self.0;
+        let Failure { cause, message, .. } = *self.0;
         message.unwrap_or_else(|| cause.to_string())
+    }
+
+    pub(crate) fn wanted(&self) -> Option<Wanted> {
+        self.0.wanted
+    }
+
+    fn wanting(wanted: Wanted, error: de::value::Error) -> Self {
+        let mut error = Self::from(error);
+        error.0.wanted = Some(wanted);
+        error
     }
 
     fn refused(message: &dyn fmt::Display) -> Self {
@@ -40,6 +58,7 @@ impl From<TraceError> for ReadError {
         Self(Box::new(Failure {
             cause,
             message: None,
+            wanted: None,
         }))
     }
 }
@@ -56,6 +75,17 @@ impl de::Error for ReadError {
         Self::refused(&message)
     }
 
+    fn missing_field(field: &'static str) -> Self {
+        Self::wanting(Wanted::Field(field), de::Error::missing_field(field))
+    }
+
+    fn unknown_variant(variant: &str, known: &'static [&'static str]) -> Self {
+        Self::wanting(
+            Wanted::Variant(known),
+            de::Error::unknown_variant(variant, known),
+        )
+    }
+
     fn invalid_type(unexpected: Unexpected<'_>, expected: &dyn Expected) -> Self {
         let message = format!("invalid type: {unexpected}, expected {expected}");
         match unexpected {
@@ -66,6 +96,7 @@ impl de::Error for ReadError {
                 Self(Box::new(Failure {
                     cause: TraceError::SelfDescribing,
                     message: Some(message),
+                    wanted: None,
                 }))
             }
             _ => TraceError::Refused(message).into(),
@@ -79,7 +110,7 @@ pub(crate) enum TraceError {
     /// The type needs a self-describing format, for example because it calls `deserialize_any`.
     SelfDescribing,
     /// Like `SelfDescribing`, with the field and the remedy in words.
-    Uncarried(String),
+    Uncarried { reason: String, is_searched: bool },
     /// The type returned an error.
     Refused(String),
     /// The type exceeds a limit of the tracer.
@@ -95,7 +126,7 @@ impl fmt::Display for TraceError {
             Self::Refused(reason)
             | Self::Limit(reason)
             | Self::Mismatched(reason)
-            | Self::Uncarried(reason) => f.write_str(reason),
+            | Self::Uncarried { reason, .. } => f.write_str(reason),
         }
     }
 }

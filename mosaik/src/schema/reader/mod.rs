@@ -11,7 +11,7 @@ mod source;
 
 pub(super) use deserializer::Reader;
 pub(crate) use erased::{Origin, Readable, Writable};
-pub(super) use error::{ReadError, TraceError};
+pub(super) use error::{ReadError, TraceError, Wanted};
 pub(super) use source::{
-    Container, Empty, Identifier, Layout, Mark, Member, Names, RustType, Source,
+    Container, Empty, Form, Identifier, Layout, Mark, Member, Names, RustType, Source,
 };

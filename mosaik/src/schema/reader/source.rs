@@ -42,6 +42,17 @@ pub(crate) trait Source<'de> {
 
     fn read_empty(&mut self, empty: Empty, rust_name: &'static str) -> Result<(), ReadError>;
 
+    #[inline]
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+
+    /// The kind of the current value, for a type that takes any kind.
+    #[inline]
+    fn form(&self) -> Form {
+        Form::Empty
+    }
+
     /// Reports whether the type has accepted the result of the last `read_*` call.
     fn end_leaf(&mut self, is_accepted: bool);
 
@@ -69,6 +80,22 @@ pub(crate) trait Source<'de> {
     fn identified(&mut self, member: Option<Mark>) -> Result<(), ReadError>;
 
     fn unit_variant(&mut self) -> Result<(), ReadError>;
+}
+
+/// The kinds of values in a self-describing format.
+#[derive(Clone, Copy)]
+pub(crate) enum Form {
+    /// A unit, or a value that does not describe itself.
+    Empty,
+    Bool,
+    U64,
+    I64,
+    F64,
+    Str,
+    Seq,
+    Map,
+    /// The text of the value, for the newtype of this name.
+    Verbatim(&'static str),
 }
 
 /// A request that gets a unit value, or an error.
@@ -101,7 +128,7 @@ pub(crate) enum Container {
 #[derive(Clone, Copy)]
 pub(crate) enum Layout {
     InOrder,
-    /// Each field of the struct follows its name.
+    /// Each field of the struct follows its name. A newtype is offered as a map.
     ByName,
     /// The option is `None`, and has no end.
     Absent,

@@ -73,10 +73,17 @@ impl FullSchema {
         }
     }
 
-    /// Compares this deployed type with the `next` type. Finds nothing if either has no record.
+    /// Compares this deployed type with the `next` type. Without both records, finds only strings that become JSON.
     pub(crate) fn value_changes(&self, next: &Self) -> Result<Vec<ValueChange>, String> {
+        let turned = self.schema.strings_turned_json(&next.schema).into_iter();
+        let turned = turned.map(|leaf| ValueChange {
+            leaf,
+            gained: None,
+            lost: Some("a string that is not JSON".into()),
+            untried: None,
+        });
         let (Some(old), Some(new)) = (self.values(), next.values()) else {
-            return Ok(Vec::new());
+            return Ok(turned.collect());
         };
         let damaged = |why| format!("the saved samples are damaged: {why}");
         let old = Accepted::decode(old).map_err(damaged)?;
@@ -85,7 +92,7 @@ impl FullSchema {
             let before = old.leaves.get(leaf_number(before)?)?;
             before.change(new.leaves.get(leaf_number(after)?)?, member)
         });
-        Ok(changes.collect())
+        Ok(turned.chain(changes).collect())
     }
 }
 

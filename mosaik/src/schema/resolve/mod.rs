@@ -30,7 +30,7 @@ pub(crate) use self::{
     plan::Plan,
     transcode::{Dropped, Losses, Transcoder},
 };
-use super::{Kind, Readable, Schema, SchemaError, trace};
+use super::{Kind, Readable, Schema, SchemaError, leaf, trace};
 use crate::compact::VecSet;
 
 /// Reads a `T` from the bytes of another version of `T`, as a consumer does.
@@ -54,7 +54,8 @@ use crate::compact::VecSet;
 /// # Ok::<(), mosaik::declare::SchemaError>(())
 /// ```
 pub struct Resolver<T> {
-    plan: Plan,
+    /// `None` for datums that travel as JSON.
+    plan: Option<Plan>,
     reader: PhantomData<fn() -> T>,
 }
 
@@ -64,9 +65,12 @@ impl<T: DeserializeOwned> Resolver<T> {
     /// # Errors
     /// Returns [`SchemaError::Incompatible`] with the reason, or the error of tracing `T`.
     pub fn new(written: &Schema) -> Result<Self, SchemaError> {
-        let plan = Schema::trace::<T>()?.resolve::<T>(written);
+        let plan = match written.is_json() {
+            true => None,
+            false => Some(Schema::trace::<T>()?.resolve::<T>(written)),
+        };
         Ok(Self {
-            plan: plan.map_err(SchemaError::Incompatible)?,
+            plan: plan.transpose().map_err(SchemaError::Incompatible)?,
             reader: PhantomData,
         })
     }
@@ -77,7 +81,11 @@ impl<T: DeserializeOwned> Resolver<T> {
     /// Returns [`SchemaError::Datum`] if the bytes are malformed, hold a variant that `T` lacks, or
     /// nest deeper than 128 levels.
     pub fn decode(&self, bytes: &[u8]) -> Result<T, SchemaError> {
-        self.plan.decode_datum(bytes).map_err(SchemaError::Datum)
+        let decoded = match &self.plan {
+            Some(plan) => plan.decode_datum(bytes),
+            None => leaf::read_datum(bytes),
+        };
+        decoded.map_err(SchemaError::Datum)
     }
 }
 

@@ -34,7 +34,7 @@ impl FullSchema {
     pub(crate) fn of_writable(ty: Writable<'_>, schema: &Schema, rules: &Rules) -> Self {
         let mut full = Self::bare(schema);
         full.schema = full.schema.with_origin(ty.into());
-        if full.table().is_none_or(|table| owners(table).is_empty()) {
+        if schema.is_json() || full.table().is_none_or(|table| owners(table).is_empty()) {
             return full;
         }
         let mut samples = Vec::new();

@@ -25,6 +25,7 @@
 //! [serde-reflection]: https://docs.rs/serde-reflection
 
 mod aliases;
+mod blame;
 mod lessons;
 mod round;
 mod samples;
@@ -48,6 +49,7 @@ use crate::{
     wire::Encodable,
 };
 use aliases::Aliases;
+use blame::FailedMember;
 use lessons::{FieldId, Read};
 use round::Round;
 use samples::{Choice, Pick};
@@ -135,8 +137,7 @@ fn trace_with_tracer(ty: Readable, effort: Effort) -> (Result<Traced, TraceError
         let mut searcher = Tracer::new(MAX_SEARCHED_VALUES).searching(Some(Search::default()));
         match searcher.schema(ty) {
             Ok(found) => (traced, tracer) = (Ok(found), searcher),
-            // Such a type runs without a schema as long as its values avoid that part.
-            Err(TraceError::Uncarried(why)) => traced = Err(TraceError::Refused(why)),
+            Err(error @ TraceError::Uncarried { .. }) => traced = Err(error),
             Err(TraceError::Refused(why)) => {
                 let field = searcher.failed_field.map(|field| field.label());
                 let field = field.unwrap_or_else(|| "it".into());
@@ -217,9 +218,15 @@ impl TraceError {
             Self::Refused(reason) | Self::Limit(reason) => {
                 SchemaError::Untraceable { type_name, reason }
             }
-            Self::Mismatched(reason) | Self::Uncarried(reason) => {
-                SchemaError::Mismatched { type_name, reason }
-            }
+            Self::Uncarried {
+                reason,
+                is_searched,
+            } => SchemaError::NeedsJson {
+                type_name,
+                reason,
+                is_searched,
+            },
+            Self::Mismatched(reason) => SchemaError::Mismatched { type_name, reason },
         }
     }
 
@@ -269,8 +276,10 @@ struct Tracer {
     incomplete: usize,
     /// Whether this round failed and the next will not fail in the same way.
     retry: bool,
-    /// The Rust type that required a self-describing format in this round.
-    asked: Option<&'static str>,
+    /// Whether a type has required a self-describing format in this round.
+    has_asked: bool,
+    /// The members that have failed in this round, innermost first.
+    failed_members: Vec<FailedMember>,
     /// The innermost named field that has failed in this round.
     failed_field: Option<Position>,
     /// The first unordered collection, and the innermost named field around it.
@@ -438,20 +447,13 @@ impl Tracer {
             return Ok(false);
         }
         // The type may have replaced the error with its own message.
-        Err(self.asked.map_or(error, |asker| self.uncarried(asker)))
-    }
-
-    /// The error for the type `asker`, which needs a self-describing format.
-    fn uncarried(&self, asker: &str) -> TraceError {
-        if !asker.trim_end_matches('>').ends_with("::Decimal") {
-            return TraceError::SelfDescribing;
+        if !self.has_asked && !matches!(error, TraceError::SelfDescribing) {
+            return Err(error);
         }
-        let field = self.failed_field.map(|field| field.label());
-        TraceError::Uncarried(format!(
-            "{} holds a `Decimal`, which needs a self-describing format; put `#[serde(with = \
-             \"rust_decimal::serde::str\")]` on the field, or enable the feature `serde-str` of rust_decimal",
-            field.as_deref().unwrap_or("it")
-        ))
+        Err(TraceError::Uncarried {
+            reason: blame::describe(&self.failed_members),
+            is_searched: self.search.is_some(),
+        })
     }
 
     /// Marks the variants of a failed round as incomplete, so that each still gets a sample. This
@@ -480,7 +482,8 @@ impl Tracer {
         self.round += 1;
         self.incomplete = 0;
         self.retry = false;
-        self.asked = None;
+        self.has_asked = false;
+        self.failed_members.clear();
         self.failed_field = None;
         if let Some(search) = &mut self.search {
             search.start_round();

@@ -7,12 +7,14 @@ use serde::de::{Error as _, Unexpected};
 use super::{
     Key, MemberNames, Tracer, Trial,
     aliases::AliasProbe,
+    blame::FailedMember,
     samples::{BOOLS, BYTES, CHARS, Sample, Samples, TEXTS, UNITS, integers},
     search::{Position, has_own_reader},
     trial::RunningTrial,
 };
 use crate::schema::{
     format::Format,
+    leaf::{self, PARSED},
     lengths::{LONGEST_TUPLE, numbered},
     model::{Body, Ref, Type},
     reader::{
@@ -48,6 +50,8 @@ enum Site {
 enum Open {
     Some,
     Newtype(Key),
+    /// A JSON leaf, for which the named Rust type makes its own sample.
+    Json(&'static str),
     Members(Members),
     Enum(Alternative),
     Probe(AliasProbe),
@@ -231,7 +235,7 @@ impl<'a> Round<'a> {
                 },
                 Open::Enum(variant) => (variant.index as usize, Some(variant.key)),
                 Open::Newtype(key) => (0, Some(*key)),
-                Open::Some | Open::Probe(_) | Open::Trial(_) => (0, None),
+                Open::Some | Open::Json(_) | Open::Probe(_) | Open::Trial(_) => (0, None),
             };
             path.push(index);
             if let Some(key) = key {
@@ -246,7 +250,7 @@ impl<'a> Round<'a> {
     /// Enters a container. `explore` applies to the content of an option or a newtype.
     fn push(&mut self, open: Open, explore: bool) -> Layout {
         let layout = match open {
-            Open::Probe(_) | Open::Trial(_) => Layout::ByName,
+            Open::Json(_) | Open::Probe(_) | Open::Trial(_) => Layout::ByName,
             _ => Layout::InOrder,
         };
         let own = mem::replace(&mut self.site, Site::new(explore));
@@ -380,7 +384,7 @@ impl Source<'static> for Round<'_> {
                 body: Body::Unit,
             },
             Empty::Ignored | Empty::Any => {
-                self.tracer.asked = Some(rust_name);
+                self.tracer.has_asked = true;
                 return Err(TraceError::SelfDescribing.into());
             }
         };
@@ -407,6 +411,10 @@ impl Source<'static> for Round<'_> {
         let (key, explore, left) = match *container {
             Container::Option => return self.begin_option(),
             Container::Enum(name, names) => return self.begin_enum(name, names, ty),
+            Container::Newtype(PARSED) => {
+                self.tracer.enter()?;
+                return Ok(self.push(Open::Json(ty.name), false));
+            }
             Container::Newtype(name) => {
                 let (key, explore) = self.meet(name, MemberNames::Unnamed(1), ty);
                 self.tracer.enter()?;
@@ -465,7 +473,17 @@ impl Source<'static> for Round<'_> {
         match open {
             Open::Probe(_) => return Err(AliasProbe::end(self.tracer).into()),
             Open::Trial(trial) => trial.end(self.tracer, error.map(ReadError::cause))?,
+            Open::Json(_) if error.is_some() => {
+                self.tracer.has_asked = true;
+                return Err(TraceError::SelfDescribing.into());
+            }
             _ if error.is_some() => {}
+            Open::Json(rust_name) => {
+                self.tracer
+                    .put(&leaf::guessed(rust_name).ok_or_else(TraceError::unseen)?);
+                let text = self.tracer.intern(Type::Str);
+                self.write(Some(Type::parsed_json(text)));
+            }
             Open::Some => {
                 self.write(content.found().map(Type::Option));
                 self.tracer.filled(true);
@@ -537,6 +555,13 @@ impl Source<'static> for Round<'_> {
             .tracer
             .end_member(position, error.map(ReadError::cause));
         let has_failed = error.is_some() || ended.is_err();
+        if has_failed {
+            self.tracer.failed_members.push(FailedMember {
+                rust_name,
+                owner: position.owner,
+                label: position.names.map(|_| position.label()),
+            });
+        }
         match self.containers.last_mut().map(|(_, open)| open) {
             Some(Open::Trial(trial)) => trial.has_failed_sample |= has_failed,
             _ if has_failed => {}

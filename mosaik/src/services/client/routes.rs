@@ -345,6 +345,11 @@ impl Calling for Routes {
             is_starting: self.began.elapsed() < OPEN_TIMEOUT
                 && routes.values().any(|it| matches!(it, Route::Connecting)),
             waits: self.waits(&routes),
+            json_methods: self
+                .methods()
+                .iter()
+                .filter_map(Declaration::name_if_json)
+                .collect(),
             has_ended: self.tasks.is_cancelled(),
             routes: routes.iter().map(facts).collect(),
         }

@@ -320,10 +320,10 @@ impl Session {
                 };
             }
         };
-        let is_result = self.methods[inbox.method]
-            .as_ref()
-            .is_ok_and(|it| it.is_result);
-        match is_result && answer.is_some_and(|it| it.first() == Some(&1)) {
+        let is_err = |method: &Agreed| {
+            method.is_result && answer.is_some_and(|answer| method.reading.is_err(answer))
+        };
+        match self.methods[inbox.method].as_ref().is_ok_and(is_err) {
             true => load.erred(now, took),
             false => load.answered(now, took),
         }

@@ -227,6 +227,12 @@ impl Server {
             streams,
             is_refused: self.is_refused.load(Ordering::Relaxed),
             methods: self.method_facts(),
+            json_methods: self
+                .config
+                .handlers
+                .iter()
+                .filter_map(|handler| handler.declaration.name_if_json())
+                .collect(),
         }
     }
 

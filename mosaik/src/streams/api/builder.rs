@@ -150,7 +150,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
     pub fn build(self) -> Producer<T> {
         let written = self.topic.and_then(|topic| {
             let writing =
-                DatumEncoder::of::<T>(topic.is_stated()).map_err(|error| error.to_string())?;
+                DatumEncoder::of::<T>(topic.schema.as_ref()).map_err(|error| error.to_string())?;
             let topic = topic.with_origin(Origin::of::<T>());
             Ok((writing.with_key(topic.options.key.clone()), topic))
         });

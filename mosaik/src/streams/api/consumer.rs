@@ -18,6 +18,7 @@ use crate::{
     id::PeerId,
     metrics,
     rt::next_method,
+    schema::leaf,
     streams::{
         consumed::ConsumedBytes,
         consumer::{
@@ -92,6 +93,17 @@ impl Current {
         }
     }
 
+    /// A plan can lead only from one string to another, so none is needed.
+    fn decode_json<T: DeserializeOwned>(&self, part: Range<usize>) -> Option<T> {
+        match leaf::read_datum(&self.records[part]) {
+            Ok(datum) => Some(datum),
+            Err(error) => {
+                self.log_undecodable(&error);
+                None
+            }
+        }
+    }
+
     #[cold]
     fn log_undecodable(&self, error: &dyn fmt::Display) {
         metrics::datum_undecodable();
@@ -157,7 +169,10 @@ pub enum Event<T> {
 
 impl<T: DeserializeOwned> Consumer<T> {
     pub(crate) fn new(subscription: Subscription) -> Self {
-        Self::with(subscription, Current::decode)
+        match subscription.receive_queue().topic().is_json() {
+            true => Self::with(subscription, Current::decode_json),
+            false => Self::with(subscription, Current::decode),
+        }
     }
 
     fn with(subscription: Subscription, decode: Decode<T>) -> Self {

@@ -11,8 +11,10 @@ use tracing::warn;
 
 use crate::{
     rt::wrapped_stream,
-    streams::{producer::topic_producer::TopicProducer, proto::share::AbandonReason},
-    wire::{self, HEADER_LEN},
+    streams::{
+        producer::topic_producer::TopicProducer, proto::share::AbandonReason, topic::decode_own,
+    },
+    wire::HEADER_LEN,
 };
 
 /// A job that a share has given up on.
@@ -43,7 +45,7 @@ impl<T: DeserializeOwned + Send + 'static> DeadLetters<T> {
         let letters = stream::unfold(topic_producer.clone(), |topic_producer| async move {
             loop {
                 let (share, job) = topic_producer.next_dead_letter().await?;
-                match wire::decode(&job.record[HEADER_LEN..]) {
+                match decode_own(&job.record[HEADER_LEN..], topic_producer.topic().is_json()) {
                     Ok(datum) => {
                         let letter = DeadLetter {
                             datum,

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::streams::Streams;
 use crate::{
+    declare::Codec,
     declare::TopicOptions,
     rt,
     streams::{
@@ -45,7 +46,7 @@ impl Streams {
                 ..options
             },
             fence: Some(token),
-            ..Topic::undeclared::<T>(topic)?
+            ..Topic::undeclared::<T>(topic, Codec::Automatic)
         });
         let producer = guard.topic_producer();
         producer.refused().map_or(Ok(()), Err)?;

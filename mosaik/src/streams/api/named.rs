@@ -12,7 +12,7 @@ use super::{
     streams::Streams,
 };
 use crate::{
-    declare::{self, KeyOf, Lag, TopicOptions, topic_setters},
+    declare::{self, Codec, KeyOf, Lag, TopicOptions, topic_setters},
     discovery::Entry,
     schema::samples_setter,
     streams::topic::Topic,
@@ -37,7 +37,7 @@ impl Streams {
 
 /// A topic selected by name. Returned by [`Streams::topic`].
 ///
-/// The options start at their defaults. Of a declaration on `T`, only the `#[key]` applies. The
+/// The options start at their defaults. Of a declaration on `T`, only `#[key]` and `codec` apply. The
 /// producers of a topic on one node have the options of the first.
 #[derive(Debug)]
 pub struct NamedTopic<T> {
@@ -134,17 +134,17 @@ impl<T: DeserializeOwned + Send + 'static> NamedTopic<T> {
     }
 
     fn resolved(&self) -> Result<Topic, String> {
-        let topic = match &self.stated {
-            Some(version) => Topic::stated::<T>(&self.name, version)?,
-            None => Topic::undeclared::<T>(&self.name)?,
-        };
         let mut options = self.options.clone();
-        options.key = options.key.or_else(|| {
-            declare::topic_of_type(TypeId::of::<T>())?
-                .options
-                .key
-                .clone()
-        });
+        if let Some(declared) = declare::topic_of_type(TypeId::of::<T>()) {
+            options.key = options.key.or_else(|| declared.options.key.clone());
+            if options.codec == Codec::Automatic {
+                options.codec = declared.options.codec;
+            }
+        }
+        let topic = match &self.stated {
+            Some(version) => Topic::stated::<T>(&self.name, version, options.codec)?,
+            None => Topic::undeclared::<T>(&self.name, options.codec),
+        };
         Ok(Topic { options, ..topic })
     }
 }

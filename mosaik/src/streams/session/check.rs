@@ -92,7 +92,8 @@ impl Judge {
         let consumed = ConsumedType {
             full: FullSchema::bare(schema),
             has_key: topic.options.key.is_some(),
-            reads_text: traced::<String>().is_ok_and(|text| resolve(schema, &text).is_ok()),
+            reads_text: !schema.is_json()
+                && traced::<String>().is_ok_and(|text| resolve(schema, &text).is_ok()),
         };
         Some(Self {
             topic: topic.clone(),
@@ -112,7 +113,9 @@ impl Judge {
         within(TRANSFER, link.tx.send(&agreement)).await?;
         let mut link = Link::<Judged, Vec<Bytes>>::resume(link.into_halves(), MAX_FRAME);
         let payloads = within(TRANSFER, link.rx.answer()).await?;
-        let verdict = Verdict::of(&payloads, self.topic.options.key.as_ref(), &self.decode);
+        let verdict = Verdict::of(&payloads, self.topic.options.key.as_ref(), &|bytes| {
+            (self.decode)(bytes, self.topic.is_json())
+        });
         within(TRANSFER, link.tx.reply(&(self.consumed, verdict))).await
     }
 }

@@ -273,7 +273,7 @@ impl<T> DurableConsumer<T> {
 
     /// Describes the topic's group, and what the consumer is waiting for.
     pub fn explain(&self) -> String {
-        let group = self.cursor.access.group().explain();
+        let group = self.codec.explain(self.cursor.access.group().explain());
         match self.cursor.obstacle() {
             Some(why) => format!("{group}  the consumer waits: {why}\n"),
             None => group.to_string(),

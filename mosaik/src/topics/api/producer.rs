@@ -140,7 +140,10 @@ impl<T> DurableProducer<T> {
 
     /// Describes the topic's group and, if it is not online, what the producer is waiting for.
     pub fn explain(&self) -> GroupExplanation {
-        self.access.group().explain()
+        self.batcher
+            .writer
+            .codec
+            .explain(self.access.group().explain())
     }
 
     /// The name of the topic.

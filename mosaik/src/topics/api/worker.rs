@@ -203,7 +203,10 @@ impl<T> DurableWorker<T> {
 
     /// Describes the topic's group, and the worker's connection to its leader.
     pub fn explain(&self) -> String {
-        let group = self.intake.access.group().explain();
+        let group = self
+            .intake
+            .codec
+            .explain(self.intake.access.group().explain());
         match (&self.intake.ended, &self.intake.volatile) {
             (Some(why), _) => format!("{group}  the worker has ended: {why}\n"),
             (None, Some(volatile)) => format!("{group}{}", volatile.explain()),

@@ -7,8 +7,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     compact::VecMap,
     declare::{DatumEncoder, KeyOf, TopicDecl},
+    groups::GroupExplanation,
     rt,
-    schema::{FullSchema, Plan, Schema, Transcoder},
+    schema::{FullSchema, Plan, Schema, Transcoder, leaf},
     streams::Key,
     topics::state::block::Layout,
     wire,
@@ -38,11 +39,10 @@ impl Codec {
             )
         };
         let schema = declaration
-            .schema
-            .resolve("a durable topic")
+            .schema_of::<T>("a durable topic")
             .map_err(refused)?;
         let (encoder, key) = (
-            DatumEncoder::of::<T>(schema.is_stated()).map_err(refused)?,
+            DatumEncoder::of::<T>(Some(&schema)).map_err(refused)?,
             &declaration.options.key,
         );
         let (layout, mut plans) = (Layout::new(&schema, key.is_some())?, VecMap::new());
@@ -110,6 +110,12 @@ impl Codec {
         self.encoder.key(datum, Key::EMPTY).ok().flatten()
     }
 
+    /// Adds the codec to the explanation of the topic's group.
+    pub(crate) fn explain(&self, mut group: GroupExplanation) -> GroupExplanation {
+        group.note = self.encoder.is_json().then_some(leaf::EXPLAINED);
+        group
+    }
+
     pub(crate) fn knows(&self, layout: u64) -> bool {
         self.plans.contains_key(&layout)
     }
@@ -125,6 +131,7 @@ impl Codec {
             .ok_or("its schema is not known")?
             .as_ref()?;
         let decoded = rt::caught(|| match plan {
+            _ if self.encoder.is_json() => leaf::read_datum(payload),
             Some(plan) => plan.decode_datum(payload),
             None => wire::decode(payload).map_err(|error| error.to_string()),
         });

@@ -1,0 +1,40 @@
+//! Chooses between postcard and JSON for a datum, a request or an answer.
+
+use crate::schema::{Schema, SchemaError};
+
+/// The encoding of a topic's datums, or of a method's requests and answers. Both sides must choose alike.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Codec {
+    /// postcard, or JSON if the trace finds that the type needs a self-describing format.
+    #[default]
+    Automatic,
+    /// [JSON](crate::json), for a type of which postcard carries only some values.
+    Json,
+}
+
+impl Codec {
+    pub(crate) fn traced(
+        self,
+        trace: fn() -> Result<Schema, SchemaError>,
+    ) -> Result<Schema, SchemaError> {
+        match self {
+            Self::Automatic => Schema::or_json(trace()),
+            Self::Json => Ok(Schema::json(None)),
+        }
+    }
+
+    pub(crate) fn stated(
+        self,
+        name: &str,
+        version: &str,
+        check: fn() -> Result<(), SchemaError>,
+    ) -> Result<Schema, SchemaError> {
+        match (self, check()) {
+            (Self::Json, _) | (_, Err(SchemaError::NeedsJson { .. })) => {
+                Ok(Schema::json(Some(version)))
+            }
+            (_, checked) => checked.map(|()| Schema::stated(name, version)),
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Reads the text of a leaf, and checks that a written text is read back.
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{tree::Node, writer::to_text};
+use crate::{schema::reader::Reader, wire};
+
+/// [`rewrite`] for one type.
+pub(crate) type Rewrite = fn(&str) -> Result<String, String>;
+
+/// Reads a value through the deserializer that each declared type has already met in its trace.
+pub(crate) fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+    // Each `match` saves copies of the functions of `Result` for each type.
+    match Node::parse(text) {
+        Ok(node) => match Reader::read(&mut *node.source()) {
+            Ok(value) => Ok(value),
+            Err(error) => Err(error.into_text()),
+        },
+        Err(error) => Err(error),
+    }
+}
+
+/// Reads a datum that consists of one leaf.
+pub(crate) fn read_datum<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    match text_of(bytes) {
+        Ok(text) => read(text),
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether a `Result` that consists of one leaf is an `Err`.
+pub(crate) fn is_err(bytes: &[u8]) -> bool {
+    wire::decode::<&[u8]>(bytes).is_ok_and(|text| text.starts_with(br#"{"Err""#))
+}
+
+fn text_of(bytes: &[u8]) -> Result<&str, String> {
+    wire::decode(bytes).map_err(|error| error.to_string())
+}
+
+/// Reads a value, and writes it again.
+pub(crate) fn rewrite<T: Serialize + DeserializeOwned>(text: &str) -> Result<String, String> {
+    match read::<T>(text) {
+        Ok(value) => to_text(&value),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns `text` if readers get the value that it was written from.
+pub(crate) fn verified(text: String, rewrite: Rewrite) -> Result<String, String> {
+    let again = rewrite(&text).map_err(|why| format!("its JSON cannot be read back: {why}"))?;
+    // Equal maps and sets may list their entries in different orders.
+    let unordered = |text: &str| Node::parse(text)?.normalized(true);
+    if text == again || unordered(&text)? == unordered(&again)? {
+        return Ok(text);
+    }
+    Err(
+        "its JSON is read back as another value: make `Deserialize` undo what `Serialize` does"
+            .into(),
+    )
+}

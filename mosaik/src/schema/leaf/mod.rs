@@ -1,0 +1,18 @@
+//! The JSON leaf: a string in a postcard value, for types that need a self-describing format.
+//!
+//! A value means what serde_json makes of it, but no user's type meets serde_json. Any datum may fall back to JSON, so
+//! each would compile that crate's parser again. Also, serde_json rounds floats, and writes a NaN as `null`.
+
+mod codec;
+mod guess;
+mod source;
+mod tree;
+mod writer;
+
+pub(crate) use codec::{Rewrite, is_err, read, read_datum, rewrite, verified};
+pub(crate) use guess::{guess, guessed};
+pub(crate) use tree::{Node, PARSED, WRAPPED};
+pub(crate) use writer::{ToJson, to_text};
+
+/// The line of `explain()` for a topic whose datums are one leaf.
+pub(crate) const EXPLAINED: &str = "the datums travel as JSON, so no schema checks their fields";

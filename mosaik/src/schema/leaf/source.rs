@@ -1,0 +1,288 @@
+//! Supplies parsed JSON to a type, in the forms that serde_json accepts.
+
+use std::{borrow::Cow, slice, str::FromStr};
+
+use serde::de::Error as _;
+
+use super::tree::{self, Content, MAX_DEPTH, Node, RAW_NUMBER, RAW_VALUE, WRAPPED};
+use crate::schema::reader::{
+    Container, Empty, Form, Identifier, Layout, Mark, Member, ReadError, RustType, Source,
+};
+
+/// The most containers around a value. Options and newtypes consume no text, so the text does not bound them.
+const MAX_OPEN: usize = 4 * MAX_DEPTH;
+/// The longest excerpt of a value in an error, in characters.
+const MAX_EXCERPT: usize = 40;
+
+impl Node<'_> {
+    #[inline(never)]
+    pub(super) fn source<'de>(&'de self) -> Box<dyn Source<'de> + 'de> {
+        Box::new(Walk {
+            at: At::Value(self),
+            open: Vec::new(),
+        })
+    }
+}
+
+struct Walk<'de> {
+    at: At<'de>,
+    /// The unread members of the containers around the current position, outermost first.
+    open: Vec<Unread<'de>>,
+}
+
+#[derive(Clone, Copy)]
+enum At<'de> {
+    Value(&'de Node<'de>),
+    /// A string that may also stand for a number or a boolean.
+    Key(&'de str),
+    /// The content of a variant that is given only by its name.
+    Nothing,
+}
+
+enum Unread<'de> {
+    None,
+    Items(slice::Iter<'de, Node<'de>>),
+    Entries(slice::Iter<'de, (Cow<'de, str>, Node<'de>)>),
+    /// One entry, which hands the text of a value to the type with this name.
+    Verbatim {
+        name: &'static str,
+        text: &'de str,
+    },
+}
+
+impl<'de> Walk<'de> {
+    fn text(&self) -> &'de str {
+        match self.at {
+            At::Value(node) => node.text,
+            At::Key(key) => key,
+            At::Nothing => "nothing",
+        }
+    }
+
+    fn content(&self) -> Option<&'de Content<'de>> {
+        match self.at {
+            At::Value(node) => Some(&node.content),
+            At::Key(_) | At::Nothing => None,
+        }
+    }
+
+    fn string(&self) -> Option<&'de str> {
+        match (self.at, self.content()) {
+            (At::Key(key), _) => Some(key),
+            (_, Some(Content::String(text))) => Some(text),
+            _ => None,
+        }
+    }
+
+    fn is_null(&self) -> bool {
+        matches!(self.at, At::Value(node) if node.text == "null")
+    }
+
+    fn next_key(&self) -> Option<&'de str> {
+        match self.open.last()? {
+            Unread::Entries(entries) => entries.as_slice().first().map(|(key, _)| &**key),
+            Unread::Verbatim { name, .. } => Some(name),
+            Unread::None | Unread::Items(_) => None,
+        }
+    }
+
+    fn next_value(&mut self) -> Option<At<'de>> {
+        let unread = self.open.last_mut()?;
+        match unread {
+            Unread::None => None,
+            Unread::Items(items) => items.next().map(At::Value),
+            Unread::Entries(entries) => entries.next().map(|(_, value)| At::Value(value)),
+            &mut Unread::Verbatim { text, .. } => {
+                *unread = Unread::None;
+                Some(At::Key(text))
+            }
+        }
+    }
+
+    fn word<T: FromStr>(&self, wanted: &str) -> Result<T, ReadError> {
+        self.text().parse().map_err(|_| self.misfit(wanted))
+    }
+
+    /// The shell prints an integer beyond 64 bits in quotes, and takes its own output.
+    fn wide<T: FromStr>(&self, wanted: &str) -> Result<T, ReadError> {
+        let digits = self.string().unwrap_or(self.text());
+        digits.parse().map_err(|_| self.misfit(wanted))
+    }
+
+    fn float<T: FromStr + Copy + Into<f64>>(&self, wanted: &str) -> Result<T, ReadError> {
+        let float: T = self.word(wanted)?;
+        match f64::is_finite(float.into()) {
+            true => Ok(float),
+            false => Err(self.misfit(wanted)),
+        }
+    }
+
+    fn misfit(&self, wanted: &str) -> ReadError {
+        ReadError::custom(format_args!(
+            "expected `{wanted}`, and found {:.MAX_EXCERPT$}",
+            self.text()
+        ))
+    }
+}
+
+macro_rules! words {
+    ($($read:ident -> $value:ty = $parse:ident;)+) => {$(
+        fn $read(&mut self, rust_name: &'static str) -> Result<$value, ReadError> {
+            self.$parse(rust_name)
+        }
+    )+};
+}
+
+impl<'de> Source<'de> for Walk<'de> {
+    words! {
+        read_bool -> bool = word;
+        read_i8 -> i8 = word;
+        read_i16 -> i16 = word;
+        read_i32 -> i32 = word;
+        read_i64 -> i64 = word;
+        read_i128 -> i128 = wide;
+        read_u8 -> u8 = word;
+        read_u16 -> u16 = word;
+        read_u32 -> u32 = word;
+        read_u64 -> u64 = word;
+        read_u128 -> u128 = wide;
+        read_f32 -> f32 = float;
+        read_f64 -> f64 = float;
+    }
+
+    fn read_char(&mut self, rust_name: &'static str) -> Result<char, ReadError> {
+        self.read_str(rust_name)?
+            .parse()
+            .map_err(|_| self.misfit(rust_name))
+    }
+
+    fn read_str(&mut self, rust_name: &'static str) -> Result<&'de str, ReadError> {
+        self.string().ok_or_else(|| self.misfit(rust_name))
+    }
+
+    fn read_bytes(&mut self, rust_name: &'static str) -> Result<&'de [u8], ReadError> {
+        let Some(Content::Array(items, kept)) = self.content() else {
+            return self.read_str(rust_name).map(str::as_bytes);
+        };
+        let bytes: Result<Box<[u8]>, _> =
+            items.iter().map(|item| item.text.parse::<u8>()).collect();
+        let bytes = bytes.map_err(|_| self.misfit(rust_name))?;
+        Ok(&kept.get_or_init(|| bytes)[..])
+    }
+
+    fn read_empty(&mut self, empty: Empty, rust_name: &'static str) -> Result<(), ReadError> {
+        match matches!(empty, Empty::Ignored) || self.is_null() {
+            true => Ok(()),
+            false => Err(self.misfit(rust_name)),
+        }
+    }
+
+    fn is_human_readable(&self) -> bool {
+        true
+    }
+
+    fn form(&self) -> Form {
+        let text = self.text();
+        match self.content() {
+            None | Some(Content::String(_)) => Form::Str,
+            Some(Content::Array(..)) => Form::Seq,
+            Some(Content::Object(_)) => Form::Map,
+            _ if self.is_null() => Form::Empty,
+            _ if text.parse::<bool>().is_ok() => Form::Bool,
+            _ if text.parse::<u64>().is_ok() => Form::U64,
+            // Only a float has a negative zero.
+            _ if text.parse::<i64>().is_ok_and(|number| number != 0) => Form::I64,
+            _ if tree::keeps_digits() && tree::float(text).is_none() => Form::Verbatim(RAW_NUMBER),
+            _ => Form::F64,
+        }
+    }
+
+    fn end_leaf(&mut self, _: bool) {}
+
+    fn begin(&mut self, container: &Container, ty: &RustType) -> Result<Layout, ReadError> {
+        use Container::{Enum, Map, Newtype, Struct, StructVariant};
+        if self.open.len() == MAX_OPEN {
+            return Err(ReadError::custom(tree::too_deep()));
+        }
+        let unread = match (*container, self.content()) {
+            (Container::Option, _) if self.is_null() => return Ok(Layout::Absent),
+            (Newtype(name @ (WRAPPED | RAW_VALUE | RAW_NUMBER)), Some(_)) => Unread::Verbatim {
+                name,
+                text: self.text(),
+            },
+            (Container::Option | Newtype(_) | Enum(..), _) => Unread::None,
+            (Map | Struct(..) | StructVariant(_), Some(Content::Object(entries))) => {
+                Unread::Entries(entries.iter())
+            }
+            (Map, _) => return Err(self.misfit(ty.name)),
+            (_, Some(Content::Array(items, _))) => Unread::Items(items.iter()),
+            _ => return Err(self.misfit(ty.name)),
+        };
+        let layout = match unread {
+            Unread::None | Unread::Items(_) => Layout::InOrder,
+            Unread::Entries(_) | Unread::Verbatim { .. } => Layout::ByName,
+        };
+        self.open.push(unread);
+        Ok(layout)
+    }
+
+    fn end(&mut self, _: &Container, error: Option<&ReadError>) -> Result<(), ReadError> {
+        let has_unread = self.next_value().is_some();
+        self.open.pop();
+        if has_unread && error.is_none() {
+            return Err(ReadError::custom(
+                "an array or an object has too many members",
+            ));
+        }
+        Ok(())
+    }
+
+    fn begin_member(&mut self, member: Member, _: &'static str) -> Result<bool, ReadError> {
+        let next = match member {
+            Member::Root | Member::Content => return Ok(!matches!(self.at, At::Nothing)),
+            Member::Key => self.next_key().map(At::Key),
+            Member::Value => self.next_value(),
+        };
+        self.at = next.unwrap_or(At::Nothing);
+        Ok(next.is_some())
+    }
+
+    fn end_member(&mut self, _: Member, _: Option<&ReadError>) -> Result<(), ReadError> {
+        Ok(())
+    }
+
+    fn no_member(&self) -> ReadError {
+        ReadError::custom("a variant or a key lacks its value")
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        None
+    }
+
+    fn field(&mut self) -> Result<Option<&str>, ReadError> {
+        Ok(self.next_key())
+    }
+
+    fn variant(&mut self) -> Result<Identifier<'_>, ReadError> {
+        if let Some(Content::Object(entries)) = self.content()
+            && let [(name, content)] = &entries[..]
+        {
+            self.at = At::Value(content);
+            return Ok(Identifier::Name(name));
+        }
+        let name = self.read_str("enum")?;
+        self.at = At::Nothing;
+        Ok(Identifier::Name(name))
+    }
+
+    fn identified(&mut self, _: Option<Mark>) -> Result<(), ReadError> {
+        Ok(())
+    }
+
+    fn unit_variant(&mut self) -> Result<(), ReadError> {
+        match self.at {
+            At::Nothing => Ok(()),
+            _ => self.read_empty(Empty::Unit, "null"),
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The [JSON leaves](super::leaf) of a schema, and the datums that are one such leaf.
+
+use super::{
+    Kind, Schema, SchemaError,
+    leaf::PARSED,
+    lengths::pairs,
+    model::{Body, Ref, Table, Type},
+};
+use crate::compact::VecSet;
+
+/// Stands for a place outside all structs and enums.
+const WHOLE: &str = "value";
+
+impl Schema {
+    /// The schema of a datum that travels as JSON. A version meets the same version only in that codec.
+    pub(crate) fn json(stated: Option<&str>) -> Self {
+        if let Some(version) = stated {
+            return Self::stated(PARSED, version);
+        }
+        let types = [Type::parsed_json(1), Type::Str];
+        Self::of_kind(Kind::Traced(Table::canonical(&types, Table::ROOT)))
+    }
+
+    /// Falls back to JSON if the trace has failed for want of a self-describing format.
+    pub(crate) fn or_json(traced: Result<Self, SchemaError>) -> Result<Self, SchemaError> {
+        match traced {
+            Err(SchemaError::NeedsJson { .. }) => Ok(Self::json(None)),
+            traced => traced,
+        }
+    }
+
+    /// Whether the whole datum travels as JSON.
+    pub(crate) fn is_json(&self) -> bool {
+        match &self.kind {
+            Kind::Traced(table) => table.get(Table::ROOT).name() == Some(PARSED),
+            Kind::Stated { name, .. } => name == PARSED,
+        }
+    }
+
+    /// The fields and variants that hold a leaf.
+    pub(crate) fn json_places(&self) -> Vec<String> {
+        self.places(Type::is_json)
+    }
+
+    /// A field with `#[serde(with = "mosaik::json")]`.
+    pub(crate) fn parsed_json_place(&self) -> Option<String> {
+        self.places(|ty| ty.name() == Some(PARSED)).pop()
+    }
+
+    /// The places that hold a string here, and a leaf in `next`.
+    pub(super) fn strings_turned_json(&self, next: &Self) -> Vec<String> {
+        let (Some(old), Some(new)) = (self.with_closed_leaves(), next.with_closed_leaves()) else {
+            return Vec::new();
+        };
+        pairs(&old, &new)
+            .filter(|(_, before, after)| **before == Type::Str && after.is_json())
+            .map(|(member, ..)| member.unwrap_or_else(|| WHOLE.into()))
+            .collect()
+    }
+
+    /// The table in which no walk finds the string inside a leaf.
+    fn with_closed_leaves(&self) -> Option<Table> {
+        let Kind::Traced(table) = self.with_aliases().kind else {
+            return None;
+        };
+        let mut types: Vec<_> = table.iter().cloned().collect();
+        for ty in types.iter_mut().filter(|ty| ty.is_json()) {
+            if let Type::Struct { body, .. } = ty {
+                *body = Body::Unit;
+            }
+        }
+        Some(Table::canonical(&types, Table::ROOT))
+    }
+
+    fn places(&self, is_wanted: fn(&Type) -> bool) -> Vec<String> {
+        let Kind::Traced(table) = self.with_aliases().kind else {
+            return Vec::new();
+        };
+        let mut places = Vec::new();
+        let mut search = |owner: &str, body: &Body| {
+            for (index, ty) in body.types().enumerate() {
+                if holds(&table, ty, is_wanted) {
+                    places.push(match body {
+                        Body::Struct(fields) => format!("{owner}.{}", fields[index].name),
+                        _ => owner.to_owned(),
+                    });
+                }
+            }
+        };
+        search(WHOLE, &Body::NewType(Table::ROOT));
+        for ty in table.iter() {
+            match ty {
+                Type::Struct { name, body } => search(name, body),
+                Type::Enum { name, variants } => {
+                    for variant in variants {
+                        search(&format!("{name}::{}", variant.name), &variant.body);
+                    }
+                }
+                _ => {}
+            }
+        }
+        places
+    }
+}
+
+/// Whether a wanted type is at `start`, or inside its options, collections and tuples.
+fn holds(table: &Table, start: Ref, is_wanted: fn(&Type) -> bool) -> bool {
+    let mut seen = VecSet::new();
+    let mut unseen = vec![start];
+    while let Some(at) = unseen.pop() {
+        let ty = table.get(at);
+        if is_wanted(ty) {
+            return true;
+        }
+        if ty.name().is_none() && seen.insert(at) {
+            ty.clone().for_each_ref(|inner| unseen.push(*inner));
+        }
+    }
+    false
+}

@@ -1,0 +1,63 @@
+//! Names the part of a type that needs a self-describing format, and the type to wrap.
+
+/// Crates whose types only contain the types of a user.
+const CONTAINERS: [&str; 4] = ["core", "alloc", "std", "mosaik"];
+
+/// A member around the place at which a trace has failed.
+pub(super) struct FailedMember {
+    pub(super) rust_name: &'static str,
+    /// The Rust name of the type that has the member.
+    pub(super) owner: &'static str,
+    /// The label of a named field.
+    pub(super) label: Option<String>,
+}
+
+/// Describes the failure and its remedy. `path` begins with the innermost member.
+pub(super) fn describe(path: &[FailedMember]) -> String {
+    const NEED: &str = "needs a self-describing format";
+    let named = || {
+        path.iter()
+            .map(|member| member.rust_name)
+            .filter(|name| !is_derived(name))
+    };
+    // A user cannot edit the fields of another crate's type.
+    let own_crate = path.iter().rev().find_map(|member| crate_of(member.owner));
+    let field = path.iter().find_map(|member| {
+        let label = member.label.as_ref()?;
+        (own_crate.is_some() && crate_of(member.owner) == own_crate).then_some((label, member))
+    });
+    let (subject, wrapped) = match field {
+        // The attribute `with` of a field would not take the wrapper.
+        Some((label, member)) if is_derived(member.rust_name) => (label.as_str(), member.owner),
+        Some((label, member)) => (label.as_str(), member.rust_name),
+        None => {
+            let outermost = named().rfind(|name| crate_of(name).is_some());
+            ("it", outermost.or(named().next()).unwrap_or("T"))
+        }
+    };
+    let wrapped = without_paths(wrapped);
+    format!(
+        "{subject} {NEED}; write `mosaik::json::Json<{wrapped}>` in place of `{wrapped}`, or wrap a type around it in that way"
+    )
+}
+
+/// Whether serde's derive has made the type.
+fn is_derived(rust_name: &str) -> bool {
+    rust_name.contains("::__")
+}
+
+/// Returns `None` for tuples, arrays and other containers.
+fn crate_of(rust_name: &str) -> Option<&str> {
+    let (name, _) = rust_name.split_once("::")?;
+    (name.chars().all(is_in_name) && !CONTAINERS.contains(&name)).then_some(name)
+}
+
+fn without_paths(rust_name: &str) -> String {
+    let paths =
+        rust_name.split_inclusive(|letter: char| !is_in_name(letter) && !":{}".contains(letter));
+    paths.filter_map(|path| path.rsplit("::").next()).collect()
+}
+
+fn is_in_name(letter: char) -> bool {
+    letter.is_alphanumeric() || letter == '_'
+}
