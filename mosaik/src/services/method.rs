@@ -2,7 +2,12 @@
 //!
 //! Large values are encoded and decoded on the blocking pool, because a long poll can keep tokio from reading any socket.
 
-use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    marker::PhantomData,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
@@ -245,8 +250,8 @@ impl Declaration {
     /// Declares a client with the types that a server has described. Its values stay encoded.
     pub(super) fn fetched(signature: Signature, reads: Schema) -> Result<Self, String> {
         // A name must be static, so each name that is called is leaked once.
-        static NAMES: std::sync::Mutex<Vec<&str>> = std::sync::Mutex::new(Vec::new());
-        let mut names = crate::rt::lock(&NAMES);
+        static NAMES: Mutex<Vec<&str>> = Mutex::new(Vec::new());
+        let mut names = rt::lock(&NAMES);
         let known = names.iter().position(|name| *name == signature.name);
         let index = known.unwrap_or_else(|| {
             names.push(signature.name.clone().leak());

@@ -13,7 +13,9 @@ use std::{
 use futures::{Stream, future::join_all, stream};
 use mosaik::{
     Ctx, Network, SecretKey,
-    collections::{self, Cell, Counter, Lock, Map, Once, PriorityQueue, Set, SortedMap},
+    collections::{
+        self, Cell, Counter, End, Limit, Lock, Map, Once, PriorityQueue, Set, SortedMap,
+    },
     services::{Caller, Method},
     tickets::{Algorithm, Jwt, JwtIssuer},
 };
@@ -249,7 +251,11 @@ async fn put_and_remove_write_every_kind() {
             ("put eu.shop.nightly 1", 1, "held by a program"),
         ])
         .await;
-    within(shop.jobs.set_limit(LIMIT)).await.unwrap();
+    let limit = Limit {
+        len: 1,
+        evict: End::Min,
+    };
+    within(shop.jobs.set_limit(Some(limit))).await.unwrap();
     shell
         .check(&[
             ("put eu.shop.log 0 6", 0, ""),

@@ -3,7 +3,7 @@
 use std::{net::Ipv4Addr, num::NonZeroU32, time::Duration};
 
 use mosaik::{
-    Ctx,
+    Ctx, Topic as _,
     collections::Map,
     dynamic::{Client, Error, ErrorKind, Input},
     services::{Metadata, Outcome},

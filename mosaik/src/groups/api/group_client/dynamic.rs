@@ -82,7 +82,8 @@ impl DynamicClient {
         let mut status = self.caller.shared.status().subscribe();
         let is_settled = |it: &GroupStatus| matches!(it.phase, Phase::Client(member) if it.leader == Some(member));
         // A client that cannot reach the leader stays with its member too.
-        drop(rt::timeout(SETTLE, status.wait_for(is_settled).map(drop)).await);
+        let settled = status.wait_for(is_settled).map(drop).boxed();
+        drop(rt::timeout(SETTLE, settled).await);
     }
 
     pub(crate) async fn command(
