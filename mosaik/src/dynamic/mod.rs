@@ -25,6 +25,7 @@
 //! # What is checked
 //! JSON that does not fit the schema is not sent. A type may reject more values than its schema does, so a node
 //! with that type decodes each value before it takes effect. That node is the leader, the server, a storing node or a consumer.
+//! A [`Json`](crate::json::Json) accepts any JSON, and reports a misfit when it is read.
 //!
 //! Each [`Error`] has a [kind](ErrorKind), and says whether the operation [may have run](Error::outcome).
 

@@ -198,3 +198,33 @@ fn rejected_item_enters_no_store() {
         }
     });
 }
+
+#[mosaik::stream(name = "tagged probes", retain = "1h", founders = 1, join = tag("probes"))]
+#[serde(tag = "kind")]
+enum TaggedProbe {
+    Ping { size: u8 },
+}
+
+#[test]
+fn datum_that_travels_as_json_is_checked() {
+    simulate(1, 2, async |fleet| {
+        let node = fleet.nodes[0].clone();
+        let mut live = node.streams().topic::<TaggedProbe>("pings").consume();
+        let joining = async move { TaggedProbe::topic_builder(&node).join() };
+        let member = fleet.hosts[0].run(joining).await.unwrap();
+        within(member.when().online()).await;
+        let client = Client::new(&fleet.nodes[1]);
+        let [good, bad] =
+            ["Ping", "Pong"].map(|kind| Input::from(json!({ "kind": kind, "size": 1 })));
+        let durable = found(|| client.durable_publisher("tagged probes")).await;
+        fails(ErrorKind::Rejected, durable.send(&bad)).await;
+        assert_eq!(ok(durable.send(&good)).await.offset(), 1);
+        let volatile = found(|| client.publisher("pings")).await;
+        fails(ErrorKind::Rejected, volatile.send(&bad)).await;
+        ok(volatile.send(&good)).await;
+        assert!(matches!(
+            ok(live.recv()).await,
+            TaggedProbe::Ping { size: 1 }
+        ));
+    });
+}
