@@ -3,7 +3,6 @@
 use std::{
     path::PathBuf,
     sync::atomic::{AtomicU64, Ordering},
-    time::Duration,
 };
 
 use mosaik::{
@@ -346,11 +345,16 @@ fn power_cut_at_each_step_leaves_all_keys_or_none() {
 
 #[test]
 fn contradicted_log_is_kept() {
-    /// A member stores its digests within this time.
-    const DIGESTS: Duration = Duration::from_secs(30);
     with_fleet(1, async |fleet| {
-        Till::join(&fleet.nodes[0]).charge().await.unwrap();
-        fleet.world.sleep(DIGESTS).await;
+        let till = Till::join(&fleet.nodes[0]);
+        till.charge().await.unwrap();
+        // The comparison makes the member store a digest, which reaches the disk before the next command.
+        fleet.nodes[0]
+            .groups()
+            .verify("dropped till", None)
+            .await
+            .unwrap();
+        till.charge().await.unwrap();
         drop_all(fleet, 1).await;
         FEE.fetch_add(1, Ordering::Relaxed);
         Till::join(&fleet.nodes[0]);
