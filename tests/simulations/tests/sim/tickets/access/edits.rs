@@ -42,6 +42,15 @@ async fn wipe(fleet: &Fleet, at: usize) {
     fleet.hosts[at].disk().wipe();
 }
 
+#[track_caller]
+fn check_unready(node: &Network, reason: &str) {
+    let health = node.health();
+    assert!(
+        !health.is_ready && health.to_string().contains(reason),
+        "{health}"
+    );
+}
+
 /// The voters of a counter.
 struct Counters {
     fleet: Fleet,
@@ -204,11 +213,7 @@ fn refused_writer_founds_only_once_holder_is_gone() {
             let edited = node(world, "user member").await;
             let member = edit(counts(&edited)).join();
             assert!(member.query(()).await.is_err(), "{reason}");
-            let health = edited.health();
-            assert!(
-                !health.is_ready && health.to_string().contains(reason),
-                "{health}"
-            );
+            check_unready(&edited, reason);
             holders[0].shutdown().await;
             within(member.when().online()).await;
             edited.shutdown().await;
@@ -223,13 +228,19 @@ fn writer_without_key_awaits_restart_of_holder() {
         let holder = counts(&fleet.nodes[0]).key("old").join();
         holder.execute(5).await.unwrap();
         let open = counts(&fleet.nodes[1]).join();
-        check_refused(open.execute(1).await, "keys differ");
+        let check_waits = async || {
+            open.execute(1).await.unwrap_err();
+            check_unready(&fleet.nodes[1], "keys differ");
+        };
+        check_waits().await;
         fleet.nodes[0].shutdown().await;
-        check_refused(open.execute(1).await, "a minute to return");
+        check_waits().await;
+        let explanation = open.explain().to_string();
+        assert!(explanation.contains("a minute to return"), "{explanation}");
         let restarted = fleet.restart(0).await;
         let holder = counts(&restarted).key("old").join();
         assert_eq!(holder.query(()).await.unwrap(), 5);
-        check_refused(open.execute(1).await, "keys differ");
+        check_waits().await;
         restarted.shutdown().await;
         Wait::at_most(Duration::from_secs(90))
             .every_millis(200)
@@ -244,8 +255,8 @@ fn unfit_types_found_once_holder_is_gone() {
         let (holders, _members) = voters(world, &[""], counts).await;
         let edited = node(world, "").await;
         let member: Group<Ledger> = edited.groups().join("counts");
-        check_refused(member.query(String::new()).await, "debug and release");
-        assert!(!edited.health().is_ready);
+        member.query(String::new()).await.unwrap_err();
+        check_unready(&edited, "debug and release");
         holders[0].shutdown().await;
         within(member.when().online()).await;
     });
