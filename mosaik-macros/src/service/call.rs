@@ -11,8 +11,8 @@ use syn::{
     visit_mut::VisitMut as _,
 };
 
-use super::options::CallOptions;
-use crate::common::replace_self::ReplaceSelf;
+use super::options::{CallOptions, OF_CALL};
+use crate::common::{arguments::without_bare_texts, replace_self::ReplaceSelf};
 
 /// A method that other nodes can call.
 pub(super) struct Call {
@@ -52,11 +52,15 @@ impl Call {
         vis: Visibility,
         signature: &mut Signature,
         own: Option<&Type>,
+        errors: &mut Vec<Error>,
     ) -> Option<syn::Result<Self>> {
-        let marks: Vec<_> = attrs
+        let mut marks: Vec<_> = attrs
             .extract_if(.., |it| it.path().is_ident("call"))
             .collect();
-        let mark = marks.first()?;
+        // The call remains after this slip, so its callers cause no more errors.
+        if let Meta::List(list) = &mut marks.first_mut()?.meta {
+            list.tokens = without_bare_texts(list.tokens.clone(), OF_CALL, errors);
+        }
         let declared = signature.clone();
         for input in &mut signature.inputs {
             if let FnArg::Typed(typed) = input {
@@ -71,7 +75,7 @@ impl Call {
         }
         let is_kept = |it: &&Attribute| it.path().is_ident("doc") || it.path().is_ident("cfg");
         let attrs = attrs.iter().filter(is_kept).cloned().collect();
-        Some(Self::parse(mark, attrs, vis, declared, own))
+        Some(Self::parse(&marks[0], attrs, vis, declared, own))
     }
 
     pub(super) fn arguments(&self) -> impl Iterator<Item = &Argument> {

@@ -173,7 +173,7 @@ fn calls<'a>(
             // A second method with this name would cause a second error.
             signature.ident = quote::format_ident!("_{name}");
         }
-        let Some(parsed) = Call::take(attrs, vis, signature, own) else {
+        let Some(parsed) = Call::take(attrs, vis, signature, own, errors) else {
             unmarked.push(&*signature);
             continue;
         };

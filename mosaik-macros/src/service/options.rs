@@ -63,7 +63,7 @@ const OF_SERVICE: Names<'static> = Names {
          `value.serve(&network).detach()`",
     )],
 };
-const OF_CALL: Names<'static> = Names {
+pub(super) const OF_CALL: Names<'static> = Names {
     valid: CALL,
     elsewhere: (SERVICE, "`#[mosaik::service(…)]`"),
     repeated: &[],
