@@ -799,7 +799,10 @@ pub(super) fn encoder(rules: Arc<Rules>, taken: Result<Box<dyn DynImage>, String
         match encoded.map_err(|message| panicked(&message))? {
             Ok(()) => Ok(()),
             Err(error) => Err(sink.error.unwrap_or_else(|| {
-                Unencodable::state(format!("the state cannot be encoded: {error}"))
+                Unencodable::state(format!(
+                    "the state cannot be encoded: {error}; if a part is meant for JSON, wrap it as \
+                     `mosaik::json::Json<T>`"
+                ))
             })),
         }
     })
