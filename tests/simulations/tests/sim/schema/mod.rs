@@ -3,4 +3,5 @@
 mod changed_types;
 mod foreign_types;
 mod hidden_changes;
+mod random_values;
 mod saved;
