@@ -142,6 +142,8 @@ mod book {
     mod performance {}
     #[doc = include_str!("../../book/src/changing-types.md")]
     mod changing_types {}
+    #[doc = include_str!("../../book/src/types.md")]
+    mod types {}
     #[doc = include_str!("../../book/src/editing.md")]
     mod editing {}
     #[doc = include_str!("../../book/src/installation.md")]

@@ -1,0 +1,84 @@
+//! The shapes that released versions carry keep their fingerprints and bytes.
+
+use std::{any::type_name, sync::LazyLock};
+
+use futures::future::LocalBoxFuture;
+use mosaik::Network;
+use mosaik_tests::{Simulation, simulated};
+
+use crate::shapes::*;
+
+type Line = fn(&Network) -> LocalBoxFuture<'_, String>;
+
+const LINES: [Line; 28] = [
+    line::<Primitives>,
+    line::<Balances>,
+    line::<CompatEnvelope>,
+    line::<Header>,
+    line::<CompatHeader>,
+    line::<Withdrawal>,
+    line::<Quantity>,
+    line::<PriceText>,
+    line::<Chrono>,
+    line::<ChronoNanos>,
+    line::<Time>,
+    line::<Rfc3339>,
+    line::<Jiff>,
+    line::<Zoned>,
+    line::<JiffDuration>,
+    line::<Humantime>,
+    line::<DynamicText>,
+    line::<TaggedText>,
+    line::<Containers>,
+    line::<Protobuf>,
+    line::<CamelCase>,
+    line::<Renamed>,
+    line::<CheckedPair>,
+    line::<ParsedSide>,
+    line::<ChainId>,
+    line::<Displayed>,
+    line::<Base64>,
+    line::<DefaultOnNull>,
+];
+
+/// For each shape: its name, its fingerprint if it has one, and a hash of its encoded values.
+pub(crate) static ENCODINGS: LazyLock<String> = LazyLock::new(|| {
+    Simulation::DEFAULT.hosts(1).run(async |world| {
+        let node = simulated(world, &world.hosts()[0]).await;
+        let mut text = String::new();
+        for line in LINES {
+            text += &line(&node).await;
+        }
+        text
+    })
+});
+
+#[test]
+fn bytes_and_fingerprints_stay() {
+    let found = &*ENCODINGS;
+    assert!(found == include_str!("released.txt"), "found:\n{found}");
+}
+
+fn line<T: Shape>(node: &Network) -> LocalBoxFuture<'_, String> {
+    Box::pin(async move {
+        let name = type_name::<T>().rsplit(':').next().unwrap();
+        let topic = node.streams().topic::<T>(name);
+        let producer = topic.produce();
+        let mut consumer = node.streams().topic::<bytes::Bytes>(name).consume_raw();
+        consumer.when().subscribed().await;
+        let mut hasher = blake3::Hasher::new();
+        for value in (0..8).flat_map(T::values) {
+            producer.send(value).await.expect(name);
+            hasher.update(&consumer.recv().await.unwrap());
+        }
+        let described = node.streams().describe(node.local().id(), name).await;
+        let fingerprint = match described.unwrap().schema {
+            Some(schema) => schema.fingerprint().to_string(),
+            None => "none".into(),
+        };
+        format!(
+            "{name} {fingerprint} {:.16}\n",
+            hasher.finalize().to_hex().as_str()
+        )
+    })
+}
