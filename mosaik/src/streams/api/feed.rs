@@ -8,8 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::streams::Streams;
 use crate::{
-    declare::Codec,
-    declare::TopicOptions,
+    declare::{Codec, TopicOptions},
     rt,
     streams::{
         node::ProducerGuard,

@@ -1,8 +1,0 @@
-#[mosaik::stream]
-struct Price {
-    symbol: String,
-    #[serde(flatten)]
-    rest: std::collections::BTreeMap<String, u64>,
-}
-
-fn main() {}

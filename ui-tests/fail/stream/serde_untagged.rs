@@ -1,8 +1,0 @@
-#[mosaik::stream]
-#[serde(untagged)]
-enum Price {
-    Cents(u64),
-    Text(String),
-}
-
-fn main() {}
