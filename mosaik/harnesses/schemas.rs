@@ -9,7 +9,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{encode, harness};
 use crate::{
-    schema::{Dropped, FullSchema, Lengths, Schema, Transcoder},
+    schema::{
+        Dropped, FullSchema, Lengths, Schema, Transcoder,
+        leaf::{self, Node},
+    },
     wire,
 };
 
@@ -88,6 +91,20 @@ fn schema(bytes: &[u8]) -> Option<()> {
 }
 
 // A table of lengths is encoded like a traced schema without its first byte.
+harness!("json", json_leaf, || {
+    vec![br#"{"id":1,"b":[-0.5e3,null,true,{}],"a":"\u00e9\"]"}"#.to_vec()]
+});
+
+fn json_leaf(bytes: &[u8]) -> Option<()> {
+    let text = str::from_utf8(bytes).ok()?;
+    drop(leaf::read::<Old>(text));
+    drop(leaf::read::<serde_json::Value>(text));
+    let node = Node::parse(text).ok()?;
+    let sorted = node.sorted().ok()?;
+    assert_eq!(Node::parse(&sorted).unwrap().to_value(), node.to_value());
+    Some(())
+}
+
 harness!("schemas", lengths, || {
     let [old, new] = [&OLD, &NEW].map(|full| full.schema.encode().split_off(1));
     vec![[encode(&old), new].concat()]

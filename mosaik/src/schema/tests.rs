@@ -183,7 +183,7 @@ fn untraceable_type_error_names_remedy() {
         let error = Schema::trace::<T>().expect_err("the type cannot be traced");
         assert_eq!(error.forbids_carrying(), self_describing, "{error}");
         let remedy = match self_describing {
-            true => "`String` of JSON",
+            true => "mosaik::json::Json<",
             false => "schema = \"v1\"",
         };
         assert!(error.to_string().contains(remedy), "{error}");
@@ -226,8 +226,11 @@ fn map_only_type_is_rejected() {
     fn check<T: DeserializeOwned>() {
         let error =
             Schema::check_stated(Readable::of::<T>()).expect_err("postcard has no such map");
-        assert!(error.to_string().contains("`String` of JSON"), "{error}");
-        assert_eq!(Schema::trace::<T>(), Err(error));
+        assert!(error.to_string().contains("mosaik::json::Json<"), "{error}");
+        assert!(matches!(
+            Schema::trace::<T>(),
+            Err(SchemaError::SelfDescribing { .. })
+        ));
     }
     check::<RawValue>();
     check::<(String, Option<Box<RawValue>>)>();

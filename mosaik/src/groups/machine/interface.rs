@@ -789,7 +789,7 @@ mod tests {
         let [interface, _] = &mut versions;
         interface.command::<(Whatever,), ()>("set");
         let fault = interface.fingerprint().unwrap_err().to_string();
-        assert!(fault.contains("`String` of JSON"), "{fault}");
+        assert!(fault.contains("mosaik::json::Json<"), "{fault}");
         let state = Interface::of::<Whatever>(SchemaSource::Stated("1"));
         assert!(state.fingerprint().is_err());
     }

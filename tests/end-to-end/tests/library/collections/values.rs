@@ -57,7 +57,7 @@ async fn unsupported_value_type_is_refused_with_hint() {
     let error = within(map.insert(1, 2.into())).await.unwrap_err();
     assert!(matches!(error, GroupError::Refused(_)), "{error}");
     for text in [error.to_string(), map.explain().to_string()] {
-        assert!(text.contains("`String` of JSON"), "{text}");
+        assert!(text.contains("mosaik::json::Json<"), "{text}");
     }
     let texts = Set::<String>::writer(&network, "texts");
     within(texts.when().online()).await;

@@ -543,7 +543,7 @@ async fn unsupported_type_is_refused_with_hint() {
     let error = within(group.put("a".into())).await.unwrap_err();
     assert!(matches!(error, GroupError::Refused(_)), "{error}");
     for text in [error.to_string(), group.explain().to_string()] {
-        assert!(text.contains("`String` of JSON"), "{text}");
+        assert!(text.contains("mosaik::json::Json<"), "{text}");
     }
 }
 

@@ -215,7 +215,13 @@ async fn both_sides_need_the_ticket() {
 async fn invalid_declarations_are_refused_with_their_reason() {
     let node = node(&unique("invalid"), &[]).await;
     let services = node.services();
-    let serving = services.serve("json", async |it: serde_json::Value| it);
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Uneven {
+        #[serde(skip_deserializing)]
+        size: u8,
+        side: u8,
+    }
+    let serving = services.serve("uneven", async |request: Uneven| request);
     assert!(
         serving
             .explain()
@@ -223,9 +229,9 @@ async fn invalid_declarations_are_refused_with_their_reason() {
             .unwrap()
             .contains("a type of `call` cannot be used")
     );
-    let json = services.client::<serde_json::Value, ()>("json");
+    let uneven = services.client::<Uneven, ()>("uneven");
     assert_eq!(
-        failure(json.call(1.into()).await),
+        failure(uneven.call(Uneven { size: 1, side: 1 }).await),
         (Outcome::DidNotRun, Cause::Misdeclared)
     );
     assert!(!services.serve("", async |()| ()).is_online());

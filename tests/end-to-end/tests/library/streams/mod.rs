@@ -415,7 +415,7 @@ async fn serialize_error_names_cause_topic_and_type() {
 }
 
 #[tokio::test]
-async fn self_describing_type_is_refused_with_hint() {
+async fn stated_dynamic_type_travels_as_json() {
     #[mosaik::stream(name = "test.dynamic", schema = "v1")]
     #[derive(Debug)]
     struct Dynamic {
@@ -423,23 +423,13 @@ async fn self_describing_type_is_refused_with_hint() {
     }
 
     let network = node(&unique("dynamic"), &[]).await;
-    let has_hint = |why: &str| why.contains("`String` of JSON");
     let producer = Dynamic::producer(&network);
-    let sent = producer.send(Dynamic { body: None });
-    let error = within(sent).await.unwrap_err();
-    let is_refused = matches!(&error, SendError::Refused(why) if has_hint(why));
-    assert!(is_refused, "{error}");
-    let error = within(Dynamic::consumer(&network).recv())
+    let mut consumer = Dynamic::consumer(&network);
+    let body = Some(serde_json::json!({ "size": 1 }));
+    within(producer.send(Dynamic { body: body.clone() }))
         .await
-        .unwrap_err();
-    let is_refused = matches!(&error, RecvError::Refused(why) if has_hint(why));
-    assert!(is_refused, "{error}");
-    let values = network.streams().topic::<serde_json::Value>("test.value");
-    let error = within(values.produce().send(1.into())).await.unwrap_err();
-    let is_refused = matches!(&error, SendError::Refused(why) if has_hint(why));
-    assert!(is_refused, "{error}");
-    let explained = network.explain().to_string();
-    assert!(has_hint(&explained), "{explained}");
+        .unwrap();
+    assert_eq!(within(consumer.recv()).await.unwrap().body, body);
 }
 
 #[tokio::test]

@@ -136,13 +136,11 @@ fn decimal_refusal_names_field_and_remedy() {
     struct Quote {
         price: Option<Decimal>,
     }
-    for error in [Schema::trace::<Quote>(), Schema::trace::<(Moment, Quote)>()] {
-        let error = error.unwrap_err().to_string();
-        assert!(
-            error.contains("`Quote.price`") && error.contains("rust_decimal::serde::str"),
-            "{error}"
-        );
-    }
+    let error = Schema::trace::<(Moment, Quote)>().unwrap_err().to_string();
+    assert!(
+        error.contains("`Quote.price`") && error.contains("Json<Option<Decimal>>"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -4,4 +4,5 @@ mod changed_types;
 mod foreign_types;
 mod hidden_changes;
 mod random_values;
+mod json;
 mod saved;

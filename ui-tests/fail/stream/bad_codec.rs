@@ -1,0 +1,4 @@
+#[mosaik::stream(codec = "json")]
+struct Price(u64);
+
+fn main() {}
