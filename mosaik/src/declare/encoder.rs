@@ -18,7 +18,7 @@ use crate::{
         Effort, Schema, SchemaError, Writable,
         leaf::{self, Rewrite, ToJson},
     },
-    wire::{self, EncodeError, ReadBack, Rules, Unwritable},
+    wire::{self, Encodable, EncodeError, ReadBack, Rules, Unwritable},
 };
 
 const USE_JSON: &str =
@@ -135,18 +135,24 @@ impl DatumEncoder {
         datum: &T,
         out: &mut Vec<u8>,
     ) -> Result<(), EncodeError> {
-        if self.is_json {
-            return self.write_json(datum, out);
+        if self.is_json || self.read_back.is_some() {
+            return self.write_verified(datum, out);
         }
-        let start = out.len();
-        let written = match (wire::write(datum, &self.rules, out), self.read_back) {
-            (Ok(()), Some(read_back)) => read_back(&out[start..], &self.rules),
-            (written, _) => written,
-        };
-        match written {
+        match wire::write(datum, &self.rules, out) {
             Ok(()) => Ok(()),
             Err(error) => Err(self.with_remedy(error, datum)),
         }
+    }
+
+    fn write_verified(&self, datum: &dyn Datum, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        // JSON has its own check.
+        let Some(read_back) = self.read_back else {
+            return self.write_json(datum, out);
+        };
+        let start = out.len();
+        wire::write_erased(datum, &self.rules, out)
+            .and_then(|()| read_back(&out[start..], &self.rules))
+            .map_err(|error| self.with_remedy(error, datum))
     }
 
     fn write_json(&self, datum: &dyn ToJson, out: &mut Vec<u8>) -> Result<(), EncodeError> {
@@ -188,6 +194,11 @@ impl DatumEncoder {
         self.read_back.is_none_or(is_read_back).then_some(out.bytes)
     }
 }
+
+/// A datum whose type is erased, for either codec.
+trait Datum: Encodable + ToJson {}
+
+impl<T: Serialize> Datum for T {}
 
 /// A buffer with a limit on its length.
 struct Capped {

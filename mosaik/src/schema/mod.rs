@@ -39,7 +39,7 @@ pub(crate) use lengths::Lengths;
 use model::Table;
 use model::Type;
 use reader::TraceError;
-pub(crate) use reader::{Origin, Readable, Writable};
+pub(crate) use reader::{Origin, Read, ReadError, Readable, Reader, Source, Writable};
 pub use resolve::Resolver;
 pub(crate) use resolve::{Dropped, FullSchema, Losses, Plan, Transcoder, ValueChange};
 pub(crate) use trace::Effort;

@@ -408,11 +408,11 @@ impl Reading {
         let by_position = types.decode_by_position;
         let (is_large, reading) = (bytes.len() > LARGE, self.clone());
         let decode = move || match reading.plan {
-            _ if reading.is_json => by_name(None, &bytes),
+            _ if reading.is_json => leaf::read_datum_with(&bytes, by_name),
             Some(plan) if reading.denies_unknown => plan
                 .check_unknown(&bytes, None)
-                .and_then(|()| by_name(Some(&*plan), &bytes)),
-            Some(plan) => by_name(Some(&*plan), &bytes),
+                .and_then(|()| plan.decode_with(&bytes, by_name)),
+            Some(plan) => plan.decode_with(&bytes, by_name),
             None => by_position(&bytes).map_err(|error| error.to_string()),
         };
         let decoded = if is_large {

@@ -12,7 +12,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::proto::frame::LARGE;
 use crate::{
     declare::{self, Codec, DatumEncoder},
-    schema::{Origin, Plan, Schema, SchemaError, leaf},
+    schema::{Origin, Plan, Read, ReadError, Reader, Schema, SchemaError, Source},
     wire::{self, DecodeError, EncodeError},
 };
 
@@ -69,7 +69,6 @@ fn wrong_type() -> ! {
     unreachable!("a value has the type that its method declares")
 }
 
-type DecodeByName = fn(Option<&Plan>, &[u8]) -> Result<Incoming, String>;
 type FindEncoder = fn(Option<&Schema>) -> Result<Arc<DatumEncoder>, SchemaError>;
 
 /// The functions of the type that one side of a method writes, and of the type that this side reads.
@@ -82,8 +81,8 @@ pub(super) struct Types {
     pub(super) read: Tracer,
     pub(super) read_name: fn() -> &'static str,
     pub(super) resolve: fn(&Schema, &Schema) -> Result<Plan, String>,
-    /// Without a plan, the value is JSON.
-    pub(super) decode_by_name: DecodeByName,
+    /// Reads by a plan, or from JSON.
+    pub(super) decode_by_name: Read<Incoming>,
     pub(super) decode_by_position: fn(&[u8]) -> Result<Incoming, DecodeError>,
 }
 
@@ -104,12 +103,8 @@ impl Types {
 }
 
 // A `match` saves the copy of `Result::map` for each type.
-fn decode_by_name<T: Message>(plan: Option<&Plan>, bytes: &[u8]) -> Result<Incoming, String> {
-    let decoded = match plan {
-        Some(plan) => plan.decode::<T>(bytes),
-        None => leaf::read_datum(bytes),
-    };
-    match decoded {
+fn decode_by_name<T: Message>(source: &mut dyn Source<'_>) -> Result<Incoming, ReadError> {
+    match Reader::read::<T>(source) {
         Ok(value) => Ok(Incoming::new(value)),
         Err(error) => Err(error),
     }

@@ -3,16 +3,23 @@
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{tree::Node, writer::to_text};
-use crate::{schema::reader::Reader, wire};
+use crate::{
+    schema::reader::{Read, Reader, Source},
+    wire,
+};
 
 /// [`rewrite`] for one type.
-pub(crate) type Rewrite = fn(&str) -> Result<String, String>;
+pub(crate) type Rewrite = fn(&mut dyn Source<'_>) -> Result<String, String>;
 
 /// Reads a value through the deserializer that each declared type has already met in its trace.
 pub(crate) fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+    read_with(text, |source| Reader::read(source))
+}
+
+fn read_with<T>(text: &str, read: Read<T>) -> Result<T, String> {
     // Each `match` saves copies of the functions of `Result` for each type.
     match Node::parse(text) {
-        Ok(node) => match Reader::read(&mut *node.source()) {
+        Ok(node) => match read(&mut *node.source()) {
             Ok(value) => Ok(value),
             Err(error) => Err(error.into_text()),
         },
@@ -22,8 +29,12 @@ pub(crate) fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
 
 /// Reads a datum that consists of one leaf.
 pub(crate) fn read_datum<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    read_datum_with(bytes, |source| Reader::read(source))
+}
+
+pub(crate) fn read_datum_with<T>(bytes: &[u8], read: Read<T>) -> Result<T, String> {
     match text_of(bytes) {
-        Ok(text) => read(text),
+        Ok(text) => read_with(text, read),
         Err(error) => Err(error),
     }
 }
@@ -38,16 +49,19 @@ fn text_of(bytes: &[u8]) -> Result<&str, String> {
 }
 
 /// Reads a value, and writes it again.
-pub(crate) fn rewrite<T: Serialize + DeserializeOwned>(text: &str) -> Result<String, String> {
-    match read::<T>(text) {
+pub(crate) fn rewrite<T: Serialize + DeserializeOwned>(
+    source: &mut dyn Source<'_>,
+) -> Result<String, String> {
+    match Reader::read::<T>(source) {
         Ok(value) => to_text(&value),
-        Err(error) => Err(error),
+        Err(error) => Err(error.into_text()),
     }
 }
 
 /// Returns `text` if readers get the value that it was written from.
 pub(crate) fn verified(text: String, rewrite: Rewrite) -> Result<String, String> {
-    let again = rewrite(&text).map_err(|why| format!("its JSON cannot be read back: {why}"))?;
+    let again = rewrite(&mut *Node::parse(&text)?.source());
+    let again = again.map_err(|why| format!("its JSON cannot be read back: {why}"))?;
     // Equal maps and sets may list their entries in different orders.
     let unordered = |text: &str| Node::parse(text)?.normalized(true);
     if text == again || unordered(&text)? == unordered(&again)? {

@@ -9,7 +9,7 @@ mod source;
 mod tree;
 mod writer;
 
-pub(crate) use codec::{Rewrite, is_err, read, read_datum, rewrite, verified};
+pub(crate) use codec::{Rewrite, is_err, read, read_datum, read_datum_with, rewrite, verified};
 pub(crate) use guess::{guess, guessed};
 pub(crate) use tree::{Node, PARSED, WRAPPED};
 pub(crate) use writer::{ToJson, to_text};

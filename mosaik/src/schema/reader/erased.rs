@@ -35,7 +35,7 @@ pub(crate) struct Origin {
 /// Passes a [`Writable`] to a function. Unlike that value, this pointer has no lifetime.
 type Lend = fn(&mut dyn FnMut(Writable<'_>));
 
-type Read<T> = fn(&mut dyn Source<'_>) -> Result<T, ReadError>;
+pub(crate) type Read<T> = fn(&mut dyn Source<'_>) -> Result<T, ReadError>;
 
 impl Readable {
     pub(crate) fn of<T: DeserializeOwned>() -> Self {

@@ -9,9 +9,11 @@ mod erased;
 mod error;
 mod source;
 
-pub(super) use deserializer::Reader;
-pub(crate) use erased::{Origin, Readable, Writable};
-pub(super) use error::{ReadError, TraceError, Wanted};
+pub(crate) use deserializer::Reader;
+pub(crate) use erased::{Origin, Read, Readable, Writable};
+pub(crate) use error::ReadError;
+pub(super) use error::{TraceError, Wanted};
+pub(crate) use source::Source;
 pub(super) use source::{
-    Container, Empty, Form, Identifier, Layout, Mark, Member, Names, RustType, Source,
+    Container, Empty, Form, Identifier, Layout, Mark, Member, Names, RustType,
 };

@@ -25,7 +25,7 @@ impl Plan {
         Reader::read(&mut Decoder::new(self, bytes)).map_err(ReadError::into_text)
     }
 
-    pub(super) fn decode_with<T>(
+    pub(crate) fn decode_with<T>(
         &self,
         bytes: &[u8],
         read: fn(&mut dyn Source<'_>) -> Result<T, ReadError>,

@@ -3,6 +3,6 @@
 mod changed_types;
 mod foreign_types;
 mod hidden_changes;
-mod random_values;
 mod json;
+mod random_values;
 mod saved;
