@@ -1,6 +1,8 @@
 //! Types that differ between nodes, or that serialize in unusual ways.
 
+mod accepted_values;
 mod changed_types;
+mod checked_types;
 mod foreign_types;
 mod hidden_changes;
 mod json;

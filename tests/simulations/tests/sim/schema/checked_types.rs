@@ -1,0 +1,241 @@
+//! Types that check or omit their values arrive equal, or are refused at the sender.
+
+use std::fmt::Debug;
+
+use mosaik::{
+    Network, ProgramSchemas,
+    collections::Map,
+    declare::{Resolver, Schema},
+    services::Method,
+};
+use mosaik_tests::simulate;
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned, de::Error as _};
+
+/// Samples serve the whole process, so each use has a number of its own.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+struct Only<const N: i64>(i64);
+
+impl<'de, const N: i64> Deserialize<'de> for Only<N> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        match i64::deserialize(from)? == N {
+            true => Ok(Self(N)),
+            false => Err(D::Error::custom("another number")),
+        }
+    }
+}
+
+/// Accepts only one combination of samples.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "RawMarket")]
+struct Market(String, String, char, f32);
+
+type RawMarket = (String, String, char, f32);
+
+impl TryFrom<RawMarket> for Market {
+    type Error = &'static str;
+
+    fn try_from((base, quote, side, tick): RawMarket) -> Result<Self, Self::Error> {
+        let is_listed = base == "thaler" && quote == "ducat" && side == 'q' && tick == 0.125;
+        is_listed
+            .then_some(Self(base, quote, side, tick))
+            .ok_or("no market")
+    }
+}
+
+#[mosaik::stream(samples("thaler", "ducat", 'q', 0.125, b"seal"))]
+struct SampledTick {
+    market: Market,
+}
+
+#[mosaik::stream(retain = "1d", join = tag("sampled"), samples(-70_001))]
+struct SampledSale(Only<-70_001>);
+
+#[mosaik::replicated(samples(70_000_000_002))]
+struct SampledShop(Map<u8, Only<70_000_000_002>>);
+
+#[mosaik::group(per = u8, samples(70_003))]
+#[derive(Default)]
+struct SampledTenant(Option<Only<70_003>>);
+
+#[mosaik::group]
+impl SampledTenant {}
+
+#[mosaik::service(samples(70_004))]
+trait SampledQuotes {
+    #[call]
+    async fn quote(&self, chain: Only<70_004>) -> u8;
+}
+
+#[mosaik::group]
+#[derive(Default)]
+struct SampledDesk(Option<Only<70_005>>);
+
+#[mosaik::group]
+impl SampledDesk {
+    #[command]
+    fn set(&mut self, chain: Only<70_005>) -> Option<Only<70_005>> {
+        self.0.replace(chain)
+    }
+}
+
+#[test]
+fn each_attribute_takes_samples() -> anyhow::Result<()> {
+    ProgramSchemas::default()
+        .with_stream::<SampledTick>()?
+        .with_durable_topic::<SampledSale>()?
+        .with_store::<SampledShop>()?
+        .with_group::<SampledTenant>()?
+        .with_service::<SampledQuotesClient>()?;
+    // The fingerprint is that of the unchecked number.
+    assert_eq!(
+        Schema::trace::<Only<70_003>>()?.fingerprint(),
+        Schema::trace::<i64>()?.fingerprint()
+    );
+    Ok(())
+}
+
+#[test]
+fn sampled_type_gains_a_field() -> anyhow::Result<()> {
+    #[derive(Clone, Serialize, Deserialize)]
+    struct Next {
+        memo: Option<String>,
+        market: Market,
+    }
+    Resolver::<Next>::new(&Schema::trace::<SampledTick>()?)?;
+    let old = ProgramSchemas::default().with_topic::<SampledTick>("ticks")?;
+    let diff = old.diff(&ProgramSchemas::default().with_topic::<Next>("ticks")?);
+    assert!(diff.fits(), "{diff}");
+    Ok(())
+}
+
+#[test]
+fn builders_take_samples_after_a_refusal() {
+    #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    struct Order {
+        chain: Only<70_006>,
+    }
+    const ECHO: Method<Only<70_007>, u8> = Method::new("echo");
+    let refusal = ProgramSchemas::default()
+        .with_group::<SampledDesk>()
+        .unwrap_err();
+    assert!(refusal.to_string().contains("`samples("), "{refusal}");
+    let refusal = Schema::trace::<Order>().unwrap_err();
+    assert!(refusal.to_string().contains("`Order.chain`"), "{refusal}");
+
+    simulate(1, 1, async |fleet| {
+        let node = &fleet.nodes[0];
+        let desk =
+            SampledDeskGroup::from(SampledDesk::group_builder(node).samples([70_005]).join());
+        desk.set(Only(70_005)).await.unwrap();
+        is_refused(desk.set(Only(1)).await);
+        assert_eq!(desk.set(Only(70_005)).await.unwrap(), Some(Only(70_005)));
+
+        let orders = Map::<u8, Order>::builder(node, "orders")
+            .samples([70_006])
+            .writer();
+        let order = |chain| Order { chain: Only(chain) };
+        orders.insert(1, order(70_006)).await.unwrap();
+        is_refused(orders.insert(1, order(1)).await);
+
+        let by_order = Map::<Order, u8>::writer(node, "by order");
+        let insert = |chain| {
+            by_order.transaction(move |map| {
+                let count = map.get(&order(chain)).unwrap_or(0);
+                map.insert(order(chain), count + 1);
+                Some(count)
+            })
+        };
+        assert_eq!(insert(70_006).await.unwrap(), Some(0));
+        is_refused(insert(1).await);
+
+        let server = node
+            .services()
+            .server_builder("echo")
+            .call(ECHO, async |_, _| 7);
+        let _serving = server.samples([70_007]).serve();
+        let client = node.services().client_builder("echo").call(ECHO).build();
+        assert_eq!(client.call(ECHO, Only(70_007)).await.unwrap(), 7);
+        is_refused(client.call(ECHO, Only(1)).await);
+    });
+}
+
+#[track_caller]
+fn is_refused<T: Debug>(result: Result<T, impl ToString>) {
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains("readers"), "{error}");
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Limit {
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "price")]
+    price: Option<String>,
+}
+
+fn price<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    Ok(Option::<String>::deserialize(from)?.filter(|text| !text.is_empty()))
+}
+
+/// Is omitted for two values, so neither can be sent.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Memo {
+    #[serde(skip_serializing_if = "is_blank")]
+    text: Option<String>,
+}
+
+fn is_blank(text: &Option<String>) -> bool {
+    text.as_ref().is_none_or(String::is_empty)
+}
+
+/// Only an empty list is read as it was written.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Fees(#[serde(deserialize_with = "nullable")] Vec<u64>);
+
+fn nullable<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u64>, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_default())
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+enum Side {
+    #[serde(skip_deserializing)]
+    Draft,
+    Buy,
+}
+
+async fn check<T>(node: &Network, name: &str, sound: T, refused: &[T])
+where
+    T: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static,
+{
+    let topic = node.streams().topic::<T>(name);
+    let producer = topic.produce();
+    let mut consumer = topic.consume();
+    let store = Map::<u8, T>::writer(node, name);
+    producer.send(sound.clone()).await.unwrap();
+    assert_eq!(consumer.next().await.as_ref(), Some(&sound));
+    store.insert(0, sound.clone()).await.unwrap();
+    for value in refused {
+        is_refused(producer.send(value.clone()).await);
+        is_refused(store.insert(0, value.clone()).await);
+    }
+    assert_eq!(store.get(&0), Some(sound));
+}
+
+#[test]
+fn omitted_field_ends_no_check() {
+    simulate(1, 1, async |fleet| {
+        let node = &fleet.nodes[0];
+        let limit = |price: Option<&str>| Limit {
+            price: price.map(Into::into),
+        };
+        let trade = |price, fees| (limit(Some("9.5")), limit(price), Fees(fees), Side::Buy);
+        let draft = (limit(None), limit(None), Fees(vec![]), Side::Draft);
+        let refused = [trade(Some("9"), vec![0]), trade(Some(""), vec![]), draft];
+        check(node, "trades", trade(None, vec![]), &refused).await;
+
+        let memo = |text: &str| Memo {
+            text: Some(text.into()),
+        };
+        let note = |text, fees| (memo("a"), memo(text), Fees(fees));
+        let refused = [note("b", vec![0]), note("", vec![])];
+        check(node, "notes", note("b", vec![]), &refused).await;
+    });
+}
