@@ -79,6 +79,24 @@ async fn operator_checks_holds_and_orders_switch() {
     check(&["schema", "diff", &old, &empty], 1, "the name vanishes").await;
     let confirmed = ["schema", "diff", &old, &empty, "--dropping", "book"];
     check(&confirmed, 0, "`mosaik delete book`").await;
+    let save = |name: &str, schemas: ProgramSchemas| {
+        let path = format!("{new}.{name}");
+        std::fs::write(&path, schemas.encode()).unwrap();
+        path
+    };
+    let none = ProgramSchemas::default;
+    let any = save("any", none().with_topic::<u8>("sizes").unwrap());
+    let some = save(
+        "some",
+        none().with_topic::<std::num::NonZeroU8>("sizes").unwrap(),
+    );
+    check(&["schema", "diff", &any, &some], 1, "no longer accepts").await;
+    check(
+        &["schema", "diff", &any, &some, "--accepting", "u8"],
+        0,
+        "fits",
+    )
+    .await;
     let ticket = network.local().ticket().to_string();
     for (args, code, words) in [
         ("schema orders", 0, "memo"),

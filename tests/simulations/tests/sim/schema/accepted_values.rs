@@ -130,6 +130,8 @@ fn leaves_are_paired_by_name() {
     let diff = topic::<Before>().diff(&topic::<After<Digits>>());
     assert!(!diff.fits(), "{diff}");
     assert!(diff.accepting("Before.code").fits());
+    let diff = topic::<u8>().diff(&topic::<std::num::NonZeroU8>());
+    assert!(!diff.fits() && diff.accepting("u8").fits());
 }
 
 #[test]
