@@ -137,8 +137,9 @@ fn leaves_are_paired_by_name() {
 #[test]
 fn stopped_member_names_its_program() {
     simulate(1, 2, async |fleet| {
-        let writer = new::Book::builder(&fleet.nodes[0]).founders(1).writer();
-        let reader = old::Book::builder(&fleet.nodes[1]).founders(1).reader();
+        let writer = new::Book::writer(&fleet.nodes[0]);
+        let reader = old::Book::reader(&fleet.nodes[1]);
+        writer.when().online().await;
         writer.insert(1, new::Kind(1)).await.unwrap();
         until(|| reader.get(&1).is_some()).await;
         writer.insert(2, new::Kind(255)).await.unwrap();
