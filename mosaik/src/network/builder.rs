@@ -268,11 +268,11 @@ impl Builder {
         self
     }
 
-    /// Sets how long [`shutdown`](Network::shutdown) waits for the open [steps](groups::TaskControl::step) of tasks, and
-    /// for a lock task that blocks its thread. The default is 25 seconds.
+    /// Sets how long [`shutdown`](Network::shutdown) waits for running jobs, for the open [steps](groups::TaskControl::step)
+    /// of tasks, and for a lock task that blocks its thread. The default is 25 seconds.
     ///
     /// Meanwhile the node keeps the lead, and renews the lock's lease. Afterwards it logs an error and cancels the task.
-    /// If the task still works, its lease lapses.
+    /// If the task still works, its lease lapses. An unfinished job goes back to its share, and uses up no try.
     ///
     /// The last snapshots of durable members get the rest of this time.
     pub fn task_grace(mut self, limit: Duration) -> Self {

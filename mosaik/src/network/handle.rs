@@ -41,6 +41,10 @@ const LINGER: Duration = Duration::from_millis(250);
 const GOODBYE_TIMEOUT: Duration = Duration::from_millis(750);
 /// How long a graceful shutdown waits for consumers to receive buffered datums.
 const DRAIN: Duration = Duration::from_secs(5);
+/// The longest time for which running jobs delay the stop of leader tasks and lock tasks.
+const JOBS_FIRST: Duration = Duration::from_secs(4);
+/// The least time that the leader of a queue gets to store its last results.
+const LAST_RESULTS: Duration = Duration::from_secs(1);
 /// How long dropping the last handle waits for peers to confirm that their connections are closed.
 const CLOSE: Duration = Duration::from_millis(500);
 /// Like `CLOSE`, for a graceful shutdown. Longer than the timeout for unresponsive peers.
@@ -246,10 +250,10 @@ impl Network {
     /// Stops the node gracefully.
     ///
     /// First, the node's services [close](crate::services::Serving::close). Then its workers
-    /// [drain](crate::streams::Worker::drain) for up to four seconds. Leader tasks and lock tasks get
-    /// [time to end their steps](Builder::task_grace), and are cancelled. The node
-    /// hands over the groups that it leads and stops accepting datums. Connected consumers get the rest
-    /// of five seconds to receive buffered datums. The node then notifies its peers and
+    /// [drain](crate::streams::Worker::drain), and its leader tasks and lock tasks end their steps,
+    /// all within [one time](Builder::task_grace). The node
+    /// hands over the groups that it leads and stops accepting datums. Connected consumers get up
+    /// to five seconds to receive buffered datums. The node then notifies its peers and
     /// frees sockets, files and tasks. Afterwards all handles of the node, its producers and its
     /// consumers are closed. Further calls wait for the first call.
     ///
@@ -317,7 +321,7 @@ impl NodeParts {
         })
     }
 
-    /// Closes the services within `grace`. The last snapshots get the longer of `grace` and `limit`.
+    /// Closes the services within `grace`. Jobs and the last snapshots get at most the longer of `grace` and `limit`.
     /// Drains the streams for at most `limit`, sends final acknowledgements, notifies peers and
     /// stops all tasks. Waits at most `close` for peers to confirm. Every step is idempotent.
     async fn stop(&self, grace: Duration, limit: Duration, close: Duration) {
@@ -358,13 +362,35 @@ impl NodeParts {
         }
     }
 
-    /// Ends the jobs, the leader tasks and the lock tasks. Returns the rest of `limit`.
+    /// Ends the jobs, the leader tasks and the lock tasks within one `task_grace`. Returns the rest of `limit`.
     async fn end_work(&self, grace: Duration, limit: Duration) -> Duration {
-        // A job may need groups and producers, so the workers finish first.
         let began = rt::now();
-        self.streams.drain_workers(limit * 4 / 5).await;
-        let left = limit.saturating_sub(began.elapsed());
-        self.groups.stop_tasks(grace.max(limit)).await;
+        let longest = grace.max(limit);
+        let task_grace = self.groups.begin_grace(longest);
+        let grace_left = || task_grace.saturating_sub(began.elapsed());
+        let jobs_ended = CancellationToken::new();
+        let jobs = async {
+            self.streams.end_jobs(task_grace.min(longest), limit).await;
+            jobs_ended.cancel();
+            let took = began.elapsed();
+            // This node may be the only one that can store the results of its jobs.
+            self.groups
+                .stop_job_tasks(grace_left().max(LAST_RESULTS))
+                .await;
+            took
+        };
+        let tasks = async {
+            // A job may need a task of this node. But a step that begins late in the grace would be cut short.
+            tokio::select! {
+                biased;
+                () = jobs_ended.cancelled() => {}
+                () = rt::sleep(JOBS_FIRST.min(task_grace / 2)) => {}
+            }
+            self.groups.stop_tasks(grace_left()).await;
+        };
+        let (for_jobs, ()) = tokio::join!(biased; jobs, tasks);
+        // The datums that a long job has sent last need some time too.
+        let left = limit.saturating_sub(for_jobs).max(limit / 5);
         let began = rt::now();
         // The next leader's token fences the datums that are still in flight.
         self.streams.drain_fenced(limit / 10).await;

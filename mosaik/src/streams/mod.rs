@@ -61,6 +61,7 @@ mod producer;
 mod proto;
 mod reason;
 mod session;
+mod shift;
 mod status;
 mod subscribers;
 #[cfg(test)]
@@ -88,6 +89,7 @@ pub use crate::{declare::Lag, rt::StreamEnded};
 pub(crate) use explanation::StreamsExplanation;
 #[cfg(any(feature = "cli", test))]
 pub(crate) use producer::channels::ReceivedRange;
+pub(crate) use shift::Shift;
 #[cfg(feature = "cli")]
 pub(crate) use topic::check_name;
 pub(crate) use {

@@ -212,9 +212,19 @@ impl Groups {
         (name, When::new(shared, None).closed().await)
     }
 
+    /// Starts the time for stopping, and returns its length. The last snapshots get at most `for_snapshots` of that time.
+    pub(crate) fn begin_grace(&self, for_snapshots: Duration) -> Duration {
+        self.inner.begin_grace(for_snapshots)
+    }
+
     /// Ends the leader tasks and the lock tasks. A lock is released through its group, so this precedes `stop`.
-    pub(crate) async fn stop_tasks(&self, for_snapshots: Duration) {
-        self.inner.stop_tasks(for_snapshots).await;
+    pub(crate) async fn stop_tasks(&self, grace: Duration) {
+        self.inner.turn_tasks.stop(grace).await;
+    }
+
+    /// Ends the leader tasks of the groups that serve jobs, which `stop_tasks` spares.
+    pub(crate) async fn stop_job_tasks(&self, grace: Duration) {
+        self.inner.job_tasks.stop(grace).await;
     }
 
     /// Lets other members take the leads, while the groups continue. This follows `stop_tasks`.

@@ -70,6 +70,8 @@ pub(crate) struct GroupInner {
     pub(crate) task_records: Mutex<TaskRecords>,
     /// The number of open steps of all leader tasks.
     pub(crate) leader_steps: watch::Sender<usize>,
+    /// Whether the leader tasks must outlast the jobs of a node that stops. It is set before the first task starts.
+    pub(crate) serves_jobs: AtomicBool,
     pub(crate) alarm: Arc<AlarmState>,
     /// Whether this client works for a higher layer. The node's status and readiness leave such a client out.
     pub(crate) is_internal: AtomicBool,
@@ -226,6 +228,7 @@ impl GroupInner {
             queries: Tally::default(),
             task_records: Mutex::default(),
             leader_steps: watch::Sender::default(),
+            serves_jobs: AtomicBool::new(false),
             alarm: Arc::default(),
             reporters: Mutex::default(),
             is_internal: AtomicBool::new(false),

@@ -10,6 +10,7 @@ pub(crate) mod node;
 pub(crate) mod resources;
 pub(crate) mod resting;
 pub(crate) mod stored;
+pub(crate) mod task_set;
 pub(crate) mod turn;
 pub(crate) mod turn_task;
 pub(crate) mod unjoined;

@@ -8,12 +8,12 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
-use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, info_span, warn};
 
 use super::{
     disk::{Disk, DiskKeeper, REOPEN},
     resources::Resources,
+    task_set::TaskSet,
     unjoined::Unjoined,
 };
 use crate::{
@@ -57,7 +57,7 @@ const UNNEEDED_PAUSES: usize = 30;
 #[derive(Debug)]
 pub(crate) struct Config {
     pub(crate) resources: Resources,
-    /// How long a shutdown waits for the steps of leader tasks and lock tasks.
+    /// How long a shutdown waits for jobs, the steps of tasks, and the last snapshots together.
     pub(crate) task_grace: Duration,
     /// The number of founders for groups that declare none.
     pub(crate) founders: usize,
@@ -112,9 +112,10 @@ pub(crate) struct Node {
     pub(crate) network: OnceLock<Weak<dyn std::any::Any + Send + Sync>>,
     /// The values that the handles of a higher layer share.
     pub(crate) singletons: Mutex<Vec<Weak<dyn std::any::Any + Send + Sync>>>,
-    /// The supervisors of leader tasks and lock tasks, which end after `stop_turns` is cancelled.
-    pub(super) turn_tasks: Tasks,
-    pub(super) stop_turns: CancellationToken,
+    /// The leader tasks of the groups that serve jobs.
+    pub(crate) job_tasks: TaskSet,
+    /// All other leader tasks, and the lock tasks.
+    pub(crate) turn_tasks: TaskSet,
     is_led: IsLed,
     pub(super) durable: watch::Sender<Disk>,
     /// Held while the disk storage is being opened. Opening writes and cannot be cancelled, so a stop waits for it.
@@ -220,9 +221,9 @@ impl Node {
             network: OnceLock::new(),
             singletons: Mutex::default(),
             kept: KeptClients::new(&tasks),
-            turn_tasks: tasks.nested(),
+            job_tasks: TaskSet::new(&tasks),
+            turn_tasks: TaskSet::new(&tasks),
             last_snapshots: LastSnapshots::new(&tasks),
-            stop_turns: CancellationToken::new(),
             tasks,
             state: Mutex::default(),
             placement,
@@ -395,13 +396,11 @@ impl Node {
         state.clients.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Ends the leader tasks and the lock tasks, within `task_grace` and a second. The last snapshots get the
-    /// rest of `task_grace`, but at most the rest of `for_snapshots`.
-    pub(crate) async fn stop_tasks(&self, for_snapshots: Duration) {
-        self.last_snapshots
-            .allow(self.config.task_grace.min(for_snapshots));
-        self.stop_turns.cancel();
-        self.turn_tasks.wait().await;
+    /// Starts the time for stopping, and returns its length. The last snapshots get at most `for_snapshots` of that time.
+    pub(crate) fn begin_grace(&self, for_snapshots: Duration) -> Duration {
+        let grace = self.config.task_grace;
+        self.last_snapshots.allow(grace.min(for_snapshots));
+        grace
     }
 
     /// Stops all groups gracefully: each group hands over and notifies its peers first.

@@ -23,6 +23,7 @@ use tracing::{Instrument as _, debug, error, info_span, warn};
 use super::{
     control::TaskControl,
     node::{JoinedGroup, Node},
+    task_set::TaskSet,
     turn::{Hold, Turn},
 };
 use crate::{
@@ -90,13 +91,19 @@ impl TurnTask {
         let Some(node) = joined.node.upgrade() else {
             return Supervised(CancellationToken::new().drop_guard());
         };
-        let (stop, tasks) = (node.stop_turns.child_token(), node.turn_tasks.clone());
+        let set = match joined.shared.serves_jobs.load(Relaxed) {
+            true => node.job_tasks.clone(),
+            false => node.turn_tasks.clone(),
+        };
+        let stop = set.stopping.child_token();
+        let tasks = set.supervisors.clone();
         let span = info_span!("task", group = joined.shared.name(), task = self.name);
         let supervisor = Supervisor {
             task: self,
             id: rt::random_u64(),
             shared: joined.shared.clone(),
             node,
+            set,
             restart: RESTART,
             memory: MEMORY,
             failures: 0,
@@ -122,6 +129,7 @@ struct Supervisor {
     id: u64,
     shared: Arc<GroupInner>,
     node: Arc<Node>,
+    set: TaskSet,
     restart: Backoff,
     memory: Backoff,
     /// The number of failures in a row.
@@ -150,17 +158,14 @@ impl Supervisor {
             )
         };
         // Only a shutdown lets the task end its step.
-        let (node, shared, id) = (self.node.clone(), self.shared.clone(), self.id);
+        let (set, shared, id) = (self.set.clone(), self.shared.clone(), self.id);
         let dropped = async {
             stop.cancelled().await;
-            if node.stop_turns.is_cancelled() {
+            if set.stopping.is_cancelled() {
                 pending().await
             }
         };
-        let mut overdue = pin!(async {
-            node.stop_turns.cancelled().await;
-            rt::sleep(node.config.task_grace).await;
-        });
+        let mut overdue = pin!(set.overdue());
         let is_overdue = tokio::select! {
             biased;
             () = dropped => false,
@@ -168,7 +173,7 @@ impl Supervisor {
             () = self.take_turns() => false,
             () = &mut overdue => true,
         };
-        match node.stop_turns.is_cancelled() {
+        match set.stopping.is_cancelled() {
             true => shared.alarm.tasks.set(id, Stage::Stopping),
             false => shared.alarm.tasks.remove(id),
         }
@@ -202,7 +207,7 @@ impl Supervisor {
         let (tasks, shared) = (self.node.tasks.clone(), self.shared.clone());
         if self.leads() {
             record(&shared, |it| it.leader_tasks -= 1);
-            if self.node.stop_turns.is_cancelled() && lock(&shared.task_records).leader_tasks == 0 {
+            if self.set.stopping.is_cancelled() && lock(&shared.task_records).leader_tasks == 0 {
                 tasks.spawn(async move {
                     rt::sleep(IDLE_LEAD).await;
                     record(&shared, |it| it.has_stopped = true);
@@ -218,7 +223,7 @@ impl Supervisor {
 
     /// Returns once the node shuts down, and no step is open.
     async fn take_turns(&mut self) {
-        let stopping = self.node.stop_turns.clone();
+        let stopping = self.set.stopping.clone();
         while let Some(turn) = stopping.run_until_cancelled(self.next_turn()).await {
             let began = rt::now();
             let outcome = match turn {
@@ -273,7 +278,7 @@ impl Supervisor {
             control: control.clone(),
             network,
         };
-        let stopping = self.node.stop_turns.clone();
+        let stopping = self.set.stopping.clone();
         let (alarm, id) = (self.leads().then(|| self.shared.alarm.clone()), self.id);
         let in_step = AtomicBool::new(false);
         let stopped = async {

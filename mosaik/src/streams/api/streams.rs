@@ -1,6 +1,6 @@
 //! The public handle for creating producers and consumers.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
@@ -20,6 +20,7 @@ use crate::{
             describe::{self, DescribeError, Description},
             subscribe::LEAVE_TIMEOUT,
         },
+        shift::{Shift, Shifts},
         status::Report,
     },
     transport::{Connection, tcp::TcpCarrier},
@@ -29,6 +30,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Streams {
     pub(super) node: Node,
+    shifts: Shifts,
 }
 
 impl Streams {
@@ -40,7 +42,10 @@ impl Streams {
     ) -> Self {
         let node = Node::new(mesh, tcp);
         driver::start(&node, connections);
-        Self { node }
+        Self {
+            node,
+            shifts: Shifts::default(),
+        }
     }
 
     pub(crate) fn explain(&self) -> StreamsExplanation {
@@ -74,9 +79,33 @@ impl Streams {
         self.node.close();
     }
 
-    /// Drains the workers for at most `limit`. A worker first gets three quarters of that time for
-    /// the open jobs of its own node, which end with the node.
-    pub(crate) async fn drain_workers(&self, limit: Duration) {
+    /// Makes a shutdown wait for a worker of a durable queue.
+    pub(crate) fn begin_shift(&self) -> Shift {
+        self.shifts.begin()
+    }
+
+    /// Gives the workers `grace` for their jobs, and then a fifth of `limit` to hand the unfinished jobs back.
+    pub(crate) async fn end_jobs(&self, grace: Duration, limit: Duration) {
+        let volatile = self.drain_workers(grace.min(limit) * 3 / 5);
+        let mut drained = pin!(futures::future::join(volatile, self.shifts.end()));
+        if rt::timeout(grace, &mut drained).await.is_ok() {
+            return;
+        }
+        self.shifts.set_overdue();
+        for (queue, _) in self.node.consumers() {
+            if let Some(desk) = queue.desk() {
+                desk.give_up(&queue.topic().name);
+            }
+        }
+        if rt::timeout(limit / 5, drained).await.is_err() {
+            warn!(
+                "the node stops before its workers have reported all jobs, which may be delivered again"
+            );
+        }
+    }
+
+    /// Drains the volatile workers. Each first gets `for_own_jobs` for the open jobs of its own node, which end with the node.
+    async fn drain_workers(&self, for_own_jobs: Duration) {
         let (producers, consumers) = (self.node.producers(), self.node.consumers());
         let workers = consumers
             .iter()
@@ -90,7 +119,7 @@ impl Streams {
                 let is_done = || producer.state().shares.is_settled_in(name, next);
                 producer.until(is_done).await;
             }));
-            if rt::timeout(limit * 3 / 4, done).await.is_err() {
+            if rt::timeout(for_own_jobs, done).await.is_err() {
                 debug!(
                     share = name,
                     "timed out waiting for this node's jobs before draining a worker"
@@ -98,9 +127,7 @@ impl Streams {
             }
             queue.drain(tasks).await;
         });
-        if rt::timeout(limit, join_all(drains)).await.is_err() {
-            warn!("the node stops while workers have jobs, which are delivered again");
-        }
+        join_all(drains).await;
     }
 
     /// Waits at most `limit` until the dropped producers with a fencing token have delivered their datums.

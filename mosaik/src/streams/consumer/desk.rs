@@ -334,6 +334,23 @@ impl Desk {
         state.announce();
     }
 
+    /// Takes no more jobs, and hands the jobs in hand back. That uses up no try.
+    pub(crate) fn give_up(&self, topic: &str) {
+        self.begin_drain();
+        let mut state = lock(&self.state);
+        let jobs = state.in_hand.len();
+        for job in std::mem::take(&mut state.in_hand).into_values() {
+            job.ticket.give_back(Outcome::Unseen);
+        }
+        if jobs > 0 {
+            warn!(
+                topic,
+                jobs, "jobs have outlasted the time for stopping, and are delivered again"
+            );
+            self.ending.notify_waiters();
+        }
+    }
+
     /// Waits for the jobs in hand, and then ends the subscriptions in `sessions`.
     pub(super) async fn finish_drain(&self, sessions: &Tasks) {
         self.until(|state| state.in_hand.is_empty()).await;

@@ -2,7 +2,7 @@
 
 use std::{
     path::Path,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering},
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
@@ -44,7 +44,9 @@ pub(super) fn join(mut builder: GroupBuilder<Log>, limits: Limits, checker: Chec
 
 fn start(keeper: Arc<Keeper>, limits: Limits) {
     let reporter = Arc::downgrade(&keeper);
-    keeper.group.joined().shared.add_reporter(reporter);
+    let shared = &keeper.group.joined().shared;
+    shared.add_reporter(reporter);
+    shared.serves_jobs.store(true, Ordering::Relaxed);
     lead(&keeper, "`topic.retention`", move |keeper, lead| {
         async move { retention::run(&keeper, &lead.caller(), limits).await }.boxed()
     });
