@@ -48,7 +48,7 @@ impl Load {
         }
     }
 
-    async fn write(&self, shop: &ShopClient, book: Book, number: u64) {
+    pub(super) async fn write(&self, shop: &ShopClient, book: Book, number: u64) {
         let answer = shop.write(book, number).await;
         match answer.unwrap_or_else(|error| Err(error.to_string())) {
             Ok(result) => {
@@ -104,7 +104,7 @@ impl Load {
         self.receipts.borrow().clone()
     }
 
-    fn last_result(&self, book: Book) -> Option<u64> {
+    pub(super) fn last_result(&self, book: Book) -> Option<u64> {
         let receipts = self.receipts.borrow();
         receipts.get(&book)?.values().next_back().copied()
     }

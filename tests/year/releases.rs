@@ -49,6 +49,8 @@ pub(super) enum Step {
     Await(Book, u64),
     /// Moves the items of the store to its new collection.
     MoveStock,
+    /// Sends a parcel that its worker postpones beyond the end of the year.
+    PostponeParcel,
 }
 
 const PLAIN: Release = Release {
@@ -151,6 +153,7 @@ pub(super) const RELEASES: &[Release] = &[
         founds: &["topic:parcels", "keys:tenant", "tenant/*"],
         after: &[
             Step::Use(Book::Parcels),
+            Step::PostponeParcel,
             Step::Run("keyed create tenant/1"),
             Step::Use(Book::Tenant(1)),
         ],

@@ -6,8 +6,10 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::{
+    books::Book,
     load::Load,
     releases::{Program, RELEASES, Step},
+    shop::{BULKY_PARCELS, POSTPONED_PARCEL},
     site::{Machines, Site},
 };
 
@@ -22,6 +24,7 @@ pub(crate) async fn live<M: Machines>(machines: &M) {
         load: &load,
         began: Instant::now(),
         backups: 0,
+        bulky_parcels: 0,
     };
     tokio::select! {
         biased;
@@ -37,6 +40,7 @@ struct Year<'a, M> {
     load: &'a Load,
     began: Instant,
     backups: usize,
+    bulky_parcels: u64,
 }
 
 impl<M: Machines> Year<'_, M> {
@@ -78,6 +82,10 @@ impl<M: Machines> Year<'_, M> {
                 Step::Use(book) => self.load.add(book).await,
                 Step::Abandon(book) => self.load.abandon(book).await,
                 Step::Await(book, result) => self.load.await_result(book, result).await,
+                Step::PostponeParcel => {
+                    let sent = self.site.shop.write(Book::Parcels, POSTPONED_PARCEL).await;
+                    sent.unwrap().unwrap();
+                }
                 Step::MoveStock => {
                     while !self.site.shop.move_stock().await.unwrap().unwrap() {
                         self.load.hurry();
@@ -93,6 +101,13 @@ impl<M: Machines> Year<'_, M> {
         for at in earlier.len()..Program::of(release).nodes {
             self.site.add_node(release);
             self.roll_out(at, release).await;
+        }
+        if self.load.last_result(Book::Parcels).is_some() {
+            let number = BULKY_PARCELS + self.bulky_parcels;
+            self.bulky_parcels += 1;
+            self.load
+                .write(&self.site.shop, Book::Parcels, number)
+                .await;
         }
         while !earlier.is_empty() {
             let at = earlier.swap_remove(self.pick(earlier.len()));

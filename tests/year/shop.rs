@@ -1,10 +1,10 @@
 //! The program of each node: it takes part in the declarations of its release, and offers their books as a service.
 
-use std::{path::Path, sync::Arc};
+use std::{path::Path, sync::Arc, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use futures::future::{BoxFuture, try_join};
-use mosaik::{Builder, Network, SecretKey, topics::ReadError};
+use mosaik::{Builder, Network, SecretKey, streams::Job, topics::ReadError};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -13,6 +13,12 @@ use super::{
 };
 
 pub(super) const OPERATOR_SECRET: &str = "the operator of the shop";
+/// The number of the parcel that is never due.
+pub(super) const POSTPONED_PARCEL: u64 = u64::MAX;
+/// The parcels from this number on are long jobs.
+pub(super) const BULKY_PARCELS: u64 = 1 << 32;
+const BULKY_TIME: Duration = Duration::from_secs(12);
+const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The configuration of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -87,6 +93,16 @@ async fn ship_parcels(network: &Network, program: &Program, till: &dyn Keeper) -
             Err(ReadError::Closed) => return Ok(()),
             job => job?,
         };
+        if job.number == POSTPONED_PARCEL {
+            ensure!(job.failures() == 0, "the postponed parcel has come early");
+            Job::control(&job).retry_after(YEAR);
+            continue;
+        }
+        if job.number >= BULKY_PARCELS {
+            // Each try is a sale, and the audit finds a sale that is stored twice.
+            till.write(Book::Till, job.number).await?;
+            tokio::time::sleep(BULKY_TIME).await;
+        }
         match till.write(Book::Parcels, job.number).await {
             Ok(_) => drop(job.ack()),
             Err(error) => eprintln!("parcel {} is left for another try: {error:#}", job.number),

@@ -4,6 +4,7 @@ mod campaign;
 mod deployment;
 mod disks;
 mod health;
+mod jobs;
 mod marks;
 mod members;
 mod queues;

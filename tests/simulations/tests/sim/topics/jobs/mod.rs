@@ -1,0 +1,4 @@
+//! Running jobs, while their nodes stop or fail.
+
+mod campaign;
+mod stopping;
