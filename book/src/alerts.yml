@@ -130,6 +130,11 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations: { summary: "A share of {{ $labels.group }} is paused or has no worker: run `mosaik topic show`." }
+      - alert: MosaikReaderStalled
+        expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="ReaderStalled"}[30s])) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations: { summary: "A reader of {{ $labels.group }} makes no progress: run `mosaik status`." }
       - alert: MosaikTopicLags
         expr: max by (network, group) (max_over_time(mosaik_node_alerts{alert="TopicLags"}[1m])) > 0
         for: 10m

@@ -575,6 +575,11 @@ impl Families<'_> {
     fn reader(&mut self, group: &str, it: &TopicReader) {
         if !it.is_share {
             self.at(&[("group", group), ("consumer", &it.name)]);
+            self.add(
+                "mosaik_topic_consumer_is_stalled",
+                "Whether a connected consumer has due datums, but makes no progress.",
+                Greatest(it.is_stalled.into()),
+            );
             return self.add(
                 "mosaik_topic_lag_datums",
                 "Datums that a named consumer has not committed.",
@@ -582,6 +587,11 @@ impl Families<'_> {
             );
         }
         self.at(&[("group", group), ("share", &it.name)]);
+        self.add(
+            "mosaik_topic_share_is_stalled",
+            "Whether a share has workers and due jobs, but makes no progress.",
+            Greatest(it.is_stalled.into()),
+        );
         self.add(
             "mosaik_topic_workers",
             "Connected workers.",

@@ -7,8 +7,8 @@ use crate::{
     discovery::{self, Entry},
     id::Sentence,
     status::{
-        Alert, Code, Consumer, Kind, Obstacle, Problem, Role, Share, Status, Subject, TopicFiles,
-        TopicReader, TopicStatus, split_feed, suggest, suggestion::Suggestion,
+        Alert, Code, Consumer, Kind, Obstacle, Problem, Role, Share, Stall, Status, Subject,
+        TopicFiles, TopicReader, TopicStatus, split_feed, suggest, suggestion::Suggestion,
     },
 };
 
@@ -71,6 +71,10 @@ pub(super) fn judge(
                 reader.workers = Some(feed.workers);
                 own.extend(of_letters(&subject, reader));
                 own.extend(of_workers(&subject, reader, &feed, entries));
+            }
+            if let Some(stall) = reader.stall.take() {
+                reader.is_stalled = true;
+                own.extend(of_stall(&subject, reader, stall));
             }
             reader.severity = own.iter().map(|it| it.severity).min();
             found.extend(own);
@@ -297,6 +301,37 @@ fn of_loss(subject: &Subject, reader: &TopicReader) -> Option<Problem> {
             .fault(Code::DatumsMissed, cause, &remedy)
             .raising(Alert::DatumsLost),
     )
+}
+
+fn of_stall(subject: &Subject, reader: &TopicReader, stall: Stall) -> Option<Problem> {
+    let names = [subject.topic(), &reader.name];
+    let remedy = match stall {
+        Stall::Unreadable { offset } => {
+            let seek = suggest(
+                "topic seek --after={} {} {}",
+                &[&offset.to_string(), subject.topic(), &reader.name],
+            );
+            format!("deploy a consumer that reads the datum, or give the datum up with {seek}")
+        }
+        // `of_loss` reports this gap.
+        Stall::Gap if reader.missed > 0 => return None,
+        Stall::Gap => "make up for those datums, and let the program call `skip_gap`".into(),
+        Stall::MissingSegment => {
+            let verify = suggest("topic verify {}", &[subject.topic()]);
+            format!("start all members; {verify} names the missing files")
+        }
+        Stall::OtherHistory => {
+            let seek = suggest("topic seek --after OFFSET {} {}", &names);
+            format!(
+                "restart the consumer from a position that the topic has; {seek} moves its name"
+            )
+        }
+        Stall::Unexplained => {
+            "find out why its program does not call `recv`, or restart that program".into()
+        }
+    };
+    let problem = subject.fault(Code::ReaderStalled, format!("{reader} {stall}"), &remedy);
+    Some(problem.raising(Alert::ReaderStalled))
 }
 
 fn of_letters(subject: &Subject, share: &TopicReader) -> Option<Problem> {

@@ -111,4 +111,5 @@ codes! {
     ServerPaused = "server_paused",
     CallsFail = "calls_fail",
     ArgumentsUnknown = "arguments_unknown",
+    ReaderStalled = "reader_stalled",
 }

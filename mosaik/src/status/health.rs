@@ -97,6 +97,8 @@ pub enum Alert {
     ShareStuck,
     /// A keyed group needs an operator, for example because all hosts of a key are gone.
     KeysStuck,
+    /// A named consumer or a queue is connected and has due work, but makes no progress.
+    ReaderStalled,
     /// The problem has no rule of its own, so `MosaikFault` or `MosaikRisk` reports it.
     #[default]
     #[serde(other)]

@@ -11,6 +11,7 @@ mod layers;
 mod node;
 mod outbox;
 pub(crate) mod peer_text;
+mod stall;
 pub(crate) mod suggestion;
 pub(crate) mod text;
 mod topic;
@@ -27,6 +28,7 @@ pub use node::{
     Producer, Recent, Role, Route, Server, Share, Status, Voter,
 };
 pub use outbox::{OutboxFlow, OutboxStatus};
+pub(crate) use stall::{STALL_AFTER, Stall};
 pub(crate) use suggestion::suggest;
 pub(crate) use topic::split_feed;
 pub use topic::{TopicFiles, TopicReader, TopicStatus};

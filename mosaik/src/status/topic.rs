@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{health::Severity, suggestion::suggest};
+use super::{health::Severity, stall::Stall, suggestion::suggest};
 
 /// Splits the name of a feed into the topic's group and the share. A feed is the volatile topic that carries a durable share's jobs.
 ///
@@ -46,7 +46,7 @@ pub struct TopicStatus {
     pub throttle: Option<String>,
     /// The number of named consumers.
     pub consumers: u64,
-    /// All shares, and the 32 named consumers that are furthest behind. The reader that needs the oldest datum comes first.
+    /// All shares, and the 32 named consumers that are stalled or furthest behind. The reader that needs the oldest datum comes first.
     pub readers: Vec<TopicReader>,
     /// This member's files.
     pub files: TopicFiles,
@@ -79,6 +79,11 @@ pub struct TopicReader {
     pub is_paused: bool,
     /// The number of a share's connected workers. Only the leader knows it.
     pub workers: Option<usize>,
+    /// Whether the reader is connected and has due work, but makes no progress. Only the leader knows it, and its health has the cause.
+    pub is_stalled: bool,
+    /// The cause, until `insight` has made a problem of it.
+    #[serde(skip)]
+    pub(crate) stall: Option<Stall>,
     /// On the leader, the severity of the reader's most urgent problem.
     pub severity: Option<Severity>,
 }
@@ -155,6 +160,9 @@ impl TopicStatus {
                 it.missed,
                 if it.is_paused { ", paused" } else { "" }
             )?;
+            if let Some(stall) = it.stall {
+                writeln!(f, "  {it} {stall}")?;
+            }
         }
         let counts = [
             (files.missing, "segment(s) are missing on this member"),

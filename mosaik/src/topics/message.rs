@@ -16,6 +16,8 @@ use crate::{id::MemberId, outbox::OutboxMark, streams::Key};
 
 /// A member answers after this time, even if the awaited datum or file has not come.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(5);
+/// The interval of a named consumer's heartbeats.
+pub(super) const HEARTBEAT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
@@ -37,10 +39,47 @@ pub(crate) enum Request {
     Segments,
     /// Returns the `LetterPage` of a share from an offset on, or `None` for an unknown share.
     Letters(String, u64),
-    /// Returns this [`Layout`] if the member's type reads it, and else that type's layout. mosaik 0.1.3 lacks this request and the next.
+    /// Returns this [`Layout`] if the member's type reads it, and else that type's layout. mosaik 0.1.3 lacks this request and all later ones.
     Layout(Option<Layout>),
     /// Decodes payloads with the member's type, and returns a `Verdict`.
     Check(Layout, Vec<Bytes>),
+    /// Returns `()`.
+    Heartbeat(Heartbeat),
+}
+
+/// Tells the leader that a named consumer runs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Heartbeat {
+    pub(crate) name: String,
+    pub(crate) holder: u64,
+    /// The last offset that the application has taken or passed, or 0 before its first page.
+    pub(crate) offset: u64,
+    pub(crate) blocker: Option<Blocker>,
+    /// Whether the consumer has been dropped.
+    pub(crate) is_last: bool,
+}
+
+/// The error at which a consumer has stopped, without its text, which can hold the application's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Blocker {
+    /// The offset of the datum.
+    Unreadable(u64),
+    Gap,
+    MissingSegment,
+    OtherHistory,
+}
+
+impl Blocker {
+    /// Returns `None` for an error that leaves the consumer without its name.
+    pub(crate) fn of(error: &ReadError) -> Option<Self> {
+        match error {
+            ReadError::Unreadable { position, .. } => Some(Self::Unreadable(position.offset)),
+            ReadError::Dropped { .. } | ReadError::Lost { .. } => Some(Self::Gap),
+            ReadError::Missing { .. } => Some(Self::MissingSegment),
+            ReadError::OtherHistory => Some(Self::OtherHistory),
+            ReadError::Replaced | ReadError::Refused(_) | ReadError::Closed => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]

@@ -7,13 +7,13 @@ use crate::{
     id::keyed::group_name,
     outbox::state::{lanes::lane_name, ledger::Lease, queue::Queue},
     rt,
-    status::{Alert, Code, Kind, OutboxFlow, OutboxStatus, Problem, Subject, suggest},
+    status::{Alert, Code, Kind, OutboxFlow, OutboxStatus, Problem, STALL_AFTER, Subject, suggest},
 };
 
 /// A failing outbox is a fault once its oldest message has this age, in milliseconds. An election takes less.
 const FAILING: u64 = 10_000;
 /// Any other outbox is a problem once its oldest message has this age, in milliseconds.
-const SLOW: u64 = 60_000;
+const SLOW: u64 = STALL_AFTER.as_millis() as u64;
 /// The most lanes of an outbox that get a problem of their own.
 const MAX_NAMED: usize = 5;
 

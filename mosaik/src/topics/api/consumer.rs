@@ -24,6 +24,7 @@ use crate::{
             access::Access,
             codec::Codec,
             cursor::{Cursor, ERROR_PAUSE},
+            holder::Holder,
         },
         error::{CommitError, ReadError},
         message::Start,
@@ -34,13 +35,14 @@ use crate::{
 /// Configures a consumer or a worker of a durable topic.
 ///
 /// By default, it begins with the oldest retained datum. If the topic knows its name or its share, the stored place counts, and no
-/// other start.
+/// other start except [`resume_exactly`](Self::resume_exactly).
 #[must_use = "call `build` to get the consumer"]
 pub struct DurableConsumerBuilder<T> {
     access: Access,
     codec: Codec,
     streams: Streams,
     start: Start,
+    exact_start: Option<Start>,
     keys: Option<BTreeSet<Key>>,
     name: Option<String>,
     datum: PhantomData<fn() -> T>,
@@ -53,6 +55,7 @@ impl<T> DurableConsumerBuilder<T> {
             codec,
             streams,
             start: Start::Oldest,
+            exact_start: None,
             keys: None,
             name: None,
             datum: PhantomData,
@@ -67,9 +70,22 @@ impl<T> DurableConsumerBuilder<T> {
         self
     }
 
-    /// Begins with the datum after `position`.
+    /// Begins with the datum after `position`, unless the topic knows the consumer's name.
     pub fn resume(mut self, position: TopicPosition) -> Self {
         self.start = Start::After(position);
+        self
+    }
+
+    /// Begins with the datum after `position`, or with the oldest datum for `None`, whatever is stored under the consumer's name.
+    ///
+    /// To apply each datum exactly once, store its position in the same transaction as its result, and pass that position here.
+    /// A [`name`](Self::name) then keeps the later datums. [Commit](DurableConsumer::commit) a stored position now and then, so that
+    /// the earlier datums can expire.
+    ///
+    /// With [`keys`](Self::keys), the datums of other keys expire without a commit. So also store
+    /// [`position`](DurableConsumer::position) while your keys are silent, or the next start reports a gap.
+    pub fn resume_exactly(mut self, position: impl Into<Option<TopicPosition>>) -> Self {
+        self.exact_start = Some(position.into().map_or(Start::Oldest, Start::After));
         self
     }
 
@@ -107,6 +123,10 @@ impl<T> DurableConsumerBuilder<T> {
             self.access
                 .refuse("a share cannot be combined with `keys` or `name`");
         }
+        if self.exact_start.is_some() {
+            self.access
+                .refuse("a share cannot be combined with `resume_exactly`");
+        }
         DurableWorkerBuilder::new(
             self.access,
             self.codec,
@@ -121,9 +141,14 @@ impl<T> DurableConsumerBuilder<T> {
         if self.keys.is_some() && !self.codec.layout.has_key {
             self.access.refuse("`keys` needs a type with a `#[key]`");
         }
+        let is_exact = self.exact_start.is_some();
+        let start = self.exact_start.unwrap_or(self.start);
+        let holder = self
+            .name
+            .map(|name| Holder::new(&self.access, name, is_exact));
         DurableConsumer {
             keys: self.keys.clone(),
-            cursor: Cursor::open(self.access, self.start, self.keys, self.name),
+            cursor: Cursor::open(self.access, start, self.keys, holder),
             codec: self.codec,
             time: None,
             unreadable: None,
@@ -203,7 +228,9 @@ impl<T: DeserializeOwned + 'static> DurableConsumer<T> {
             .and_then(|it| self.codec.decode(run.layout, it))
             .map_err(|why| {
                 self.unreadable = Some(Mutex::new(rt::sleep(ERROR_PAUSE).boxed()));
-                ReadError::Unreadable { position, why }
+                let error = ReadError::Unreadable { position, why };
+                self.cursor.report_error(&error);
+                error
             })?;
         let is_other = |keys: &BTreeSet<Key>| {
             self.codec

@@ -15,19 +15,15 @@ use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::{oneshot, watch};
 use tracing::debug;
 
-use super::{
-    access::{Access, call},
-    reader::Reader,
-};
+use super::{access::Access, heartbeat::Heartbeats, holder::Holder, reader::Reader};
 use crate::{
     rt::{self, Instant, lock},
     streams::Key,
     topics::{
         error::{CommitError, ReadError},
-        message::{Page, Run, Start},
+        message::{Blocker, Page, Run, Start},
         state::{
             block::{Layout, Record},
-            consumer::{Commit, Role},
             position::TopicPosition,
         },
     },
@@ -51,8 +47,9 @@ pub(crate) struct Cursor {
     pub(crate) end: u64,
     /// The layouts that the owner has not taken yet.
     pub(crate) layouts: Vec<Layout>,
-    /// The name, and the number of this handle as its holder.
-    holder: Option<(String, u64)>,
+    /// Only a consumer with a name has these two.
+    holder: Option<Arc<Holder>>,
+    heartbeats: Option<Heartbeats>,
     obstacle: Arc<Mutex<Option<String>>>,
     runs: VecDeque<Run>,
     through: Option<TopicPosition>,
@@ -70,8 +67,9 @@ impl Cursor {
         access: Access,
         start: Start,
         keys: Option<BTreeSet<Key>>,
-        name: Option<String>,
+        holder: Option<Holder>,
     ) -> Self {
+        let holder = holder.map(Arc::new);
         let mut reader = Box::new(Reader::new(access.clone(), start));
         reader.read.keys = keys;
         let mut cursor = Self {
@@ -80,7 +78,8 @@ impl Cursor {
             position: None,
             end: 0,
             layouts: Vec::new(),
-            holder: name.map(|name| (name, rt::random_u64())),
+            heartbeats: holder.as_ref().map(Heartbeats::start),
+            holder,
             obstacle: reader.obstacle.clone(),
             runs: VecDeque::new(),
             through: None,
@@ -119,6 +118,7 @@ impl Cursor {
             (reader, Ok(page)) => (reader, page),
             (reader, Err(error)) => {
                 *lock(&self.stopped) = Some((reader, error.gap_end()));
+                self.report_error(&error);
                 return Poll::Ready(Err(error));
             }
         };
@@ -126,7 +126,7 @@ impl Cursor {
         if self.position.is_none() {
             self.committed.store(page.after.offset, Relaxed);
         }
-        self.position = Some(if page.runs.is_empty() {
+        self.move_to(if page.runs.is_empty() {
             page.through
         } else {
             page.after
@@ -156,14 +156,30 @@ impl Cursor {
         let Some(run) = self.runs.front_mut() else {
             return;
         };
-        (self.position, self.taken) = (Some(run.first), run.first.offset);
+        let mut position = run.first;
+        self.taken = position.offset;
         let len = Record::all(&run.records)
             .next()
             .map_or(run.records.len(), |(_, bytes)| bytes.len());
         run.records.advance(len);
         run.first.offset += 1;
         if self.runs.pop_front_if(|it| it.records.is_empty()).is_some() && self.runs.is_empty() {
-            self.position = self.through;
+            position = self.through.unwrap_or(position);
+        }
+        self.move_to(position);
+    }
+
+    fn move_to(&mut self, position: TopicPosition) {
+        self.position = Some(position);
+        if let Some(heartbeats) = &mut self.heartbeats {
+            heartbeats.reach(position.offset);
+        }
+    }
+
+    /// Shows the error in the topic's health, until the cursor moves.
+    pub(crate) fn report_error(&mut self, error: &ReadError) {
+        if let Some(heartbeats) = &mut self.heartbeats {
+            heartbeats.set_blocker(Blocker::of(error));
         }
     }
 
@@ -183,8 +199,9 @@ impl Cursor {
         else {
             return false;
         };
-        (reader.read.start, reader.read.waits, self.position) =
-            (Start::After(through), false, Some(through));
+        reader.read.start = Start::After(through);
+        reader.read.waits = false;
+        self.move_to(through);
         self.fetch(reader, false);
         true
     }
@@ -198,21 +215,13 @@ impl Cursor {
         };
         let is_received = self.position.is_some_and(is_reached);
         let holder = self.holder.clone();
-        let caller = self.access.caller.clone();
         let committed = self.committed.clone();
         Box::pin(async move {
-            let (name, holder) = holder.ok_or(CommitError::Unnamed)?;
+            let holder = holder.ok_or(CommitError::Unnamed)?;
             is_received.then_some(()).ok_or(CommitError::NotReceived)?;
-            let commit = Commit {
-                name,
-                holder,
-                position,
-            };
-            match call(&caller, &commit).await {
-                Ok(true) => Ok(_ = committed.fetch_max(position.offset, Relaxed)),
-                Ok(false) => Err(CommitError::Replaced),
-                Err(error) => Err(CommitError::Unavailable(error.to_string())),
-            }
+            holder.commit(position).await?;
+            committed.fetch_max(position.offset, Relaxed);
+            Ok(())
         })
     }
 
@@ -266,7 +275,7 @@ impl Cursor {
     }
 }
 
-async fn next_page(reader: &mut Reader, holder: Option<(String, u64)>) -> Result<Page, ReadError> {
+async fn next_page(reader: &mut Reader, holder: Option<Arc<Holder>>) -> Result<Page, ReadError> {
     if reader
         .read
         .keys
@@ -277,10 +286,8 @@ async fn next_page(reader: &mut Reader, holder: Option<(String, u64)>) -> Result
             "a consumer can select at most {MAX_KEYS} keys"
         )));
     }
-    if let Some((name, holder)) = holder.filter(|_| reader.read.holder.is_none()) {
-        let claimed = Box::pin(reader.claim(&name, Role::Consumer { holder })).await?;
-        (reader.read.start, reader.read.holder) =
-            (Start::After(claimed.position), Some((name, holder)));
+    match holder {
+        Some(holder) => holder.next_page(reader).await,
+        None => reader.next().await,
     }
-    reader.next().await
 }

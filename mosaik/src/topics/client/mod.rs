@@ -4,5 +4,7 @@ pub(super) mod access;
 pub(super) mod batcher;
 pub(super) mod codec;
 pub(super) mod cursor;
+mod heartbeat;
+pub(super) mod holder;
 pub(super) mod reader;
 pub(super) mod writer;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tracing::{info, warn};
 
-use super::{check::Checker, files::Files};
+use super::{check::Checker, files::Files, progress::Progress};
 use crate::{
     groups::Group,
     rt,
@@ -36,6 +36,7 @@ pub(crate) struct Keeper {
     /// The limits that this node's program declares.
     pub(super) program: Limits,
     pub(super) checker: Checker,
+    pub(super) consumers: std::sync::Mutex<Progress>,
     pub(crate) holdings: watch::Sender<Holdings>,
     /// The segments whose files are synced, and not known to be damaged.
     pub(super) held: watch::Sender<BTreeSet<SegmentId>>,
@@ -60,6 +61,7 @@ impl Keeper {
             access,
             program,
             checker,
+            consumers: std::sync::Mutex::default(),
             holdings: watch::Sender::default(),
             held: watch::Sender::default(),
             has_lost: Notify::new(),

@@ -1,7 +1,7 @@
 //! The work of each node that stores a topic.
 //!
 //! `keeper` has the state that all tasks share, and `files` does the I/O. `chores` writes, deletes and rereads files, and `repair`
-//! fetches those that are missing. `serve` answers requests, with `pages` and `seek` for readers. `report` makes the status.
+//! fetches those that are missing. `serve` answers requests, with `pages` and `seek` for readers. `report` makes the status, with `progress`.
 //! `appraisal` advises a deletion, and `check` decodes the datums that were made from JSON.
 
 mod appraisal;
@@ -10,6 +10,7 @@ pub(super) mod chores;
 mod files;
 pub(super) mod keeper;
 mod pages;
+mod progress;
 pub(super) mod repair;
 mod report;
 mod seek;

@@ -7,7 +7,6 @@ use crate::{
     status::{TopicFiles, TopicReader, TopicStatus},
     topics::state::{
         append::{Declined, check_pace},
-        limits::Limits,
         log::Log,
     },
 };
@@ -19,7 +18,7 @@ const LATELY: u64 = 3_600_000;
 
 /// Returns `None` while the state is being restored.
 pub(super) fn status(keeper: &Keeper) -> Option<TopicStatus> {
-    let status = keeper.group.local(|log| describe(log, keeper.program))?;
+    let status = keeper.group.local(|log| describe(log, keeper))?;
     let holdings = keeper.holdings.borrow();
     Some(TopicStatus {
         name: keeper.access.topic().into(),
@@ -35,7 +34,8 @@ pub(super) fn status(keeper: &Keeper) -> Option<TopicStatus> {
     })
 }
 
-fn describe(log: &Log, program: Limits) -> TopicStatus {
+fn describe(log: &Log, keeper: &Keeper) -> TopicStatus {
+    let program = keeper.program;
     let limits = log.declared.map_or(program, |_| log.limits);
     let unneeded = log.slowest().map_or(u64::MAX, |it| it.0);
     let needed_bytes = sizes(log)
@@ -71,7 +71,7 @@ fn describe(log: &Log, program: Limits) -> TopicStatus {
             _ => None,
         },
         consumers: log.consumers.len() as u64,
-        readers: readers(log),
+        readers: readers(log, keeper),
         ..TopicStatus::default()
     }
 }
@@ -94,7 +94,7 @@ fn sizes(log: &Log) -> impl Iterator<Item = (u64, u64)> {
         })
 }
 
-fn readers(log: &Log) -> Vec<TopicReader> {
+fn readers(log: &Log, keeper: &Keeper) -> Vec<TopicReader> {
     let (limits, end) = (log.limits, log.end.offset);
     let far = sizes(log)
         .find(|it| it.1 > limits.retain_bytes / 2)
@@ -114,12 +114,18 @@ fn readers(log: &Log) -> Vec<TopicReader> {
         .map(|id| (id.first - 1, id.end.offset))
         .chain([(0, log.start.offset)])
         .collect();
+    let now = rt::now();
+    let stall = |name: &str| rt::lock(&keeper.consumers).stall(log, name, now);
     let mut consumers: Vec<_> = log
         .consumers
         .iter()
         .map(|(name, it)| (it.position.offset, name))
         .collect();
     consumers.order();
+    // The slowest consumer stays listed, since it may fill the topic.
+    if let Some(others) = consumers.get_mut(1..) {
+        others.order_by_key(|(offset, name)| (stall(name).is_none(), *offset));
+    }
     let consumers = consumers
         .into_iter()
         .take(MAX_CONSUMERS)
@@ -129,6 +135,7 @@ fn readers(log: &Log) -> Vec<TopicReader> {
                 .iter()
                 .map(|(after, last)| last.saturating_sub(offset.max(*after)))
                 .sum(),
+            stall: stall(name),
             ..reader(name, offset)
         });
     let shares = log.shares.iter().map(|(name, it)| TopicReader {

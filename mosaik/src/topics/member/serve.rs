@@ -98,6 +98,12 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
         }
         Request::Layout(newest) => encode(Ok(keeper.checker.layout(newest))),
         Request::Check(layout, payloads) => encode(keeper.checker.check(&layout, &payloads)),
+        Request::Heartbeat(heartbeat) => {
+            let record =
+                |log: &Log| rt::lock(&keeper.consumers).record(log, heartbeat.clone(), rt::now());
+            keeper.look(record).await;
+            encode(Ok(()))
+        }
         Request::Holdings => encode(Ok(&*keeper.holdings.borrow())),
     }
 }

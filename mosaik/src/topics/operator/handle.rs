@@ -19,7 +19,7 @@ use crate::{
     streams::Key,
     topics::{
         api::builder::reach_topic,
-        client::cursor::Cursor,
+        client::{cursor::Cursor, holder::Holder},
         message::{Page, Read, Request},
         state::{order::Order, position::TopicPosition},
         summary::LetterPage,
@@ -260,7 +260,9 @@ impl Operator {
         name: Option<String>,
     ) -> Cursor {
         let keys = (!keys.is_empty()).then(|| keys.iter().map(|it| Key::of(it)).collect());
-        Cursor::open(self.open(topic).0, place.start(), keys, name)
+        let access = self.open(topic).0;
+        let holder = name.map(|name| Holder::new(&access, name, false));
+        Cursor::open(access, place.start(), keys, holder)
     }
 
     async fn change(&self, topic: &str, order: Order) -> Result<(), OperatorError> {

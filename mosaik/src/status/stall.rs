@@ -1,0 +1,44 @@
+//! The rule for readers that are connected, have due work, and make no progress.
+
+use std::{fmt, time::Duration};
+
+/// Without a known cause, a named consumer, a queue or an outbox is a problem after its work has waited this long.
+pub(crate) const STALL_AFTER: Duration = Duration::from_secs(60);
+
+/// Why a named consumer or a queue makes no progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stall {
+    Unreadable { offset: u64 },
+    Gap,
+    MissingSegment,
+    OtherHistory,
+    Unexplained,
+}
+
+impl Stall {
+    /// `waited` is the time for which due work has made no progress. A known cause counts at once.
+    pub(crate) fn judge(cause: Option<Self>, waited: Duration) -> Option<Self> {
+        cause.or((waited >= STALL_AFTER).then_some(Self::Unexplained))
+    }
+}
+
+/// Completes a sentence about the reader.
+impl fmt::Display for Stall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreadable { offset } => {
+                write!(f, "cannot read the datum at offset {offset} with its type")
+            }
+            Self::Gap => f.write_str("has stopped before datums that were dropped or lost"),
+            Self::MissingSegment => f.write_str("gets its next datums from no member"),
+            Self::OtherHistory => {
+                f.write_str("has a position of another history, such as the one before a recovery")
+            }
+            Self::Unexplained => write!(
+                f,
+                "is connected, but has taken none of its due datums for over {} s",
+                STALL_AFTER.as_secs()
+            ),
+        }
+    }
+}
