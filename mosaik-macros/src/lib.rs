@@ -67,6 +67,8 @@ use proc_macro::TokenStream;
 /// | `join = …` | required | the nodes that store the topic: `always` or `tag("…")` |
 /// | `retain_bytes = "50GiB"` | 1 TiB | the most that each member keeps, at least 64 KiB |
 /// | `remember = "…"` | `"2m"` | the least time for which `send_once` knows a key |
+/// | `queues = ["…"]` | none | the shares that exist from the first datum on, and keep their jobs until a worker starts |
+/// | `bury_unreadable_after = "…"` | never | the time after which a job that no worker can read becomes a dead letter |
 /// | `founders`, `voters`, `key`, `evict_after`, `command_timeout`, `fail_fast`, `heartbeat`, `election_timeout`, `preference` | | as in [`macro@group`] |
 ///
 /// # Generic types

@@ -15,9 +15,10 @@ const BOOK_WORDS: usize = 70_900;
 const README_WORDS: usize = 700;
 
 /// A file of the macros, the start of a list of options in it, and the section of `attributes.md` for these options.
-const OPTIONS: [(&str, &str, &str); 7] = [
+const OPTIONS: [(&str, &str, &str); 8] = [
     ("stream/options.rs", "const VALID:", "Streams"),
     ("stream/durable.rs", "const LIMITS:", "Durable topics"),
+    ("stream/durable.rs", "const OF_QUEUES:", "Durable topics"),
     ("stream/durable.rs", "const OF_GROUP:", "Durable topics"),
     ("service/options.rs", "const SERVICE:", "Services"),
     ("service/options.rs", "const CALL:", "Services"),
@@ -26,9 +27,10 @@ const OPTIONS: [(&str, &str, &str); 7] = [
 ];
 
 /// A file of the macros, the start of each list of options in it, and the section of `editing.md` for these options.
-const EDITS: [(&str, &str, &str); 11] = [
+const EDITS: [(&str, &str, &str); 12] = [
     ("stream/options.rs", "const VALID:", "Streams"),
     ("stream/durable.rs", "\nconst LIMITS:", "Durable topics"),
+    ("stream/durable.rs", "const OF_QUEUES:", "Durable topics"),
     ("stream/durable.rs", "const OF_GROUP:", "Groups and stores"),
     ("service/options.rs", "const SERVICE:", "Services"),
     ("service/options.rs", "const CALL:", "Services"),

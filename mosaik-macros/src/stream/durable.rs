@@ -2,19 +2,24 @@
 
 use proc_macro2::{Ident, TokenStream};
 use quote::quote;
-use syn::{LitStr, meta::ParseNestedMeta};
+use syn::{LitStr, Token, meta::ParseNestedMeta};
 
 use crate::{
     common::{
         arguments::value,
         item::{Declared, variable},
-        literal, options,
+        literal::{self, Name},
+        options,
     },
     path::Runtime,
 };
 
 /// The limits, in the order of `DurableTopic::LIMITS`.
 const LIMITS: [&str; 3] = ["retain", "remember", "retain_bytes"];
+/// The options for the topic's queues.
+const OF_QUEUES: [&str; 2] = ["queues", "bury_unreadable_after"];
+/// The longest name of a queue, in bytes.
+const MAX_QUEUE_NAME: usize = 100;
 /// The options that go to the topic's group.
 const OF_GROUP: [&str; 13] = [
     "join",
@@ -38,7 +43,7 @@ const SHARED: [&str; 8] = [
 
 /// The options that only a durable topic has.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    LIMITS.into_iter().chain(OF_GROUP)
+    LIMITS.into_iter().chain(OF_QUEUES).chain(OF_GROUP)
 }
 
 #[derive(Default)]
@@ -46,18 +51,22 @@ pub(crate) struct Durable {
     /// The names of all options in the attribute.
     pub(super) given: Vec<Ident>,
     limits: [Option<u64>; 3],
+    queues: Vec<Name>,
+    /// In milliseconds.
+    bury_unreadable_after: Option<u64>,
     pub(super) group: options::Options,
 }
 
 impl Durable {
     pub(super) fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
-        let Some(at) = LIMITS.iter().position(|it| *it == key) else {
-            return self.group.set(key, meta);
-        };
-        self.limits[at] = Some(match key {
-            "retain_bytes" => size(meta)?,
-            _ => literal::duration(&literal::time(value(meta)?)?)?,
-        });
+        let millis = || literal::duration(&literal::time(value(meta)?)?);
+        match (key, LIMITS.iter().position(|it| *it == key)) {
+            ("retain_bytes", Some(at)) => self.limits[at] = Some(size(meta)?),
+            (_, Some(at)) => self.limits[at] = Some(millis()?),
+            ("queues", _) => self.queues = queues(meta)?,
+            ("bury_unreadable_after", _) => self.bury_unreadable_after = Some(millis()?),
+            _ => self.group.set(key, meta)?,
+        }
         Ok(())
     }
 
@@ -123,6 +132,13 @@ impl Durable {
             Some(limit) => quote!(::core::option::Option::Some(#limit)),
             None => quote!(::core::option::Option::None),
         });
+        let queues = (!self.queues.is_empty()).then(|| {
+            let names = self.queues.iter().map(|name| name.expand(runtime));
+            quote! { const __QUEUES: &'static [&'static ::core::primitive::str] = &[#(#names),*]; }
+        });
+        let bury_after = self.bury_unreadable_after.map(|millis| {
+            quote! { const __BURY_AFTER: ::core::option::Option<u64> = ::core::option::Option::Some(#millis); }
+        });
         let joining = self.group.joining.submission(
             runtime,
             &quote!(#private::topic_group::<#ident>),
@@ -132,6 +148,8 @@ impl Durable {
             #[automatically_derived]
             impl #topics::DurableTopic for #ident {
                 const LIMITS: [::core::option::Option<u64>; 3] = [#(#limits),*];
+                #queues
+                #bury_after
 
                 fn declaration() -> #private::TopicDecl {
                     #declaration
@@ -170,6 +188,15 @@ impl Durable {
             #joining
         }
     }
+}
+
+/// Parses a list such as `["mail", "billing"]`.
+fn queues(meta: &ParseNestedMeta<'_>) -> syn::Result<Vec<Name>> {
+    let input = value(meta)?;
+    let list;
+    syn::bracketed!(list in input);
+    let names = list.parse_terminated(|name| Name::parse(name, MAX_QUEUE_NAME), Token![,])?;
+    Ok(names.into_iter().collect())
 }
 
 /// Parses a size such as `"50GiB"` into bytes.

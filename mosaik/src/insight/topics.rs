@@ -305,12 +305,9 @@ fn of_loss(subject: &Subject, reader: &TopicReader) -> Option<Problem> {
 
 fn of_stall(subject: &Subject, reader: &TopicReader, stall: Stall) -> Option<Problem> {
     let names = [subject.topic(), &reader.name];
+    let seek = suggest("topic seek --after OFFSET {} {}", &names);
     let remedy = match stall {
-        Stall::Unreadable { offset } => {
-            let seek = suggest(
-                "topic seek --after={} {} {}",
-                &[&offset.to_string(), subject.topic(), &reader.name],
-            );
+        Stall::Unreadable { .. } => {
             format!("deploy a consumer that reads the datum, or give the datum up with {seek}")
         }
         // `of_loss` reports this gap.
@@ -321,7 +318,6 @@ fn of_stall(subject: &Subject, reader: &TopicReader, stall: Stall) -> Option<Pro
             format!("start all members; {verify} names the missing files")
         }
         Stall::OtherHistory => {
-            let seek = suggest("topic seek --after OFFSET {} {}", &names);
             format!(
                 "restart the consumer from a position that the topic has; {seek} moves its name"
             )

@@ -46,6 +46,7 @@ mod machine;
 mod member;
 mod message;
 pub mod operator;
+mod queue_options;
 mod segment;
 mod state;
 mod summary;

@@ -24,6 +24,7 @@ use crate::{
         client::{access::Access, codec::Codec},
         machine::GROUP_PREFIX,
         member::check::Checker,
+        queue_options::QueueOptions,
         state::{limits::Limits, log::Log},
     },
 };
@@ -42,6 +43,13 @@ pub trait DurableTopic: Serialize + DeserializeOwned + Send + Sync + 'static {
     const LIMITS: [Option<u64>; 3];
 
     #[doc(hidden)]
+    const __QUEUES: &'static [&'static str] = &[];
+
+    /// The declared `bury_unreadable_after`, in milliseconds.
+    #[doc(hidden)]
+    const __BURY_AFTER: Option<u64> = None;
+
+    #[doc(hidden)]
     fn declaration() -> TopicDecl;
 
     #[doc(hidden)]
@@ -58,6 +66,7 @@ pub struct TopicBuilder<T> {
     name: String,
     options: Options,
     limits: Limits,
+    queues: QueueOptions,
     datum: PhantomData<fn(T) -> T>,
 }
 
@@ -71,6 +80,7 @@ impl<T: DurableTopic> TopicBuilder<T> {
             name: declaration.name.into(),
             options: options_of::<T>(network.groups()),
             limits: declared_limits(&declaration, T::LIMITS),
+            queues: QueueOptions::declared(T::__QUEUES, T::__BURY_AFTER),
             datum: PhantomData,
         }
     }
@@ -93,13 +103,34 @@ impl<T: DurableTopic> TopicBuilder<T> {
         self
     }
 
+    /// Replaces the declared queues, which exist from the topic's first datum on. Only a member's value counts.
+    ///
+    /// Each new leader creates the queues that the topic lacks, beginning with the oldest datum. Only an operator removes a queue.
+    pub fn queues(mut self, names: impl IntoIterator<Item: Into<String>>) -> Self {
+        self.queues.names = names.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Makes a job a dead letter once no connected worker could read it for this time. By default, the job waits for a newer worker.
+    ///
+    /// Only the leader's value counts, and a new leader starts the time again.
+    pub fn bury_unreadable_after(mut self, time: Duration) -> Self {
+        self.queues.bury_unreadable_after = Some(time);
+        self
+    }
+
     setters!();
 
     /// Makes this node store the topic, as the option `join` does. The node takes part until it stops.
     pub fn join(self) -> TopicMember {
         let (mut builder, codec) = self.group();
         builder.options.datum.0 = Some(draft::<T>);
-        TopicMember(hosting::join(builder, self.limits, Checker::of::<T>(codec)))
+        TopicMember(hosting::join(
+            builder,
+            self.limits,
+            self.queues,
+            Checker::of::<T>(codec),
+        ))
     }
 
     /// Creates a producer. Clone it to share its batches.
@@ -121,7 +152,8 @@ impl<T: DurableTopic> TopicBuilder<T> {
 
     fn group(&self) -> (GroupBuilder<Log>, Codec) {
         let builder = group_builder(&self.groups, &self.name, self.options.clone());
-        match self.limits.check().and_then(|()| codec_of::<T>()) {
+        let checked = self.limits.check().and(self.queues.check());
+        match checked.and_then(|()| codec_of::<T>()) {
             Ok(codec) => (builder, codec),
             Err(why) => (builder.refused(Refusal::BadOptions(why)), Codec::default()),
         }

@@ -15,12 +15,18 @@ use crate::{
         client::access::Access,
         leader::{feeder, release, retention},
         member::{check::Checker, chores, keeper::Keeper, repair},
+        queue_options::QueueOptions,
         state::{limits::Limits, log::Log},
     },
 };
 
 /// Starts no task if the member is refused, or has its tasks already.
-pub(super) fn join(mut builder: GroupBuilder<Log>, limits: Limits, checker: Checker) -> Group<()> {
+pub(super) fn join(
+    mut builder: GroupBuilder<Log>,
+    limits: Limits,
+    queues: QueueOptions,
+    checker: Checker,
+) -> Group<()> {
     builder.options.kind.0 = GroupKind::Topic;
     let Some(data_dir) = builder.groups.data_dir().map(Path::to_path_buf) else {
         // The member is refused, and says why.
@@ -33,7 +39,7 @@ pub(super) fn join(mut builder: GroupBuilder<Log>, limits: Limits, checker: Chec
         let caller = group.caller();
         let access = Access { reach, caller };
         let dir = data_dir.join(topic_folder(access.topic()));
-        Keeper::new(group, access, dir, limits, checker)
+        Keeper::new(group, access, dir, limits, queues, checker)
     });
     let group = keeper.group.without_state();
     if group.joined().shared.is_answered_by(&*keeper) {

@@ -29,13 +29,12 @@ use crate::{
         message::Start,
         state::{
             block::Layout,
-            consumer::{IfNew, Role},
+            consumer::{DEFAULT_TRIES, IfNew, Role},
             share::StoredJob,
         },
     },
 };
 
-const DEFAULT_TRIES: u32 = 5;
 /// A worker that no leader has fed for this time claims its share again, because a restored topic may not know the worker.
 const RECLAIM: Duration = Duration::from_secs(3);
 

@@ -1,4 +1,6 @@
-//! Brings the program's limits into the state, and advances the age clock.
+//! Brings the program's limits and queues into the state, and advances the age clock.
+
+use tracing::warn;
 
 use crate::{
     groups::layer::Caller,
@@ -6,7 +8,12 @@ use crate::{
     topics::{
         client::access::insist,
         member::keeper::Keeper,
-        state::{limits::Limits, log::Log, upkeep::Upkeep},
+        state::{
+            consumer::{Claim, DEFAULT_TRIES, IfNew, Role},
+            limits::Limits,
+            log::Log,
+            upkeep::Upkeep,
+        },
     },
 };
 
@@ -14,6 +21,8 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Caller, program: Limits) -> anyh
     let declared = keeper
         .until(|log| (!log.is_blank()).then_some(log.declared))
         .await;
+    // A new topic takes no datum before it has limits, so its queues miss no job.
+    create_queues(keeper, lead).await?;
     if declared.is_none_or(|it| it.raised(it, program) != it) {
         insist(lead, &Upkeep::Declare(program)).await?;
     }
@@ -27,4 +36,29 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Caller, program: Limits) -> anyh
         let passed = began.elapsed().min(limits.tick());
         insist(lead, &Upkeep::Tick(passed.as_millis() as u64)).await?;
     }
+}
+
+async fn create_queues(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
+    for name in &keeper.queue_options.names {
+        if keeper.look(|log| log.shares.contains_key(name)).await {
+            continue;
+        }
+        let claim = Claim {
+            name: name.clone(),
+            role: Role::Worker {
+                tries: DEFAULT_TRIES,
+            },
+            if_new: IfNew::Oldest,
+        };
+        // Retention must continue in a topic that has too many queues.
+        if let Err(why) = insist(lead, &claim).await? {
+            warn!(
+                topic = keeper.access.topic(),
+                share = name,
+                why,
+                "a declared queue cannot be created"
+            );
+        }
+    }
+    Ok(())
 }

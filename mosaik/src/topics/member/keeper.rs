@@ -13,6 +13,7 @@ use crate::{
     topics::{
         client::access::Access,
         message::Holdings,
+        queue_options::QueueOptions,
         segment,
         state::{
             limits::Limits,
@@ -35,6 +36,7 @@ pub(crate) struct Keeper {
     pub(crate) access: Access,
     /// The limits that this node's program declares.
     pub(super) program: Limits,
+    pub(crate) queue_options: QueueOptions,
     pub(super) checker: Checker,
     pub(super) consumers: std::sync::Mutex<Progress>,
     pub(crate) holdings: watch::Sender<Holdings>,
@@ -54,12 +56,14 @@ impl Keeper {
         access: Access,
         dir: PathBuf,
         program: Limits,
+        queue_options: QueueOptions,
         checker: Checker,
     ) -> Self {
         Self {
             group,
             access,
             program,
+            queue_options,
             checker,
             consumers: std::sync::Mutex::default(),
             holdings: watch::Sender::default(),

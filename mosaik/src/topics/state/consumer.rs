@@ -11,7 +11,9 @@ use super::{
 use crate::groups::Ctx;
 
 const MAX_CONSUMERS: usize = 4096;
-const MAX_SHARES: usize = 64;
+pub(crate) const MAX_SHARES: usize = 64;
+/// The `tries` of a worker that sets none.
+pub(crate) const DEFAULT_TRIES: u32 = 5;
 /// The longest name of a consumer or a share, in bytes.
 const MAX_NAME: usize = 100;
 
@@ -52,13 +54,7 @@ impl Command for Claim {
 
     fn apply(self, log: &mut Log, ctx: &Ctx) -> Self::Output {
         let Self { name, role, if_new } = self;
-        if !(1..=MAX_NAME).contains(&name.len())
-            || name.contains(|it: char| it.is_control() || it == '#')
-        {
-            return Err(format!(
-                "the name of a consumer or a share has 1 to {MAX_NAME} bytes, without `#` or control characters"
-            ));
-        }
+        check_name(&name)?;
         log.begin(ctx);
         let (is_new, count, limit) = match role {
             Role::Consumer { .. } => (
@@ -111,6 +107,17 @@ impl Command for Claim {
         }
         Ok(Some(claimed))
     }
+}
+
+pub(crate) fn check_name(name: &str) -> Result<(), String> {
+    if !(1..=MAX_NAME).contains(&name.len())
+        || name.contains(|it: char| it.is_control() || it == '#')
+    {
+        return Err(format!(
+            "the name of a consumer or a share has 1 to {MAX_NAME} bytes, without `#` or control characters"
+        ));
+    }
+    Ok(())
 }
 
 /// Stores a consumer's position, unless a later position is stored.

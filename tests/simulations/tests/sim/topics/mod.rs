@@ -8,6 +8,7 @@ mod jobs;
 mod marks;
 mod members;
 mod queues;
+mod readers;
 mod reading;
 mod retention;
 mod shortage;

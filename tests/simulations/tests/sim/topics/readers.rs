@@ -1,0 +1,198 @@
+//! Readers that stall, declared queues, and names across restarts and recoveries.
+
+use std::time::Duration;
+
+use mosaik::{
+    insight::{Alert, Severity},
+    topics::{CommitError, ReadError, TopicMember},
+};
+
+use super::store::{GROUP, PLAIN, Store, TOPIC, member, receive, with_store};
+use crate::outbox::site::{Program, check_words, require};
+
+/// An item without its filler, which `Item` cannot read.
+#[mosaik::stream(retain = "3s", join = tag("items"), queues = ["mail"], bury_unreadable_after = "20s")]
+struct Bare {
+    #[key]
+    key: u64,
+    number: u64,
+}
+
+const DECLARING: Program<TopicMember> = |seat| {
+    let topic = Bare::topic_builder(&seat.network).named(TOPIC);
+    topic.founders(seat.founders).join()
+};
+
+impl Store<TopicMember> {
+    /// Sends three items, of which the second is unreadable.
+    async fn send_unreadable(&self) {
+        self.send(1..=1).await;
+        let canary = Bare::topic_builder(&self.desk).named(TOPIC).producer();
+        canary.send(Bare { key: 2, number: 2 }).await.unwrap();
+        self.send(3..=3).await;
+    }
+
+    fn stalls(&self) -> Vec<String> {
+        let nodes = self.running();
+        let problems = nodes
+            .iter()
+            .flat_map(|node| node.seat.network.health().problems);
+        problems
+            .filter(|it| (it.severity, it.alert) == (Severity::Fault, Alert::ReaderStalled))
+            .map(|it| it.cause)
+            .collect()
+    }
+
+    /// Checks all stalls after this time.
+    async fn check_stalls(&self, secs: u64, expected: &[&str]) {
+        self.pass(secs).await;
+        let stalls = self.stalls();
+        assert_eq!(stalls.len(), expected.len(), "{stalls:?}");
+        for (stall, words) in stalls.into_iter().zip(expected) {
+            check_words(stall, words);
+        }
+    }
+}
+
+#[test]
+fn unreadable_datum_is_a_fault_at_once() {
+    const CAUSE: &str = "consumer `audit` cannot read the datum at offset 2";
+    with_store(1, PLAIN, async |store| {
+        store.send_unreadable().await;
+        let blocked = async || {
+            let mut audit = store.reader().name("audit").build();
+            receive(&mut audit, [1]).await;
+            assert!(matches!(
+                audit.recv().await,
+                Err(ReadError::Unreadable { .. })
+            ));
+            audit
+        };
+        drop(blocked().await);
+        store.check_stalls(1, &[CAUSE]).await;
+        store.check_stalls(15, &[]).await;
+
+        let mut audit = blocked().await;
+        store.check_stalls(1, &[CAUSE]).await;
+        let metrics = store.network().await.metrics();
+        assert!(metrics.lines().any(
+            |line| line.starts_with("mosaik_topic_consumer_is_stalled") && line.ends_with(" 1")
+        ));
+        store.crash().await;
+        store.start(PLAIN).await;
+        store
+            .until_ok("the fault", || {
+                require(store.stalls().len() == 1, store.stalls())
+            })
+            .await;
+        assert!(audit.skip_gap());
+        store.check_stalls(1, &[]).await;
+    });
+}
+
+#[test]
+fn only_a_consumer_with_due_datums_stalls() {
+    with_store(1, PLAIN, async |store| {
+        store.send(1..=4).await;
+        let [mut hung, mut slow, mut idle, mut gone] =
+            ["hung", "slow", "idle", "gone"].map(|name| store.reader().name(name).build());
+        receive(&mut hung, [1]).await;
+        receive(&mut idle, 1..=4).await;
+        receive(&mut gone, [1]).await;
+        drop(gone);
+        store.check_stalls(50, &[]).await;
+        receive(&mut slow, [1]).await;
+        store
+            .check_stalls(20, &["consumer `hung` is connected"])
+            .await;
+        store.send(5..=5).await;
+        receive(&mut hung, [2]).await;
+        store.check_stalls(6, &[]).await;
+    });
+}
+
+#[test]
+fn declared_queue_keeps_jobs_for_its_first_worker() {
+    let built: Program<TopicMember> = |seat| {
+        member(seat)
+            .retain(Duration::from_secs(3))
+            .queues(["mail"])
+            .join()
+    };
+    for program in [DECLARING, built] {
+        with_store(1, program, async |store| {
+            store.send(1..=1).await;
+            store.pass(10).await;
+            store.send(2..=2).await;
+            let mut worker = store.reader().share("mail").build();
+            assert_eq!(worker.recv().await.unwrap().number, 1);
+        });
+    }
+}
+
+#[test]
+fn exact_start_overrides_the_stored_position() {
+    with_store(1, PLAIN, async |store| {
+        let first = store.send(1..=1).await;
+        let third = store.send(2..=3).await;
+        store.send(4..=4).await;
+        let named = || store.reader().name("audit");
+        for (start, next) in [
+            (Some(first), 2),
+            (Some(third), 4),
+            (Some(first), 2),
+            (None, 1),
+        ] {
+            let mut audit = named().resume_exactly(start).build();
+            let position = receive(&mut audit, [next]).await;
+            audit.commit(position).await.unwrap();
+        }
+        store.send(5..=5).await;
+        receive(&mut named().resume(first).build(), [5]).await;
+    });
+}
+
+#[test]
+fn recovery_fails_only_commits_of_undone_readers() {
+    with_store(3, PLAIN, async |store| {
+        let kept = store.send(1..=2).await;
+        let named = |name| store.reader().name(name).build();
+        let mut replaced = named("audit");
+        receive(&mut replaced, 1..=2).await;
+        let mut audit = named("audit");
+        receive(&mut audit, 1..=2).await;
+        let mut ahead = named("ahead");
+        receive(&mut ahead, 1..=2).await;
+        // The pages that the consumers read ahead come back empty.
+        store.pass(6).await;
+        for host in &store.hosts[..2] {
+            store.world.cut(host, &store.hosts[2]);
+        }
+        store.pass(5).await;
+        let undone = store.send(3..=3).await;
+        receive(&mut ahead, [3]).await;
+        for host in &store.hosts[..2] {
+            host.crash().await;
+        }
+        store.pass(10).await;
+        let groups = store.desk.groups();
+        groups
+            .recover_at(GROUP, store.hosts[2].peer(), None)
+            .await
+            .unwrap();
+        store.producer.when().online().await;
+        store.send(13..=13).await;
+
+        assert_eq!(replaced.commit(kept).await, Err(CommitError::Replaced));
+        assert_eq!(audit.commit(kept).await, Ok(()));
+        let position = receive(&mut audit, [13]).await;
+        assert_eq!(audit.commit(position).await, Ok(()));
+        for position in [kept, undone] {
+            assert_eq!(ahead.commit(position).await, Err(CommitError::Replaced));
+        }
+        assert_eq!(ahead.recv().await.err(), Some(ReadError::OtherHistory));
+        store
+            .check_stalls(15, &["`ahead` has a position of another history"])
+            .await;
+    });
+}
