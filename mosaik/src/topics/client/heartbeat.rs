@@ -73,8 +73,8 @@ async fn keep_sending(
             name: holder.name.clone(),
             holder: holder.number,
             offset: offset.load(Relaxed),
-            blocker: *blocker.borrow_and_update(),
             is_last: blocker.has_changed().is_err(),
+            blocker: *blocker.borrow_and_update(),
         });
         let sent = rt::timeout(HEARTBEAT, Box::pin(send(&holder, line.take(), &request))).await;
         match sent.map_err(Failure::unavailable).flatten() {
