@@ -93,7 +93,11 @@ pub(crate) use shift::Shift;
 #[cfg(feature = "cli")]
 pub(crate) use topic::check_name;
 pub(crate) use {
-    api::feed::Feed,
-    proto::{key::Key, share::JobResult},
+    api::{feed::Feed, job::StoredTries},
+    proto::{
+        key::Key,
+        receipt::{Outcome, RETRY_DELAY, Terms},
+        share::{JobResult, retry_delay},
+    },
     session::check::{ConsumedType, Judged},
 };

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     error::ReadError,
+    proto::exchange::Call,
     state::{block::Layout, log::SegmentId, position::TopicPosition},
 };
 use crate::{id::MemberId, outbox::OutboxMark, streams::Key};
@@ -43,6 +44,8 @@ pub(crate) enum Request {
     Layout(Option<Layout>),
     /// Decodes payloads with the member's type, and returns a `Verdict`.
     Check(Layout, Vec<Bytes>),
+    /// A call from a worker of this share, which only the leader answers.
+    Queue(String, Call),
     /// Returns `()`.
     Heartbeat(Heartbeat),
 }

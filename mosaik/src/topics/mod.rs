@@ -34,7 +34,8 @@
 
 // A topic is a durable group. Its `state` holds the newest datums, and lists the older ones, which are in files (`segment`).
 // Each `member` keeps those files, and answers the requests in `message`. The `leader` drops datums from the state once a
-// majority has their file, and feeds the shares. `client` appends and reads bytes, and `api` adds the user's type.
+// majority has their file, and hands out jobs as `proto` decides.
+// `client` appends and reads bytes, and `api` adds the user's type.
 
 mod api;
 #[cfg(feature = "cli")]
@@ -46,6 +47,7 @@ mod machine;
 mod member;
 mod message;
 pub mod operator;
+mod proto;
 mod queue_options;
 mod segment;
 mod state;

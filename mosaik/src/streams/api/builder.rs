@@ -231,11 +231,7 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
         WorkerBuilder {
             consumer: self,
             name: name.into(),
-            terms: Terms {
-                prefetch: 32,
-                timeout: Duration::from_secs(30),
-                tries: 5,
-            },
+            terms: Terms::DEFAULT,
         }
     }
 

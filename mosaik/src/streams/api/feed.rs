@@ -1,6 +1,6 @@
-//! A producer with one share, whose jobs are stored elsewhere. Durable topics are built on it.
+//! A producer with one share, whose jobs are stored elsewhere. It serves a durable topic's workers of mosaik 0.1.3.
 //!
-//! A feed reports the result of each job. It abandons no job for lack of room, of workers, or of a type that reads the job.
+//! A feed reports the result of each job. A job that cannot run soon goes back to its store.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,11 +12,10 @@ use crate::{
     rt,
     streams::{
         node::ProducerGuard,
-        producer::shares::Shares,
         proto::{
             key::Key,
             record,
-            share::{AbandonReason, JobResult},
+            share::{AbandonReason, Appetite, JobResult},
         },
         topic::Topic,
     },
@@ -59,24 +58,23 @@ impl Streams {
 }
 
 impl Feed {
-    /// Waits until a worker takes jobs.
-    pub(crate) async fn attended(&self) {
-        self.until(|shares| {
-            shares
-                .fed(&self.share)
-                .is_some_and(|it| it.has_active_members())
-        })
-        .await;
+    pub(crate) fn appetite(&self) -> Appetite {
+        let shares = &mut self.guard.topic_producer().state().shares;
+        let share = shares.fed(&self.share);
+        let mut appetite = share.map(|it| it.appetite()).unwrap_or_default();
+        if !shares.has_room_in(&self.share) {
+            appetite.room = 0;
+        }
+        appetite
     }
 
-    /// Waits for room, and adds a job that has had `failures` already. Returns its sequence number.
-    pub(crate) async fn push(
+    /// Adds a job that has had `failures` already. Returns its sequence number.
+    pub(crate) fn push(
         &self,
         key: Option<Key>,
         payload: &[u8],
         failures: u32,
     ) -> Result<u64, &'static str> {
-        self.until(|shares| shares.has_room_in(&self.share)).await;
         let record = record::of_payload(payload);
         self.guard
             .topic_producer()
@@ -85,31 +83,30 @@ impl Feed {
             .ok_or("the feed of a share has ended")
     }
 
-    pub(crate) fn has_held_jobs(&self) -> bool {
-        self.guard
-            .topic_producer()
-            .state()
-            .shares
-            .fed(&self.share)
-            .is_some_and(|it| it.has_held_jobs())
+    /// Turns the jobs that cannot run soon into results. `has_others` says whether the store has other workers.
+    pub(crate) fn shed(&self, has_others: bool) {
+        let mut state = self.guard.topic_producer().state();
+        state.shares.shed(&self.share, has_others);
     }
 
-    /// Waits until a producer with a greater token has replaced the feed.
-    pub(crate) async fn fenced(&self) {
-        while !self.guard.topic_producer().is_fenced() {
-            rt::sleep(RECHECK).await;
-        }
+    /// Whether a producer with a greater token has replaced the feed.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.guard.topic_producer().is_fenced()
     }
 
-    /// Waits until `take_results` has a result.
-    pub(crate) async fn has_results(&self) {
-        self.until(|shares| {
-            shares
+    /// Waits for a result or for another appetite, but at most for `RECHECK`.
+    pub(crate) async fn changed(&self, known: &Appetite) {
+        let producer = self.guard.topic_producer();
+        let has_results = || {
+            let mut state = producer.state();
+            let results = state
+                .shares
                 .fed(&self.share)
-                .and_then(|it| it.results.as_ref())
-                .is_some_and(|it| !it.is_empty())
-        })
-        .await;
+                .and_then(|it| it.results.as_ref());
+            results.is_some_and(|it| !it.is_empty())
+        };
+        let changed = producer.until(|| has_results() || self.appetite() != *known);
+        _ = rt::timeout(RECHECK, changed).await;
     }
 
     /// The results since the last call, each with its job's sequence number.
@@ -120,14 +117,6 @@ impl Feed {
             .fed(&self.share)
             .and_then(|it| it.results.replace(Vec::new()))
             .unwrap_or_default()
-    }
-
-    async fn until(&self, holds: impl Fn(&mut Shares) -> bool) {
-        let producer = self.guard.topic_producer();
-        let holds = || holds(&mut producer.state().shares);
-        while !holds() {
-            _ = rt::timeout(RECHECK, producer.until(&holds)).await;
-        }
     }
 }
 

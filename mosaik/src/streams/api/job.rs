@@ -3,6 +3,7 @@
 use std::{
     fmt,
     ops::{Deref, DerefMut},
+    panic::RefUnwindSafe,
     sync::Arc,
     time::Duration,
 };
@@ -27,11 +28,39 @@ pub struct Job<T> {
 impl<T> Job<T> {
     pub(crate) fn new(datum: T, ticket: Ticket, desk: Arc<Desk>) -> Self {
         let number = desk.take(ticket.clone());
-        let control = JobControl { desk, number };
+        let owner = Owner::Desk(desk);
+        let claim = Claim {
+            control: JobControl { owner, number },
+            failures: ticket.header.failures,
+            ticket: Some(ticket),
+            is_acknowledged: false,
+        };
         Self {
             datum,
             offset: None,
-            claim: Claim { control, ticket },
+            claim,
+        }
+    }
+
+    /// Makes the job that `tries` knows by `number`.
+    pub(crate) fn of_queue(
+        datum: T,
+        offset: u64,
+        failures: u32,
+        tries: Arc<dyn StoredTries>,
+        number: u64,
+    ) -> Self {
+        let owner = Owner::Queue { tries, offset };
+        let claim = Claim {
+            control: JobControl { owner, number },
+            failures,
+            ticket: None,
+            is_acknowledged: false,
+        };
+        Self {
+            datum,
+            offset: Some(offset),
+            claim,
         }
     }
 
@@ -39,18 +68,14 @@ impl<T> Job<T> {
     ///
     /// The acknowledgement is sent in the background. If the connection or the worker ends first, the
     /// job may be delivered again.
-    pub fn ack(self) -> T {
-        let Claim { control, ticket } = &self.claim;
-        // An acknowledgement after the time-out may still prevent the next try.
-        if !control.desk.settle(control.number, None) && !ticket.header.is_abandoned {
-            ticket.acknowledge_late();
-        }
+    pub fn ack(mut self) -> T {
+        self.acknowledge();
         self.datum
     }
 
     /// The number of tries that have failed. Even with 0, a worker that died may have seen the datum.
     pub fn failures(&self) -> u32 {
-        self.claim.ticket.header.failures
+        self.claim.failures
     }
 
     /// Returns a handle that prolongs or ends the job's try: `Job::control(&job).still_working()`.
@@ -84,10 +109,9 @@ impl<T> Job<T> {
         job.claim.control.end(Outcome::Unreadable);
     }
 
-    /// Acknowledges the report of an abandoned job.
-    pub(crate) fn acknowledge(&self) {
-        let JobControl { desk, number } = &self.claim.control;
-        desk.settle(*number, None);
+    /// Also serves the report of an abandoned job, which the application gets afterwards.
+    pub(crate) fn acknowledge(&mut self) {
+        self.claim.acknowledge();
     }
 }
 
@@ -111,14 +135,36 @@ impl<T> DerefMut for Job<T> {
 /// the other calls for an ordinary failure.
 #[derive(Clone)]
 pub struct JobControl {
-    desk: Arc<Desk>,
+    owner: Owner,
     number: u64,
+}
+
+#[derive(Clone)]
+enum Owner {
+    Desk(Arc<Desk>),
+    Queue {
+        tries: Arc<dyn StoredTries>,
+        offset: u64,
+    },
+}
+
+/// The tries of a durable queue's worker, by their numbers. That worker belongs to a higher layer.
+pub(crate) trait StoredTries: Send + Sync + RefUnwindSafe {
+    /// Returns `false` if the try has ended.
+    fn renew(&self, number: u64) -> bool;
+    fn acknowledge(&self, number: u64, offset: u64);
+    fn end(&self, number: u64, outcome: Outcome);
 }
 
 impl JobControl {
     /// Starts the job's `ack_timeout` again. Returns `false` if the try has ended, for example by that time-out.
+    ///
+    /// In a [durable queue](crate::topics::DurableWorker), `true` also means that no other worker has the job or its key now.
     pub fn still_working(&self) -> bool {
-        self.desk.renew(self.number)
+        match &self.owner {
+            Owner::Desk(desk) => desk.renew(self.number),
+            Owner::Queue { tries, .. } => tries.renew(self.number),
+        }
     }
 
     /// Ends this try as failed. The next try begins after `delay`, in place of the usual delay. Drop the job
@@ -136,7 +182,10 @@ impl JobControl {
     }
 
     fn end(&self, outcome: Outcome) {
-        self.desk.settle(self.number, Some(outcome));
+        match &self.owner {
+            Owner::Desk(desk) => _ = desk.settle(self.number, Some(outcome)),
+            Owner::Queue { tries, .. } => tries.end(self.number, outcome),
+        }
     }
 }
 
@@ -150,11 +199,35 @@ impl fmt::Debug for JobControl {
 #[derive(Debug)]
 struct Claim {
     control: JobControl,
-    ticket: Ticket,
+    failures: u32,
+    /// Set in a volatile share.
+    ticket: Option<Ticket>,
+    is_acknowledged: bool,
+}
+
+impl Claim {
+    fn acknowledge(&mut self) {
+        self.is_acknowledged = true;
+        let number = self.control.number;
+        match &self.control.owner {
+            Owner::Queue { tries, offset } => tries.acknowledge(number, *offset),
+            Owner::Desk(desk) => {
+                // An acknowledgement after the time-out may still prevent the next try.
+                if !desk.settle(number, None)
+                    && let Some(ticket) = &self.ticket
+                    && !ticket.header.is_abandoned
+                {
+                    ticket.acknowledge_late();
+                }
+            }
+        }
+    }
 }
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        self.control.end(Outcome::Dropped);
+        if !self.is_acknowledged {
+            self.control.end(Outcome::Dropped);
+        }
     }
 }

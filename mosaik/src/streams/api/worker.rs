@@ -133,7 +133,7 @@ impl<T: DeserializeOwned> Worker<T> {
                 Event::Datum(Job::new(datum, ticket, self.desk.clone()))
             }
             (Event::Datum(datum) | Event::Abandoned { datum, .. }, ticket) => {
-                let job = Job::new(datum, ticket?, self.desk.clone());
+                let mut job = Job::new(datum, ticket?, self.desk.clone());
                 job.acknowledge();
                 Event::Abandoned {
                     producer: self.consumer.origin()?,

@@ -207,6 +207,12 @@ impl Shares {
         self.shares.get_mut(name).map(|one| &mut one.share)
     }
 
+    pub(crate) fn shed(&mut self, name: &str, has_others: bool) {
+        if let Some(one) = self.shares.get_mut(name) {
+            one.share.shed(has_others, self.began.elapsed());
+        }
+    }
+
     pub(crate) fn has_room_in(&self, name: &str) -> bool {
         self.shares
             .get(name)

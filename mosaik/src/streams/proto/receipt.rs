@@ -19,6 +19,14 @@ pub(crate) struct Terms {
     pub(crate) tries: u32,
 }
 
+impl Terms {
+    pub(crate) const DEFAULT: Self = Self {
+        prefetch: 32,
+        timeout: Duration::from_secs(30),
+        tries: 5,
+    };
+}
+
 /// A message from a worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Receipt {

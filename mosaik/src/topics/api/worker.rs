@@ -1,6 +1,6 @@
 //! The handle that takes the jobs of a durable share.
 //!
-//! A worker claims its share by a command, which proves the topic's key. It then joins the volatile share that the leader feeds.
+//! A worker claims its share by a command, which proves the topic's key. Its attendant then gets jobs from each leader in turn.
 
 use std::{
     convert::Infallible,
@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{Stream, StreamExt as _};
+use futures::Stream;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, mpsc, watch};
 use tracing::warn;
@@ -21,32 +21,39 @@ use tracing::warn;
 use super::condition::TopicWhen;
 use crate::{
     rt::{self, next_method},
-    streams::{Job, Streams, Worker, WorkerBuilder},
+    streams::{Job, RETRY_DELAY, Shift, Streams, Terms},
     topics::{
-        client::{access::Access, codec::Codec, reader::Reader},
+        client::{
+            access::Access,
+            attendant::{Attendant, Bench},
+            codec::Codec,
+            reader::Reader,
+        },
         error::ReadError,
-        machine::feed_name,
         message::Start,
         state::{
             block::Layout,
-            consumer::{DEFAULT_TRIES, IfNew, Role},
+            consumer::{IfNew, Role},
             share::StoredJob,
         },
     },
 };
 
+/// At most one update of each kind is unread.
+const MAX_UPDATES: usize = 3;
 /// A worker that no leader has fed for this time claims its share again, because a restored topic may not know the worker.
 const RECLAIM: Duration = Duration::from_secs(3);
 
-/// Configures a worker of a durable share. The options are those of [`WorkerBuilder`].
+/// Configures a worker of a durable share. The options are those of [`WorkerBuilder`](crate::streams::WorkerBuilder).
 #[must_use = "call `build` to get the worker"]
 pub struct DurableWorkerBuilder<T> {
     access: Access,
     codec: Codec,
     start: Start,
     share: String,
-    tries: u32,
-    volatile: WorkerBuilder<StoredJob>,
+    streams: Streams,
+    terms: Terms,
+    retry_delay: Duration,
     datum: PhantomData<fn() -> T>,
 }
 
@@ -58,76 +65,56 @@ impl<T> DurableWorkerBuilder<T> {
         start: Start,
         share: String,
     ) -> Self {
-        let topic = streams.topic(feed_name(access.caller.shared.name(), &share));
-        let volatile = topic
-            .of_feed()
-            .with_tickets(access.reach.options.all_tickets())
-            .consumer_require(access.is_member())
-            .consumer_builder()
-            .share(&share);
         Self {
             access,
             codec,
             start,
             share,
-            tries: DEFAULT_TRIES,
-            volatile,
+            streams: streams.clone(),
+            terms: Terms::DEFAULT,
+            retry_delay: RETRY_DELAY,
             datum: PhantomData,
         }
     }
 
     /// The most jobs that the worker holds. Default 32.
     pub fn prefetch(mut self, jobs: u32) -> Self {
-        self.volatile = self.volatile.prefetch(jobs);
+        self.terms.prefetch = jobs;
         self
     }
 
     /// The time for one job, from the moment that the application takes it. Default 30 s.
     pub fn ack_timeout(mut self, limit: Duration) -> Self {
-        self.volatile = self.volatile.ack_timeout(limit);
+        self.terms.timeout = limit;
         self
     }
 
     /// The number of failures after which a job becomes a dead letter. Default 5.
     pub fn tries(mut self, tries: u32) -> Self {
-        self.tries = tries;
+        self.terms.tries = tries;
         self
     }
 
     /// The delay after a job's first failure. Default 0.5 s. Each further delay is four times as long, up to 64 times the first.
     pub fn retry_delay(mut self, first: Duration) -> Self {
-        self.volatile = self.volatile.retry_delay(first);
+        self.retry_delay = first;
         self
     }
 
     /// Creates the worker. The first worker of a name creates the share, which stays until an operator removes it.
     pub fn build(self) -> DurableWorker<T> {
-        let (sender, updates) = mpsc::channel(2);
-        let claimant = Claimant {
+        let at_work = watch::Sender::new(());
+        let attendant = Attendant {
+            access: self.access,
+            streams: self.streams,
             share: self.share,
-            role: Role::Worker { tries: self.tries },
-            updates: sender,
-            lacks_layout: Arc::default(),
+            terms: self.terms,
+            retry_delay: self.retry_delay,
+            bench: Arc::new(Bench::new(self.terms, self.retry_delay)),
             has_place: watch::Sender::new(false),
+            at_work: at_work.subscribe(),
         };
-        let intake = Intake {
-            when: TopicWhen {
-                group: self.access.group().when(),
-                has_place: claimant.has_place.subscribe(),
-            },
-            access: self.access.clone(),
-            codec: self.codec,
-            updates,
-            lacks_layout: claimant.lacks_layout.clone(),
-            asked: None,
-            volatile: None,
-            ended: None,
-            has_warned: false,
-        };
-        claimant.start(
-            Reader::new(self.access, self.start),
-            self.volatile.tries(self.tries),
-        );
+        let intake = Intake::start(attendant, at_work, self.codec, self.start);
         DurableWorker {
             intake,
             datum: PhantomData,
@@ -145,8 +132,8 @@ impl<T> fmt::Debug for DurableWorkerBuilder<T> {
 
 /// Takes the jobs of a durable share. Each job is acknowledged, or becomes a stored dead letter.
 ///
-/// After a change of the topic's leader, the jobs without a stored acknowledgement are repeated. A job that this worker's type cannot
-/// read waits for another worker, and uses up no try.
+/// A worker keeps its jobs when the topic's leader changes, and loses them after 8 s without a leader's answer. A job that this
+/// worker's type cannot read waits for another worker, and uses up no try.
 pub struct DurableWorker<T> {
     intake: Intake,
     datum: PhantomData<fn() -> T>,
@@ -178,16 +165,12 @@ impl<T: DeserializeOwned> DurableWorker<T> {
 }
 
 impl<T> DurableWorker<T> {
-    /// Takes no more jobs, hands back the unseen jobs, and waits for the rest.
+    /// Takes no more jobs, hands back the unseen jobs, and waits until the results of the rest are stored.
     pub async fn drain(&mut self) {
         self.intake.ended.get_or_insert(ReadError::Closed);
         self.intake.updates.close();
-        while let Ok(update) = self.intake.updates.try_recv() {
-            self.intake.apply(update);
-        }
-        if let Some(volatile) = &mut self.intake.volatile {
-            volatile.drain().await;
-        }
+        self.intake.bench.drain();
+        self.intake.at_work.closed().await;
     }
 
     /// Builds conditions that wait for a state of the worker.
@@ -206,10 +189,9 @@ impl<T> DurableWorker<T> {
             .intake
             .codec
             .explain(self.intake.access.group().explain());
-        match (&self.intake.ended, &self.intake.volatile) {
-            (Some(why), _) => format!("{group}  the worker has ended: {why}\n"),
-            (None, Some(volatile)) => format!("{group}{}", volatile.explain()),
-            (None, None) => group.to_string(),
+        match &self.intake.ended {
+            Some(why) => format!("{group}  the worker has ended: {why}\n"),
+            None => format!("{group}{}", self.intake.bench.explain()),
         }
     }
 
@@ -244,18 +226,55 @@ struct Intake {
     lacks_layout: Arc<Notify>,
     /// The layout that was asked for last, and whether the answer has come.
     asked: Option<(u64, bool)>,
-    volatile: Option<Box<Worker<StoredJob>>>,
+    bench: Arc<Bench>,
+    at_work: watch::Sender<()>,
     ended: Option<ReadError>,
     has_warned: bool,
 }
 
 enum Update {
-    Joined(Box<Worker<StoredJob>>, Vec<Layout>),
+    Joined(Vec<Layout>),
     Layouts(Vec<Layout>),
     Ended(ReadError),
 }
 
+impl Drop for Intake {
+    fn drop(&mut self) {
+        self.bench.drain();
+    }
+}
+
 impl Intake {
+    fn start(attendant: Attendant, at_work: watch::Sender<()>, codec: Codec, start: Start) -> Self {
+        let (sender, updates) = mpsc::channel(MAX_UPDATES);
+        let intake = Self {
+            access: attendant.access.clone(),
+            when: TopicWhen {
+                group: attendant.access.group().when(),
+                has_place: attendant.has_place.subscribe(),
+            },
+            codec,
+            updates,
+            lacks_layout: Arc::default(),
+            asked: None,
+            bench: attendant.bench.clone(),
+            at_work,
+            ended: None,
+            has_warned: false,
+        };
+        let claimant = Claimant {
+            role: Role::Worker {
+                tries: attendant.terms.tries,
+            },
+            updates: sender,
+            lacks_layout: intake.lacks_layout.clone(),
+            shift: attendant.streams.begin_shift(),
+            attendant,
+        };
+        claimant.start(Reader::new(intake.access.clone(), start));
+        intake
+    }
+
     fn poll_job(&mut self, cx: &mut Context<'_>) -> Poll<Result<Job<StoredJob>, ReadError>> {
         loop {
             self.ended.clone().map_or(Ok(()), Err)?;
@@ -263,14 +282,15 @@ impl Intake {
                 self.apply(update.unwrap_or(Update::Ended(ReadError::Closed)));
                 continue;
             }
-            let Some(volatile) = self
-                .volatile
-                .as_mut()
-                .filter(|_| self.asked.is_none_or(|it| it.1))
-            else {
+            if self.asked.is_some_and(|(_, is_answered)| !is_answered) {
                 return Poll::Pending;
+            }
+            let Some(job) = ready!(self.bench.poll_job(cx)) else {
+                // The task may have sent its error just now.
+                let update = self.updates.try_recv();
+                self.apply(update.unwrap_or(Update::Ended(ReadError::Closed)));
+                continue;
             };
-            let job = ready!(volatile.poll_next_unpin(cx)).ok_or(ReadError::Closed)?;
             if self.codec.knows(job.layout) || self.asked == Some((job.layout, true)) {
                 return Poll::Ready(Ok(job));
             }
@@ -283,15 +303,12 @@ impl Intake {
 
     fn apply(&mut self, update: Update) {
         match update {
-            Update::Joined(volatile, layouts) => {
-                self.volatile = Some(volatile);
-                self.codec.learn(&layouts);
-            }
+            Update::Joined(layouts) => self.codec.learn(&layouts),
             Update::Layouts(layouts) => {
                 self.asked = self.asked.map(|(layout, _)| (layout, true));
                 self.codec.learn(&layouts);
             }
-            Update::Ended(why) => (self.ended, self.volatile) = (Some(why), None),
+            Update::Ended(why) => self.ended = Some(why),
         }
     }
 
@@ -310,48 +327,56 @@ impl Intake {
 
 /// The task that keeps a worker known to its share.
 struct Claimant {
-    share: String,
+    attendant: Attendant,
     role: Role,
     updates: mpsc::Sender<Update>,
     lacks_layout: Arc<Notify>,
-    has_place: watch::Sender<bool>,
+    shift: Shift,
 }
 
 impl Claimant {
-    fn start(self, mut reader: Reader, volatile: WorkerBuilder<StoredJob>) {
-        reader.access.caller.shared.tasks().clone().spawn(async move {
-            let error = tokio::select! {
-                biased;
-                () = self.updates.closed() => ReadError::Closed,
-                Err(error) = Box::pin(self.run(&mut reader, volatile)) => error,
-            };
+    fn start(self, mut reader: Reader) {
+        let tasks = reader.access.caller.shared.tasks().clone();
+        tasks.spawn(async move {
+            let error = Box::pin(self.run(&mut reader)).await;
             if error != ReadError::Closed {
-                warn!(topic = reader.access.topic(), share = self.share, %error, "a worker has ended");
+                warn!(topic = reader.access.topic(), share = self.attendant.share, %error, "a worker has ended");
             }
-            self.has_place.send_replace(false);
-            // The worker may have been dropped.
-            drop(self.send(Update::Ended(error)).await);
+            self.send(Update::Ended(error)).await;
         });
     }
 
-    async fn run(
-        &self,
-        reader: &mut Reader,
-        volatile: WorkerBuilder<StoredJob>,
-    ) -> Result<Infallible, ReadError> {
-        let claimed = reader.claim(&self.share, self.role).await.map_err(|error| match error.gap_end() {
-            Some(_) => ReadError::Refused("the datums at the start of the new share are gone: choose a later start, or none".into()),
-            None => error,
-        })?;
-        let volatile = Box::new(volatile.build());
-        let when = volatile.when();
-        self.send(Update::Joined(volatile, claimed.layouts)).await?;
+    async fn run(&self, reader: &mut Reader) -> ReadError {
+        let claimed = tokio::select! {
+            biased;
+            () = self.attendant.is_dismissed(&self.shift) => return ReadError::Closed,
+            claimed = reader.claim(&self.attendant.share, self.role) => claimed,
+        };
+        match claimed {
+            Ok(claimed) => self.send(Update::Joined(claimed.layouts)).await,
+            Err(error) if error.gap_end().is_some() => {
+                let why = "the datums at the start of the new share are gone: choose a later start, or none";
+                return ReadError::Refused(why.into());
+            }
+            Err(error) => return error,
+        }
+        tokio::select! {
+            biased;
+            () = self.attendant.run(&self.shift) => ReadError::Closed,
+            Err(error) = self.keep_claiming(reader) => error,
+        }
+    }
+
+    async fn keep_claiming(&self, reader: &mut Reader) -> Result<Infallible, ReadError> {
+        let mut has_place = self.attendant.has_place.subscribe();
         loop {
             let unfed = async {
-                while rt::timeout(RECLAIM, when.online()).await.is_ok() {
-                    self.has_place.send_replace(true);
-                    when.online().not().await;
-                    self.has_place.send_replace(false);
+                // The attendant owns the sender, so the channel stays open.
+                while rt::timeout(RECLAIM, has_place.wait_for(|it| *it))
+                    .await
+                    .is_ok()
+                {
+                    drop(has_place.wait_for(|it| !it).await);
                 }
             };
             let lacks_layout = tokio::select! {
@@ -361,19 +386,17 @@ impl Claimant {
             };
             // A removed share must not begin again by itself, since it would repeat all retained jobs.
             let claimed = reader
-                .claim_with(&self.share, self.role, IfNew::Decline)
+                .claim_with(&self.attendant.share, self.role, IfNew::Decline)
                 .await?
                 .ok_or(ReadError::Replaced)?;
             if lacks_layout {
-                self.send(Update::Layouts(claimed.layouts)).await?;
+                self.send(Update::Layouts(claimed.layouts)).await;
             }
         }
     }
 
-    async fn send(&self, update: Update) -> Result<(), ReadError> {
-        self.updates
-            .send(update)
-            .await
-            .map_err(|_| ReadError::Closed)
+    async fn send(&self, update: Update) {
+        // The jobs of a dropped or drained worker still need this task.
+        drop(self.updates.send(update).await);
     }
 }

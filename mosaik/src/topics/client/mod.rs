@@ -1,6 +1,7 @@
 //! Appends and reads encoded datums, on any node.
 
 pub(super) mod access;
+pub(super) mod attendant;
 pub(super) mod batcher;
 pub(super) mod codec;
 pub(super) mod cursor;

@@ -1,6 +1,6 @@
 //! The tasks of a topic's leader. Their commands are confined to one turn.
 
 pub(super) mod feeder;
-mod jobs;
+mod relay;
 pub(super) mod release;
 pub(super) mod retention;

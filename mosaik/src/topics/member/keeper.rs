@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tracing::{info, warn};
 
-use super::{check::Checker, files::Files, progress::Progress};
+use super::{check::Checker, files::Files, progress::Progress, queues::Queues};
 use crate::{
     groups::Group,
     rt,
@@ -39,6 +39,7 @@ pub(crate) struct Keeper {
     pub(crate) queue_options: QueueOptions,
     pub(super) checker: Checker,
     pub(super) consumers: std::sync::Mutex<Progress>,
+    pub(crate) queues: Queues,
     pub(crate) holdings: watch::Sender<Holdings>,
     /// The segments whose files are synced, and not known to be damaged.
     pub(super) held: watch::Sender<BTreeSet<SegmentId>>,
@@ -66,6 +67,7 @@ impl Keeper {
             queue_options,
             checker,
             consumers: std::sync::Mutex::default(),
+            queues: Queues::default(),
             holdings: watch::Sender::default(),
             held: watch::Sender::default(),
             has_lost: Notify::new(),

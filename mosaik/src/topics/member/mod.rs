@@ -3,6 +3,7 @@
 //! `keeper` has the state that all tasks share, and `files` does the I/O. `chores` writes, deletes and rereads files, and `repair`
 //! fetches those that are missing. `serve` answers requests, with `pages` and `seek` for readers. `report` makes the status, with `progress`.
 //! `appraisal` advises a deletion, and `check` decodes the datums that were made from JSON.
+//! On the leader, `queues` answers workers, and `payloads` reads their jobs.
 
 mod appraisal;
 pub(super) mod check;
@@ -10,7 +11,9 @@ pub(super) mod chores;
 mod files;
 pub(super) mod keeper;
 mod pages;
+mod payloads;
 mod progress;
+pub(super) mod queues;
 pub(super) mod repair;
 mod report;
 mod seek;

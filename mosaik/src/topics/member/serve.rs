@@ -17,6 +17,7 @@ use crate::{
     topics::{
         error::ReadError,
         message::{Failure, LONG_POLL, Request, Synced},
+        proto::exchange::Call,
         state::log::{Log, SegmentId},
         summary::{LetterPage, Summary},
     },
@@ -103,6 +104,13 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
                 |log: &Log| rt::lock(&keeper.consumers).record(log, heartbeat.clone(), rt::now());
             keeper.look(record).await;
             encode(Ok(()))
+        }
+        Request::Queue(share, Call::Turn) => encode(keeper.queues.turn(&share)),
+        Request::Queue(share, Call::Report { turn, report }) => {
+            encode(keeper.queues.answer(&share, turn, report).await)
+        }
+        Request::Queue(share, Call::Bell { turn, worker }) => {
+            encode(keeper.queues.bell(&share, turn, worker).await)
         }
         Request::Holdings => encode(Ok(&*keeper.holdings.borrow())),
     }

@@ -7,6 +7,7 @@ pub(super) mod block;
 pub(super) mod consumer;
 pub(super) mod limits;
 pub(super) mod log;
+pub(super) mod notes;
 mod once;
 pub(super) mod order;
 pub(super) mod position;

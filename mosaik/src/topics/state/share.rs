@@ -22,7 +22,7 @@ pub(crate) struct Share {
     pub(crate) workers: VecDeque<PeerId>,
     /// The first and last offset of each run of finished jobs. No two runs touch.
     finished: BTreeMap<u64, u64>,
-    /// The failed tries of open jobs.
+    /// The failed tries of open jobs, and the leader's [notes](super::notes).
     pub(crate) failures: BTreeMap<u64, u32>,
     pub(crate) letters: BTreeMap<u64, Letter>,
     letter_bytes: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Share {
     pub(crate) missed: u64,
     /// `missed` at the last tick that saw it grow, and the time of that tick in milliseconds since 1970.
     pub(crate) missed_at: (u64, u64),
-    /// The number of leaders in a row that have ended before their first job had a result.
+    /// The number of leaders in a row that have vanished together with a worker, soon after their first job.
     pub(crate) takeovers: u32,
 }
 
@@ -78,6 +78,15 @@ impl Share {
         run.map_or(offset, |(_, last)| offset.max(*last))
     }
 
+    /// Whether the share no longer needs the datum. A dead letter has its own copy.
+    pub(crate) fn is_finished(&self, offset: u64) -> bool {
+        self.finished_from(offset.saturating_sub(1)) >= offset
+    }
+
+    pub(crate) fn is_open(&self, offset: u64) -> bool {
+        !self.is_finished(offset) || self.queued.contains(&offset)
+    }
+
     /// The number of open jobs in a topic whose last offset is `end`.
     pub(crate) fn open(&self, end: u64) -> u64 {
         let finished: u64 = self
@@ -100,7 +109,7 @@ impl Share {
     }
 
     pub(super) fn fail(&mut self, offset: u64, failures: u32) {
-        if self.finished_from(offset.saturating_sub(1)) < offset || self.queued.contains(&offset) {
+        if self.is_open(offset) {
             self.failures.insert(offset, failures);
         }
     }

@@ -98,18 +98,12 @@ pub(crate) struct Abandoned {
     pub(crate) reason: AbandonReason,
 }
 
-impl Abandoned {
-    pub(crate) fn payload(&self) -> &[u8] {
-        &self.record[crate::wire::HEADER_LEN..]
-    }
-}
-
 /// The end of a try, for a share whose jobs are stored elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum JobResult {
     Done,
-    /// The job stays open, with this number of failures.
-    Failed(u32),
+    /// The job stays open, with this number of failures and this delay.
+    Failed(u32, Duration),
     Abandoned(Abandoned),
 }
 
@@ -530,7 +524,7 @@ impl<M: Copy + Ord> Share<M> {
             job.failed_by.truncate(MAX_FAILED_BY - 1);
             job.failed_by.insert(0, worker.id);
         }
-        let failed = JobResult::Failed(job.failures);
+        let failed = JobResult::Failed(job.failures, job.due - now);
         self.report(seq, failed);
         self.retry(seq);
     }
@@ -718,10 +712,6 @@ impl<M: Copy + Ord> Share<M> {
         let connected = self.members.values().filter(|it| it.lost_until.is_none());
         let sick = connected.clone().filter(|it| it.eligibility.is_sick);
         (connected.count(), sick.count())
-    }
-
-    pub(crate) fn has_held_jobs(&self) -> bool {
-        self.members.values().any(|it| !it.held.is_empty())
     }
 
     /// Whether any member works on jobs, or will take some.

@@ -27,6 +27,12 @@ const REST: Duration = Duration::from_secs(1);
 /// The time beyond its time-out for which a member may be silent. A worker times its jobs out itself.
 const SILENCE_GRACE: Duration = Duration::from_secs(3);
 
+/// The delay after a job has failed this number of times, if the first delay is `first`.
+pub(crate) fn retry_delay(first: Duration, failures: u32) -> Duration {
+    let growths = failures.saturating_sub(1).min(MAX_GROWTHS);
+    first.saturating_mul(DELAY_GROWTH.pow(growths))
+}
+
 /// The fixed facts about a worker.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Profile {
@@ -44,8 +50,7 @@ pub(crate) struct Profile {
 impl Profile {
     /// The delay after a job has failed this number of times.
     pub(super) fn delay(&self, failures: u32) -> Duration {
-        let growths = failures.saturating_sub(1).min(MAX_GROWTHS);
-        self.retry_delay.saturating_mul(DELAY_GROWTH.pow(growths))
+        retry_delay(self.retry_delay, failures)
     }
 
     /// The sum of the delays of a job that fails each try.

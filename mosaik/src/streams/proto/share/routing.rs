@@ -105,7 +105,7 @@ impl<M: Copy + Ord> Share<M> {
     }
 
     /// Whether the share has members, and each has failed to decode the job.
-    fn is_unreadable(&self, job: &Job<M>) -> bool {
+    pub(super) fn is_unreadable(&self, job: &Job<M>) -> bool {
         let members = self.members.values();
         let mut present = members.filter(|it| it.eligibility.is_present).peekable();
         present.peek().is_some() && present.all(|it| job.unreadable_by.contains(&it.profile.id))

@@ -1,0 +1,431 @@
+//! Connects a worker's hand to the application, to the clock, and to each leader in turn.
+//!
+//! A leader of mosaik 0.1.3 knows no reports. Under such a leader, the jobs come from a volatile share.
+
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex},
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+
+use futures::StreamExt as _;
+use tokio::sync::{Notify, watch};
+use tracing::{debug, warn};
+
+use super::access::{Access, Host};
+use crate::{
+    id::PeerId,
+    rt::{self, Backoff, Instant, lock},
+    streams::{Job, Outcome, Shift, StoredTries, Streams, Terms, Worker},
+    topics::{
+        machine::feed_name,
+        message::{Failure, Request},
+        proto::{
+            exchange::{Answer, Call, History, Turn},
+            hand::{Hand, Urgency},
+        },
+        state::share::StoredJob,
+    },
+};
+
+/// The interval at which a worker with jobs checks its times.
+const TICK: Duration = Duration::from_millis(100);
+/// The interval at which a worker looks for another leader.
+const RECHECK: Duration = Duration::from_millis(250);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(10), RECHECK);
+/// The time for which a result waits for further results.
+const LINGER: Duration = Duration::from_millis(1);
+/// The time in which a drained worker must find a leader that stores its last results.
+const FAREWELL: Duration = Duration::from_secs(5);
+/// Without such results, the farewell only spares the next leader a wait.
+const IDLE_FAREWELL: Duration = Duration::from_millis(500);
+
+/// The state that a worker shares with its jobs and its task.
+pub(crate) struct Bench {
+    began: Instant,
+    state: Mutex<State>,
+    /// Notified when a report becomes more urgent.
+    news: Notify,
+    /// Notified when the hand has something to time.
+    filled: Notify,
+    drained: Notify,
+    /// Set under a leader of mosaik 0.1.3.
+    volatile: Mutex<Option<Worker<StoredJob>>>,
+    /// Why the last connection has ended.
+    obstacle: Mutex<Option<String>>,
+}
+
+struct State {
+    hand: Hand,
+    urgency: Urgency,
+    application: Option<Waker>,
+}
+
+impl Bench {
+    pub(crate) fn new(terms: Terms, retry_delay: Duration) -> Self {
+        Self {
+            began: rt::now(),
+            state: Mutex::new(State {
+                hand: Hand::new(new_id(), terms, retry_delay),
+                urgency: Urgency::None,
+                application: None,
+            }),
+            news: Notify::new(),
+            filled: Notify::new(),
+            drained: Notify::new(),
+            volatile: Mutex::default(),
+            obstacle: Mutex::default(),
+        }
+    }
+
+    /// Returns `None` once the worker drains.
+    pub(crate) fn poll_job(self: &Arc<Self>, cx: &mut Context<'_>) -> Poll<Option<Job<StoredJob>>> {
+        let taken = self.change(Hand::take).or_else(|| {
+            lock(&self.state).application = Some(cx.waker().clone());
+            self.change(Hand::take)
+        });
+        if let Some((number, job, failures)) = taken {
+            let offset = job.offset;
+            return Poll::Ready(Some(Job::of_queue(
+                job,
+                offset,
+                failures,
+                self.clone(),
+                number,
+            )));
+        }
+        if lock(&self.state).hand.is_draining() {
+            return Poll::Ready(None);
+        }
+        let mut volatile = lock(&self.volatile);
+        volatile
+            .as_mut()
+            .map_or(Poll::Pending, |worker| worker.poll_next_unpin(cx))
+    }
+
+    /// Takes no more jobs.
+    pub(crate) fn drain(&self) {
+        self.change(|hand, _| hand.drain());
+        self.wake();
+    }
+
+    pub(crate) fn explain(&self) -> String {
+        if let Some(volatile) = &*lock(&self.volatile) {
+            return volatile.explain().to_string();
+        }
+        let obstacle = lock(&self.obstacle).clone();
+        obstacle.map_or_else(String::new, |why| {
+            format!("  the worker waits for the leader: {why}\n")
+        })
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Hand, Duration) -> T) -> T {
+        let mut state = lock(&self.state);
+        // The clock is read each time, because no other task may have run since a pause of the process.
+        let now = self.began.elapsed();
+        let was_empty = state.hand.is_empty();
+        let result = change(&mut state.hand, now);
+        let urgency = state.hand.urgency(now);
+        if std::mem::replace(&mut state.urgency, urgency) < urgency {
+            self.news.notify_one();
+        }
+        if was_empty && !state.hand.is_empty() {
+            self.filled.notify_one();
+        }
+        if state.hand.is_drained() {
+            self.drained.notify_one();
+        }
+        result
+    }
+
+    fn wake(&self) {
+        let application = lock(&self.state).application.take();
+        if let Some(waker) = application {
+            waker.wake();
+        }
+    }
+
+    async fn reaches(&self, urgency: Urgency) {
+        while lock(&self.state).urgency < urgency {
+            self.news.notified().await;
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        lock(&self.state).hand.is_empty()
+    }
+}
+
+impl StoredTries for Bench {
+    fn renew(&self, number: u64) -> bool {
+        self.change(|hand, now| hand.renew(number, now))
+    }
+
+    fn acknowledge(&self, number: u64, offset: u64) {
+        self.change(|hand, _| hand.acknowledge(number, offset));
+    }
+
+    fn end(&self, number: u64, outcome: Outcome) {
+        self.change(|hand, _| hand.end(number, outcome));
+    }
+}
+
+/// The id zero is reserved.
+fn new_id() -> u64 {
+    rt::random_u64() | 1
+}
+
+/// The task of a worker.
+pub(crate) struct Attendant {
+    pub(crate) access: Access,
+    pub(crate) streams: Streams,
+    pub(crate) share: String,
+    pub(crate) terms: Terms,
+    pub(crate) retry_delay: Duration,
+    pub(crate) bench: Arc<Bench>,
+    /// Whether a leader serves the worker.
+    pub(crate) has_place: watch::Sender<bool>,
+    /// A drain waits until all clones of this receiver are dropped.
+    pub(crate) at_work: watch::Receiver<()>,
+}
+
+impl Attendant {
+    /// Returns when the worker has drained, and its results are stored.
+    pub(crate) async fn run(&self, shift: &Shift) {
+        tokio::select! {
+            biased;
+            () = self.follow_leaders() => {}
+            never = self.keep_time() => match never {},
+            never = self.follow_shift(shift) => match never {},
+            () = self.farewell_is_over() => {}
+        }
+    }
+
+    /// Returns when a worker that has not begun to [`run`](Self::run) must end.
+    pub(crate) async fn is_dismissed(&self, shift: &Shift) {
+        tokio::select! {
+            biased;
+            () = shift.ending() => {}
+            () = self.bench.drained.notified() => {}
+        }
+    }
+
+    async fn follow_shift(&self, shift: &Shift) -> Infallible {
+        shift.ending().await;
+        self.bench.drain();
+        shift.overdue().await;
+        self.bench.change(|hand, _| hand.give_up());
+        std::future::pending().await
+    }
+
+    async fn farewell_is_over(&self) {
+        self.bench.drained.notified().await;
+        if lock(&self.bench.volatile).is_some() {
+            return;
+        }
+        if self.bench.is_empty() {
+            return rt::sleep(IDLE_FAREWELL).await;
+        }
+        rt::sleep(FAREWELL).await;
+        warn!(
+            topic = self.access.topic(),
+            share = self.share,
+            "no leader has confirmed a worker's last results, so those jobs may run again"
+        );
+    }
+
+    async fn keep_time(&self) -> Infallible {
+        loop {
+            if self.bench.is_empty() {
+                self.bench.filled.notified().await;
+            }
+            rt::sleep(TICK).await;
+            let jobs = self.bench.change(Hand::tick);
+            if jobs > 0 {
+                warn!(
+                    topic = self.access.topic(),
+                    jobs, "jobs took longer than `ack_timeout`, and have failed"
+                );
+            }
+        }
+    }
+
+    /// Returns when the worker has left the register.
+    async fn follow_leaders(&self) {
+        let mut history = None;
+        let mut retry = RETRY;
+        loop {
+            let failure = match self.access.group().leader() {
+                None => Failure::unavailable("no leader is known"),
+                Some(leader) => tokio::select! {
+                    biased;
+                    ended = Box::pin(self.attend(leader, &mut history)) => match ended {
+                        Ok(()) => return,
+                        Err(failure) => failure,
+                    },
+                    () = self.is_replaced(leader) => Failure::unavailable("the leader has changed"),
+                },
+            };
+            if self.set_place(false) {
+                debug!(share = self.share, %failure, "a worker has lost its leader");
+                retry.reset();
+            }
+            *lock(&self.bench.obstacle) = Some(failure.to_string());
+            rt::sleep(retry.delay()).await;
+        }
+    }
+
+    async fn is_replaced(&self, leader: PeerId) {
+        let group = self.access.group();
+        while group.leader().is_none_or(|peer| peer == leader) {
+            rt::sleep(RECHECK).await;
+        }
+    }
+
+    /// Returns whether the value has changed.
+    fn set_place(&self, has_place: bool) -> bool {
+        self.has_place
+            .send_if_modified(|had| std::mem::replace(had, has_place) != has_place)
+    }
+
+    async fn attend(&self, leader: PeerId, history: &mut Option<History>) -> Result<(), Failure> {
+        let mut host = self.access.dial(leader).await?;
+        let turn: Turn = loop {
+            match host.ask(&self.request(Call::Turn)).await {
+                Err(failure) if failure.is_unknown_request() => {
+                    self.enter(history, None);
+                    self.use_volatile().await;
+                }
+                turn => break turn?,
+            }
+        };
+        self.retire_volatile();
+        self.enter(history, Some(turn.history));
+        if !self.exchange(&mut host, turn.id, true).await? {
+            return Ok(());
+        }
+        self.set_place(true);
+        *lock(&self.bench.obstacle) = None;
+        tokio::select! {
+            biased;
+            ended = self.keep_reporting(&mut host, turn.id) => ended,
+            Err(failure) = self.listen(leader, turn.id) => Err(failure),
+        }
+    }
+
+    /// Drops all jobs and results of another history.
+    fn enter(&self, history: &mut Option<History>, next: Option<History>) {
+        if std::mem::replace(history, next) != next {
+            self.bench.change(|hand, _| hand.restart(new_id(), false));
+        }
+    }
+
+    async fn keep_reporting(&self, host: &mut Host, turn: u64) -> Result<(), Failure> {
+        loop {
+            self.bench.reaches(Urgency::Soon).await;
+            _ = rt::timeout(LINGER, self.bench.reaches(Urgency::Now)).await;
+            if !self.exchange(host, turn, false).await? {
+                return Ok(());
+            }
+            // A leader on this node answers without a wait.
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    /// Sends one report. Returns `false` once the worker has left.
+    async fn exchange(
+        &self,
+        host: &mut Host,
+        turn: u64,
+        is_greeting: bool,
+    ) -> Result<bool, Failure> {
+        let report = self.bench.change(|hand, now| hand.report(is_greeting, now));
+        let is_leaving = report.is_leaving;
+        let request = self.request(Call::Report { turn, report });
+        match host.ask::<Option<Answer>>(&request).await? {
+            Some(answer) => {
+                self.bench.change(|hand, now| hand.receive(answer, now));
+                self.bench.wake();
+                Ok(true)
+            }
+            None if is_leaving => Ok(false),
+            None => {
+                if !self.bench.is_empty() {
+                    warn!(
+                        topic = self.access.topic(),
+                        share = self.share,
+                        "a worker was silent for too long, and has lost its jobs"
+                    );
+                }
+                self.bench.change(|hand, _| hand.restart(new_id(), true));
+                Err(Failure::unavailable("the worker's lease has ended"))
+            }
+        }
+    }
+
+    /// Waits for jobs on a second line, so that the first line stays free for results.
+    async fn listen(&self, leader: PeerId, turn: u64) -> Result<Infallible, Failure> {
+        let worker = lock(&self.bench.state).hand.id;
+        let request = self.request(Call::Bell { turn, worker });
+        let mut host = self.access.dial(leader).await?;
+        loop {
+            if host.ask::<bool>(&request).await? {
+                self.bench.change(|hand, _| hand.has_more = true);
+            }
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    fn request(&self, call: Call) -> Request {
+        Request::Queue(self.share.clone(), call)
+    }
+
+    /// Joins the volatile share. Returns while that share is offline, because the leader may have been upgraded.
+    async fn use_volatile(&self) {
+        let when = lock(&self.bench.volatile)
+            .get_or_insert_with(|| self.volatile())
+            .when();
+        self.bench.wake();
+        if rt::timeout(RECHECK, when.online()).await.is_ok() {
+            self.set_place(true);
+            when.online().not().await;
+            self.set_place(false);
+        }
+    }
+
+    fn volatile(&self) -> Worker<StoredJob> {
+        self.streams
+            .topic(feed_name(self.access.caller.shared.name(), &self.share))
+            .of_feed()
+            .with_tickets(self.access.reach.options.all_tickets())
+            .consumer_require(self.access.is_member())
+            .consumer_builder()
+            .share(&self.share)
+            .prefetch(self.terms.prefetch)
+            .ack_timeout(self.terms.timeout)
+            .tries(self.terms.tries)
+            .retry_delay(self.retry_delay)
+            .build()
+    }
+
+    fn retire_volatile(&self) {
+        let Some(mut volatile) = lock(&self.bench.volatile).take() else {
+            return;
+        };
+        let at_work = self.at_work.clone();
+        self.access.caller.shared.tasks().spawn(async move {
+            volatile.drain().await;
+            drop(at_work);
+        });
+    }
+}
+
+impl Drop for Attendant {
+    fn drop(&mut self) {
+        self.set_place(false);
+        self.bench.drain();
+        self.bench.change(|hand, _| hand.give_up());
+        self.retire_volatile();
+    }
+}

@@ -1,0 +1,301 @@
+//! The queues that this member leads, and its answers to their workers.
+
+use std::{
+    pin::pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::payloads::{Jobs, Payloads};
+use crate::{
+    compact::VecMap,
+    groups::Group,
+    rt::{self, Instant, lock},
+    topics::{
+        client::access::Access,
+        message::Failure,
+        proto::{
+            dispatcher::{Dispatcher, MAX_BURIALS, QueueReport},
+            exchange::{Answer, BELL_POLL, Report, Turn},
+        },
+        state::{
+            log::Log,
+            share::{Share, StoredJob},
+        },
+    },
+};
+
+/// An answer ends once its jobs have this size: 1 MiB.
+const ANSWER_BYTES: usize = 1 << 20;
+/// The time for reading the payloads of one answer or one commit. Leases wait for both.
+pub(crate) const READ_TIME: Duration = Duration::from_secs(2);
+/// A job whose payload cannot be read waits this long for the next attempt.
+const READ_PAUSE: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(crate) struct Queues {
+    led: Mutex<VecMap<String, Arc<Queue>>>,
+}
+
+impl Queues {
+    /// Serves a queue until the result is dropped.
+    pub(crate) fn open<'a>(&'a self, queue: &'a Arc<Queue>) -> Opened<'a> {
+        lock(&self.led).insert(queue.name.clone(), queue.clone());
+        Opened {
+            queues: self,
+            queue,
+        }
+    }
+
+    /// Returns `None` unless this member leads the queue.
+    pub(crate) fn report(&self, share: &str) -> Option<QueueReport> {
+        let queue = self.get(share)?;
+        let report = lock(&queue.dispatcher).report();
+        Some(QueueReport {
+            read_error: queue.payloads.error(),
+            ..report
+        })
+    }
+
+    /// Makes these waiting jobs dead letters, or else all unreadable jobs. Returns `None` unless this member leads the queue.
+    pub(crate) async fn bury(
+        &self,
+        share: &str,
+        offsets: Option<Vec<u64>>,
+    ) -> Option<Result<u64, String>> {
+        let queue = self.get(share)?;
+        queue.ended.run_until_cancelled(queue.bury(offsets)).await
+    }
+
+    pub(super) fn turn(&self, share: &str) -> Result<Turn, Failure> {
+        self.get(share).map(|queue| queue.turn).ok_or_else(not_led)
+    }
+
+    pub(super) async fn answer(
+        &self,
+        share: &str,
+        turn: u64,
+        report: Report,
+    ) -> Result<Option<Answer>, Failure> {
+        let queue = self.of_turn(share, turn)?;
+        let answer = queue.ended.run_until_cancelled(queue.answer(report)).await;
+        answer.ok_or_else(not_led)?
+    }
+
+    pub(super) async fn bell(&self, share: &str, turn: u64, worker: u64) -> Result<bool, Failure> {
+        let queue = self.of_turn(share, turn)?;
+        queue.change(|dispatcher| dispatcher.note_call(worker));
+        let rung = rt::timeout(BELL_POLL, queue.rung(worker));
+        let rung = queue.ended.run_until_cancelled(rung).await;
+        Ok(rung.ok_or_else(not_led)?.is_ok())
+    }
+
+    fn of_turn(&self, share: &str, turn: u64) -> Result<Arc<Queue>, Failure> {
+        self.get(share)
+            .filter(|queue| queue.turn.id == turn)
+            .ok_or_else(not_led)
+    }
+
+    fn get(&self, share: &str) -> Option<Arc<Queue>> {
+        lock(&self.led).get(share).cloned()
+    }
+}
+
+fn not_led() -> Failure {
+    Failure::unavailable("the member does not lead the queue now")
+}
+
+pub(crate) struct Opened<'a> {
+    queues: &'a Queues,
+    queue: &'a Arc<Queue>,
+}
+
+impl Drop for Opened<'_> {
+    fn drop(&mut self) {
+        lock(&self.queues.led).retain(|_, queue| !Arc::ptr_eq(queue, self.queue));
+        self.queue.ended.cancel();
+    }
+}
+
+/// One queue during one turn.
+pub(crate) struct Queue {
+    name: String,
+    turn: Turn,
+    group: Group<Log>,
+    pub(crate) payloads: Payloads,
+    began: Instant,
+    /// Locked after the topic's state.
+    dispatcher: Mutex<Dispatcher>,
+    changed: Notify,
+    bell: Notify,
+    ended: CancellationToken,
+}
+
+impl Queue {
+    pub(crate) fn new(
+        name: String,
+        turn: Turn,
+        group: Group<Log>,
+        access: Access,
+        dispatcher: Dispatcher,
+    ) -> Self {
+        Self {
+            name,
+            turn,
+            group,
+            payloads: Payloads::new(access),
+            began: rt::now(),
+            dispatcher: Mutex::new(dispatcher),
+            changed: Notify::new(),
+            bell: Notify::new(),
+            ended: CancellationToken::new(),
+        }
+    }
+
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Dispatcher) -> T) -> T {
+        let mut dispatcher = lock(&self.dispatcher);
+        let awaited = |it: &Dispatcher| (it.has_batch(), it.wants_jobs(), it.stored_batches);
+        let before = awaited(&dispatcher);
+        dispatcher.set_time(self.began.elapsed());
+        let result = change(&mut dispatcher);
+        dispatcher.dispatch();
+        if awaited(&dispatcher) != before {
+            self.changed.notify_waiters();
+        }
+        if dispatcher.needs_bell() {
+            self.bell.notify_waiters();
+        }
+        result
+    }
+
+    pub(crate) async fn has_batch(&self) {
+        self.until(&self.changed, |dispatcher| dispatcher.has_batch())
+            .await;
+    }
+
+    pub(crate) async fn wants_jobs(&self) {
+        self.until(&self.changed, |dispatcher| dispatcher.wants_jobs())
+            .await;
+    }
+
+    pub(crate) async fn rung(&self, worker: u64) {
+        self.until(&self.bell, |dispatcher| dispatcher.ring(worker))
+            .await;
+    }
+
+    async fn stored(&self, batch: u64) {
+        self.until(&self.changed, |dispatcher| {
+            dispatcher.stored_batches >= batch
+        })
+        .await;
+    }
+
+    async fn until(&self, signal: &Notify, holds: impl Fn(&mut Dispatcher) -> bool) {
+        loop {
+            let mut notified = pin!(signal.notified());
+            notified.as_mut().enable();
+            if holds(&mut lock(&self.dispatcher)) {
+                return;
+            }
+            notified.await;
+        }
+    }
+
+    /// Returns `None` if the share is removed, or the state is being restored.
+    fn look<T>(&self, look: impl FnOnce(&Share) -> T) -> Option<T> {
+        let (_, id) = self.turn.history;
+        self.group.local(|log| {
+            log.shares
+                .get(&self.name)
+                .filter(|share| share.id == id)
+                .map(look)
+        })?
+    }
+
+    async fn answer(&self, report: Report) -> Result<Option<Answer>, Failure> {
+        let Report { worker, stamp, .. } = report;
+        let batch = self.look(|share| self.change(|dispatcher| dispatcher.receive(share, report)));
+        self.stored(batch.ok_or_else(not_led)?).await;
+        Ok(self.deliver(worker, stamp).await)
+    }
+
+    /// Reads the payloads of a worker's unsent jobs, and makes the answer.
+    pub(crate) async fn deliver(&self, worker: u64, stamp: Duration) -> Option<Answer> {
+        let unsent = lock(&self.dispatcher).unsent(worker);
+        let deadline = rt::now() + READ_TIME;
+        let mut page = Arc::default();
+        let mut jobs = Vec::new();
+        let mut bytes = 0;
+        for offset in unsent {
+            let Some(job) = self.load(offset, &mut page, deadline).await else {
+                self.change(|dispatcher| dispatcher.skip(worker, offset, READ_PAUSE));
+                break;
+            };
+            bytes += job.payload.len() + size_of::<StoredJob>();
+            jobs.push(job);
+            if bytes >= ANSWER_BYTES {
+                break;
+            }
+        }
+        self.change(|dispatcher| dispatcher.answer(worker, stamp, jobs))
+    }
+
+    /// Reads a job. `page` is the page of the previous job, and mostly has this job too.
+    pub(crate) async fn load(
+        &self,
+        offset: u64,
+        page: &mut Arc<Jobs>,
+        deadline: Instant,
+    ) -> Option<StoredJob> {
+        if page.starting_at(offset).is_empty() {
+            let letter = |share: &Share| Some(share.letters.get(&offset)?.job.clone());
+            if self.look(|share| share.is_finished(offset))? {
+                return self.look(letter)?;
+            }
+            let Ok(read) = rt::timeout_at(deadline, self.payloads.page(offset)).await else {
+                self.payloads
+                    .fail(offset, format!("no member has served job {offset} in time"));
+                return None;
+            };
+            *page = read?;
+        }
+        page.starting_at(offset).first().cloned()
+    }
+
+    async fn bury(&self, offsets: Option<Vec<u64>>) -> Result<u64, String> {
+        let name = &self.name;
+        let offsets = offsets.unwrap_or_else(|| lock(&self.dispatcher).unreadable());
+        if let Some(offset) = offsets
+            .iter()
+            .find(|it| !lock(&self.dispatcher).is_waiting(**it))
+        {
+            return Err(format!(
+                "the share `{name}` has no waiting job with offset {offset}: it is finished, held by a worker, or not reached yet"
+            ));
+        }
+        for chunk in offsets.chunks(MAX_BURIALS) {
+            let batch = self.change(|dispatcher| {
+                for offset in chunk {
+                    dispatcher.bury(*offset, "an operator has buried the job");
+                }
+                dispatcher.next_batch()
+            });
+            self.stored(batch).await;
+        }
+        let buried = self.look(|share| {
+            let is_dead =
+                |offset: &&u64| share.letters.contains_key(*offset) && !share.is_open(**offset);
+            offsets.iter().filter(is_dead).count()
+        });
+        match buried.unwrap_or(0) {
+            all if all == offsets.len() => Ok(all as u64),
+            some => Err(format!(
+                "only {some} of {} jobs are buried: if the share `{name}` is paused, discard dead letters, and try again",
+                offsets.len()
+            )),
+        }
+    }
+}

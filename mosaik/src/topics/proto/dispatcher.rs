@@ -1,0 +1,859 @@
+//! Gives the jobs of one queue to its workers, during one leader's turn.
+//!
+//! All results collect in a [`Batch`]. A job or a key moves to another worker only after that batch is stored.
+//!
+//! A worker holds several jobs, so its death blames none. A job that was held in two deaths is a *suspect*, and gets a trial. If a
+//! worker dies with the leader, its jobs are unknown. So after two such turns, each job is a suspect for a while.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use super::{
+    backlog::{Backlog, Job, Millis, Origin, Place, millis},
+    batch::{Batch, Burial},
+    exchange::{Answer, Demand, End, Greeting, LEASE, Report, Try},
+    seat::{Presence, Seat, Trial},
+};
+use crate::{
+    compact::VecMap,
+    streams::AbandonReason,
+    topics::state::share::{Share, StoredJob},
+    wire,
+};
+
+/// The most jobs that a leader knows of one queue. Each takes about 120 bytes.
+pub(crate) const MAX_JOBS: usize = 120_000;
+/// The worker that stands for all workers of mosaik 0.1.3. It has no lease, and is not registered.
+pub(crate) const RELAY: u64 = 0;
+/// The most waiting jobs that one batch buries.
+pub(crate) const MAX_BURIALS: usize = 256;
+/// The number of deaths that raise a suspicion.
+const SUSPICIOUS: u8 = 2;
+/// The time for which each job is a suspect. Jobs that ran before the fatal job, but were not stored, fit into it.
+const SINGLY: Millis = 10_000;
+/// The interval of the checks that no event causes.
+const SWEEP: Millis = 250;
+/// Any time beyond this between two sweeps is a pause of the leader, and does not count against the workers.
+const PAUSED: Millis = 1_000;
+/// A worker gets no more jobs after this time without a call.
+const SILENT: Millis = 3_000;
+/// How long a job waits for one busy worker, before the choice is made again.
+const PATIENCE: Millis = 5_000;
+/// A key with this number of held jobs lets other keys pass.
+const BUSY_KEY: u32 = 16;
+
+/// The state of a queue at its leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct QueueReport {
+    pub(crate) workers: usize,
+    /// The workers that fail most jobs.
+    pub(crate) failing_workers: usize,
+    /// The known jobs that wait only for a worker.
+    pub(crate) due: u64,
+    pub(crate) held: u64,
+    /// For how long jobs were due or held, and none has run.
+    pub(crate) stalled_for: Duration,
+    /// The jobs that no connected worker can read.
+    pub(crate) unreadable: u64,
+    pub(crate) first_unreadable: Option<u64>,
+    /// Whether [`MAX_JOBS`] postponed or blocked jobs hide the later jobs from an idle worker.
+    pub(crate) is_full: bool,
+    pub(crate) is_singly: bool,
+    /// Why the leader cannot read jobs from the topic.
+    pub(crate) read_error: Option<String>,
+}
+
+/// Call [`set_time`](Self::set_time) before each change, and [`dispatch`](Self::dispatch) afterwards.
+#[derive(Debug, Default)]
+pub(crate) struct Dispatcher {
+    now: Millis,
+    backlog: Backlog,
+    seats: VecMap<u64, Seat>,
+    /// The stored due times of the jobs that are not known yet.
+    dues: BTreeMap<u64, Millis>,
+    /// The jobs that no present worker can read, each with the start of that state.
+    unreadable: BTreeMap<u64, Millis>,
+    bury_unreadable_after: Option<Millis>,
+    /// The suspects that wait for the end of a trial.
+    suspects: BTreeSet<u64>,
+    /// The held jobs that an earlier holder has acknowledged.
+    done_late: BTreeSet<u64>,
+    batch: Option<Batch>,
+    taken_batches: u64,
+    pub(crate) stored_batches: u64,
+    last_sweep: Millis,
+    last_progress: Millis,
+    /// The `tries` of the latest worker.
+    tries: u32,
+    /// These three fields follow the stored share.
+    missed: u64,
+    is_paused: bool,
+    takeovers: u32,
+    /// Whether a worker has vanished together with the last leader.
+    has_absentee: bool,
+    /// The time and the job of this turn's first delivery.
+    first_delivery: Option<(Millis, u64)>,
+    /// The number of workers behind the relay.
+    relayed_workers: usize,
+}
+
+impl Dispatcher {
+    /// Begins a turn with the registered workers, and the rest of each stored delay.
+    pub(crate) fn new(
+        share: &Share,
+        workers: &[u64],
+        delays: &[(u64, Duration)],
+        bury_unreadable_after: Option<Duration>,
+    ) -> Self {
+        let mut dispatcher = Self {
+            seats: workers.iter().map(|id| (*id, Seat::default())).collect(),
+            bury_unreadable_after: bury_unreadable_after.map(millis),
+            takeovers: share.takeovers,
+            tries: share.tries,
+            ..Self::default()
+        };
+        for (offset, delay) in delays {
+            let due = dispatcher.dues.entry(*offset).or_default();
+            *due = millis(*delay).max(*due);
+        }
+        dispatcher.follow(share);
+        dispatcher
+    }
+
+    pub(crate) fn set_time(&mut self, since_start: Duration) {
+        self.now = millis(since_start);
+    }
+
+    /// Whether to read further jobs from the topic.
+    pub(crate) fn wants_jobs(&self) -> bool {
+        self.backlog.pool.is_empty() && self.backlog.jobs.len() < MAX_JOBS && !self.is_paused
+    }
+
+    /// Adds the next datums of the topic, and returns the last offset that has fitted.
+    pub(crate) fn add(&mut self, share: &Share, jobs: &[StoredJob]) -> Option<u64> {
+        let room = MAX_JOBS.saturating_sub(self.backlog.jobs.len());
+        let jobs = &jobs[..room.min(jobs.len())];
+        for job in jobs.iter().filter(|job| !share.is_finished(job.offset)) {
+            self.list(share, job, Origin::Log);
+        }
+        jobs.last().map(|job| job.offset)
+    }
+
+    fn list(&mut self, share: &Share, stored: &StoredJob, origin: Origin) {
+        let offset = stored.offset;
+        let failures = share.failures.get(&offset).copied().unwrap_or(0);
+        let job = self.backlog.know(Try::of(stored, failures));
+        if job.origin == Origin::Greeting {
+            job.origin = origin;
+            job.due = job.due.max(self.dues.remove(&offset).unwrap_or(0));
+            self.backlog.offer(offset, self.now);
+        }
+    }
+
+    /// Handles a report. Returns the number of the batch that its answer must wait for.
+    pub(crate) fn receive(&mut self, share: &Share, report: Report) -> u64 {
+        let id = report.worker;
+        let is_new = report.greeting.as_ref().is_some_and(|it| it.is_new);
+        if is_new && id != RELAY && !self.seats.contains_key(&id) {
+            self.seats.insert(id, Seat::default());
+            self.batch().joined.push(id);
+        }
+        let Some(seat) = self.seats.get_mut(&id) else {
+            return 0;
+        };
+        if seat.presence == Presence::Gone || report.stamp <= seat.stamp {
+            return 0;
+        }
+        seat.stamp = report.stamp;
+        seat.last_call = self.now;
+        seat.is_running = report.is_running;
+        seat.is_notified = true;
+        match report.greeting {
+            Some(greeting) => self.greet(share, id, &greeting, report.ends),
+            None => {
+                for (job, end) in report.ends {
+                    self.end(id, job, end);
+                }
+            }
+        }
+        self.set_state(id, Presence::Present, report.demand);
+        if report.is_leaving {
+            self.remove_worker(id);
+        }
+        if report.waits { self.next_batch() } else { 0 }
+    }
+
+    fn greet(&mut self, share: &Share, id: u64, greeting: &Greeting, ends: Vec<(Try, End)>) {
+        self.take_unsent(id);
+        self.tries = greeting.tries.max(1);
+        let running: BTreeSet<_> = greeting.running.iter().map(|job| job.offset).collect();
+        for (job, end) in ends {
+            if !share.is_open(job.offset) || running.contains(&job.offset) {
+                continue;
+            }
+            match end {
+                End::Done | End::Dead { .. } => {
+                    self.adopt(id, job);
+                    self.end(id, job, end);
+                }
+                // If this end was stored, another worker may hold the job by now.
+                End::Failed(delay) | End::Postponed(delay) => {
+                    let failures = job.failures.saturating_add(1);
+                    let stored = share.failures.get(&job.offset).copied().unwrap_or(0);
+                    if failures >= stored && failures >= self.backlog.know(job).failures {
+                        self.record_failure(job.offset, failures, delay);
+                    }
+                }
+                End::DoneLate => self.finish_late(job.offset),
+                End::Returned | End::Unreadable => {}
+            }
+        }
+        // A job whose datum is gone still keeps its key.
+        for job in &greeting.running {
+            self.adopt(id, *job);
+        }
+        for offset in &self.seats[&id].held - &running {
+            self.take_back(id, offset);
+        }
+    }
+
+    fn adopt(&mut self, id: u64, job: Try) {
+        self.backlog.know(job).failures = job.failures;
+        if let Some(seat) = self.seats.get_mut(&id)
+            && self.backlog.hold(job.offset, id, self.now)
+        {
+            seat.held.insert(job.offset);
+        }
+    }
+
+    /// Ends a worker's try.
+    pub(crate) fn end(&mut self, id: u64, job: Try, end: End) {
+        let offset = job.offset;
+        if end == End::DoneLate {
+            return self.finish_late(offset);
+        }
+        let Some(seat) = self.seats.get_mut(&id) else {
+            return;
+        };
+        if !seat.held.contains(&offset) {
+            return;
+        }
+        match end {
+            End::Done => seat.count_success(),
+            End::Unreadable => _ = seat.unreadable.insert(offset),
+            End::Failed(_) => {
+                seat.failed.insert(offset);
+                // A job that has failed before says little about this worker.
+                if job.failures == 0 {
+                    seat.count_failure(self.now);
+                }
+            }
+            _ => {}
+        }
+        if end.is_setback() {
+            self.take_back(id, offset);
+        } else {
+            self.release(id, offset);
+        }
+        match end {
+            End::Dead { failures, reason } if !self.done_late.contains(&offset) => {
+                self.batch().dead.push(Burial {
+                    offset,
+                    failures,
+                    reason,
+                    can_wait: false,
+                });
+            }
+            End::Done | End::Dead { .. } => self.batch().done.push(offset),
+            End::Failed(delay) | End::Postponed(delay) => {
+                self.record_failure(offset, job.failures.saturating_add(1), delay);
+            }
+            End::Returned | End::Unreadable | End::DoneLate => return,
+        }
+        self.last_progress = self.now;
+    }
+
+    /// Counts a failure, and leaves the job where it is.
+    pub(crate) fn record_failure(&mut self, offset: u64, failures: u32, delay: Duration) {
+        self.backlog.update(offset, |job| job.failures = failures);
+        self.batch().failed.push((offset, failures));
+        if !delay.is_zero() {
+            self.delay(offset, delay);
+            self.batch().delays.push((offset, delay));
+        }
+    }
+
+    fn delay(&mut self, offset: u64, delay: Duration) {
+        // Both times are rounded down.
+        let due = millis(delay).saturating_add(self.now + 2);
+        self.backlog.update(offset, |job| job.due = due);
+    }
+
+    fn finish_late(&mut self, offset: u64) {
+        let place = self.backlog.jobs.get(&offset).map(|job| job.place);
+        if place == Some(Place::Held) {
+            self.done_late.insert(offset);
+        }
+        // If an earlier job of the key runs again, this job must follow it.
+        let next = self.backlog.next_in_lane(offset);
+        if next.is_some_and(|job| self.backlog.hold_of(&job).is_none()) {
+            self.backlog
+                .update(offset, |job| job.place = Place::Closing);
+            self.batch().done.push(offset);
+        }
+    }
+
+    /// Frees a job's room at its worker. Returns `false` if the worker does not hold the job.
+    fn release(&mut self, id: u64, offset: u64) -> bool {
+        let Some(seat) = self.seats.get_mut(&id) else {
+            return false;
+        };
+        let was_held = seat.held.remove(&offset);
+        if seat.trial.take_if(|trial| trial.offset == offset).is_some() {
+            // This takes back the failure that was stored in advance.
+            let failed = self
+                .backlog
+                .jobs
+                .get(&offset)
+                .map(|job| (offset, job.failures));
+            self.batch().failed.extend(failed);
+            self.backlog.pool.extend(std::mem::take(&mut self.suspects));
+        }
+        was_held
+    }
+
+    /// Takes a job from its worker, together with the unsent jobs of its key.
+    fn take_back(&mut self, id: u64, offset: u64) {
+        let mut offsets = vec![offset];
+        let lane_of = |offset: &u64| self.backlog.jobs.get(offset)?.lane;
+        if let Some(lane) = lane_of(&offset)
+            && let Some(seat) = self.seats.get_mut(&id)
+        {
+            offsets.extend(seat.unsent.iter().filter(|it| lane_of(it) == Some(lane)));
+            seat.unsent.retain(|it| lane_of(it) != Some(lane));
+            self.backlog.halt(lane);
+        }
+        for offset in offsets {
+            if self.release(id, offset) {
+                self.backlog.update(offset, |job| job.is_moving = true);
+                self.batch().returned.push(offset);
+            }
+        }
+    }
+
+    fn take_unsent(&mut self, id: u64) {
+        let unsent = self.seats.get_mut(&id).map(Seat::take_unsent);
+        for offset in unsent.unwrap_or_default() {
+            self.take_back(id, offset);
+        }
+    }
+
+    /// Takes back a worker's next job, whose payload the leader cannot read now.
+    pub(crate) fn skip(&mut self, id: u64, offset: u64, delay: Duration) {
+        if let Some(seat) = self.seats.get_mut(&id)
+            && seat.unsent.pop_front_if(|next| *next == offset).is_some()
+        {
+            self.delay(offset, delay);
+            self.take_back(id, offset);
+        }
+    }
+
+    fn set_state(&mut self, id: u64, presence: Presence, demand: Demand) {
+        let Some(seat) = self.seats.get_mut(&id) else {
+            return;
+        };
+        let was_present = seat.is_present();
+        seat.presence = presence;
+        seat.demand = demand;
+        if was_present != seat.is_present() {
+            let queue = std::mem::take(&mut seat.queue);
+            self.backlog
+                .pool
+                .extend(queue.iter().map(|(_, offset)| offset));
+        }
+        if !was_present && seat.is_present() {
+            self.backlog
+                .pool
+                .extend(std::mem::take(&mut self.unreadable).keys());
+        }
+        if !seat.is_open() {
+            self.take_unsent(id);
+        }
+    }
+
+    /// Removes a worker. The jobs that it still holds may have killed it.
+    fn remove_worker(&mut self, id: u64) {
+        self.set_state(id, Presence::Gone, Demand::default());
+        let seat = &self.seats[&id];
+        let tried = seat.trial.map(|trial| trial.offset);
+        for offset in seat.held.clone() {
+            self.backlog.update(offset, |job| {
+                job.deaths = job.deaths.saturating_add(1);
+                if tried == Some(offset) {
+                    job.deaths = SUSPICIOUS;
+                    job.failures = job.failures.saturating_add(1);
+                }
+            });
+            self.take_back(id, offset);
+        }
+        self.batch().left.push(id);
+    }
+
+    /// Describes the workers behind the relay. They take `room` further jobs.
+    pub(crate) fn set_relay(&mut self, workers: usize, room: usize, is_running: bool) {
+        self.relayed_workers = workers;
+        let seat = self.seats.entry(RELAY).or_default();
+        seat.is_running = is_running;
+        let limit = seat.held.len().saturating_sub(seat.unsent.len()) + room;
+        let demand = Demand {
+            limit: limit.try_into().unwrap_or(u32::MAX),
+            is_sated: false,
+        };
+        if workers > 0 {
+            self.set_state(RELAY, Presence::Present, demand);
+        } else {
+            seat.unreadable.clear();
+            self.set_state(RELAY, Presence::Silent, demand);
+        }
+    }
+
+    /// Whether a worker beside the relay is present.
+    pub(crate) fn has_own_workers(&self) -> bool {
+        self.seats
+            .iter()
+            .any(|(id, seat)| *id != RELAY && seat.is_present())
+    }
+
+    /// Records that a worker waits at the bell.
+    pub(crate) fn note_call(&mut self, id: u64) {
+        if let Some(seat) = self.seats.get_mut(&id)
+            && matches!(seat.presence, Presence::Present | Presence::Silent)
+        {
+            seat.last_call = self.now;
+            let demand = seat.demand;
+            self.set_state(id, Presence::Present, demand);
+        }
+    }
+
+    pub(crate) fn needs_bell(&self) -> bool {
+        self.seats.values().any(Seat::needs_bell)
+    }
+
+    /// Returns whether a worker must report: to get jobs, or to learn of its removal.
+    pub(crate) fn ring(&mut self, id: u64) -> bool {
+        self.seats.get_mut(&id).is_none_or(|seat| {
+            let rings = seat.needs_bell();
+            seat.is_notified |= rings;
+            rings
+        })
+    }
+
+    /// The jobs whose payloads a worker's next answer needs.
+    pub(crate) fn unsent(&self, id: u64) -> Vec<u64> {
+        let seat = self.seats.get(&id).filter(|seat| seat.has_delivery());
+        seat.map_or_else(Vec::new, |seat| seat.unsent.iter().copied().collect())
+    }
+
+    /// Answers the report with this stamp. Of the `loaded` jobs, some may have been taken back meanwhile.
+    pub(crate) fn answer(
+        &mut self,
+        id: u64,
+        stamp: Duration,
+        loaded: Vec<StoredJob>,
+    ) -> Option<Answer> {
+        let seat = self.seats.get_mut(&id)?;
+        // The worker reads only the answer to its latest report.
+        if seat.presence == Presence::Gone || seat.stamp != stamp {
+            return None;
+        }
+        let mut jobs = Vec::with_capacity(loaded.len());
+        for job in loaded {
+            if seat
+                .unsent
+                .pop_front_if(|next| *next == job.offset)
+                .is_some()
+                && let Some(known) = self.backlog.jobs.get(&job.offset)
+            {
+                jobs.push((job, known.failures));
+            }
+        }
+        seat.is_notified = seat.has_delivery();
+        Some(Answer {
+            stored: seat.stored,
+            jobs,
+            has_more: seat.is_notified,
+            has_idle_worker: self.seats.values().any(Seat::is_idle),
+        })
+    }
+
+    /// Gives the due jobs to workers with room, oldest first.
+    pub(crate) fn dispatch(&mut self) {
+        if self.awaits_workers() {
+            return;
+        }
+        for seat in self.seats.values_mut() {
+            seat.advance_trial(self.now, self.stored_batches);
+        }
+        let has_sound_worker = self.seats.values().any(Seat::is_sound);
+        while !(self.is_singly() && self.has_trial()) {
+            let with_room = self
+                .seats
+                .values_mut()
+                .filter(|seat| seat.has_room(self.now, has_sound_worker));
+            let next_of = |seat: &Seat| seat.queue.first().copied().unwrap_or((true, u64::MAX));
+            let Some(seat) = with_room.min_by_key(|seat| next_of(seat)) else {
+                return;
+            };
+            let pool = &mut self.backlog.pool;
+            if let Some(&offset) = pool.first().filter(|it| (false, **it) < next_of(seat)) {
+                pool.pop_first();
+                self.route(offset, has_sound_worker, true);
+            } else if let Some((_, offset)) = seat.queue.pop_first() {
+                self.route(offset, has_sound_worker, false);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn route(&mut self, offset: u64, has_sound_worker: bool, may_yield: bool) {
+        let now = self.now;
+        let Some(job) = self.backlog.ready(offset, now) else {
+            return;
+        };
+        if self.is_paused && job.origin != Origin::Letter {
+            return;
+        }
+        let is_suspect = job.deaths >= SUSPICIOUS || self.is_singly();
+        if is_suspect && job.failures >= self.tries {
+            return self.bury(offset, &AbandonReason::WorkerDied.to_string());
+        }
+        let hold = self.backlog.hold_of(&job);
+        let id = match hold {
+            // The end of the hold offers the job again.
+            Some(_) if is_suspect => return,
+            Some(hold) => Some(hold.worker),
+            None => self.choose(offset, &job, is_suspect, has_sound_worker),
+        };
+        let Some(id) = id else {
+            self.unreadable.entry(offset).or_insert(now);
+            return;
+        };
+        let must_wait = is_suspect && self.has_trial();
+        let seat = self.seats.get_mut(&id);
+        let Some(seat) = seat.filter(|seat| !seat.unreadable.contains(&offset)) else {
+            return;
+        };
+        let has_room = seat.has_room(now, has_sound_worker);
+        let is_busy = hold.is_some_and(|hold| hold.jobs >= BUSY_KEY);
+        if is_suspect && (must_wait || !has_room || seat.trial.is_some()) {
+            self.suspects.insert(offset);
+        } else if !has_room || (is_busy && may_yield) {
+            seat.queue.insert((is_busy, offset));
+            if hold.is_none() {
+                // With a rounded time, a job that is routed often has only one timer.
+                let again = (now + 1).next_multiple_of(PATIENCE);
+                self.backlog.timers.insert((again, offset));
+            }
+        } else {
+            seat.held.insert(offset);
+            self.backlog.hold(offset, id, now);
+            self.first_delivery.get_or_insert((now, offset));
+            if !is_suspect || id == RELAY {
+                return seat.unsent.push_back(offset);
+            }
+            seat.trial = Some(Trial {
+                offset,
+                batch: self.taken_batches + 1,
+                since: now,
+                has_begun: false,
+            });
+            self.batch().failed.push((offset, job.failures + 1));
+        }
+    }
+
+    /// Returns the best worker for a job whose key is free, or `None` if no worker can read the job.
+    fn choose(
+        &self,
+        offset: u64,
+        job: &Job,
+        is_suspect: bool,
+        has_sound_worker: bool,
+    ) -> Option<u64> {
+        let is_patient = job.failures > 0 && self.now < job.due.saturating_add(PATIENCE);
+        let seats = self.seats.iter();
+        let able =
+            seats.filter(|(_, seat)| seat.is_present() && !seat.unreadable.contains(&offset));
+        let best = able.max_by_key(|(id, seat)| {
+            let is_promising =
+                job.failures == 0 || !(seat.is_sick() || seat.failed.contains(&offset));
+            // Rendezvous hashing keeps a key at one worker, while that worker has room.
+            let lane = job.lane.filter(|_| !job.is_moving && !is_suspect);
+            (
+                is_patient && is_promising,
+                seat.has_room(self.now, has_sound_worker),
+                is_promising,
+                lane.map(|lane| wire::mix(wire::mix(0, lane.get()), **id)),
+                Reverse(seat.held.len()),
+                wire::mix(wire::mix(0, offset), **id),
+            )
+        });
+        best.map(|(id, _)| *id)
+    }
+
+    /// Whether a worker may hold jobs that this leader does not know of.
+    fn awaits_workers(&self) -> bool {
+        self.seats.values().any(|seat| match seat.presence {
+            Presence::Awaited => true,
+            // Until its removal is stored, the worker could bring its jobs to the next leader.
+            Presence::Gone => seat.stamp.is_zero(),
+            Presence::Present | Presence::Silent => false,
+        })
+    }
+
+    fn has_trial(&self) -> bool {
+        self.seats.values().any(|seat| seat.is_reserved(self.now))
+    }
+
+    fn is_singly(&self) -> bool {
+        self.has_absentee
+            && self.takeovers >= u32::from(SUSPICIOUS)
+            && self
+                .first_delivery
+                .is_none_or(|(at, _)| self.now < at + SINGLY)
+    }
+
+    pub(crate) fn unreadable(&self) -> Vec<u64> {
+        self.unreadable.keys().copied().collect()
+    }
+
+    /// Whether a job is known, and no worker can have it.
+    pub(crate) fn is_waiting(&self, offset: u64) -> bool {
+        let job = self.backlog.jobs.get(&offset);
+        job.is_some_and(|job| job.place == Place::Waiting) && !self.awaits_workers()
+    }
+
+    /// Makes a job a dead letter, if the job is waiting.
+    pub(crate) fn bury(&mut self, offset: u64, reason: &str) {
+        if self.is_waiting(offset) {
+            self.backlog
+                .update(offset, |job| job.place = Place::Closing);
+            self.unreadable.remove(&offset);
+            let burial = Burial {
+                offset,
+                failures: self.backlog.jobs[&offset].failures,
+                reason: reason.into(),
+                can_wait: true,
+            };
+            self.batch().dead.push(burial);
+        }
+    }
+
+    fn batch(&mut self) -> &mut Batch {
+        self.batch.get_or_insert_default()
+    }
+
+    /// Asks for a commit, and returns the number of its batch.
+    pub(crate) fn next_batch(&mut self) -> u64 {
+        self.batch();
+        self.taken_batches + 1
+    }
+
+    pub(crate) fn has_batch(&self) -> bool {
+        self.batch.is_some()
+    }
+
+    /// The caller commits each batch, even an empty one, and then calls [`stored`](Self::stored).
+    pub(crate) fn take_batch(&mut self) -> Option<Batch> {
+        let mut batch = self.batch.take()?;
+        batch.stamps = self
+            .seats
+            .iter()
+            .map(|(id, seat)| (*id, seat.stamp))
+            .collect();
+        self.taken_batches += 1;
+        Some(batch)
+    }
+
+    pub(crate) fn stored(&mut self, share: &Share, batch: &Batch) {
+        self.stored_batches += 1;
+        self.is_paused |= share.is_paused();
+        for (id, stamp) in &batch.stamps {
+            if let Some(seat) = self.seats.get_mut(id) {
+                seat.stored = *stamp;
+            }
+        }
+        self.seats.retain(|id, _| !batch.left.contains(id));
+        let dead = batch.dead.iter().map(|burial| &burial.offset);
+        for offset in batch.done.iter().chain(dead) {
+            self.forget(*offset);
+        }
+        for offset in &batch.returned {
+            if share.is_open(*offset) {
+                self.backlog.put_back(*offset, self.now);
+            } else {
+                self.forget(*offset);
+            }
+        }
+        for offset in &batch.returned {
+            if self.done_late.remove(offset) {
+                self.finish_late(*offset);
+            }
+        }
+    }
+
+    fn forget(&mut self, offset: u64) {
+        self.backlog.remove(offset, self.now);
+        self.unreadable.remove(&offset);
+        self.done_late.remove(&offset);
+        for seat in self.seats.values_mut() {
+            seat.failed.remove(&offset);
+            seat.unreadable.remove(&offset);
+        }
+    }
+
+    /// Handles the passing of time. Returns the time until the next call.
+    pub(crate) fn tick(&mut self, share: &Share) -> Duration {
+        self.backlog.offer_due(self.now);
+        if self.now >= self.last_sweep + SWEEP {
+            self.follow(share);
+            self.check_workers();
+            self.balance();
+            self.bury_unreadable();
+            self.check_progress();
+            self.last_sweep = self.now;
+        }
+        let timer = self
+            .backlog
+            .timers
+            .first()
+            .map_or(Millis::MAX, |(due, _)| *due);
+        Duration::from_millis(timer.min(self.last_sweep + SWEEP).saturating_sub(self.now))
+    }
+
+    /// Takes over the changes that operators and retention have made.
+    fn follow(&mut self, share: &Share) {
+        for letter in share.queued.iter().filter_map(|it| share.letters.get(it)) {
+            self.list(share, &letter.job, Origin::Letter);
+        }
+        let has_resumed = self.is_paused && !share.is_paused();
+        self.is_paused = share.is_paused();
+        if std::mem::replace(&mut self.missed, share.missed) == share.missed && !has_resumed {
+            return;
+        }
+        let jobs = self.backlog.jobs.iter();
+        let waiting = jobs.filter(|(_, job)| job.place == Place::Waiting);
+        for offset in Vec::from_iter(waiting.map(|(offset, _)| *offset)) {
+            if !share.is_open(offset) {
+                self.forget(offset);
+            } else if has_resumed {
+                self.backlog.offer(offset, self.now);
+            }
+        }
+    }
+
+    fn check_workers(&mut self) {
+        let pause = (self.now - self.last_sweep).saturating_sub(PAUSED);
+        for seat in self.seats.values_mut() {
+            seat.last_call = self.now.min(seat.last_call + pause);
+        }
+        for id in Vec::from_iter(self.seats.keys().copied().filter(|id| *id != RELAY)) {
+            let seat = &self.seats[&id];
+            let silence = self.now - seat.last_call;
+            if silence > millis(LEASE) && seat.presence != Presence::Gone {
+                if seat.presence == Presence::Awaited && !self.has_absentee {
+                    self.has_absentee = true;
+                    self.set_takeovers(self.takeovers.saturating_add(1));
+                }
+                self.remove_worker(id);
+            } else if silence > SILENT && seat.is_present() {
+                self.set_state(id, Presence::Silent, seat.demand);
+            }
+        }
+    }
+
+    /// Moves waiting jobs to idle workers. A key with a backlog would else stay with its worker for ever.
+    fn balance(&mut self) {
+        self.backlog.pool.extend(std::mem::take(&mut self.suspects));
+        let mut idle = self.seats.values().filter(|seat| seat.is_idle()).count();
+        for seat in self.seats.values_mut() {
+            seat.queue
+                .retain(|(_, offset)| self.backlog.next_in_lane(*offset).is_some());
+            // A worker that takes jobs keeps one key.
+            let kept = usize::from(seat.is_open());
+            for (_, offset) in seat.queue.iter().skip(kept).take(idle) {
+                if let Some(lane) = self.backlog.jobs[offset].lane {
+                    self.backlog.update(*offset, |job| job.is_moving = true);
+                    self.backlog.halt(lane);
+                }
+                self.backlog.offer(*offset, self.now);
+                idle -= 1;
+            }
+        }
+    }
+
+    fn bury_unreadable(&mut self) {
+        let Some(limit) = self.bury_unreadable_after else {
+            return;
+        };
+        // Without workers, a newer worker may be just about to start.
+        if self.is_paused || !self.seats.values().any(Seat::is_present) {
+            return;
+        }
+        let overdue = self
+            .unreadable
+            .iter()
+            .filter(|(_, since)| self.now - **since >= limit);
+        for offset in Vec::from_iter(overdue.map(|(offset, _)| *offset).take(MAX_BURIALS)) {
+            self.bury(offset, &AbandonReason::Unreadable.to_string());
+        }
+    }
+
+    fn check_progress(&mut self) {
+        let report = self.report();
+        let is_running = self.seats.values().any(|seat| seat.is_running);
+        if is_running
+            || report.due + report.held == 0
+            || report.workers == 0
+            || self.awaits_workers()
+        {
+            self.last_progress = self.now;
+        }
+        if let Some((at, offset)) = self.first_delivery
+            && self.takeovers > 0
+            && self.now >= at + SINGLY
+            && self.seats.values().all(|seat| !seat.held.contains(&offset))
+        {
+            self.set_takeovers(0);
+        }
+    }
+
+    fn set_takeovers(&mut self, count: u32) {
+        self.takeovers = count;
+        self.batch().takeovers = Some(count);
+    }
+
+    /// Leaves `read_error` to the caller.
+    pub(crate) fn report(&self) -> QueueReport {
+        let mut report = QueueReport {
+            workers: self.relayed_workers,
+            due: (self.backlog.pool.len() + self.suspects.len()) as u64,
+            stalled_for: Duration::from_millis(self.last_sweep.saturating_sub(self.last_progress)),
+            unreadable: self.unreadable.len() as u64,
+            first_unreadable: self.unreadable.keys().next().copied(),
+            is_full: self.backlog.jobs.len() >= MAX_JOBS && self.seats.values().any(Seat::is_idle),
+            is_singly: self.is_singly() && self.first_delivery.is_some(),
+            ..QueueReport::default()
+        };
+        for (id, seat) in self.seats.iter() {
+            report.workers += usize::from(seat.is_present() && *id != RELAY);
+            report.failing_workers += usize::from(seat.is_present() && seat.is_sick());
+            report.due += seat.queue.len() as u64;
+            report.held += seat.held.len() as u64;
+        }
+        report
+    }
+}

@@ -1,0 +1,334 @@
+//! A worker's jobs, its lease, and the results that no leader has stored yet. All times are on the worker's monotonic clock.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    time::Duration,
+};
+
+use super::exchange::{Answer, Demand, End, Greeting, LEASE, Report, Try};
+use crate::{
+    streams::{AbandonReason, Outcome, Terms, retry_delay},
+    topics::state::share::StoredJob,
+};
+
+/// A worker gives up this much of its lease, because its clock may be slower than the leader's.
+const DRIFT: Duration = Duration::from_millis(100);
+/// A worker with jobs renews a lease of this age.
+const RENEW: Duration = Duration::from_secs(1);
+/// No job starts under an older lease.
+const STALE: Duration = Duration::from_secs(4);
+/// If the application asks for no job within this time, the unseen jobs go back.
+const BUSY: Duration = Duration::from_millis(500);
+/// After this time, an unseen job goes to an idle worker.
+const HOARDED: Duration = Duration::from_millis(250);
+/// A worker takes no more jobs while its unseen jobs have this size: 2 MiB.
+const WINDOW: usize = 2 << 20;
+
+/// How soon the leader needs a report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Urgency {
+    None,
+    /// Further results may join the report.
+    Soon,
+    Now,
+}
+
+#[derive(Debug)]
+pub(crate) struct Hand {
+    terms: Terms,
+    first_delay: Duration,
+    pub(crate) id: u64,
+    /// The start of the lease. `None` until the first answer.
+    granted: Option<Duration>,
+    /// The stamp and the demand of the last report.
+    stamp: Duration,
+    reported: Demand,
+    /// Whether the leader has jobs ready.
+    pub(crate) has_more: bool,
+    unseen: VecDeque<Unseen>,
+    unseen_bytes: usize,
+    /// The jobs of the application by their numbers, each with the start of its time-out.
+    running: BTreeMap<u64, (Try, Duration)>,
+    taken: u64,
+    /// The jobs through this number belong to another history.
+    foreign: u64,
+    unreported: Vec<(Try, End)>,
+    /// The ends of each report, with its stamp.
+    unstored: VecDeque<(Duration, Vec<(Try, End)>)>,
+    /// The application's last request for a job. `None` while it is busy.
+    asked: Option<Duration>,
+    is_draining: bool,
+}
+
+#[derive(Debug)]
+struct Unseen {
+    stored: StoredJob,
+    job: Try,
+    arrived: Duration,
+}
+
+impl Hand {
+    pub(crate) fn new(id: u64, terms: Terms, first_delay: Duration) -> Self {
+        Self {
+            terms,
+            first_delay,
+            id,
+            granted: None,
+            stamp: Duration::ZERO,
+            reported: Demand::default(),
+            has_more: false,
+            unseen: VecDeque::new(),
+            unseen_bytes: 0,
+            running: BTreeMap::new(),
+            taken: 0,
+            foreign: 0,
+            unreported: Vec::new(),
+            unstored: VecDeque::new(),
+            asked: None,
+            is_draining: false,
+        }
+    }
+
+    /// Starts the next job. Returns its number, its datum and its failures.
+    pub(crate) fn take(&mut self, now: Duration) -> Option<(u64, StoredJob, u32)> {
+        self.asked = Some(now);
+        if self.lease_age(now) >= STALE {
+            return None;
+        }
+        let Unseen { stored, job, .. } = self.unseen.pop_front()?;
+        self.unseen_bytes -= stored.payload.len();
+        self.taken += 1;
+        self.running.insert(self.taken, (job, now));
+        Some((self.taken, stored, job.failures))
+    }
+
+    /// Starts a job's time-out again. Returns `false` if its try has ended.
+    pub(crate) fn renew(&mut self, number: u64, now: Duration) -> bool {
+        // The application gives the job up on this answer, so the try ends even if a leader renews the lease.
+        if self.lease_age(now) >= LEASE - DRIFT {
+            self.end(number, Outcome::Unseen);
+        }
+        let job = self.running.get_mut(&number);
+        job.map(|(_, since)| *since = now).is_some()
+    }
+
+    pub(crate) fn acknowledge(&mut self, number: u64, offset: u64) {
+        if let Some((job, _)) = self.running.remove(&number) {
+            self.unreported.push((job, End::Done));
+        } else if number > self.foreign {
+            let job = Try {
+                offset,
+                lane: None,
+                failures: 0,
+            };
+            self.unreported.push((job, End::DoneLate));
+            self.hand_back(|unseen| unseen.job.offset == offset);
+        }
+    }
+
+    pub(crate) fn end(&mut self, number: u64, outcome: Outcome) {
+        let Some((job, _)) = self.running.remove(&number) else {
+            return;
+        };
+        let failures = job.failures.saturating_add(1);
+        let is_last = failures >= self.terms.tries;
+        let dead = |failures, reason: AbandonReason| End::Dead {
+            failures,
+            reason: reason.to_string(),
+        };
+        let end = match outcome {
+            Outcome::Unseen | Outcome::Fenced => End::Returned,
+            Outcome::Unreadable => End::Unreadable,
+            Outcome::Rejected(why) => dead(job.failures, AbandonReason::Rejected(why)),
+            Outcome::TimedOut if is_last => dead(failures, AbandonReason::TimedOut),
+            _ if is_last => dead(failures, AbandonReason::Failed),
+            Outcome::RetryAfter(delay) => End::Postponed(delay),
+            Outcome::Dropped | Outcome::TimedOut => {
+                End::Failed(retry_delay(self.first_delay, failures))
+            }
+        };
+        let halts_key = end.is_setback() && job.lane.is_some();
+        self.unreported.push((job, end));
+        if halts_key {
+            self.hand_back(|unseen| unseen.job.lane == job.lane);
+        }
+    }
+
+    /// Returns the chosen unseen jobs, and the later jobs of their keys.
+    fn hand_back(&mut self, is_chosen: impl Fn(&Unseen) -> bool) {
+        let mut lanes = BTreeSet::new();
+        self.unseen.retain(|unseen| {
+            let goes =
+                is_chosen(unseen) || unseen.job.lane.is_some_and(|lane| lanes.contains(&lane));
+            if goes {
+                lanes.extend(unseen.job.lane);
+                self.unseen_bytes -= unseen.stored.payload.len();
+                self.unreported.push((unseen.job, End::Returned));
+            }
+            !goes
+        });
+    }
+
+    /// Handles the passing of time, and returns the number of jobs that have timed out.
+    pub(crate) fn tick(&mut self, now: Duration) -> usize {
+        let running = self.running.iter();
+        let late =
+            running.filter(|(_, (_, since))| now.saturating_sub(*since) >= self.terms.timeout);
+        let late = Vec::from_iter(late.map(|(number, _)| *number));
+        for number in &late {
+            self.end(*number, Outcome::TimedOut);
+        }
+        if let Some(next) = self.unseen.front()
+            && self.lease_age(now) < STALE
+            && now >= next.arrived.max(self.asked.unwrap_or_default()) + BUSY
+        {
+            self.asked = None;
+            self.hand_back(|_| true);
+        }
+        late.len()
+    }
+
+    /// Takes no more jobs.
+    pub(crate) fn drain(&mut self) {
+        self.is_draining = true;
+        self.hand_back(|_| true);
+    }
+
+    /// Ends all tries without blame.
+    pub(crate) fn give_up(&mut self) {
+        while let Some((&number, _)) = self.running.first_key_value() {
+            self.end(number, Outcome::Unseen);
+        }
+    }
+
+    /// Begins again as another worker, because the leader has given all jobs away.
+    pub(crate) fn restart(&mut self, id: u64, is_same_history: bool) {
+        self.id = id;
+        self.granted = None;
+        self.hand_back(|_| true);
+        self.running.clear();
+        // A job with a key must run again, because an earlier job of that key may have been repeated.
+        let ends = self.take_all_ends().into_iter();
+        let done = ends
+            .filter(|(job, end)| matches!(end, End::Done | End::DoneLate) && job.lane.is_none());
+        if is_same_history {
+            self.unreported = done.map(|(job, _)| (job, End::DoneLate)).collect();
+        } else {
+            self.foreign = self.taken;
+        }
+    }
+
+    fn take_all_ends(&mut self) -> Vec<(Try, End)> {
+        let unstored = self.unstored.drain(..).flat_map(|(_, ends)| ends);
+        unstored.chain(self.unreported.drain(..)).collect()
+    }
+
+    pub(crate) fn report(&mut self, is_greeting: bool, now: Duration) -> Report {
+        let greeting = is_greeting.then(|| {
+            self.hand_back(|_| true);
+            self.unreported = self.take_all_ends();
+            Greeting {
+                is_new: self.granted.is_none(),
+                tries: self.terms.tries,
+                running: self.running.values().map(|(job, _)| *job).collect(),
+            }
+        });
+        self.stamp = now.max(self.stamp + Duration::from_nanos(1));
+        self.reported = self.demand();
+        self.has_more = false;
+        let ends = std::mem::take(&mut self.unreported);
+        if !ends.is_empty() {
+            self.unstored.push_back((self.stamp, ends.clone()));
+        }
+        Report {
+            worker: self.id,
+            stamp: self.stamp,
+            greeting,
+            ends,
+            demand: self.reported,
+            is_running: !self.running.is_empty(),
+            // A deposed leader cannot commit, and so answers no greeting.
+            waits: is_greeting || self.is_drained() || self.needs_lease(now),
+            is_leaving: self.is_drained(),
+        }
+    }
+
+    pub(crate) fn receive(&mut self, answer: Answer, now: Duration) {
+        self.granted = Some(answer.stored);
+        self.unstored.retain(|(stamp, _)| *stamp > answer.stored);
+        self.has_more |= answer.has_more;
+        // The leader has sent these jobs before it knew of the unreported ends.
+        let setbacks = self.unreported.iter().filter(|(_, end)| end.is_setback());
+        let halted = BTreeSet::from_iter(setbacks.filter_map(|(job, _)| job.lane));
+        for (stored, failures) in answer.jobs {
+            let job = Try::of(&stored, failures);
+            if self.is_draining || job.lane.is_some_and(|lane| halted.contains(&lane)) {
+                self.unreported.push((job, End::Returned));
+            } else {
+                self.unseen_bytes += stored.payload.len();
+                self.unseen.push_back(Unseen {
+                    stored,
+                    job,
+                    arrived: now,
+                });
+            }
+        }
+        if answer.has_idle_worker && !self.running.is_empty() {
+            let bound = BTreeSet::from_iter(self.running.values().filter_map(|(job, _)| job.lane));
+            self.hand_back(|unseen| {
+                now >= unseen.arrived + HOARDED
+                    && unseen.job.lane.is_none_or(|lane| !bound.contains(&lane))
+            });
+        }
+    }
+
+    pub(crate) fn urgency(&self, now: Duration) -> Urgency {
+        let is_half_done = self.unreported.len() >= self.unseen.len().max(1);
+        let has_changed = self.demand() != self.reported || self.is_drained();
+        if is_half_done || has_changed || self.has_more || self.needs_lease(now) {
+            Urgency::Now
+        } else if self.unreported.is_empty() {
+            Urgency::None
+        } else {
+            Urgency::Soon
+        }
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.is_draining
+    }
+
+    pub(crate) fn is_drained(&self) -> bool {
+        self.is_draining && self.running.is_empty()
+    }
+
+    /// Whether the worker has no job, and no unstored result.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.unseen.is_empty()
+            && self.running.is_empty()
+            && self.unreported.is_empty()
+            && self.unstored.is_empty()
+    }
+
+    fn demand(&self) -> Demand {
+        let is_open = self.asked.is_some() && !self.is_draining;
+        Demand {
+            limit: if is_open {
+                self.terms.prefetch.max(1)
+            } else {
+                0
+            },
+            is_sated: self.unseen_bytes >= WINDOW,
+        }
+    }
+
+    /// An idle worker needs no lease, so an idle queue commits nothing.
+    fn needs_lease(&self, now: Duration) -> bool {
+        !self.is_empty() && self.lease_age(now) >= RENEW
+    }
+
+    fn lease_age(&self, now: Duration) -> Duration {
+        self.granted
+            .map_or(Duration::MAX, |start| now.saturating_sub(start))
+    }
+}

@@ -1,0 +1,129 @@
+//! The facts that a queue's leader leaves to its successors: the registered workers, and the due times of failed jobs.
+//!
+//! `mosaik backup` of 0.1.3 cannot read a state with a further field. So the notes are 32-bit words in [`Share::failures`], at
+//! offsets that no datum reaches. Members of 0.1.3 store these words alike, and ignore them. No command removes a word, so each
+//! note has a slot that a later note uses again.
+
+use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
+
+use super::share::Share;
+
+/// Each slot has a worker's id, or `VACANT`.
+const WORKERS: Table = Table {
+    start: 2 << 62,
+    words: 2,
+};
+const VACANT: u64 = 0;
+/// Each slot has an offset, above a time in milliseconds since 1970.
+const DUES: Table = Table {
+    start: 3 << 62,
+    words: 3,
+};
+const TIME_BITS: u32 = 44;
+const MAX_TIME: u64 = (1 << TIME_BITS) - 1;
+
+/// The use of the slots. Each change adds its words to a list for `Results::failed`.
+#[derive(Debug)]
+pub(crate) struct Notes {
+    workers: Vec<u64>,
+    /// Each slot of `DUES`, after the time from which it is free.
+    dues: BinaryHeap<Reverse<(u64, usize)>>,
+}
+
+impl Notes {
+    /// Also returns the rest of each delay at the time `now`.
+    pub(crate) fn read(share: &Share, now: u64) -> (Self, Vec<(u64, Duration)>) {
+        let mut dues = BinaryHeap::new();
+        let mut delays = Vec::new();
+        for (slot, note) in DUES.read(share).enumerate() {
+            let offset = (note >> TIME_BITS) as u64;
+            let due = note as u64 & MAX_TIME;
+            // A job that is finished or requeued has no failures.
+            if due > now && share.failures.contains_key(&offset) {
+                delays.push((offset, Duration::from_millis(due - now)));
+                dues.push(Reverse((due, slot)));
+            } else {
+                dues.push(Reverse((0, slot)));
+            }
+        }
+        let workers = WORKERS.read(share).map(|id| id as u64).collect();
+        (Self { workers, dues }, delays)
+    }
+
+    pub(crate) fn workers(&self) -> Vec<u64> {
+        self.workers
+            .iter()
+            .copied()
+            .filter(|id| *id != VACANT)
+            .collect()
+    }
+
+    pub(crate) fn register(&mut self, worker: u64, words: &mut Vec<(u64, u32)>) {
+        if !self.workers.contains(&VACANT) {
+            self.workers.push(VACANT);
+        }
+        self.replace(VACANT, worker, words);
+    }
+
+    pub(crate) fn remove(&mut self, worker: u64, words: &mut Vec<(u64, u32)>) {
+        self.replace(worker, VACANT, words);
+    }
+
+    fn replace(&mut self, old: u64, new: u64, words: &mut Vec<(u64, u32)>) {
+        if let Some(slot) = self.workers.iter().position(|id| *id == old) {
+            self.workers[slot] = new;
+            WORKERS.write(slot, new.into(), words);
+        }
+    }
+
+    pub(crate) fn postpone(
+        &mut self,
+        offset: u64,
+        delay: Duration,
+        now: u64,
+        words: &mut Vec<(u64, u32)>,
+    ) {
+        // Both times are rounded down.
+        let due = (u128::from(now) + delay.as_millis() + 2).min(MAX_TIME.into());
+        let slot = match self.dues.peek() {
+            Some(&Reverse((free_from, slot))) if free_from <= now => {
+                self.dues.pop();
+                slot
+            }
+            _ => self.dues.len(),
+        };
+        self.dues.push(Reverse((due as u64, slot)));
+        DUES.write(slot, (u128::from(offset) << TIME_BITS) | due, words);
+    }
+}
+
+/// Slots of equal size without gaps. The least significant word of a slot comes first.
+#[derive(Clone, Copy)]
+struct Table {
+    start: u64,
+    words: u64,
+}
+
+impl Table {
+    fn read(self, share: &Share) -> impl Iterator<Item = u128> {
+        (0..).map_while(move |slot| {
+            let word = |(offset, shift): (u64, u64)| {
+                Some(u128::from(*share.failures.get(&offset)?) << shift)
+            };
+            self.places(slot).map(word).sum::<Option<u128>>()
+        })
+    }
+
+    fn write(self, slot: usize, note: u128, words: &mut Vec<(u64, u32)>) {
+        words.extend(
+            self.places(slot)
+                .map(|(offset, shift)| (offset, (note >> shift) as u32)),
+        );
+    }
+
+    /// The offset of each word of a slot, and the position of its bits in the note.
+    fn places(self, slot: usize) -> impl Iterator<Item = (u64, u64)> {
+        let first = self.start + slot as u64 * self.words;
+        (0..self.words).map(move |word| (first + word, word * 32))
+    }
+}
