@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::problems;
 use crate::{
-    discovery::{self, Entry},
+    compact::Order as _,
+    discovery::Entry,
     id::Sentence,
     status::{
         Alert, Code, Consumer, Kind, Obstacle, Problem, Role, Share, Stall, Status, Subject,
@@ -29,10 +30,9 @@ pub(super) fn judge(
             .extract_if(.., |it| is_feed(&it.topic))
             .flat_map(|it| it.shares)
             .collect();
-        group.workers = status
-            .consumers
-            .extract_if(.., |it| is_feed(&it.topic))
-            .collect();
+        let volatile = status.consumers.extract_if(.., |it| is_feed(&it.topic));
+        group.workers.extend(volatile);
+        merge_workers(&mut group.workers);
         if group.is_online {
             found.extend(
                 group
@@ -68,9 +68,9 @@ pub(super) fn judge(
                     .find(|it| it.name == reader.name)
                     .cloned()
                     .unwrap_or_default();
-                reader.workers = Some(feed.workers);
+                let feed = with_all_workers(feed, reader);
                 own.extend(of_letters(&subject, reader));
-                own.extend(of_workers(&subject, reader, &feed, entries));
+                own.extend(of_workers(&subject, reader, &feed));
             }
             if let Some(stall) = reader.stall.take() {
                 reader.is_stalled = true;
@@ -103,6 +103,40 @@ pub(super) fn damaged_files(status: &Status) -> impl Iterator<Item = Problem> {
                 .raising(Alert::Incident),
         )
     })
+}
+
+/// Leaves one element for each share.
+fn merge_workers(workers: &mut Vec<Consumer>) {
+    workers.order_by(|one, other| one.share.cmp(&other.share));
+    workers.dedup_by(|next, all| {
+        if next.share != all.share {
+            return false;
+        }
+        all.datums += next.datums;
+        all.bytes += next.bytes;
+        all.waits = all.waits.take().or(next.waits.take());
+        all.channels.append(&mut next.channels);
+        true
+    });
+}
+
+/// Adds the leader's own workers to a feed, which has only the workers of mosaik 0.1.3.
+fn with_all_workers(mut feed: Share, share: &mut TopicReader) -> Share {
+    let own = std::mem::take(&mut share.attendance);
+    let workers = *share.workers.get_or_insert(0);
+    feed.is_unattended = match workers {
+        0 => own.is_deserted,
+        _ => feed.is_unattended && feed.workers == workers,
+    };
+    feed.name.clone_from(&share.name);
+    feed.failing_workers += own.failing_workers;
+    feed.failing_keys += own.failing_keys;
+    feed.blocked += own.blocked;
+    if own.failing_keys > 0 {
+        feed.failure
+            .get_or_insert_with(|| "a job has failed repeatedly".into());
+    }
+    feed
 }
 
 fn of_worker(subject: &Subject, worker: &Consumer) -> Option<Problem> {
@@ -310,6 +344,13 @@ fn of_stall(subject: &Subject, reader: &TopicReader, stall: Stall) -> Option<Pro
         Stall::Unreadable { .. } => {
             format!("deploy a consumer that reads the datum, or give the datum up with {seek}")
         }
+        Stall::UnreadableJobs { .. } => {
+            let bury = suggest("topic bury --all {} {}", &names);
+            format!("start a worker that reads them, or make them dead letters with {bury}")
+        }
+        Stall::Crowded(_) => {
+            "mend the jobs that fail, postpone fewer jobs, or use more keys".into()
+        }
         // `of_loss` reports this gap.
         Stall::Gap if reader.missed > 0 => return None,
         Stall::Gap => "make up for those datums, and let the program call `skip_gap`".into(),
@@ -350,21 +391,8 @@ fn of_letters(subject: &Subject, share: &TopicReader) -> Option<Problem> {
     })
 }
 
-fn of_workers(
-    subject: &Subject,
-    share: &TopicReader,
-    feed: &Share,
-    entries: &[Entry],
-) -> Option<Problem> {
-    // After an election, the catalog has the workers that have yet to connect.
-    let is_announced = || {
-        let mut topics = entries.iter().flat_map(|it| it.topics());
-        topics.any(|(role, it)| {
-            role == discovery::Role::Consumer
-                && split_feed(&it.name) == Some((&subject.name, &share.name))
-        })
-    };
-    if share.backlog > 0 && (feed.is_unattended || (feed.workers == 0 && !is_announced())) {
+fn of_workers(subject: &Subject, share: &TopicReader, feed: &Share) -> Option<Problem> {
+    if share.backlog > 0 && feed.is_unattended {
         let forget = forget(subject, share);
         let remedy = &format!("start a worker, or remove the share with {forget}");
         return Some(

@@ -2,11 +2,13 @@
 
 use std::fmt;
 
-use super::{health::Problem, outbox::OutboxStatus, topic::TopicStatus};
+use super::{health::Problem, node::Consumer, outbox::OutboxStatus, topic::TopicStatus};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LayerStatus {
     pub(crate) topic: Option<TopicStatus>,
+    /// One element for each worker that uses this member or client.
+    pub(crate) workers: Vec<Consumer>,
     pub(crate) outboxes: Vec<OutboxStatus>,
     /// The last entry that `outboxes` certainly covers.
     pub(crate) reported: Option<u64>,

@@ -8,10 +8,19 @@ pub(crate) const STALL_AFTER: Duration = Duration::from_secs(60);
 /// Why a named consumer or a queue makes no progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stall {
-    Unreadable { offset: u64 },
+    Unreadable {
+        offset: u64,
+    },
     Gap,
     MissingSegment,
     OtherHistory,
+    /// No connected worker reads these jobs.
+    UnreadableJobs {
+        count: u64,
+        first: u64,
+    },
+    /// This number of waiting jobs hides the later jobs.
+    Crowded(usize),
     Unexplained,
 }
 
@@ -34,6 +43,14 @@ impl fmt::Display for Stall {
             Self::OtherHistory => {
                 f.write_str("has a position of another history, such as the one before a recovery")
             }
+            Self::UnreadableJobs { count, first } => write!(
+                f,
+                "has {count} job(s) that no worker can read, the first at offset {first}"
+            ),
+            Self::Crowded(jobs) => write!(
+                f,
+                "waits, because it cannot look past {jobs} jobs that are postponed or behind their keys"
+            ),
             Self::Unexplained => write!(
                 f,
                 "is connected, but has taken none of its due datums for over {} s",

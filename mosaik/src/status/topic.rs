@@ -84,8 +84,21 @@ pub struct TopicReader {
     /// The cause, until `insight` has made a problem of it.
     #[serde(skip)]
     pub(crate) stall: Option<Stall>,
+    #[serde(skip)]
+    pub(crate) attendance: Attendance,
     /// On the leader, the severity of the reader's most urgent problem.
     pub severity: Option<Severity>,
+}
+
+/// The leader's facts about the workers of a share, until `insight` has made problems of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Attendance {
+    /// Whether no worker is connected or expected.
+    pub(crate) is_deserted: bool,
+    pub(crate) failing_workers: usize,
+    /// The keys whose first job keeps failing, and the jobs behind those jobs.
+    pub(crate) failing_keys: u64,
+    pub(crate) blocked: u64,
 }
 
 /// The segment files of a durable topic on one member.

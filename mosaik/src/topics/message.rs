@@ -48,6 +48,8 @@ pub(crate) enum Request {
     Queue(String, Call),
     /// Returns `()`.
     Heartbeat(Heartbeat),
+    /// Makes dead letters of a share's unreadable jobs: those with these offsets, or all. Returns `Result<u64, String>`.
+    Bury(String, Option<Vec<u64>>),
 }
 
 /// Tells the leader that a named consumer runs.

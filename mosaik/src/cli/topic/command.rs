@@ -31,6 +31,7 @@ Examples:
   mosaik topic limits trades --retain 30d      keep datums longer
   mosaik topic forget trades --consumer audit  stop keeping datums for a consumer
   mosaik topic seek trades audit --since 2h    let a consumer read two hours again
+  mosaik topic bury trades settlers --all      make dead letters of unreadable jobs
   mosaik topic letters trades settlers         the dead letters of a share
   mosaik topic requeue trades settlers --all   run them again
   mosaik topic verify trades                   read all files of all members again
@@ -92,6 +93,14 @@ pub(in crate::cli) enum Command {
         one: One,
         /// Name of the share
         share: String,
+    },
+    /// Make dead letters of the jobs that no worker can read
+    #[command(after_help = EXAMPLES)]
+    Bury {
+        #[command(flatten)]
+        one: One,
+        #[command(flatten)]
+        chosen: Chosen,
     },
     /// Queue dead letters again
     #[command(after_help = EXAMPLES)]
@@ -215,6 +224,7 @@ impl Command {
                 limit,
                 ..
             } => mender(one, false).letters(share, *from, *limit).await,
+            Self::Bury { one, chosen } => mender(one, false).bury(chosen).await,
             Self::Requeue { one, chosen } => mender(one, false).requeue(chosen).await,
             Self::Discard { order, chosen, .. } => ordered(order).discard(chosen).await,
             Self::AcceptLoss(order) => ordered(order).accept_loss().await,
@@ -227,6 +237,7 @@ impl Command {
             Self::Show(one)
             | Self::Verify(one)
             | Self::Letters { one, .. }
+            | Self::Bury { one, .. }
             | Self::Requeue { one, .. } => &one.common,
             Self::Limits { order, .. }
             | Self::Forget { order, .. }

@@ -1,6 +1,6 @@
 //! The orders of `mosaik topic`, and the losses that they name first.
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use clap::{
     Args,
     builder::{PossibleValuesParser, TypedValueParser as _},
@@ -65,10 +65,10 @@ pub(in crate::cli) struct Target {
 pub(in crate::cli) struct Chosen {
     /// Name of the share
     share: String,
-    /// Offsets of the dead letters, as `letters` prints them
+    /// Offsets of the dead letters or jobs, as `letters` and `status` print them
     #[arg(required_unless_present = "all")]
     offsets: Vec<u64>,
-    /// Take all dead letters of the share
+    /// Take all dead letters of the share, or for `bury` all its unreadable jobs
     #[arg(long, conflicts_with = "offsets")]
     all: bool,
 }
@@ -207,6 +207,18 @@ impl Mender<'_> {
         Ok(())
     }
 
+    pub(super) async fn bury(&self, chosen: &Chosen) -> anyhow::Result<()> {
+        let offsets = (!chosen.all).then_some(chosen.offsets.as_slice());
+        let count = self
+            .operator
+            .bury(&self.topic, &chosen.share, offsets)
+            .await?;
+        self.conclude(
+            &json!({ "buried": count }),
+            &format!("{count} job(s) have become dead letters"),
+        )
+    }
+
     pub(super) async fn requeue(&self, chosen: &Chosen) -> anyhow::Result<()> {
         let count = self
             .operator
@@ -222,7 +234,7 @@ impl Mender<'_> {
         )
     }
 
-    /// Removes only letters that were printed, because the output may be their last copy.
+    /// Removes only letters that were printed, because the output may be their last copy. Buries a named unreadable job first.
     pub(super) async fn discard(
         &self,
         Chosen {
@@ -231,15 +243,24 @@ impl Mender<'_> {
             all,
         }: &Chosen,
     ) -> anyhow::Result<()> {
-        let mut letters = self
-            .operator
-            .letters(&self.topic, share, 0, usize::MAX)
-            .await?;
+        let list = || self.operator.letters(&self.topic, share, 0, usize::MAX);
+        let mut letters = list().await?;
+        let mut jobs = offsets.clone();
+        jobs.retain(|offset| letters.iter().all(|letter| letter.offset != *offset));
+        if let Some(offset) = jobs.first() {
+            let lack = format!("the share `{share}` has no dead letter with offset {offset}");
+            ensure!(
+                self.yes,
+                "{lack}; if no worker can read that job, `--yes` removes it for good"
+            );
+            self.operator
+                .bury(&self.topic, share, Some(&jobs))
+                .await
+                .context(lack)?;
+            letters = list().await?;
+        }
         letters.retain(|it| *all || offsets.contains(&it.offset));
         let found: Vec<_> = letters.iter().map(|it| it.offset).collect();
-        if let Some(offset) = offsets.iter().find(|it| !found.contains(it)) {
-            bail!("the share `{share}` has no dead letter with offset {offset}");
-        }
         for letter in &letters {
             let mut out = Output::new();
             let readers = [out.line(self.letter(letter).as_bytes())?, out.flush()?];

@@ -162,12 +162,17 @@ pub(super) async fn serve(
             return Ok(());
         };
         let is_member = || weak.upgrade().is_some_and(|it| it.is_member(conn));
+        let action = responder.action(&request);
         if conn.operator.is_missing()
             && let Some(refusal) = responder.refusal(&request, is_member())?
         {
-            conn.operator.log.lacks_secret(&name, "copy a file");
+            let action = action.as_deref().unwrap_or("copy a file");
+            conn.operator.log.lacks_secret(&name, action);
             within(TRANSFER, frames.send(refusal.into())).await?;
             continue;
+        }
+        if let Some(action) = action {
+            conn.operator.log.accepted(&name, &action, false);
         }
         let answer = tokio::select! {
             biased;

@@ -21,6 +21,11 @@ pub(crate) trait Responder: Send + Sync {
     fn refusal(&self, _request: &[u8], _is_member: bool) -> Result<Option<Vec<u8>>, EncodeError> {
         Ok(None)
     }
+
+    /// Describes a request for the log, if it is an operator's order.
+    fn action(&self, _request: &[u8]) -> Option<String> {
+        None
+    }
 }
 
 /// Adds a layer's part to the status of a member.

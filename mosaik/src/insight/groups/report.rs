@@ -323,6 +323,7 @@ impl Report {
             Some(known) => {
                 known.commands.add(&group.commands);
                 known.queries.add(&group.queries);
+                known.workers.extend(group.workers);
             }
             None => drop(self.groups.insert(group.name.clone(), group)),
         }
@@ -391,7 +392,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         task_failures: facts.tasks.failures,
         outboxes: facts.layers.outboxes.clone(),
         topic: facts.layers.topic.clone(),
-        workers: Vec::new(),
+        workers: facts.layers.workers.clone(),
         running_tasks: facts.tasks.running,
         snapshot_bytes: replica.map_or(0, |it| it.snapshot_bytes),
         commands: facts.commands.clone(),

@@ -262,6 +262,9 @@ impl Intake {
             ended: None,
             has_warned: false,
         };
+        let attendant = Arc::new(attendant);
+        let reporter = Arc::downgrade(&attendant);
+        intake.access.caller.shared.add_reporter(reporter);
         let claimant = Claimant {
             role: Role::Worker {
                 tries: attendant.terms.tries,
@@ -327,7 +330,7 @@ impl Intake {
 
 /// The task that keeps a worker known to its share.
 struct Claimant {
-    attendant: Attendant,
+    attendant: Arc<Attendant>,
     role: Role,
     updates: mpsc::Sender<Update>,
     lacks_layout: Arc<Notify>,

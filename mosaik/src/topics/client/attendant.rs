@@ -15,8 +15,10 @@ use tracing::{debug, warn};
 
 use super::access::{Access, Host};
 use crate::{
+    groups::layer::Reporter,
     id::PeerId,
     rt::{self, Backoff, Instant, lock},
+    status::{Channel, Consumer, LayerStatus, Missing, Obstacle},
     streams::{Job, Outcome, Shift, StoredTries, Streams, Terms, Worker},
     topics::{
         machine::feed_name,
@@ -40,6 +42,8 @@ const LINGER: Duration = Duration::from_millis(1);
 const FAREWELL: Duration = Duration::from_secs(5);
 /// Without such results, the farewell only spares the next leader a wait.
 const IDLE_FAREWELL: Duration = Duration::from_millis(500);
+/// A worker without a leader is a problem after this time. A change of the leader takes less.
+const UNSERVED: Duration = Duration::from_secs(3);
 
 /// The state that a worker shares with its jobs and its task.
 pub(crate) struct Bench {
@@ -54,6 +58,16 @@ pub(crate) struct Bench {
     volatile: Mutex<Option<Worker<StoredJob>>>,
     /// Why the last connection has ended.
     obstacle: Mutex<Option<String>>,
+    served: Mutex<Served>,
+}
+
+/// The facts for the node's status.
+#[derive(Clone, Copy, Default)]
+struct Served {
+    jobs: u64,
+    bytes: u64,
+    /// The worker's age when it last found or lost a leader.
+    changed_at: Duration,
 }
 
 struct State {
@@ -76,6 +90,7 @@ impl Bench {
             drained: Notify::new(),
             volatile: Mutex::default(),
             obstacle: Mutex::default(),
+            served: Mutex::default(),
         }
     }
 
@@ -137,6 +152,14 @@ impl Bench {
             self.drained.notify_one();
         }
         result
+    }
+
+    fn count(&self, answer: &Answer) {
+        let mut served = lock(&self.served);
+        for (job, _) in &answer.jobs {
+            served.jobs += 1;
+            served.bytes += job.payload.len() as u64;
+        }
     }
 
     fn wake(&self) {
@@ -285,8 +308,13 @@ impl Attendant {
 
     /// Returns whether the value has changed.
     fn set_place(&self, has_place: bool) -> bool {
-        self.has_place
-            .send_if_modified(|had| std::mem::replace(had, has_place) != has_place)
+        let has_changed = self
+            .has_place
+            .send_if_modified(|had| std::mem::replace(had, has_place) != has_place);
+        if has_changed {
+            lock(&self.bench.served).changed_at = self.bench.began.elapsed();
+        }
+        has_changed
     }
 
     async fn attend(&self, leader: PeerId, history: &mut Option<History>) -> Result<(), Failure> {
@@ -345,6 +373,7 @@ impl Attendant {
         let request = self.request(Call::Report { turn, report });
         match host.ask::<Option<Answer>>(&request).await? {
             Some(answer) => {
+                self.bench.count(&answer);
                 self.bench.change(|hand, now| hand.receive(answer, now));
                 self.bench.wake();
                 Ok(true)
@@ -417,6 +446,43 @@ impl Attendant {
         self.access.caller.shared.tasks().spawn(async move {
             volatile.drain().await;
             drop(at_work);
+        });
+    }
+}
+
+impl Reporter for Attendant {
+    fn report(&self, status: &mut LayerStatus) {
+        // A volatile worker reports itself.
+        if lock(&self.bench.volatile).is_some() {
+            return;
+        }
+        let served = *lock(&self.bench.served);
+        let has_place = *self.has_place.borrow();
+        let is_late = !has_place && self.bench.began.elapsed() >= served.changed_at + UNSERVED;
+        let waits = is_late.then(|| {
+            let why = lock(&self.bench.obstacle).clone();
+            Missing::new(
+                Obstacle::Absent,
+                why.unwrap_or_else(|| "no leader has answered".into()),
+            )
+        });
+        let channel = self.access.group().leader().map(|peer| Channel {
+            peer,
+            is_connected: has_place,
+            missing: waits.clone(),
+            datums: served.jobs,
+            lag: 0,
+            holds_back: false,
+            behind_ms: 0,
+        });
+        status.workers.push(Consumer {
+            topic: feed_name(self.access.caller.shared.name(), &self.share),
+            share: Some(self.share.clone()),
+            datums: served.jobs,
+            bytes: served.bytes,
+            missed: 0,
+            waits,
+            channels: Vec::from_iter(channel),
         });
     }
 }

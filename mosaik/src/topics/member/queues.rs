@@ -54,13 +54,16 @@ impl Queues {
     pub(crate) fn report(&self, share: &str) -> Option<QueueReport> {
         let queue = self.get(share)?;
         let report = lock(&queue.dispatcher).report();
+        let (failing_keys, blocked) = lock(&queue.dispatcher).failing_keys();
         Some(QueueReport {
+            failing_keys,
+            blocked,
             read_error: queue.payloads.error(),
             ..report
         })
     }
 
-    /// Makes these waiting jobs dead letters, or else all unreadable jobs. Returns `None` unless this member leads the queue.
+    /// Makes dead letters of these unreadable jobs, or of all. Returns `None` unless this member leads the queue.
     pub(crate) async fn bury(
         &self,
         share: &str,
@@ -267,19 +270,23 @@ impl Queue {
 
     async fn bury(&self, offsets: Option<Vec<u64>>) -> Result<u64, String> {
         let name = &self.name;
-        let offsets = offsets.unwrap_or_else(|| lock(&self.dispatcher).unreadable());
+        let unreadable = lock(&self.dispatcher).unreadable();
+        let offsets = offsets.unwrap_or_else(|| unreadable.clone());
         if let Some(offset) = offsets
             .iter()
-            .find(|it| !lock(&self.dispatcher).is_waiting(**it))
+            .find(|it| unreadable.binary_search(it).is_err())
         {
             return Err(format!(
-                "the share `{name}` has no waiting job with offset {offset}: it is finished, held by a worker, or not reached yet"
+                "the workers of the share `{name}` have not found job {offset} unreadable"
             ));
         }
         for chunk in offsets.chunks(MAX_BURIALS) {
             let batch = self.change(|dispatcher| {
                 for offset in chunk {
-                    dispatcher.bury(*offset, "an operator has buried the job");
+                    dispatcher.bury(
+                        *offset,
+                        "no worker could read the job, and an operator has buried it",
+                    );
                 }
                 dispatcher.next_batch()
             });

@@ -4,10 +4,13 @@ use super::keeper::Keeper;
 use crate::{
     compact::Order as _,
     rt,
-    status::{TopicFiles, TopicReader, TopicStatus},
-    topics::state::{
-        append::{Declined, check_pace},
-        log::Log,
+    status::{Attendance, Stall, TopicFiles, TopicReader, TopicStatus},
+    topics::{
+        proto::dispatcher::{MAX_JOBS, QueueReport},
+        state::{
+            append::{Declined, check_pace},
+            log::Log,
+        },
     },
 };
 
@@ -146,9 +149,40 @@ fn readers(log: &Log, keeper: &Keeper) -> Vec<TopicReader> {
             || (it.missed > 0 && rt::unix_millis().abs_diff(it.missed_at.1) < LATELY),
         dead_letters: it.letters.len().saturating_sub(it.queued.len()) as u64,
         is_paused: it.is_paused(),
-        ..reader(name, it.finished_from(0))
+        ..with_queue(reader(name, it.finished_from(0)), keeper, it.is_paused())
     });
     let mut readers: Vec<_> = consumers.chain(shares).collect();
     readers.order_by_key(|it| it.offset);
     readers
+}
+
+/// Adds the facts that only the leader has.
+fn with_queue(share: TopicReader, keeper: &Keeper, is_paused: bool) -> TopicReader {
+    let Some(queue) = keeper.queues.report(&share.name) else {
+        return share;
+    };
+    TopicReader {
+        workers: Some(queue.workers),
+        // A pause and a lack of workers are problems of their own.
+        stall: stall_of(&queue).filter(|_| queue.workers > 0 && !is_paused),
+        attendance: Attendance {
+            is_deserted: queue.is_deserted,
+            failing_workers: queue.failing_workers,
+            failing_keys: queue.failing_keys,
+            blocked: queue.blocked,
+        },
+        ..share
+    }
+}
+
+fn stall_of(queue: &QueueReport) -> Option<Stall> {
+    let cause = if let Some(first) = queue.first_unreadable {
+        let count = queue.unreadable;
+        Some(Stall::UnreadableJobs { count, first })
+    } else if queue.read_error.is_some() {
+        Some(Stall::MissingSegment)
+    } else {
+        queue.is_full.then_some(Stall::Crowded(MAX_JOBS))
+    };
+    Stall::judge(cause, queue.stalled_for)
 }

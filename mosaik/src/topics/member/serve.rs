@@ -38,12 +38,19 @@ impl Responder for Keeper {
         match wire::decode(request) {
             // Members repair their files from each other.
             Ok(Request::Fetch(_)) if is_member => Ok(None),
-            Ok(Request::Fetch(_) | Request::Put(..)) => {
+            Ok(Request::Fetch(_) | Request::Put(..) | Request::Bury(..)) => {
                 let by = self.access.caller.shared.peer();
                 let refusal = ReadError::Refused(Refusal::Operator { by }.to_string());
                 encode::<()>(Err(refusal.into())).map(Some)
             }
             _ => Ok(None),
+        }
+    }
+
+    fn action(&self, request: &[u8]) -> Option<String> {
+        match wire::decode(request) {
+            Ok(Request::Bury(share, _)) => Some(format!("bury jobs of `{share}`")),
+            _ => None,
         }
     }
 
@@ -112,8 +119,21 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
         Request::Queue(share, Call::Bell { turn, worker }) => {
             encode(keeper.queues.bell(&share, turn, worker).await)
         }
+        Request::Bury(share, offsets) => encode(Box::pin(bury(keeper, &share, offsets)).await),
         Request::Holdings => encode(Ok(&*keeper.holdings.borrow())),
     }
+}
+
+async fn bury(
+    keeper: &Keeper,
+    share: &str,
+    offsets: Option<Vec<u64>>,
+) -> Result<Result<u64, String>, Failure> {
+    if !current(keeper, |log| log.shares.contains_key(share)).await? {
+        return Ok(Err(format!("the topic has no share `{share}`")));
+    }
+    let buried = keeper.queues.bury(share, offsets).await;
+    buried.ok_or_else(|| Failure::unavailable("the topic's leader has changed"))
 }
 
 async fn current<T>(keeper: &Keeper, look: impl FnMut(&Log) -> T) -> Result<T, Failure> {

@@ -86,6 +86,28 @@ impl Connection {
             .collect())
     }
 
+    /// Sends an order that only the leader can carry out.
+    pub(super) async fn order_leader(&self, request: &Request) -> Result<u64, OperatorError> {
+        let patience = self.0.reach.patience();
+        let mut retry = RETRY;
+        let leader = loop {
+            self.0.check_open().map_err(refused)?;
+            if let Some(leader) = self.0.group().leader() {
+                break leader;
+            }
+            let error = OperatorError::Unavailable("no leader is known".into());
+            patience.wait_or(retry.delay(), error).await?;
+        };
+        match self.ask::<Result<u64, String>>(leader, request).await {
+            Ok(outcome) => outcome.map_err(OperatorError::Refused),
+            Err(failure) if failure.is_unknown_request() => Err(OperatorError::Refused(
+                "the topic's leader needs a later version of mosaik for this".into(),
+            )),
+            Err(Failure::Read(error)) => Err(refused(error)),
+            Err(Failure::Unavailable(why)) => Err(OperatorError::InDoubt(why)),
+        }
+    }
+
     pub(super) async fn order(&self, order: Order) -> Result<u64, OperatorError> {
         let outcome = call(&self.0.caller, &order).await.map_err(failed)?;
         outcome.map_err(OperatorError::Refused)

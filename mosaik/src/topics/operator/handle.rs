@@ -193,6 +193,20 @@ impl Operator {
         Ok(letters)
     }
 
+    /// Makes dead letters of the jobs that no worker can read: those with these offsets, or all. Returns their number.
+    ///
+    /// # Errors
+    /// Fails without a change if an offset is not that of such a job.
+    pub async fn bury(
+        &self,
+        topic: &str,
+        share: &str,
+        offsets: Option<&[u64]>,
+    ) -> Result<u64, OperatorError> {
+        let request = Request::Bury(share.into(), offsets.map(distinct));
+        self.open(topic).order_leader(&request).await
+    }
+
     /// Queues the dead letters with these offsets again, or all. Returns their number.
     ///
     /// # Errors

@@ -117,6 +117,12 @@ impl Backlog {
         }
     }
 
+    /// The number of a key's jobs that wait after this offset.
+    pub(super) fn count_behind(&self, lane: Lane, offset: u64) -> u64 {
+        let later = (lane, offset.saturating_add(1))..=(lane, u64::MAX);
+        self.lanes.range(later).count() as u64
+    }
+
     pub(super) fn hold_of(&self, job: &Job) -> Option<Hold> {
         self.holds.get(&job.lane?).copied()
     }

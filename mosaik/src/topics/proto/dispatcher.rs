@@ -42,6 +42,8 @@ const PAUSED: Millis = 1_000;
 const SILENT: Millis = 3_000;
 /// How long a job waits for one busy worker, before the choice is made again.
 const PATIENCE: Millis = 5_000;
+/// A queue without workers is a problem after this time. The restart of its only worker takes less.
+const DESERTED: Millis = 10_000;
 /// A key with this number of held jobs lets other keys pass.
 const BUSY_KEY: u32 = 16;
 
@@ -49,6 +51,11 @@ const BUSY_KEY: u32 = 16;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QueueReport {
     pub(crate) workers: usize,
+    /// Whether the queue has had no worker for [`DESERTED`].
+    pub(crate) is_deserted: bool,
+    /// See [`Dispatcher::failing_keys`].
+    pub(crate) failing_keys: u64,
+    pub(crate) blocked: u64,
     /// The workers that fail most jobs.
     pub(crate) failing_workers: usize,
     /// The known jobs that wait only for a worker.
@@ -86,6 +93,7 @@ pub(crate) struct Dispatcher {
     pub(crate) stored_batches: u64,
     last_sweep: Millis,
     last_progress: Millis,
+    last_attended: Millis,
     /// The `tries` of the latest worker.
     tries: u32,
     /// These three fields follow the stored share.
@@ -814,9 +822,14 @@ impl Dispatcher {
 
     fn check_progress(&mut self) {
         let report = self.report();
+        if report.workers > 0 {
+            self.last_attended = self.now;
+        }
         let is_running = self.seats.values().any(|seat| seat.is_running);
+        // The relay also holds postponed jobs, and its feed finds the workers that hang.
+        let relayed = self.seats.get(&RELAY).map_or(0, |seat| seat.held.len());
         if is_running
-            || report.due + report.held == 0
+            || report.due + report.held == relayed as u64
             || report.workers == 0
             || self.awaits_workers()
         {
@@ -836,10 +849,27 @@ impl Dispatcher {
         self.batch().takeovers = Some(count);
     }
 
-    /// Leaves `read_error` to the caller.
+    /// The number of keys with a job that has failed repeatedly, and of the jobs behind those jobs.
+    pub(crate) fn failing_keys(&self) -> (u64, u64) {
+        let mut behind = BTreeMap::new();
+        for offset in self.seats.values().flat_map(|seat| &seat.failed) {
+            if let Some(job) = self.backlog.jobs.get(offset)
+                && let Some(lane) = job.lane
+                && job.failures > 1
+            {
+                behind
+                    .entry(lane)
+                    .or_insert_with(|| self.backlog.count_behind(lane, *offset));
+            }
+        }
+        (behind.len() as u64, behind.values().sum())
+    }
+
+    /// Leaves `read_error` and the failing keys to the caller.
     pub(crate) fn report(&self) -> QueueReport {
         let mut report = QueueReport {
             workers: self.relayed_workers,
+            is_deserted: self.now >= self.last_attended + DESERTED,
             due: (self.backlog.pool.len() + self.suspects.len()) as u64,
             stalled_for: Duration::from_millis(self.last_sweep.saturating_sub(self.last_progress)),
             unreadable: self.unreadable.len() as u64,

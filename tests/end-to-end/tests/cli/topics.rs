@@ -155,6 +155,11 @@ async fn dead_letters_are_requeued_or_discarded() {
         "topic requeue trades settlers 1 2",
         "no dead letter with offset 1",
     );
+    site.fails(
+        "topic discard trades settlers 1 2 --yes",
+        "not found job 1 unreadable",
+    );
+    assert_eq!(site.ok("topic bury trades settlers --all")[0]["buried"], 0);
     site.ok("topic requeue trades settlers 3");
     let job = within(worker.recv()).await.unwrap();
     assert_eq!((job.cents, letters().len()), (3, 1));

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use mosaik::{
     insight::{Alert, Severity},
+    streams::Job,
     topics::{CommitError, ReadError, TopicMember},
 };
 
-use super::store::{GROUP, PLAIN, Store, TOPIC, member, receive, with_store};
+use super::store::{GROUP, Item, PLAIN, Store, TOPIC, item, member, receive, soon, with_store};
 use crate::outbox::site::{Program, check_words, require};
 
 /// An item without its filler, which `Item` cannot read.
@@ -108,6 +109,111 @@ fn only_a_consumer_with_due_datums_stalls() {
         store.send(5..=5).await;
         receive(&mut hung, [2]).await;
         store.check_stalls(6, &[]).await;
+    });
+}
+
+#[test]
+fn unreadable_job_is_a_fault_until_it_is_buried() {
+    const CAUSE: &str = "1 job(s) that no worker can read, the first at offset 2";
+    for (program, is_timed) in [(PLAIN, false), (DECLARING, true)] {
+        with_store(1, program, async |store| {
+            store.send_unreadable().await;
+            let mut worker = store.reader().share("mail").build();
+            worker.recv().await.unwrap().ack();
+            Job::control(&worker.recv().await.unwrap()).retry_after(Duration::from_secs(3600));
+            assert!(soon(worker.recv()).await.is_none());
+            store.check_stalls(0, &[CAUSE]).await;
+            let orders = store.orders();
+            let refusal = orders.bury(TOPIC, "mail", Some(&[2, 3])).await;
+            check_words(refusal.unwrap_err(), "not found job 3 unreadable");
+            store.check_stalls(10, &[CAUSE]).await;
+            store.pass(15).await;
+            let buried = orders.bury(TOPIC, "mail", None).await.unwrap();
+            assert_eq!(buried, u64::from(!is_timed));
+            store.check_stalls(0, &[]).await;
+            let letters = orders.letters(TOPIC, "mail", 0, 9).await.unwrap();
+            assert_eq!(Vec::from_iter(letters.iter().map(|it| it.offset)), [2]);
+        });
+    }
+}
+
+#[test]
+fn only_a_queue_with_untaken_jobs_stalls() {
+    with_store(1, PLAIN, async |store| {
+        store.send(1..=2).await;
+        let [mut hung, mut busy, mut postponing] =
+            ["hung", "busy", "postponing"].map(|name| store.reader().share(name).build());
+        for _ in 0..2 {
+            Job::control(&postponing.recv().await.unwrap()).retry_after(Duration::from_secs(3600));
+        }
+        let long = busy.recv().await.unwrap();
+        for _ in 0..5 {
+            store.check_stalls(10, &[]).await;
+            assert!(Job::control(&long).still_working());
+        }
+        store.check_stalls(15, &["share `hung` is connected"]).await;
+        assert_eq!(store.desk.status().groups[0].workers.len(), 3);
+        hung.recv().await.unwrap().ack();
+        store.check_stalls(2, &[]).await;
+    });
+}
+
+#[test]
+fn failing_key_with_a_backlog_is_a_risk() {
+    with_store(1, PLAIN, async |store| {
+        store.send(1..=1).await;
+        store
+            .producer
+            .send(Item { key: 1, ..item(2) })
+            .await
+            .unwrap();
+        let mut worker = store.reader().share("mail").build();
+        for _ in 0..2 {
+            drop(worker.recv().await.unwrap());
+        }
+        store.pass(1).await;
+        check_words(store.network().await.health(), "fail, with 1 job(s) behind");
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn deployment_is_no_problem_of_readers() {
+    with_store(3, PLAIN, async |store| {
+        store.send(1..=1).await;
+        let mut audit = store.reader().name("audit").build();
+        receive(&mut audit, [1]).await;
+        let worker = || {
+            store
+                .reader()
+                .share("mail")
+                .ack_timeout(Duration::from_secs(200))
+                .build()
+        };
+        let mut old = worker();
+        let job = old.recv().await.unwrap();
+        let deployment = async {
+            store.deploy(PLAIN).await;
+            job.ack();
+            old.drain().await;
+            store.send(2..=2).await;
+            store.pass(3).await;
+            worker().recv().await.unwrap().ack();
+        };
+        let mut deployment = std::pin::pin!(deployment);
+        while tokio::time::timeout(Duration::from_millis(50), &mut deployment)
+            .await
+            .is_err()
+        {
+            let nodes = store.running().into_iter().map(|node| node.seat.network);
+            for node in nodes.chain([store.desk.clone()]) {
+                let health = node.health().to_string();
+                assert!(
+                    !health.contains("`mail`") && !health.contains("`audit`"),
+                    "{health}"
+                );
+            }
+        }
     });
 }
 
