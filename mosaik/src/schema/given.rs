@@ -8,10 +8,10 @@ use std::sync::{Arc, LazyLock, Mutex};
 use crate::rt::lock;
 
 /// A string, number, character or byte string that a type accepts. See [`add_samples`].
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample(pub(super) Value);
 
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Value {
     Text(&'static str),
     Bytes(&'static [u8]),
@@ -73,9 +73,10 @@ impl Given {
         self.0.iter().map(|sample| sample.0)
     }
 
+    /// Keeps the samples sorted, so that no trace depends on the order in which declarations are linked.
     fn insert(&mut self, sample: Sample) {
-        if !self.0.contains(&sample) {
-            Arc::make_mut(&mut self.0).push(sample);
+        if let Err(place) = self.0.binary_search_by_key(&sample.0, |known| known.0) {
+            Arc::make_mut(&mut self.0).insert(place, sample);
         }
     }
 }
