@@ -93,7 +93,11 @@ impl ProgramSchemas {
     ) -> Result<Self, SchemaError> {
         let schema = match declared {
             Some(declared) => declared.schema_of::<T>(name)?,
-            None => Schema::or_json(declare::traced::<T>())?,
+            None => match declare::traced::<T>() {
+                // The handles of such a type have no schema, and do not fall back.
+                Err(error) if !error.forbids_carrying() => return Err(error),
+                traced => Schema::or_json(traced)?,
+            },
         };
         let (_, rules) = Schema::trace_written::<T>(schema.is_stated());
         let datum = FullSchema::of::<T>(&schema, &rules);
