@@ -146,13 +146,22 @@ impl DatumEncoder {
 
     fn write_verified(&self, datum: &dyn Datum, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         // JSON has its own check.
-        let Some(read_back) = self.read_back else {
+        if self.is_json {
             return self.write_json(datum, out);
-        };
+        }
         let start = out.len();
         wire::write_erased(datum, &self.rules, out)
-            .and_then(|()| read_back(&out[start..], &self.rules))
+            .and_then(|()| self.check_written(datum, &out[start..]))
             .map_err(|error| self.with_remedy(error, datum))
+    }
+
+    fn check_written(&self, datum: &dyn Datum, bytes: &[u8]) -> Result<(), Unwritable> {
+        let Some(read_back) = self.read_back else {
+            return Ok(());
+        };
+        read_back(bytes, &self.rules, &|rules, out| {
+            wire::write_erased(datum, rules, out)
+        })
     }
 
     fn write_json(&self, datum: &dyn ToJson, out: &mut Vec<u8>) -> Result<(), EncodeError> {
@@ -190,8 +199,8 @@ impl DatumEncoder {
             limit,
         };
         wire::write_to(datum, &self.rules, &mut out).ok()?;
-        let is_read_back = |read_back: ReadBack| read_back(&out.bytes, &self.rules).is_ok();
-        self.read_back.is_none_or(is_read_back).then_some(out.bytes)
+        self.check_written(datum, &out.bytes).ok()?;
+        Some(out.bytes)
     }
 }
 

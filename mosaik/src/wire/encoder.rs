@@ -164,6 +164,7 @@ impl<'a, F: Flavor> Encoder<'a, F> {
             checks: Checks {
                 rules,
                 differs: false,
+                has_unit: false,
                 parts: None,
             },
         }
@@ -203,6 +204,8 @@ struct Checks<'a> {
     rules: &'a Rules,
     /// Whether plain postcard would have written different bytes.
     differs: bool,
+    /// Whether a unit was written since the end of the last named field.
+    has_unit: bool,
     /// Collects the structure if the value is a sample.
     parts: Option<&'a mut SampleParts>,
 }
@@ -247,6 +250,24 @@ impl Checks<'_> {
         parts.fields.push(field);
         parts.values.push(bytes);
         Ok(())
+    }
+
+    /// Refuses a unit in place of a field's value, as serde_with's `unwrap_or_skip` writes for `None`. No reader
+    /// makes that value, so no sample shows it.
+    fn field_with_unit(&mut self, field: Field, value: &dyn Encodable) -> Result<(), Unwritable> {
+        self.has_unit = false;
+        if !self.rules.expects_bytes(&field) {
+            return Ok(());
+        }
+        let mut bytes = Vec::new();
+        write_released(value, &mut bytes)?;
+        if !bytes.is_empty() {
+            return Ok(());
+        }
+        let (name, _, field) = field;
+        Err(Unwritable::new(format!(
+            "the field `{field}` of `{name}` writes nothing for this value, and readers expect it: remove its `with`"
+        )))
     }
 
     /// Checks that an omitted field is known to be empty. Returns whether to write an empty value
@@ -301,8 +322,13 @@ impl<'b, 'a, F: Flavor> Serializer for &'b mut Encoder<'a, F> {
         serialize_str(value: &str);
         serialize_bytes(value: &[u8]);
         serialize_none();
-        serialize_unit();
         serialize_unit_struct(name: &'static str);
+    }
+
+    #[inline]
+    fn serialize_unit(self) -> Result<(), Unwritable> {
+        self.checks.has_unit = true;
+        Ok(())
     }
 
     #[inline]
@@ -472,7 +498,12 @@ macro_rules! fields {
                     let field = (self.name, self.variant, field);
                     self.encoder.checks.field(field, &value)?;
                 }
-                value.serialize(&mut *self.encoder)
+                value.serialize(&mut *self.encoder)?;
+                if self.encoder.checks.has_unit {
+                    let field = (self.name, self.variant, field);
+                    return self.encoder.checks.field_with_unit(field, &value);
+                }
+                Ok(())
             }
 
             fn skip_field(&mut self, field: &'static str) -> Result<(), Unwritable> {

@@ -24,7 +24,7 @@ pub(crate) use encoder::{
     Encodable, SampleParts, Written, write, write_compared, write_erased, write_released, write_to,
 };
 pub(crate) use read_back::{ReadBack, read_back};
-pub(crate) use rules::{Field, Numbering, Rules, Tuple, Unwritable};
+pub(crate) use rules::{AdaptedFields, Field, Numbering, Rules, Tuple, Unwritable};
 pub(crate) use window::{Window, undecodable};
 
 /// The protocol version, which a peer sends first. Peers with different versions refuse each other.

@@ -4,12 +4,15 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     DecodeError, decode,
-    encoder::{Encodable, Written, write_erased},
+    encoder::{Encodable, Written, write_compared, write_erased, write_released},
     rules::{Field, Rules, Unwritable},
 };
 
 /// Fails if the bytes do not decode to the value that was encoded.
-pub(crate) type ReadBack = fn(&[u8], &Rules) -> Result<(), Unwritable>;
+pub(crate) type ReadBack = fn(&[u8], &Rules, WriteOriginal<'_>) -> Result<(), Unwritable>;
+
+/// Writes the sender's value once more.
+pub(crate) type WriteOriginal<'a> = &'a dyn Fn(&Rules, &mut Vec<u8>) -> Result<(), Unwritable>;
 
 /// Number of times a value is re-encoded to detect a non-deterministic encoding.
 const TIMES: usize = 8;
@@ -21,8 +24,9 @@ const TIMES: usize = 8;
 pub(crate) fn read_back<T: Serialize + DeserializeOwned>(
     written: &[u8],
     rules: &Rules,
+    original: WriteOriginal<'_>,
 ) -> Result<(), Unwritable> {
-    check(decode_boxed::<T>, written, rules)
+    check(decode_boxed::<T>, written, rules, original)
 }
 
 type Decode<'t> = fn(&[u8]) -> Result<Box<dyn Encodable + 't>, DecodeError>;
@@ -36,25 +40,51 @@ fn decode_boxed<'t, T: Serialize + DeserializeOwned + 't>(
     }
 }
 
-fn check(decode: Decode<'_>, written: &[u8], rules: &Rules) -> Result<(), Unwritable> {
+fn check(
+    decode: Decode<'_>,
+    written: &[u8],
+    rules: &Rules,
+    original: WriteOriginal<'_>,
+) -> Result<(), Unwritable> {
     let write_again = |read: &dyn Encodable| {
         let mut again = Vec::new();
         write_erased(read, rules, &mut again).map(|()| again)
     };
     let read = decode(written)
-        .map_err(|error| Unwritable::new(format!("readers cannot decode the value: {error}")))?;
-    let again = write_again(&*read)?;
+        .map_err(|error| rules.misread(&format!("readers cannot decode the value: {error}")))?;
+    let mut again = Vec::new();
+    let is_corrected = write_compared(&*read, rules, &mut again)?;
     if written == again || is_reordered(decode, written, &*read, &again) {
+        if is_corrected && rules.has_open_enums() {
+            return check_variants(&*read, original);
+        }
         return Ok(());
     }
     // A value that encodes differently each time, such as an elapsed time, cannot be checked.
     if (0..TIMES).any(|_| write_again(&*read).as_ref() != Ok(&again)) {
         return Ok(());
     }
-    Err(Unwritable::new(
+    Err(rules.misread(
         "readers would get another value: look for attributes of serde that skip a variant or a field, or that read the \
-         type as another one than it is written as"
-            .into(),
+         type as another one than it is written as",
+    ))
+}
+
+/// A variant that readers skip may have got the same index as a later variant. Only the indices of `Serialize` tell
+/// the two apart.
+fn check_variants(read: &dyn Encodable, original: WriteOriginal<'_>) -> Result<(), Unwritable> {
+    let write_original = || {
+        let mut bytes = Vec::new();
+        original(&Rules::none(), &mut bytes).map(|()| bytes)
+    };
+    let sent = write_original()?;
+    let mut received = Vec::new();
+    write_released(read, &mut received)?;
+    if sent == received || sorted(&sent) == sorted(&received) || sent != write_original()? {
+        return Ok(());
+    }
+    Err(Unwritable::new(
+        "readers would get another variant: remove `skip_deserializing` from the variant that is sent".into(),
     ))
 }
 
@@ -118,7 +148,7 @@ mod tests {
     fn check<T: Serialize + DeserializeOwned>(value: &T) -> bool {
         let (mut bytes, rules) = (Vec::new(), Rules::default());
         write(value, &rules, &mut bytes).unwrap();
-        read_back::<T>(&bytes, &rules).is_ok()
+        read_back::<T>(&bytes, &rules, &|rules, out| write(value, rules, out)).is_ok()
     }
 
     #[test]

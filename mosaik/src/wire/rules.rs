@@ -8,7 +8,7 @@
 //! samples do not prove that the rules suffice, values are also read back: see
 //! `read_back`.
 
-use super::read_back::ReadBack;
+use super::read_back::{ReadBack, WriteOriginal};
 use crate::compact::{VecMap, VecSet};
 
 /// A named field: (type name, variant name or `""`, field name).
@@ -58,6 +58,7 @@ pub struct Rules {
     omissible: VecSet<Field>,
     /// Fields that `Serialize` may omit even if they are not empty. Omitting them is an error.
     required: VecSet<Field>,
+    adapted: AdaptedFields,
     /// Whether the samples fail to prove that values round-trip under these rules.
     partial: bool,
     /// Enums of types with partial rules: they may have variants that are not listed.
@@ -67,6 +68,17 @@ pub struct Rules {
     /// The round-trip checks, keyed by a number that the caller assigns to each type that needs
     /// one.
     read_back: VecMap<u64, ReadBack>,
+}
+
+/// The facts about fields with the attribute `with` or `deserialize_with`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AdaptedFields {
+    /// Fields whose readers expect at least one byte.
+    pub(crate) filled: VecSet<Field>,
+    /// Fields that are read from no bytes. A field of a generic type may also be `filled`.
+    pub(crate) empty: VecSet<Field>,
+    /// Fields that are read as an option, and are not written as an option.
+    pub(crate) untagged: VecSet<Field>,
 }
 
 /// How readers number the variants of an enum.
@@ -104,6 +116,11 @@ impl Rules {
             tuples: Vec::new(),
             omissible: VecSet::new(),
             required: VecSet::new(),
+            adapted: AdaptedFields {
+                filled: VecSet::new(),
+                empty: VecSet::new(),
+                untagged: VecSet::new(),
+            },
             partial: true,
             open: VecSet::new(),
             omits: false,
@@ -124,6 +141,30 @@ impl Rules {
     pub(crate) fn requiring(mut self, fields: impl IntoIterator<Item = Field>) -> Self {
         self.required.extend(fields);
         self
+    }
+
+    pub(crate) fn with_adapted(self, adapted: AdaptedFields) -> Self {
+        Self { adapted, ..self }
+    }
+
+    pub(super) fn expects_bytes(&self, field: &Field) -> bool {
+        self.adapted.filled.contains(field) && !self.adapted.empty.contains(field)
+    }
+
+    /// Whether a variant with an unknown name may be written.
+    pub(super) fn has_open_enums(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// The error of a failed round trip, with the fields that may have caused it.
+    pub(super) fn misread(&self, reason: &str) -> Unwritable {
+        let mut text = reason.to_owned();
+        for (name, _, field) in &self.adapted.untagged {
+            text += &format!(
+                "; the field `{field}` of `{name}` is read as an `Option`, but not written as one"
+            );
+        }
+        Unwritable::new(text)
     }
 
     /// Marks the rules as incomplete, so that values of the type must be read back.
@@ -161,6 +202,9 @@ impl Rules {
         add_new(&mut self.tuples, other.tuples);
         self.omissible.extend(other.omissible);
         self.required.extend(other.required);
+        self.adapted.filled.extend(other.adapted.filled);
+        self.adapted.empty.extend(other.adapted.empty);
+        self.adapted.untagged.extend(other.adapted.untagged);
         self.open.extend(other.open);
         self.read_back.extend(other.read_back);
         self.summarize();
@@ -182,9 +226,14 @@ impl Rules {
     }
 
     /// Runs the round-trip check on `bytes`, if one is registered for this type number.
-    pub(crate) fn check_written(&self, number: u64, bytes: &[u8]) -> Result<(), Unwritable> {
+    pub(crate) fn check_written(
+        &self,
+        number: u64,
+        bytes: &[u8],
+        original: WriteOriginal<'_>,
+    ) -> Result<(), Unwritable> {
         let read_back = self.read_back.get(&number);
-        read_back.map_or(Ok(()), |read_back| read_back(bytes, self))
+        read_back.map_or(Ok(()), |read_back| read_back(bytes, self, original))
     }
 
     /// Rebuilds the bucket tables that let most variants and tuples skip the lookup.

@@ -465,7 +465,11 @@ pub(crate) fn append(
     let mut written = wire::write_erased(value, rules, &mut bytes);
     if rules.reads_back() {
         let number = number(value.type_name());
-        written = written.and_then(|()| rules.check_written(number, &bytes[start..]));
+        written = written.and_then(|()| {
+            rules.check_written(number, &bytes[start..], &|rules, out| {
+                wire::write_erased(value, rules, out)
+            })
+        });
     }
     match written {
         Ok(()) => Ok(bytes),
@@ -482,7 +486,9 @@ pub(crate) fn append_arguments(
 ) -> Result<Vec<u8>, GroupError> {
     let start = bytes.len();
     let bytes = append(rules, bytes, arguments)?;
-    let checked = rules.check_written(number, &bytes[start..]);
+    let checked = rules.check_written(number, &bytes[start..], &|rules, out| {
+        wire::write_erased(arguments, rules, out)
+    });
     checked.map_err(|error| unencodable(arguments.type_name(), &error))?;
     Ok(bytes)
 }

@@ -316,7 +316,10 @@ impl Reply {
         let differs = wire::write_compared(value, &self.rules, &mut self.bytes)?;
         if self.rules.reads_back() {
             let number = number(value.type_name());
-            self.rules.check_written(number, &self.bytes[start..])?;
+            self.rules
+                .check_written(number, &self.bytes[start..], &|rules, out| {
+                    wire::write_erased(value, rules, out)
+                })?;
         }
         Ok(differs)
     }

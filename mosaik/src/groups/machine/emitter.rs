@@ -14,7 +14,7 @@ use crate::{
     groups::proto::journal::{Journal, SavedEvents, each_event},
     rt::{self, lock},
     schema::{Plan, Schema},
-    wire::{self, ReadBack, Rules},
+    wire::{self, ReadBack, Rules, Unwritable},
 };
 
 /// The type that a group declares as `event`.
@@ -95,18 +95,20 @@ impl Emitter {
     /// A failure must not panic, because a member with an older program may not emit the event.
     pub(super) fn emit<E: Serialize + 'static>(&self, event: &E) -> Result<(), String> {
         let (of, mut bytes) = (&self.of, Vec::new());
-        let written = match TypeId::of::<E>() == of.id {
-            true => wire::write(event, &of.rules, &mut bytes).map_err(|error| error.to_string()),
+        let write = |rules: &Rules, out: &mut Vec<u8>| match TypeId::of::<E>() == of.id {
+            true => wire::write(event, rules, out).map_err(|error| error.to_string()),
             false => rt::caught(|| {
                 let value = Value::of(event).map_err(|error| error.to_string())?;
-                (of.convert)(value, &of.rules, &mut bytes)
+                (of.convert)(value, rules, out)
             })
             .unwrap_or_else(|_| Err("its conversion panicked".into())),
         };
-        let checked = written.and_then(|()| {
-            let checked = of
-                .read_back
-                .map_or(Ok(()), |check| check(&bytes, &of.rules));
+        let checked = write(&of.rules, &mut bytes).and_then(|()| {
+            let checked = of.read_back.map_or(Ok(()), |check| {
+                check(&bytes, &of.rules, &|rules, out| {
+                    write(rules, out).map_err(Unwritable::new)
+                })
+            });
             checked.map_err(|error| error.to_string())
         });
         if let Err(error) = checked {

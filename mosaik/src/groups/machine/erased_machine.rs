@@ -794,7 +794,17 @@ pub(super) fn encoder(rules: Arc<Rules>, taken: Result<Box<dyn DynImage>, String
         };
         let encoded = guarded(|| {
             snapshot.write_to(&rules, &mut sink)?;
-            rules.check_written(number, sink.copy.as_deref().unwrap_or_default())
+            let bytes = sink.copy.as_deref().unwrap_or_default();
+            rules.check_written(number, bytes, &|rules, out| {
+                snapshot.write_to(
+                    rules,
+                    &mut Sink {
+                        write: out,
+                        error: None,
+                        copy: None,
+                    },
+                )
+            })
         });
         match encoded.map_err(|message| panicked(&message))? {
             Ok(()) => Ok(()),

@@ -25,7 +25,7 @@ use crate::{
         model::{Body, Type},
         reader::{Names, TraceError, Writable},
     },
-    wire::{self, Field, Numbering, Rules, SampleParts, Tuple, Unwritable, Written},
+    wire::{self, AdaptedFields, Field, Numbering, Rules, SampleParts, Tuple, Unwritable, Written},
 };
 
 /// A field as readers identify it: the name list of its type, and its index.
@@ -87,7 +87,9 @@ fn round_trip_samples(ty: Writable<'_>, rules: &Rules) -> Proof {
                 let mut bytes = Vec::new();
                 let is_written = wire::write_erased(&**sample, rules, &mut bytes).is_ok();
                 are_written &= is_written;
-                arrive &= !is_written || (ty.read_back)(&bytes, rules).is_ok();
+                let original =
+                    |rules: &Rules, out: &mut Vec<u8>| wire::write_erased(&**sample, rules, out);
+                arrive &= !is_written || (ty.read_back)(&bytes, rules, &original).is_ok();
             });
             run.is_ok()
         });
@@ -109,8 +111,18 @@ pub(super) struct Read {
     variants: Variants,
     /// The named fields, each before its nested fields.
     fields: Vec<ReadField>,
-    /// The offset in `bytes` of the last string.
-    last_text: Option<usize>,
+    /// The end in `bytes` of the last string that a visitor has made `None` of.
+    folded_end: Option<usize>,
+}
+
+/// The code that reads a named field.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FieldReader {
+    Derived,
+    /// A function of the attribute `with` or `deserialize_with`.
+    Own,
+    /// Such a function that has asked for an option, and has got `Some`.
+    OwnOption,
 }
 
 /// The input that a named field was read from.
@@ -124,8 +136,23 @@ struct ReadField {
     next: usize,
     /// Whether a single zero byte decodes to the same value.
     is_zero: bool,
-    /// Whether a function of the attribute `with` or `deserialize_with` has read `Some("")`.
-    is_parsed_empty_text: bool,
+    /// Whether the field's reader was seen to make `None` of `Some("")`.
+    is_folded: bool,
+    reader: FieldReader,
+    /// The number of bytes, with one byte for each variant.
+    len: usize,
+}
+
+impl ReadField {
+    /// Whether the field was read as `Some`, and is `written` without the tag of an option.
+    fn loses_tag(&self, written: &[u8]) -> bool {
+        self.reader == FieldReader::OwnOption
+            && match written {
+                [] | [0] => false,
+                [1, ..] => written.len() + 1 == self.len,
+                _ => true,
+            }
+    }
 }
 
 impl Read {
@@ -133,8 +160,8 @@ impl Read {
         wire::encode_onto(part, &mut self.bytes).expect("parts are of types that postcard has");
     }
 
-    pub(super) fn begin_text(&mut self) {
-        self.last_text = Some(self.bytes.len());
+    pub(super) fn fold_text(&mut self) {
+        self.folded_end = Some(self.bytes.len());
     }
 
     pub(super) fn put_variant(&mut self, key: Key, index: u32) {
@@ -150,12 +177,14 @@ impl Read {
             variants: variants..variants,
             next: 0,
             is_zero: false,
-            is_parsed_empty_text: false,
+            is_folded: false,
+            reader: FieldReader::Derived,
+            len: 0,
         });
         self.fields.len() - 1
     }
 
-    pub(super) fn end_field(&mut self, number: usize, is_parsed_option: bool) {
+    pub(super) fn end_field(&mut self, number: usize, reader: FieldReader) {
         let next = self.fields.len();
         let field = &mut self.fields[number];
         field.next = next;
@@ -165,9 +194,11 @@ impl Read {
             (&self.bytes[field.start..], variants),
             ([0], []) | ([], [(_, 0)])
         );
-        field.is_parsed_empty_text = is_parsed_option
+        field.reader = reader;
+        field.len = self.bytes.len() - field.start + variants.len();
+        field.is_folded = reader == FieldReader::OwnOption
             && self.bytes[field.start..] == [1, 0]
-            && self.last_text == Some(field.start + 1);
+            && self.folded_end == Some(self.bytes.len());
     }
 
     /// Whether the fields and variants were read and written with the same names.
@@ -224,6 +255,7 @@ struct Lessons {
     /// Fields that were omitted with a nonzero value, or written with a zero value. If such a field
     /// is omitted, its value is unknown.
     required: VecSet<Field>,
+    adapted: AdaptedFields,
     /// Tuple structs and tuple variants that were written.
     tuples: VecSet<Tuple>,
     /// Variants that were written without a field, or with one that has no name.
@@ -301,6 +333,7 @@ impl Lessons {
         let matched = read.matched(&parts);
         let (fields, variants) = matched.unwrap_or_else(|| (Vec::new(), read.variants.clone()));
         self.learn_left_out(&fields, &parts);
+        self.learn_adapted(&fields, &parts);
         let is_even = bytes == read.bytes && read.variants.len() == parts.variants.len();
         let mut is_alike = is_even;
         self.differs |= !read.has_names_of(&parts);
@@ -339,20 +372,32 @@ impl Lessons {
         self.short.extend(parts.short);
     }
 
+    fn learn_adapted(&mut self, fields: &[&ReadField], parts: &SampleParts) {
+        for ((read, field), written) in fields.iter().zip(&parts.fields).zip(&parts.values) {
+            if read.len == 0 {
+                self.adapted.empty.insert(*field);
+            } else if read.reader != FieldReader::Derived && !written.is_empty() {
+                self.adapted.filled.insert(*field);
+            }
+            if read.loses_tag(written) {
+                self.adapted.untagged.insert(*field);
+            }
+        }
+    }
+
     /// Records for which values fields are omitted. `fields` holds the values that were read.
     fn learn_left_out(&mut self, fields: &[&ReadField], parts: &SampleParts) {
         for (place, field) in parts.fields.iter().enumerate() {
             let zero = fields.get(place).filter(|read| read.is_zero);
-            let is_empty_text = fields
-                .get(place)
-                .is_some_and(|read| read.is_parsed_empty_text);
+            let is_folded = fields.get(place).is_some_and(|read| read.is_folded);
             match (parts.is_left_out(place), zero) {
                 (true, Some(read)) => {
                     self.omissible.insert(*field);
                     self.left_out.insert(read.place);
                 }
-                // The function has made `None` of the empty string, as `rust_decimal::serde::str_option` does.
-                (true, None) if is_empty_text => self.folds_empty_text = true,
+                // `rust_decimal::serde::str_option` reads in this way. A function that filters a finished `String`
+                // does not count: it looks the same as a predicate that also omits `Some("")`.
+                (true, None) if is_folded => self.folds_empty_text = true,
                 (true, None) | (false, Some(_)) => {
                     self.required.insert(*field);
                 }
@@ -376,7 +421,9 @@ impl Lessons {
         let tuples = tuples.filter(|tuple| self.is_whole(tuple, &expected));
         let omissible = self.omissible.iter().copied().collect();
         let rules = Rules::new(enums.collect(), tuples.collect(), omissible);
-        let rules = rules.requiring(self.required.iter().copied());
+        let rules = rules
+            .requiring(self.required.iter().copied())
+            .with_adapted(self.adapted.clone());
         if !self.are_complete {
             return (traced, rules.partial());
         }

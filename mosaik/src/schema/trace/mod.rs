@@ -50,7 +50,7 @@ use crate::{
 };
 use aliases::Aliases;
 use blame::FailedMember;
-use lessons::{FieldId, Read};
+use lessons::{FieldId, FieldReader, Read};
 use round::Round;
 use samples::{Choice, Pick};
 use search::{Position, Search};
@@ -591,10 +591,10 @@ impl Tracer {
         (begun, was_omissible)
     }
 
-    fn end_field(&mut self, (begun, was_omissible): (Option<usize>, bool), is_parsed_option: bool) {
+    fn end_field(&mut self, (begun, was_omissible): (Option<usize>, bool), reader: FieldReader) {
         self.is_omissible = was_omissible;
         if let (Some(field), Some(read)) = (begun, &mut self.read) {
-            read.end_field(field, is_parsed_option);
+            read.end_field(field, reader);
         }
     }
 

@@ -8,6 +8,7 @@ use super::{
     Key, MemberNames, Tracer, Trial,
     aliases::AliasProbe,
     blame::FailedMember,
+    lessons::FieldReader,
     samples::{BOOLS, BYTES, CHARS, Sample, Samples, TEXTS, UNITS, integers},
     search::{Position, has_own_reader},
     trial::RunningTrial,
@@ -88,6 +89,8 @@ struct OpenMember {
     position: Position,
     /// The argument for `Tracer::end_field`, if the member is a named field.
     field: Option<(Option<usize>, bool)>,
+    /// Whether an earlier member has required a self-describing format.
+    follows_request: bool,
 }
 
 impl Site {
@@ -201,9 +204,6 @@ impl<'a> Round<'a> {
                 (samples.get(pick, refused.unwrap_or(0)), None)
             }
         };
-        if let (Type::Str, Some(read)) = (&ty, &mut self.tracer.read) {
-            read.begin_text();
-        }
         let number = self.taped_place().and_then(|(path, member)| {
             self.tracer
                 .tape
@@ -403,6 +403,17 @@ impl Source<'static> for Round<'_> {
         }
     }
 
+    fn parsed(&mut self, variant: Mark, rust_name: &'static str) {
+        // A sender can hold an empty `String`, even if no reader makes one.
+        if let Some(read) = &mut self.tracer.read
+            && rust_name.starts_with("core::option::Option<")
+            && !rust_name.contains("String")
+            && variant.is_none()
+        {
+            read.fold_text();
+        }
+    }
+
     fn begin(&mut self, container: &Container, ty: &RustType) -> Result<Layout, ReadError> {
         if let (Site::Unknown, Container::Option) = (self.site, container) {
             return Ok(Layout::Absent);
@@ -538,6 +549,7 @@ impl Source<'static> for Round<'_> {
             rust_name,
             position,
             field,
+            follows_request: self.tracer.has_asked,
         }));
         Ok(true)
     }
@@ -547,6 +559,7 @@ impl Source<'static> for Round<'_> {
             position,
             rust_name,
             field,
+            follows_request,
         }) = self.members.pop().flatten()
         else {
             return Ok(());
@@ -555,7 +568,8 @@ impl Source<'static> for Round<'_> {
             .tracer
             .end_member(position, error.map(ReadError::cause));
         let has_failed = error.is_some() || ended.is_err();
-        if has_failed {
+        // A reader such as `DefaultOnError` hides the failure of its request.
+        if !follows_request && (has_failed || self.tracer.has_asked) {
             self.tracer.failed_members.push(FailedMember {
                 rust_name,
                 owner: position.owner,
@@ -568,9 +582,12 @@ impl Source<'static> for Round<'_> {
             Some(Open::Members(members)) => {
                 if let Some(begun) = field {
                     let found = self.site.found().map(|at| &self.tracer.types[at as usize]);
-                    let is_option = matches!(found, Some(Type::Option(_)));
-                    self.tracer
-                        .end_field(begun, is_option && has_own_reader(rust_name));
+                    let reader = match found {
+                        _ if !has_own_reader(rust_name) => FieldReader::Derived,
+                        Some(Type::Option(_)) => FieldReader::OwnOption,
+                        _ => FieldReader::Own,
+                    };
+                    self.tracer.end_field(begun, reader);
                 }
                 members.seen.push(self.site.found());
             }

@@ -217,7 +217,7 @@ fn command_with_unsendable_answer_is_applied() {
 #[test]
 fn unencodable_state_reports_cause() {
     let mut rules = Rules::default();
-    rules.add_read_back(number(type_name::<Vec<Side>>()), |_, _| {
+    rules.add_read_back(number(type_name::<Vec<Side>>()), |_, _, _| {
         Err(Unwritable::new("a field is left out".into()))
     });
     let erased = ErasedMachine::with::<Sides>(Arc::new(rules));
@@ -253,9 +253,12 @@ fn values_after_untraceable_type_are_read_back() {
         (Side::Cancel, false),
     ] {
         let mut bytes = Vec::new();
-        wire::write(&(Code("XNAS".into()), side), rules, &mut bytes).unwrap();
+        let order = (Code("XNAS".into()), side);
+        wire::write(&order, rules, &mut bytes).unwrap();
         for name in names {
-            let checked = rules.check_written(number(name), &bytes);
+            let checked = rules.check_written(number(name), &bytes, &|rules, out| {
+                wire::write_erased(&order, rules, out)
+            });
             assert_eq!(checked.is_ok(), is_carried, "{checked:?}");
         }
     }

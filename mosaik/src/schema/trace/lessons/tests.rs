@@ -27,7 +27,9 @@ fn written<T: Serialize + DeserializeOwned>(
     let mut bytes = Vec::new();
     wire::write(value, rules, &mut bytes)?;
     if rules.is_partial() {
-        wire::read_back::<T>(&bytes, rules)?;
+        wire::read_back::<T>(&bytes, rules, &|rules, out| {
+            wire::write_erased(value, rules, out)
+        })?;
     }
     Ok(bytes)
 }

@@ -1,6 +1,6 @@
 //! Types that check or omit their values arrive equal, or are refused at the sender.
 
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 
 use mosaik::{
     Network, ProgramSchemas,
@@ -9,7 +9,10 @@ use mosaik::{
     services::Method,
 };
 use mosaik_tests::simulate;
-use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned, de::Error as _};
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{self, DeserializeOwned, Error as _, Visitor},
+};
 
 /// Samples serve the whole process, so each use has a number of its own.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -168,17 +171,43 @@ fn is_refused<T: Debug>(result: Result<T, impl ToString>) {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Limit {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "price")]
-    price: Option<String>,
+    price: Option<char>,
 }
 
-fn price<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
-    Ok(Option::<String>::deserialize(from)?.filter(|text| !text.is_empty()))
+fn price<'de, D: Deserializer<'de>>(from: D) -> Result<Option<char>, D::Error> {
+    from.deserialize_option(PriceVisitor)
+}
+
+/// Takes the empty string for `None`, as rust_decimal's `str_option` does.
+struct PriceVisitor;
+
+impl<'de> Visitor<'de> for PriceVisitor {
+    type Value = Option<char>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a digit")
+    }
+
+    fn visit_none<E: de::Error>(self) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
+        from.deserialize_str(self)
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
+        Ok(text.chars().next())
+    }
 }
 
 /// Is omitted for two values, so neither can be sent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Memo {
-    #[serde(skip_serializing_if = "is_blank")]
+    #[serde(
+        skip_serializing_if = "is_blank",
+        deserialize_with = "Option::deserialize"
+    )]
     text: Option<String>,
 }
 
@@ -223,12 +252,10 @@ where
 fn omitted_field_ends_no_check() {
     simulate(1, 1, async |fleet| {
         let node = &fleet.nodes[0];
-        let limit = |price: Option<&str>| Limit {
-            price: price.map(Into::into),
-        };
-        let trade = |price, fees| (limit(Some("9.5")), limit(price), Fees(fees), Side::Buy);
+        let limit = |price| Limit { price };
+        let trade = |price, fees| (limit(Some('8')), limit(price), Fees(fees), Side::Buy);
         let draft = (limit(None), limit(None), Fees(vec![]), Side::Draft);
-        let refused = [trade(Some("9"), vec![0]), trade(Some(""), vec![]), draft];
+        let refused = [trade(Some('9'), vec![0]), draft];
         check(node, "trades", trade(None, vec![]), &refused).await;
 
         let memo = |text: &str| Memo {
@@ -238,4 +265,57 @@ fn omitted_field_ends_no_check() {
         let refused = [note("b", vec![0]), note("", vec![])];
         check(node, "notes", note("b", vec![]), &refused).await;
     });
+}
+
+#[test]
+fn unit_in_place_of_a_field_is_refused() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Patch<T: Serialize + DeserializeOwned> {
+        #[serde(serialize_with = "unwrapped", deserialize_with = "wrapped")]
+        size: Option<T>,
+    }
+    fn unwrapped<T: Serialize, S: Serializer>(size: &Option<T>, to: S) -> Result<S::Ok, S::Error> {
+        match size {
+            Some(size) => size.serialize(to),
+            None => to.serialize_unit(),
+        }
+    }
+    fn wrapped<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Option<T>, D::Error> {
+        T::deserialize(from).map(Some)
+    }
+    simulate(1, 1, async |fleet| {
+        let node = &fleet.nodes[0];
+        let patch = |size: Option<u8>| ((), Patch { size });
+        check(node, "patches", patch(Some(1)), &[patch(None)]).await;
+        check(node, "units", Patch { size: Some(()) }, &[]).await;
+    });
+}
+
+#[test]
+fn untraced_type_refuses_a_skipped_variant() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    enum Renamed {
+        #[serde(rename(serialize = "first"))]
+        One,
+    }
+    simulate(1, 1, async |fleet| {
+        let topic = fleet.nodes[0]
+            .streams()
+            .topic::<(Side, Renamed, Only<70_008>)>("drafts");
+        let producer = topic.produce();
+        let mut consumer = topic.consume();
+        let order = |side| (side, Renamed::One, Only(70_008));
+        is_refused(producer.send(order(Side::Draft)).await);
+        producer.send(order(Side::Buy)).await.unwrap();
+        assert_eq!(consumer.next().await, Some(order(Side::Buy)));
+    });
+}
+
+#[test]
+fn unchecked_topic_is_not_saved_as_json() {
+    type Datum = (Only<70_003>, Option<serde_json::Value>);
+    let saved = ProgramSchemas::default().with_topic::<Datum>("unchecked");
+    assert!(saved.unwrap_err().to_string().contains("self-describing"));
 }
