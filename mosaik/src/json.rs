@@ -92,6 +92,17 @@ impl<T> Json<T> {
         &self.text
     }
 
+    /// Outside a check any text passes, because a replica stops at a value that it cannot decode.
+    fn received(text: String) -> Result<Self, String>
+    where
+        T: DeserializeOwned,
+    {
+        if leaf::is_strict() {
+            leaf::read::<T>(&text)?;
+        }
+        Ok(Self::of_text(text.into()))
+    }
+
     fn of_text(text: Arc<str>) -> Self {
         Self {
             text,
@@ -190,14 +201,13 @@ impl<'de, T: Serialize + DeserializeOwned> Visitor<'de> for WrappedVisitor<T> {
         if from.is_human_readable() {
             return Json::new(&T::deserialize(from)?).map_err(D::Error::custom);
         }
-        // Any text passes, because a replica stops at a value that it cannot decode.
-        Ok(Json::of_text(String::deserialize(from)?.into()))
+        Json::received(String::deserialize(from)?).map_err(D::Error::custom)
     }
 
     /// Inside another leaf, the text arrives as the only entry of a map.
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Json<T>, A::Error> {
         match entries.next_entry::<String, String>()? {
-            Some((name, text)) if name == WRAPPED => Ok(Json::of_text(text.into())),
+            Some((name, text)) if name == WRAPPED => Json::received(text).map_err(A::Error::custom),
             _ => Err(A::Error::custom("the format has no newtypes")),
         }
     }

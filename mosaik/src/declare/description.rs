@@ -4,12 +4,13 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::topic::TopicOptions;
 use crate::{
     compact::VecMap,
-    schema::{Forms, Schema, Style},
+    schema::{Forms, FullSchema, Schema, Style},
 };
 
 /// The kind of a described name.
@@ -18,8 +19,10 @@ pub(crate) enum Described {
     /// A group, a store, or one key of a keyed group.
     Group,
     Service,
-    /// A durable topic, or else a volatile topic.
+    /// A durable topic, or else a volatile topic. Any peer may ask, so the answer has only empty defaults.
     Topic,
+    /// A topic with all its defaults, for a peer that has the topic's key and tickets.
+    TopicInput,
 }
 
 /// The use of a type in a declaration. Each text is the name of a method.
@@ -91,6 +94,14 @@ impl Description {
     }
 }
 
+/// A value that was encoded without its type.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Unchecked {
+    pub(crate) place: Place,
+    pub(crate) written: FullSchema,
+    pub(crate) bytes: Bytes,
+}
+
 /// The parts of a description that a node has at hand.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Draft {
@@ -98,6 +109,8 @@ pub(crate) struct Draft {
     pub(crate) methods: VecMap<String, Arguments>,
     pub(crate) types: Vec<(Place, Schema)>,
 }
+
+pub(crate) type MakeDraft = fn() -> Option<Draft>;
 
 impl Draft {
     pub(crate) fn of_topic(datum: Schema, options: &TopicOptions) -> Self {
@@ -109,8 +122,15 @@ impl Draft {
         }
     }
 
+    /// See [`Schema::rejection`].
+    pub(crate) fn rejection(&self, value: &Unchecked) -> Result<Option<String>, String> {
+        let found = self.types.iter().find(|(place, _)| *place == value.place);
+        let (_, schema) = found.ok_or("it lacks the method")?;
+        schema.rejection(&value.written.schema, &value.bytes)
+    }
+
     /// Traces each type again, which is too slow for an async task.
-    pub(crate) fn finish(self) -> Description {
+    pub(crate) fn finish(self, kind: Described) -> Description {
         let mut description = Description {
             key_field: self.key_field,
             methods: self.methods,
@@ -120,7 +140,10 @@ impl Draft {
             if place == Place::Datum {
                 description.datum = Some(schema.with_aliases().encode());
             }
-            if let Some(forms) = schema.forms() {
+            if let Some(mut forms) = schema.forms() {
+                if kind == Described::Topic {
+                    forms = forms.with_empty_defaults().unwrap_or(forms);
+                }
                 description.forms.push((place, Arc::new(forms)));
             }
         }

@@ -28,7 +28,9 @@ pub use topic::{
     TopicOptions, default_topic_name,
 };
 
-pub(crate) use description::{Arguments, Described, Description, Draft, Place};
+pub(crate) use description::{
+    Arguments, Described, Description, Draft, MakeDraft, Place, Unchecked,
+};
 pub(crate) use encoder::DatumEncoder;
 pub(crate) use once::{TypeCache, checked, once, traced};
 pub(crate) use registry::{is_previous_type, register_instance};

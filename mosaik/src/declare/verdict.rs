@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeTuple as _};
 
 use super::rules::KeyOf;
-use crate::rt;
+use crate::schema::leaf;
 
 /// A datum whose type is erased, or the reason why the type rejects it.
 pub(crate) type AnyDatum = Result<Box<dyn Any>, String>;
@@ -26,7 +26,7 @@ impl Verdict {
         decode: &dyn Fn(&[u8]) -> AnyDatum,
     ) -> Self {
         let mut keys = Vec::new();
-        let judge = |payload: &Bytes| -> Result<(), String> {
+        let mut judge = |payload: &Bytes| -> Result<(), String> {
             let datum = decode(payload)?;
             let mut key: Option<String> = None;
             if let Some(key_of) = key_of {
@@ -36,11 +36,8 @@ impl Verdict {
             keys.push(key);
             Ok(())
         };
-        let rejection = match rt::caught(|| payloads.iter().try_for_each(judge)) {
-            Ok(Ok(())) => String::new(),
-            Ok(Err(why)) => why,
-            Err(_) => "the type has panicked".into(),
-        };
+        let judged = leaf::strictly(&mut || payloads.iter().try_for_each(&mut judge));
+        let rejection = judged.err().unwrap_or_default();
         Self { keys, rejection }
     }
 }

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::{
     client::Client,
+    declarer::Declarer,
     error::{Error, ErrorKind},
     group::is_group,
     value::{Batch, Input, describe_topic},
@@ -23,6 +24,8 @@ use crate::{
 ///
 /// A storing node first decodes each datum with the declared type, and computes its key.
 pub struct DurablePublisher {
+    client: Client,
+    topic: String,
     pub(crate) producer: RawProducer,
     schema: Schema,
     description: Description,
@@ -69,8 +72,10 @@ impl Client {
         let producer = Box::pin(operator.producer(topic))
             .await
             .map_err(Error::of_topic)?;
-        let description = self.description(Described::Topic, topic).await;
+        let description = self.description(Described::TopicInput, topic).await;
         Ok(DurablePublisher {
+            client: self.clone(),
+            topic: topic.into(),
             schema: description.apply(&declare::Place::Datum, &producer.schema),
             producer,
             description,
@@ -140,7 +145,8 @@ impl DurablePublisher {
     }
 
     pub(crate) async fn prepare(&self, inputs: &[Input]) -> Batch {
-        let mut batch = Batch::encode(&self.schema, inputs, MAX_DATUM);
+        let declarer = Declarer::of_topic(&self.client, &self.topic);
+        let mut batch = declarer.batch(&self.schema, inputs, MAX_DATUM).await;
         if self.producer.is_checked && !batch.datums.is_empty() {
             let verdict = Box::pin(self.producer.check(batch.payloads())).await;
             batch.apply(verdict.map_err(Error::of_topic));

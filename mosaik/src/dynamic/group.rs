@@ -7,15 +7,17 @@ use serde_json::{Value, json};
 
 use super::{
     client::Client,
+    declarer::Declarer,
     error::{Error, ErrorKind, listed},
     value::{Answer, Input, Signature},
 };
 use crate::{
     collections::outline::Outline,
-    declare::{Described, Description},
+    declare::{Described, Description, Place},
     groups::{DynamicClient, GroupError, GroupSchema, Method, Options, Refusal, Unavailable},
     id::GroupId,
     network::Network,
+    schema::Schema,
 };
 
 /// A client of a group, from [`Client::group`].
@@ -125,12 +127,23 @@ impl Group {
         }
         let signature = Signature {
             name,
-            takes: method.takes,
             is_list: method.number.is_some(),
             returns: method.returns,
         };
-        let result = self.send(method, &signature.encode(arguments)?).await?;
+        let encode = |takes: &Schema| signature.encode(takes, arguments);
+        let arguments = self.declarer(name).arguments(method.takes, &encode).await?;
+        let result = self.send(method, &arguments).await?;
         Answer::decode(method.returns, &result)
+    }
+
+    pub(super) fn declarer(&self, method: &str) -> Declarer<'_> {
+        Declarer {
+            client: &self.client,
+            kind: Described::Group,
+            name: &self.name,
+            place: Place::Takes(method.into()),
+            peer: None,
+        }
     }
 
     /// The leader decodes a client's command before it proposes that command, so no rejected value enters the log.

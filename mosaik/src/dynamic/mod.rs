@@ -30,6 +30,7 @@
 //! Each [`Error`] has a [kind](ErrorKind), and says whether the operation [may have run](Error::outcome).
 
 mod client;
+mod declarer;
 mod durable;
 mod error;
 mod follow;

@@ -1,12 +1,11 @@
 //! The methods of a service.
 
-use std::time::Duration;
-
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 
 use super::{
     client::Client,
+    declarer::Declarer,
     error::{Error, ErrorKind, listed},
     value::{Answer, Input, Signature},
 };
@@ -27,7 +26,7 @@ const MAX_ASKED: usize = 4;
 pub struct Method {
     fetched: DynamicMethod,
     description: Description,
-    timeout: Duration,
+    client: Client,
 }
 
 /// The answer of a call, or the items of its stream.
@@ -90,7 +89,7 @@ impl Client {
             Method {
                 fetched,
                 description: description.clone(),
-                timeout: self.timeout,
+                client: self.clone(),
             }
         });
         Ok(methods.collect())
@@ -130,13 +129,20 @@ impl Method {
         let DynamicMethod { takes, returns, .. } = &self.fetched;
         let signature = Signature {
             name: self.name(),
-            takes,
             // The attribute puts the arguments into a struct with the name of the method.
             is_list: takes.name() == Some(self.name()),
             returns,
         };
-        let request = signature.encode(arguments)?.into();
-        let called = Box::pin(self.fetched.call(request, metadata, self.timeout)).await;
+        let declarer = Declarer {
+            client: &self.client,
+            kind: Described::Service,
+            name: &self.fetched.service,
+            place: Place::Takes(self.name().into()),
+            peer: Some(self.fetched.server),
+        };
+        let encode = |takes: &Schema| signature.encode(takes, arguments);
+        let request = declarer.arguments(takes, &encode).await?;
+        let called = Box::pin(self.fetched.call(request, metadata, self.client.timeout)).await;
         Ok(Answers {
             encoded: called.map_err(Error::of_call)?,
             schema: returns.clone(),

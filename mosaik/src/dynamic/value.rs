@@ -89,15 +89,14 @@ impl Answer {
 /// The types of a method of a group or a service.
 pub(super) struct Signature<'a> {
     pub(super) name: &'a str,
-    pub(super) takes: &'a Schema,
-    /// Whether each member of `takes` is one argument.
+    /// Whether each member of the request is one argument.
     pub(super) is_list: bool,
     pub(super) returns: &'a Schema,
 }
 
 impl Signature<'_> {
-    pub(super) fn encode(&self, arguments: &[Input]) -> Result<Vec<u8>, Error> {
-        let Self { name, takes, .. } = self;
+    pub(super) fn encode(&self, takes: &Schema, arguments: &[Input]) -> Result<Bytes, Error> {
+        let name = self.name;
         let texts: Vec<_> = arguments.iter().map(|input| input.text.clone()).collect();
         let encoded = match &texts[..] {
             _ if self.returns.is_stated() => Err(SchemaError::Opaque.to_string()),
@@ -107,7 +106,7 @@ impl Signature<'_> {
             [request] => takes.encode_json("request", request),
             _ => Err("the method takes one JSON value".into()),
         };
-        encoded.map_err(|why| {
+        encoded.map(Bytes::from).map_err(|why| {
             ErrorKind::Invalid.because(format!("nothing was sent to `{name}`: {why}"))
         })
     }

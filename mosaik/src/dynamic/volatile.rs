@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::{
     client::Client,
+    declarer::Declarer,
     error::{Error, ErrorKind},
     formats::Formats,
     value::{Batch, Input, describe_topic},
@@ -86,7 +87,7 @@ impl Client {
     }
 
     pub(crate) async fn publisher_of(&self, topic: &str, consumed: ConsumedType) -> Publisher {
-        let description = self.description(Described::Topic, topic).await;
+        let description = self.description(Described::TopicInput, topic).await;
         Publisher {
             client: self.clone(),
             producer: self.network.streams().produce_encoded(topic, &consumed),
@@ -173,7 +174,8 @@ impl Publisher {
     }
 
     pub(crate) async fn prepare(&self, inputs: &[Input]) -> Batch {
-        let mut batch = Batch::encode(&self.schema, inputs, MAX_DATUM);
+        let declarer = Declarer::of_topic(&self.client, self.producer.topic());
+        let mut batch = declarer.batch(&self.schema, inputs, MAX_DATUM).await;
         if !batch.datums.is_empty() {
             let verdict = self.check(&batch.payloads()).await;
             batch.apply(verdict);

@@ -8,7 +8,7 @@ use super::{
     store::Store,
     value::{Answer, Input},
 };
-use crate::{collections::outline::Kind, groups::Method, services::Outcome};
+use crate::{collections::outline::Kind, groups::Method, schema::Schema, services::Outcome};
 
 impl Store {
     /// Writes one item.
@@ -43,7 +43,9 @@ impl Store {
             (kind, _) => return Err(misuse(kind, usage(kind))),
         };
         let method = self.writer(&shape)?;
-        let write = encode(&shape, method, variant, &given)?;
+        let write = self
+            .encode(method, write_of(&shape, variant, &given)?)
+            .await?;
         let answer = self.group.send(method, &write).await?;
         let has = |path: &str| {
             Answer::decode(method.returns, &answer)
@@ -77,10 +79,18 @@ impl Store {
             (kind, None) => return Err(misuse(kind, "needs the key or the index of the item")),
         };
         let method = self.writer(&shape)?;
-        let write = encode(&shape, method, variant, &given)?;
+        let write = self
+            .encode(method, write_of(&shape, variant, &given)?)
+            .await?;
         let answer = self.group.send(method, &write).await?;
         // A `bool` or an `Option` follows the variant. JSON would show a removed `None` as an absent item.
         Ok(answer.get(1) == Some(&1))
+    }
+
+    async fn encode(&self, method: Method<'_>, write: Input) -> Result<Bytes, Error> {
+        let encode = |takes: &Schema| write.encode(takes, "write");
+        let declarer = self.group.declarer(method.name);
+        declarer.arguments(method.takes, &encode).await
     }
 
     fn writer(&self, shape: &Shape) -> Result<Method<'_>, Error> {
@@ -88,13 +98,8 @@ impl Store {
     }
 }
 
-/// Encodes a variant of the collection's writes. Its name is part of the schema, so it never changes.
-fn encode(
-    shape: &Shape,
-    method: Method<'_>,
-    variant: &str,
-    given: &[(Part, &Input)],
-) -> Result<Bytes, Error> {
+/// Builds a variant of the collection's writes. Its name is part of the schema, so it never changes.
+fn write_of(shape: &Shape, variant: &str, given: &[(Part, &Input)]) -> Result<Input, Error> {
     let mut texts = Vec::new();
     for (part, input) in given {
         let (schema, name) = shape.part(*part)?;
@@ -105,7 +110,7 @@ fn encode(
         [only] => format!(r#"{{"{variant}":{only}}}"#),
         several => format!(r#"{{"{variant}":[{}]}}"#, several.join(",")),
     };
-    Input::json(write).encode(method.takes, "write")
+    Ok(Input::json(write))
 }
 
 fn evicts_itself(method: Method<'_>, write: &[u8], answer: &[u8]) -> Result<bool, Error> {

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     compact::{Order as _, VecMap},
-    declare::{Described, Description},
+    declare::{Described, Description, Draft, Unchecked},
     discovery::{Entry, Role, WATCHER},
     id::TOPIC_PREFIX,
     mesh::Mesh,
@@ -47,7 +47,12 @@ enum Question {
     Inventory,
     /// The [`Description`] of a name, as JSON.
     Description(Described, String),
+    /// After an empty answer, the asker sends an [`Unchecked`] value, and gets a [`Rejection`].
+    Check(Described, String),
 }
+
+/// Why the declared type rejects a value, or why the node cannot tell.
+type Rejection = Result<Option<String>, String>;
 
 /// The text that was asked for, or the reason why there is none.
 type Answer = Result<String, String>;
@@ -79,6 +84,15 @@ async fn answer(insight: &Insight, asker: &Connection, halves: Halves) -> Result
             let inventory = Inventory::take(&insight.sources, &insight.sightings).await;
             serde_json::to_string(&inventory).map_err(|error| error.to_string())
         }
+        Question::Check(kind, name) => {
+            match admitted_draft(insight, kind, &name, Some(asker))
+                .boxed()
+                .await
+            {
+                Ok(draft) => return check(draft, link.into_halves()).boxed().await,
+                Err(why) => Err(why),
+            }
+        }
         Question::Description(kind, name) => {
             match describe(insight, kind, &name, Some(asker)).boxed().await {
                 Ok(description) => {
@@ -105,21 +119,81 @@ async fn describe(
     name: &str,
     asker: Option<&Connection>,
 ) -> Result<Description, String> {
+    // Any peer can fetch the schema of a group, which has the defaults.
+    let is_public = matches!(kind, Described::Group | Described::Topic);
+    let draft = admitted_draft(insight, kind, name, asker.filter(|_| !is_public)).await?;
+    Ok(rt::compute(move || draft.finish(kind)).await)
+}
+
+/// Fails if there is an `asker`, and it may not use the name.
+async fn admitted_draft(
+    insight: &Insight,
+    kind: Described,
+    name: &str,
+    asker: Option<&Connection>,
+) -> Result<Draft, String> {
     let sources = &insight.sources;
-    let draft = match kind {
-        Described::Group => sources.groups.draft(name),
-        Described::Service => Some(sources.services.draft(name, asker).await?),
-        Described::Topic => {
+    let (group, draft) = match kind {
+        Described::Group => (name.to_owned(), sources.groups.draft(name)),
+        Described::Service => return sources.services.draft(name, asker).await,
+        Described::Topic | Described::TopicInput => {
+            let group = format!("{TOPIC_PREFIX}{name}");
             let stored = sources
                 .groups
-                .joined_options(&format!("{TOPIC_PREFIX}{name}"));
-            match stored.and_then(|options| options.datum.0) {
-                Some(draft) => draft(),
-                None => sources.streams.draft(name),
+                .joined_options(&group)
+                .and_then(|options| options.datum.0);
+            match stored {
+                Some(draft) => (group, draft()),
+                None => return sources.streams.draft(name, asker).await,
             }
         }
     };
-    Ok(rt::compute(|| draft.unwrap_or_default().finish()).await)
+    if asker.is_some_and(|asker| !sources.groups.has_admitted(&group, &asker.peer())) {
+        return Err("it has not admitted this node".into());
+    }
+    Ok(draft.unwrap_or_default())
+}
+
+async fn check(draft: Draft, halves: Halves) -> Result<(), LinkError> {
+    let mut link = Link::<Answer, Unchecked>::resume(halves, MAX_FRAME);
+    link.tx.send(&Ok(String::new())).await?;
+    let value = link.rx.answer().await?;
+    let rejection = rt::compute(move || draft.rejection(&value)).await;
+    link.cast::<Rejection, ()>(MAX_FRAME)
+        .tx
+        .reply(&rejection)
+        .await
+}
+
+/// Has a value checked by a node, which may be this node.
+pub(crate) async fn rejection_at(
+    insight: &Insight,
+    entry: Entry,
+    kind: Described,
+    name: &str,
+    value: &Unchecked,
+) -> Result<Option<String>, Silence> {
+    let mesh = &insight.sources.mesh;
+    if entry.peer() == mesh.me {
+        let draft = admitted_draft(insight, kind, name, None)
+            .await
+            .map_err(failed)?;
+        let value = value.clone();
+        return rt::compute(move || draft.rejection(&value))
+            .await
+            .map_err(failed);
+    }
+    if entry.is_before_0_1_4() {
+        return Err(Silence::OldVersion);
+    }
+    let connection = mesh.connect(&entry.peer()).await.map_err(failed)?;
+    let question = Question::Check(kind, name.into());
+    let link = Link::<Question, Answer>::request(&connection, MAX_FRAME, &question);
+    let mut link = link.await.map_err(failed)?;
+    link.rx.answer().await.map_err(failed)?.map_err(failed)?;
+    let mut link = link.cast::<Unchecked, Rejection>(MAX_FRAME);
+    link.tx.send(value).await.map_err(failed)?;
+    link.rx.answer().await.map_err(failed)?.map_err(failed)
 }
 
 /// Fetches the description of a name from a node, which may be this node.

@@ -48,7 +48,7 @@ pub use crate::status::{
 pub use deletion::proto::{DeleteError, Deletion};
 pub(crate) use deletion::{deleter::Deleter, operator::DeletionPlan};
 pub(crate) use driver::start;
-pub(crate) use exchange::{description_of, survey};
+pub(crate) use exchange::{description_of, rejection_at, survey};
 pub(crate) use facts::Sources;
 pub(crate) use groups::{facts::KeyHost, placement::KeyPlacement};
 pub(crate) use node::{Insight, default_name};

@@ -7,7 +7,7 @@ use tracing::{debug, warn};
 
 use super::handle::Network;
 use crate::{
-    declare::{Described, Description},
+    declare::{Described, Description, Unchecked},
     discovery::Entry,
     id::{GroupId, PeerId, TOPIC_PREFIX, TopicId},
     insight::{self, Silence},
@@ -38,6 +38,41 @@ impl Network {
         self.first_description(entries, kind, name).boxed().await
     }
 
+    /// Why the declared type rejects a value, by the first node that can tell. Only `peer` is asked, if it is given.
+    pub(crate) async fn rejection(
+        &self,
+        peer: Option<PeerId>,
+        kind: Described,
+        name: &str,
+        value: &Unchecked,
+        limit: Duration,
+    ) -> Result<Option<String>, String> {
+        let mut questions = Vec::new();
+        for entry in self.declarers(kind, name) {
+            if peer.is_none_or(|peer| peer == entry.peer()) {
+                questions.push(insight::rejection_at(
+                    self.insight(),
+                    entry,
+                    kind,
+                    name,
+                    value,
+                ));
+            }
+        }
+        let mut answers = stream::iter(questions).buffer_unordered(MAX_ASKED);
+        let deadline = rt::now() + limit;
+        let mut failure = "no live peer can do that".to_owned();
+        loop {
+            match rt::timeout_at(deadline, answers.next()).await {
+                Ok(Some(Ok(rejection))) => return Ok(rejection),
+                Ok(Some(Err(Silence::Failed(why)))) => failure = why,
+                Ok(Some(Err(Silence::OldVersion | Silence::TimedOut))) => {}
+                Ok(None) => return Err(failure),
+                Err(_) => return Err(format!("no answer came within {limit:?}")),
+            }
+        }
+    }
+
     fn declarers(&self, kind: Described, name: &str) -> Vec<Entry> {
         let members = |group: &str| {
             let id = GroupId::from_name(group);
@@ -46,7 +81,7 @@ impl Network {
         match kind {
             Described::Group => members(name),
             Described::Service => self.entries(&|entry| entry.server(name).is_some()),
-            Described::Topic => {
+            Described::Topic | Described::TopicInput => {
                 let id = TopicId::from_name(name);
                 let mut found = members(&format!("{TOPIC_PREFIX}{name}"));
                 if found.is_empty() {

@@ -12,6 +12,16 @@ use crate::{
 };
 
 impl Schema {
+    /// See [`Forms::with_empty_defaults`].
+    pub(crate) fn with_empty_defaults(&self) -> Option<Self> {
+        Some(self.with_style(self.style.as_ref()?.with_empty_defaults()?))
+    }
+
+    /// Whether this program has traced the schema.
+    pub(crate) fn has_origin(&self) -> bool {
+        self.origin.is_some()
+    }
+
     /// Returns `None` unless this program has traced the schema.
     pub(crate) fn forms(&self) -> Option<Forms> {
         let origin = self.origin.as_ref()?;
@@ -24,6 +34,7 @@ impl Schema {
             marked: &marked,
             markers,
             full: FullSchema::bare(self),
+            knows_defaults: origin.lend.is_some(),
             written: VecSet::new(),
             forms: Vec::new(),
             known: VecMap::new(),
@@ -45,6 +56,7 @@ struct Builder<'a> {
     marked: &'a Table,
     markers: Markers,
     full: FullSchema,
+    knows_defaults: bool,
     /// The names that the type writes. The entry of a variant has an empty field name.
     written: VecSet<wire::Field>,
     forms: Vec<Form>,
@@ -152,8 +164,8 @@ impl Builder<'_> {
                     members.push(Member {
                         names: variant.name.clone(),
                         primary: primary.map(Into::into),
-                        default: None,
                         form,
+                        ..Member::default()
                     });
                 }
                 Form::Members(members)
@@ -181,11 +193,15 @@ impl Builder<'_> {
                     let primary =
                         self.primary(&field.name, |name| (owner.name, owner.variant, name));
                     let default = self.full.default_of((owner.at, index));
+                    let is_option = matches!(self.plain.get(field.ty), Type::Option(_));
+                    let is_none = matches!(default, Some([0]));
                     members.push(Member {
                         names: field.name.clone(),
                         primary: primary.map(Into::into),
                         default: default.and_then(|bytes| self.exact_json(field.ty, bytes)),
+                        has_other_default: self.knows_defaults && is_option && !is_none,
                         form: self.form(field.ty, marked.ty),
+                        ..Member::default()
                     });
                 }
                 Form::Members(members)

@@ -3,15 +3,39 @@
 //! Forms lie beside a schema, and enter no fingerprint and no log. A conversion walks both together, and matches members
 //! by name. So the forms of today's type also serve datums of older types. Forms may come from a faulty peer.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
 use super::{format::Format, model::OR};
 
 /// The forms of a type and of its nested types. The first is the root. Newtypes are left out.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Forms(pub(super) Vec<Form>);
+
+/// The defaults that no clock and no random number gives.
+const EMPTY: [&str; 7] = ["null", "false", "0", "0.0", r#""""#, "[]", "{}"];
+
+impl Forms {
+    /// Keeps only the defaults that are empty or zero. Returns `None` if there are no others.
+    pub(crate) fn with_empty_defaults(&self) -> Option<Self> {
+        let mut forms = self.clone();
+        let mut has_others = false;
+        for form in &mut forms.0 {
+            let Form::Members(members) = form else {
+                continue;
+            };
+            for member in members {
+                let other = member
+                    .default
+                    .take_if(|text| !EMPTY.contains(&text.as_str()));
+                has_others |= other.is_some();
+            }
+        }
+        has_others.then_some(forms)
+    }
+}
 
 /// The form of one type. Each number is a position in [`Forms`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -27,7 +51,7 @@ pub(super) enum Form {
 }
 
 /// A named field, or a variant.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Member {
     /// All names, as in a schema.
     pub(super) names: String,
@@ -35,7 +59,12 @@ pub(super) struct Member {
     pub(super) primary: Option<String>,
     /// The text of the default, as plain JSON.
     pub(super) default: Option<String>,
+    /// Whether this is an `Option` whose absence the type does not take for `None`.
+    #[serde(default)]
+    pub(super) has_other_default: bool,
     pub(super) form: usize,
+    #[serde(skip)]
+    pub(super) warned: Arc<OnceLock<()>>,
 }
 
 /// The way in which one schema converts to and from JSON.
@@ -62,6 +91,13 @@ impl Style {
             arguments,
             is_readable,
         }
+    }
+
+    pub(super) fn with_empty_defaults(&self) -> Option<Self> {
+        Some(Self {
+            forms: Arc::new(self.forms.with_empty_defaults()?),
+            ..self.clone()
+        })
     }
 
     pub(super) fn guide(&self) -> Guide<'_> {
@@ -126,6 +162,19 @@ impl<'a> Guide<'a> {
 
     pub(super) fn default_of(self, names: &str) -> Option<&'a str> {
         self.find(names)?.default.as_deref()
+    }
+
+    /// Scripts rely on an omitted `Option` being `None`, whatever its default.
+    pub(super) fn note_omitted_option(self, names: &str) {
+        if let Some(member) = self.find(names)
+            && member.has_other_default
+            && member.warned.set(()).is_ok()
+        {
+            warn!(
+                field = names,
+                "an omitted `Option` is sent as `None`, which is not its default; give a value or `null`"
+            );
+        }
     }
 
     fn find(self, names: &str) -> Option<&'a Member> {

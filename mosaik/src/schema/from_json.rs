@@ -317,6 +317,9 @@ impl<'a> Writer<'a> {
         for (index, (field, value)) in fields.iter().zip(values).enumerate() {
             let path = member(path, &field.name);
             let is_optional = matches!(self.table.get(field.ty), Type::Option(_));
+            if is_optional && value.is_none() {
+                self.guide.note_omitted_option(&field.name);
+            }
             let value = value.or(is_optional.then_some("null"));
             let (guide, value) = match (value, self.guide.default_of(&field.name)) {
                 (Some(value), _) => (self.guide.field(index, &field.name), value),

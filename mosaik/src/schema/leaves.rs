@@ -2,7 +2,7 @@
 
 use super::{
     Kind, Schema, SchemaError,
-    leaf::PARSED,
+    leaf::{self, PARSED, WRAPPED},
     lengths::pairs,
     model::{Body, Ref, Table, Type},
 };
@@ -40,6 +40,18 @@ impl Schema {
     /// The fields and variants that hold a leaf.
     pub(crate) fn json_places(&self) -> Vec<String> {
         self.places(Type::is_json)
+    }
+
+    /// Whether a value can hold a `Json<T>`.
+    pub(crate) fn has_wrapped_json(&self) -> bool {
+        matches!(&self.kind, Kind::Traced(table) if table.iter().any(|ty| ty.name() == Some(WRAPPED)))
+    }
+
+    /// Why this program's type, or the `T` of a `Json<T>` in it, rejects a value. Fails if the type cannot read that schema.
+    pub(crate) fn rejection(&self, written: &Self, bytes: &[u8]) -> Result<Option<String>, String> {
+        let ty = self.origin.as_ref().ok_or("it lacks the type")?.readable;
+        let plan = self.resolve_readable(ty, written)?;
+        Ok(leaf::strictly(&mut || plan.decode_with(bytes, ty.read)).err())
     }
 
     /// A field with `#[serde(with = "mosaik::json")]`.

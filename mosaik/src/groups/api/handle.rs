@@ -36,7 +36,7 @@ use crate::{
             stored,
         },
     },
-    id::GroupId,
+    id::{GroupId, PeerId},
     mesh::Mesh,
     rt::{self, lock, watch},
     transport::{Connection, tcp::TcpCarrier},
@@ -180,6 +180,17 @@ impl Groups {
     pub(crate) fn draft(&self, name: &str) -> Option<Draft> {
         let member = self.peer_table().local_member(&GroupId::from_name(name))?;
         Some(member.shared().program().schemas().get().running.draft())
+    }
+
+    /// Whether a peer has a client's tickets, and has proved the group's key to this node.
+    pub(crate) fn has_admitted(&self, name: &str, peer: &PeerId) -> bool {
+        let table = self.peer_table();
+        let Some(member) = table.local_member(&GroupId::from_name(name)) else {
+            return false;
+        };
+        let tickets = member.client_tickets();
+        let has_key = member.keys().is_open() || table.has_proved(peer, member.keys());
+        has_key && (tickets.is_empty() || table.mesh().authorize(peer, tickets).is_ok())
     }
 
     /// Gathers the facts for the node's status and its explanation.

@@ -145,7 +145,7 @@ pub struct Options {
     pub(crate) locator: Uncompared<Option<Arc<dyn super::hooks::Locator>>>,
     pub(crate) relation: Uncompared<Option<crate::groups::schema::Relation>>,
     /// Describes the type of the durable topic that the group stores.
-    pub(crate) datum: Uncompared<Option<fn() -> Option<crate::declare::Draft>>>,
+    pub(crate) datum: Uncompared<Option<crate::declare::MakeDraft>>,
     /// Weak, because a responder holds a handle of its member.
     pub(crate) responder: Uncompared<Option<std::sync::Weak<dyn super::hooks::Responder>>>,
 }

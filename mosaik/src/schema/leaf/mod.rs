@@ -6,11 +6,13 @@
 mod codec;
 mod guess;
 mod source;
+mod strict;
 mod tree;
 mod writer;
 
 pub(crate) use codec::{Rewrite, is_err, read, read_datum, read_datum_with, rewrite, verified};
 pub(crate) use guess::{guess, guessed};
+pub(crate) use strict::{is_strict, strictly};
 pub(crate) use tree::{Node, PARSED, WRAPPED};
 pub(crate) use writer::{ToJson, to_text};
 

@@ -34,8 +34,8 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct DynamicMethod {
     node: Arc<Node>,
-    service: String,
-    server: PeerId,
+    pub(crate) service: String,
+    pub(crate) server: PeerId,
     /// The declaration of a client.
     pub(crate) signature: Signature,
     pub(crate) takes: Schema,

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use crate::{
-    declare::Draft,
+    declare::{Draft, Predicates},
     id::{PeerId, TopicId},
     mesh::Mesh,
     rt::{self, join_all},
@@ -66,11 +66,35 @@ impl Streams {
     }
 
     /// Begins the description of a topic that this node produces, or else consumes.
-    pub(crate) fn draft(&self, name: &str) -> Option<Draft> {
+    /// An `asker` needs the topic's tickets.
+    pub(crate) async fn draft(
+        &self,
+        name: &str,
+        asker: Option<&Connection>,
+    ) -> Result<Draft, String> {
         let mut topics = self.node.produced();
         topics.extend(self.node.consumed());
-        let mut named = topics.iter().filter(|topic| topic.name == name);
-        named.find_map(|topic| Some(Draft::of_topic(topic.schema.clone()?, &topic.options)))
+        for topic in topics {
+            // A publisher of JSON has only borrowed its schema.
+            let own = topic
+                .schema
+                .as_ref()
+                .filter(|schema| schema.has_origin() || schema.is_json());
+            let Some(schema) = own.filter(|_| topic.name == name) else {
+                continue;
+            };
+            if let Some(asker) = asker {
+                let anyone = Predicates::NONE;
+                let admitted = self
+                    .node
+                    .mesh()
+                    .admit(asker, &topic.options.tickets, &anyone)
+                    .await;
+                admitted.map_err(|(_, why)| why)?;
+            }
+            return Ok(Draft::of_topic(schema.clone(), &topic.options));
+        }
+        Ok(Draft::default())
     }
 
     /// Rejects further sends, but keeps delivering buffered datums to connected consumers. Local

@@ -1,16 +1,23 @@
 //! A node without the types uses groups, stores, services and topics through JSON.
 
-use std::{net::Ipv4Addr, num::NonZeroU32, time::Duration};
+use std::{
+    net::Ipv4Addr,
+    num::NonZeroU32,
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
 
 use mosaik::{
     Ctx, Topic as _,
     collections::Map,
     dynamic::{Client, Error, ErrorKind, Input},
+    json::Json,
     services::{Metadata, Outcome},
     streams::Event,
     topics::operator::Place,
 };
 use mosaik_tests::{simulate, within};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 #[mosaik::stream(name = "probes", retain = "1h", founders = 1, join = tag("probes"))]
@@ -226,5 +233,90 @@ fn datum_that_travels_as_json_is_checked() {
             ok(live.recv()).await,
             TaggedProbe::Ping { size: 1 }
         ));
+    });
+}
+
+static CLOCK: AtomicU32 = AtomicU32::new(1);
+static SERIAL: AtomicU32 = AtomicU32::new(1);
+
+fn clock() -> u32 {
+    CLOCK.load(Ordering::Relaxed)
+}
+
+fn serial() -> u32 {
+    SERIAL.fetch_add(1, Ordering::Relaxed)
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Docket {
+    #[serde(default = "serial")]
+    id: u32,
+    #[serde(default = "clock")]
+    time: u32,
+    size: Json<NonZeroU32>,
+}
+
+#[mosaik::stream(name = "dockets", retain = "1h", founders = 1, join = tag("probes"))]
+struct StoredDocket(Docket);
+
+#[mosaik::stream(name = "live dockets")]
+struct LiveDocket(Docket);
+
+#[mosaik::replicated(name = "docket files", founders = 1)]
+struct DocketFiles {
+    dockets: Map<u8, Docket>,
+}
+
+struct DocketDesk;
+
+#[mosaik::service(name = "docket desk")]
+impl DocketDesk {
+    #[call]
+    async fn time_of(&self, docket: Docket) -> u32 {
+        docket.time
+    }
+}
+
+#[test]
+fn wrappers_are_checked_and_defaults_fresh() {
+    simulate(1, 2, async |fleet| {
+        let node = fleet.nodes[0].clone();
+        let mut live = LiveDocket::consumer_builder(&node).build();
+        let starting = async move {
+            let topic = StoredDocket::topic_builder(&node).key("sesame").join();
+            let files = DocketFiles::builder(&node).key("sesame").writer();
+            (topic, files, DocketDesk.serve(&node))
+        };
+        let (topic, files, _desk) = fleet.hosts[0].run(starting).await.unwrap();
+        within(topic.when().online()).await;
+        within(files.when().online()).await;
+        let client = Client::new(&fleet.nodes[1]).key(Some("sesame"));
+        let durable = found(|| client.durable_publisher("dockets")).await;
+        let volatile = found(|| client.publisher("live dockets")).await;
+        let store = found(|| client.store("docket files")).await;
+        let method = found(|| client.method("docket desk", "time_of", None)).await;
+        for (kind, text) in [
+            (ErrorKind::Rejected, r#"{"id":1,"size":0}"#),
+            (ErrorKind::Invalid, r#"{"size":1}"#),
+        ] {
+            let item = ["1", text].map(Input::json);
+            fails(kind, durable.send(&item[1])).await;
+            fails(kind, volatile.send(&item[1])).await;
+            fails(kind, store.put(None, &item)).await;
+            fails(kind, method.call(&item[1..], Metadata::new())).await;
+        }
+
+        let now = CLOCK.fetch_add(1, Ordering::Relaxed) + 1;
+        let item = ["1", r#"{"id":1,"size":1}"#].map(Input::json);
+        ok(durable.send(&item[1])).await;
+        let mut stored = ok(client.durable_subscriber("dockets", Place::Oldest, &[], None)).await;
+        assert_eq!(ok(stored.recv()).await.value["time"], now);
+        ok(volatile.send(&item[1])).await;
+        assert_eq!(ok(live.recv()).await.0.time, now);
+        ok(store.put(None, &item)).await;
+        let items = ok(store.read(None, None).page()).await.unwrap();
+        assert_eq!(items[0]["value"]["time"], now);
+        let mut answers = ok(method.call(&item[1..], Metadata::new())).await;
+        assert_eq!(ok(answers.recv()).await.unwrap().value, now);
     });
 }
