@@ -639,6 +639,9 @@ pub(super) struct Schema {
     /// Name of a topic, group or store
     #[arg(required = true)]
     pub(super) subject: Option<String>,
+    /// Also list the methods of a group, with the names of their arguments
+    #[arg(long)]
+    pub(super) arguments: bool,
     #[command(flatten)]
     pub(super) network: NetworkName,
     #[command(flatten)]

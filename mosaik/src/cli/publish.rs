@@ -1,6 +1,6 @@
 //! `mosaik pub`: publishes lines of standard input and checks their delivery.
 
-use std::{cell::Cell, fmt, pin::pin, time::Duration};
+use std::{cell::Cell, collections::VecDeque, fmt, pin::pin, time::Duration};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::Serialize;
@@ -75,22 +75,49 @@ async fn volatile(network: &Network, args: &Publish, has_begun: &Cell<bool>) -> 
     publisher.publish(args, lines, convert, has_begun).await
 }
 
-/// The datums of some lines, and the failure of the next line.
-type Converted<T> = (Vec<T>, Option<dynamic::Error>);
+/// The datums of some lines, and the failure of the next line. A line without a value is `None`.
+type Converted<T> = (Vec<Option<T>>, Option<dynamic::Error>);
 
 async fn unchanged<T>(lines: Vec<T>) -> Converted<T> {
-    (lines, None)
+    (lines.into_iter().map(Some).collect(), None)
 }
 
-/// A blank line holds no value, and is not counted.
-async fn encoded(
-    publisher: &dynamic::Publisher,
-    mut lines: Vec<String>,
-) -> Converted<EncodedDatum> {
-    lines.retain(|line| !line.trim().is_empty());
-    let inputs: Vec<_> = lines.into_iter().map(Input::json).collect();
+/// A blank line holds no value.
+async fn encoded(publisher: &dynamic::Publisher, lines: Vec<String>) -> Converted<EncodedDatum> {
+    let values = lines.iter().filter(|line| !line.trim().is_empty());
+    let inputs: Vec<_> = values.map(Input::json).collect();
     let Batch { datums, failure } = publisher.prepare(&inputs).await;
-    (datums, failure)
+    let mut datums = datums.into_iter();
+    let converted = lines.iter().map_while(|line| match line.trim().is_empty() {
+        true => Some(None),
+        false => datums.next().map(Some),
+    });
+    (converted.collect(), failure)
+}
+
+/// The skipped lines, by which the numbers of lines and datums differ.
+#[derive(Default)]
+struct Blanks {
+    /// For each such line, the number of datums before it.
+    recent: VecDeque<u64>,
+    forgotten: u64,
+}
+
+impl Blanks {
+    /// Both are numbered from one.
+    fn line_of(&self, datum: u64) -> u64 {
+        datum + self.forgotten + self.recent.partition_point(|before| *before < datum) as u64
+    }
+
+    fn forget(&mut self, settled: u64) {
+        while self
+            .recent
+            .pop_front_if(|before| *before <= settled)
+            .is_some()
+        {
+            self.forgotten += 1;
+        }
+    }
 }
 
 /// Publishes lines as datums of type `T`.
@@ -102,6 +129,7 @@ struct Publisher<'a, T> {
     needed: usize,
     timeout: Duration,
     sent: u64,
+    blanks: Blanks,
     delivery: Delivery,
 }
 
@@ -118,6 +146,7 @@ where
             needed: args.consumers,
             timeout: args.timeout,
             sent: 0,
+            blanks: Blanks::default(),
             delivery: Delivery::new(args.consumers),
         }
     }
@@ -147,7 +176,7 @@ where
                     let (datums, failure) = convert(batch).await;
                     self.send(datums).await?;
                     if let Some(failure) = failure {
-                        let line = self.sent + 1;
+                        let line = self.blanks.line_of(self.sent + 1);
                         break Some(anyhow!("line {line}: {}", printable(&failure.to_string())));
                     }
                 }
@@ -177,8 +206,12 @@ where
         waited.map_err(|_| anyhow!("{what} did not connect within {limit:?}"))
     }
 
-    async fn send(&mut self, batch: Vec<T>) -> anyhow::Result<()> {
+    async fn send(&mut self, batch: Vec<Option<T>>) -> anyhow::Result<()> {
         for line in batch {
+            let Some(line) = line else {
+                self.blanks.recent.push_back(self.sent);
+                continue;
+            };
             if !self.enough.holds() {
                 self.until("for another consumer", self.enough.clone())
                     .await?;
@@ -203,9 +236,9 @@ where
     }
 
     fn sent(&mut self, sent: Result<(), SendError>) -> anyhow::Result<()> {
-        let line = self.sent + 1;
+        let line = self.blanks.line_of(self.sent + 1);
         sent.with_context(|| format!("line {line} cannot be sent"))?;
-        self.sent = line;
+        self.sent += 1;
         Ok(())
     }
 
@@ -255,7 +288,8 @@ where
     }
 
     fn given_up(&self) -> String {
-        let (first, last) = (self.delivery.settled() + 1, self.sent);
+        let first = self.blanks.line_of(self.delivery.settled() + 1);
+        let last = self.blanks.line_of(self.sent);
         let held = match last.checked_sub(first) {
             None => format!("line {first} was not sent"),
             Some(0) => format!("line {first} did not arrive"),
@@ -274,11 +308,13 @@ where
     /// Updates the delivery state and reports lost lines. Returns whether anything changed.
     fn settle(&mut self) -> bool {
         let before = self.delivery.settled();
+        self.blanks.forget(before);
         if before == self.sent {
             return false;
         }
         let places = self.producer.places();
         for (first, last) in self.delivery.settle(self.sent, &places) {
+            let [first, last] = [first, last].map(|datum| self.blanks.line_of(datum));
             note(format_args!(
                 "lines {first} to {last} did not arrive: their consumer is gone"
             ));

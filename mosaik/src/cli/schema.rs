@@ -48,9 +48,10 @@ pub(super) async fn run(args: args::Schema, interrupt: &Interrupt) -> anyhow::Re
         texts.extend(Box::pin(of_durable_topic(&network, &name)).await);
         if let Ok(report) = network.groups().report(&name).await {
             texts.extend(of_group(&network, &report).await?);
-            texts.extend(arguments(
-                &network.description(Described::Group, &name).await,
-            ));
+            if args.arguments {
+                let description = network.description(Described::Group, &name).await;
+                texts.extend(arguments(&description));
+            }
         }
         match of_service(&network, &name).await {
             Ok(methods) => texts.extend(methods),

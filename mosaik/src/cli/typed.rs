@@ -34,25 +34,46 @@ pub(super) async fn unless_typed(
     let mut catalogs = network.discovery().watch();
     let mut asked = Vec::new();
     let mut was_silent = false;
+    let mut has_warned = false;
+    // The fingerprints of the types that read text.
+    let mut textual = vec![string];
     loop {
+        let mut ended = None;
         tokio::select! {
             biased;
             Some(_) = catalogs.next() => {}
-            end = &mut text => return end.map(|()| None),
-            () = rt::sleep(RETRY), if was_silent => asked.clear(),
-        }
-        if has_begun.get() {
-            return text.await.map(|()| None);
+            end = &mut text => ended = Some(end),
+            () = rt::sleep(RETRY), if was_silent || !has_warned => {
+                if was_silent {
+                    asked.clear();
+                }
+            }
         }
         let consumers = fingerprints(&network.discovery().catalog(), topic);
+        if has_begun.get()
+            && !has_warned
+            && let Some((peer, _)) = consumers.iter().find(|(_, print)| !textual.contains(print))
+        {
+            note(format_args!(
+                "warning: the lines are sent as text, but {} consumes another type, and may get none of them",
+                peer.short()
+            ));
+            has_warned = true;
+        }
+        if let Some(end) = ended {
+            return end.map(|()| None);
+        }
         let takes_text = consumers.iter().any(|(_, print)| *print == string);
-        if takes_text || consumers.is_empty() || consumers == asked {
+        if has_begun.get() || takes_text || consumers.is_empty() || consumers == asked {
             continue;
         }
         asked = consumers;
         // The publisher of text rests meanwhile, or it could succeed with only `mosaik sub` as its consumer.
         match client.consumed_type(topic).await {
-            Ok(consumed) if consumed.reads_text => was_silent = false,
+            Ok(consumed) if consumed.reads_text => {
+                textual.push(*consumed.full.schema.fingerprint().as_bytes());
+                was_silent = false;
+            }
             Ok(consumed) => {
                 note(format_args!(
                     "`{topic}` has a type, so each line is read as JSON"

@@ -27,7 +27,7 @@ pub(in crate::cli) struct Storing {
     /// Field that has `#[key]`, if it is a string, an integer or a boolean; needed only if the storing nodes cannot compute keys
     #[arg(long, value_name = "FIELD")]
     key_field: Option<String>,
-    /// Key of all datums, as the program displays it; a key that a storing node computes takes its place
+    /// Key of all datums, as the program displays it
     #[arg(long, value_name = "KEY", conflicts_with = "key_field")]
     key: Option<String>,
     #[command(flatten)]
@@ -166,12 +166,18 @@ impl Storing {
             let Some(mut datum) = datums.next() else {
                 break;
             };
-            if datum.key.is_none() {
-                datum.key = given;
-            } else if given.is_some() && given != datum.key && !window.has_replaced_key {
-                note("warning: a datum's `#[key]` differs from the given key, and takes its place");
-                window.has_replaced_key = true;
+            let differs = datum.key.is_some() && given.is_some() && given != datum.key;
+            if differs && !std::mem::replace(&mut window.has_warned, true) {
+                note(match self.key {
+                    Some(_) => {
+                        "warning: a datum's `#[key]` differs from `--key`, so the readers of its own key miss it; leave `--key` out"
+                    }
+                    None => {
+                        "warning: a datum's `#[key]` differs from the text of `--key-field`, and takes its place"
+                    }
+                });
             }
+            datum.key = self.key.clone().or(datum.key).or(given);
             let queued = publisher
                 .producer
                 .push(&datum, None, window.last.as_ref())?;
@@ -204,7 +210,7 @@ struct Window {
     stored: u64,
     /// The latest datum, without which no later datum may be stored.
     last: Option<Queued>,
-    has_replaced_key: bool,
+    has_warned: bool,
 }
 
 impl Window {

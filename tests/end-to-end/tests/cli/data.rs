@@ -287,11 +287,11 @@ async fn pub_sends_json_up_to_a_rejected_line() {
     let (shell, network) = Shell::new("typed").await;
     let mut sizes = network.streams().topic::<NonZeroU8>("sizes").consume();
     let mut publish = shell.start("pub sizes");
-    publish.feed("1\n2\n0\n3\n");
+    publish.feed("1\n\n2\n\n0\n3\n");
     let (_, code, notes) = run(publish).await;
     let says = notes
         .join("\n")
-        .contains("line 3: the declared type rejects");
+        .contains("line 5: the declared type rejects");
     assert!(code == 1 && says, "{code}: {notes:#?}");
     for expected in [1, 2] {
         assert_eq!(within(sizes.recv()).await.unwrap().get(), expected);

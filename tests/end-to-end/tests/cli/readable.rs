@@ -125,7 +125,8 @@ async fn group_takes_arguments_by_name() {
     let site = start_site().await;
     let door = Door::join(&site.nodes[0]);
     within(door.when().online()).await;
-    let schema = output(site.command(&["schema", "door"]));
+    assert!(!output(site.command(&["schema", "door"])).contains("enter(request"));
+    let schema = output(site.command(&["schema", "door", "--arguments"]));
     let names = "enter(request, visit), once for each `request`";
     assert!(schema.contains(names), "{schema}");
 
@@ -179,4 +180,41 @@ async fn topics_are_described_and_readable() {
 
     assert!(within(visits.send(visit)).await.is_ok());
     assert_eq!(ask(&site, "sub visits --readable --count 1"), printed());
+}
+
+#[mosaik::stream(name = "passes", retain = "7d", join = tag("never"))]
+struct Pass {
+    #[key]
+    site: String,
+    #[serde(default = "one_day")]
+    days: Option<u8>,
+}
+
+fn one_day() -> Option<u8> {
+    Some(1)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn given_key_and_none_stay_with_warnings() {
+    let site = start_site().await;
+    within(Pass::topic_builder(&site.nodes[0]).join().when().online()).await;
+    let mut publisher = site.command(&["pub", "passes", "--key", "b"]);
+    publisher.feed(r#"{"site":"a"}"#);
+    let notes = block_in_place(|| publisher.err.rest()).join("\n");
+    for words in ["not its default", "differs from `--key`"] {
+        assert!(notes.contains(words), "{notes}");
+    }
+    let stored = ask(&site, "sub passes --key b --to-end");
+    assert_eq!(stored, json!({ "site": "a", "days": null }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn text_for_typed_consumer_gets_warning() {
+    let mut site = start_site().await;
+    site.add_node(site.durable()).await;
+    let texts = site.nodes[0].streams().topic::<String>("mixed").consume();
+    let mut publisher = site.command(&["pub", "mixed"]);
+    within(texts.when().subscribed()).await;
+    let _numbers = site.nodes[1].streams().topic::<u8>("mixed").consume();
+    block_in_place(|| publisher.err.expect("consumes another type"));
 }
