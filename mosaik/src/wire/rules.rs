@@ -77,8 +77,8 @@ pub(crate) struct AdaptedFields {
     pub(crate) filled: VecSet<Field>,
     /// Fields that are read from no bytes. A field of a generic type may also be `filled`.
     pub(crate) empty: VecSet<Field>,
-    /// Fields that are read as an option, and are not written as an option.
-    pub(crate) untagged: VecSet<Field>,
+    /// Fields of which a sample was written with another length than it was read with.
+    pub(crate) resized: VecSet<Field>,
 }
 
 /// How readers number the variants of an enum.
@@ -119,7 +119,7 @@ impl Rules {
             adapted: AdaptedFields {
                 filled: VecSet::new(),
                 empty: VecSet::new(),
-                untagged: VecSet::new(),
+                resized: VecSet::new(),
             },
             partial: true,
             open: VecSet::new(),
@@ -159,9 +159,9 @@ impl Rules {
     /// The error of a failed round trip, with the fields that may have caused it.
     pub(super) fn misread(&self, reason: &str) -> Unwritable {
         let mut text = reason.to_owned();
-        for (name, _, field) in &self.adapted.untagged {
+        for (name, _, field) in &self.adapted.resized {
             text += &format!(
-                "; the field `{field}` of `{name}` is read as an `Option`, but not written as one"
+                "; check the field `{field}` of `{name}`, which is written in another form than it is read"
             );
         }
         Unwritable::new(text)
@@ -204,7 +204,7 @@ impl Rules {
         self.required.extend(other.required);
         self.adapted.filled.extend(other.adapted.filled);
         self.adapted.empty.extend(other.adapted.empty);
-        self.adapted.untagged.extend(other.adapted.untagged);
+        self.adapted.resized.extend(other.adapted.resized);
         self.open.extend(other.open);
         self.read_back.extend(other.read_back);
         self.summarize();

@@ -144,14 +144,11 @@ struct ReadField {
 }
 
 impl ReadField {
-    /// Whether the field was read as `Some`, and is `written` without the tag of an option.
-    fn loses_tag(&self, written: &[u8]) -> bool {
-        self.reader == FieldReader::OwnOption
-            && match written {
-                [] | [0] => false,
-                [1, ..] => written.len() + 1 == self.len,
-                _ => true,
-            }
+    /// Whether the field's own reader took another number of bytes than are `written`. Empty values do not count.
+    fn is_resized(&self, written: &[u8]) -> bool {
+        self.reader != FieldReader::Derived
+            && !matches!(written, [] | [0])
+            && written.len() != self.len
     }
 }
 
@@ -379,8 +376,8 @@ impl Lessons {
             } else if read.reader != FieldReader::Derived && !written.is_empty() {
                 self.adapted.filled.insert(*field);
             }
-            if read.loses_tag(written) {
-                self.adapted.untagged.insert(*field);
+            if read.is_resized(written) {
+                self.adapted.resized.insert(*field);
             }
         }
     }
