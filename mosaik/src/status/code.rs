@@ -102,6 +102,7 @@ codes! {
     TopicThrottled = "topic_throttled",
     TopicKindsDiffer = "topic_kinds_differ",
     ReaderLags = "reader_lags",
+    ReaderStalled = "reader_stalled",
     DatumsMissed = "datums_missed",
     SegmentsUnwritable = "segments_unwritable",
     SegmentsMissing = "segments_missing",
@@ -111,5 +112,4 @@ codes! {
     ServerPaused = "server_paused",
     CallsFail = "calls_fail",
     ArgumentsUnknown = "arguments_unknown",
-    ReaderStalled = "reader_stalled",
 }
