@@ -83,7 +83,9 @@ pub(super) fn check(
         if !checks::is_concrete(&field.ty, &declared.generics) {
             continue;
         }
-        if names_collection(&field.ty, scope) {
+        // A check that stays in the field of a recursive type would depend on itself.
+        let is_recursive = checks::mentions(&field.ty, &["Self", &declared.ident.to_string()]);
+        if !is_recursive && names_collection(&field.ty, scope) {
             let ty = checks::checked("plain", &field.ty, &declared.generics, &runtime.private());
             // `restore` skips a type in parentheses. So `Default`, `Clone` and the uses of the field report nothing more.
             field.ty = Type::Verbatim(quote!((#ty)));

@@ -57,6 +57,25 @@ impl<T> Shelf<T> {
 #[derive(Debug, Default, PartialEq)]
 struct ShelfLabel(std::marker::PhantomData<mosaik::collections::Counter>);
 
+mod own_set {
+    use mosaik::collections::*;
+
+    macro_rules! define {
+        ($name:ident) => {
+            type $name = u8;
+        };
+    }
+    define!(Set);
+
+    /// The attribute cannot see that this `Set` hides the imported one.
+    #[mosaik::stream]
+    #[derive(Default)]
+    pub(super) struct Nest(
+        pub(super) Option<Box<(Set, Nest)>>,
+        std::marker::PhantomData<Counter>,
+    );
+}
+
 impl TillGroup {
     fn inherent(&self) -> u8 {
         1
@@ -93,6 +112,7 @@ async fn own_methods_are_found() -> anyhow::Result<()> {
     assert_eq!((Kiosk::join(), Kiosk::connect(4)), (3, 4));
     assert_eq!((Shelf::<u8>::join(), Shelf::connect(4)), (3, 4));
     assert_eq!(ShelfLabel::default(), ShelfLabel(std::marker::PhantomData));
+    assert!(own_set::Nest::default().0.is_none());
     let _: [bool; 2] = [till.is_leader(), kiosk.is_online()];
     network.shutdown().await;
     Ok(())
