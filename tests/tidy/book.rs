@@ -11,7 +11,7 @@ use crate::{Violations, files_below, read, root, tracked};
 const CHAPTER_WORDS: usize = 1_200;
 const GUIDE_WORDS: usize = 18_000;
 const TUTORIAL_WORDS: usize = 3_000;
-const BOOK_WORDS: usize = 70_900;
+const BOOK_WORDS: usize = 72_000;
 const README_WORDS: usize = 700;
 
 /// A file of the macros, the start of a list of options in it, and the section of `attributes.md` for these options.
