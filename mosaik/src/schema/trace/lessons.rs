@@ -111,8 +111,8 @@ pub(super) struct Read {
     variants: Variants,
     /// The named fields, each before its nested fields.
     fields: Vec<ReadField>,
-    /// The end in `bytes` of the last string that a visitor has made `None` of.
-    folded_end: Option<usize>,
+    /// The offset in `bytes` of the last string.
+    last_text: Option<usize>,
 }
 
 /// The code that reads a named field.
@@ -136,8 +136,8 @@ struct ReadField {
     next: usize,
     /// Whether a single zero byte decodes to the same value.
     is_zero: bool,
-    /// Whether the field's reader was seen to make `None` of `Some("")`.
-    is_folded: bool,
+    /// Whether the field's own reader has got `Some("")`.
+    is_empty_text: bool,
     reader: FieldReader,
     /// The number of bytes, with one byte for each variant.
     len: usize,
@@ -157,8 +157,8 @@ impl Read {
         wire::encode_onto(part, &mut self.bytes).expect("parts are of types that postcard has");
     }
 
-    pub(super) fn fold_text(&mut self) {
-        self.folded_end = Some(self.bytes.len());
+    pub(super) fn begin_text(&mut self) {
+        self.last_text = Some(self.bytes.len());
     }
 
     pub(super) fn put_variant(&mut self, key: Key, index: u32) {
@@ -174,7 +174,7 @@ impl Read {
             variants: variants..variants,
             next: 0,
             is_zero: false,
-            is_folded: false,
+            is_empty_text: false,
             reader: FieldReader::Derived,
             len: 0,
         });
@@ -193,9 +193,9 @@ impl Read {
         );
         field.reader = reader;
         field.len = self.bytes.len() - field.start + variants.len();
-        field.is_folded = reader == FieldReader::OwnOption
+        field.is_empty_text = reader == FieldReader::OwnOption
             && self.bytes[field.start..] == [1, 0]
-            && self.folded_end == Some(self.bytes.len());
+            && self.last_text == Some(field.start + 1);
     }
 
     /// Whether the fields and variants were read and written with the same names.
@@ -386,15 +386,15 @@ impl Lessons {
     fn learn_left_out(&mut self, fields: &[&ReadField], parts: &SampleParts) {
         for (place, field) in parts.fields.iter().enumerate() {
             let zero = fields.get(place).filter(|read| read.is_zero);
-            let is_folded = fields.get(place).is_some_and(|read| read.is_folded);
+            let is_empty_text = fields.get(place).is_some_and(|read| read.is_empty_text);
             match (parts.is_left_out(place), zero) {
                 (true, Some(read)) => {
                     self.omissible.insert(*field);
                     self.left_out.insert(read.place);
                 }
-                // `rust_decimal::serde::str_option` reads in this way. A function that filters a finished `String`
-                // does not count: it looks the same as a predicate that also omits `Some("")`.
-                (true, None) if is_folded => self.folds_empty_text = true,
+                // The reader has made `None` of the empty string, as `rust_decimal::serde::str_option` does. A predicate that
+                // omits `Some("")` looks the same, and then every serde format reads that value as `None`.
+                (true, None) if is_empty_text => self.folds_empty_text = true,
                 (true, None) | (false, Some(_)) => {
                     self.required.insert(*field);
                 }

@@ -204,6 +204,9 @@ impl<'a> Round<'a> {
                 (samples.get(pick, refused.unwrap_or(0)), None)
             }
         };
+        if let (Type::Str, Some(read)) = (&ty, &mut self.tracer.read) {
+            read.begin_text();
+        }
         let number = self.taped_place().and_then(|(path, member)| {
             self.tracer
                 .tape
@@ -400,17 +403,6 @@ impl Source<'static> for Round<'_> {
             let refused = self.tracer.refused.entry(rust_name).or_default();
             *refused += 1;
             self.tracer.retry = *refused < count;
-        }
-    }
-
-    fn parsed(&mut self, variant: Mark, rust_name: &'static str) {
-        // A sender can hold an empty `String`, even if no reader makes one.
-        if let Some(read) = &mut self.tracer.read
-            && rust_name.starts_with("core::option::Option<")
-            && !rust_name.contains("String")
-            && variant.is_none()
-        {
-            read.fold_text();
         }
     }
 

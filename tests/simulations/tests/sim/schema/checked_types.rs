@@ -1,6 +1,6 @@
 //! Types that check or omit their values arrive equal, or are refused at the sender.
 
-use std::fmt::{self, Debug};
+use std::fmt::Debug;
 
 use mosaik::{
     Network, ProgramSchemas,
@@ -11,7 +11,7 @@ use mosaik::{
 use mosaik_tests::simulate;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
-    de::{self, DeserializeOwned, Error as _, Visitor},
+    de::{DeserializeOwned, Error as _},
 };
 
 /// Samples serve the whole process, so each use has a number of its own.
@@ -171,43 +171,18 @@ fn is_refused<T: Debug>(result: Result<T, impl ToString>) {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Limit {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "price")]
-    price: Option<char>,
-}
-
-fn price<'de, D: Deserializer<'de>>(from: D) -> Result<Option<char>, D::Error> {
-    from.deserialize_option(PriceVisitor)
+    price: Option<String>,
 }
 
 /// Takes the empty string for `None`, as rust_decimal's `str_option` does.
-struct PriceVisitor;
-
-impl<'de> Visitor<'de> for PriceVisitor {
-    type Value = Option<char>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a digit")
-    }
-
-    fn visit_none<E: de::Error>(self) -> Result<Self::Value, E> {
-        Ok(None)
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
-        from.deserialize_str(self)
-    }
-
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
-        Ok(text.chars().next())
-    }
+fn price<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    Ok(Option::<String>::deserialize(from)?.filter(|text| !text.is_empty()))
 }
 
 /// Is omitted for two values, so neither can be sent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Memo {
-    #[serde(
-        skip_serializing_if = "is_blank",
-        deserialize_with = "Option::deserialize"
-    )]
+    #[serde(skip_serializing_if = "is_blank")]
     text: Option<String>,
 }
 
@@ -252,7 +227,9 @@ where
 fn omitted_field_ends_no_check() {
     simulate(1, 1, async |fleet| {
         let node = &fleet.nodes[0];
-        let limit = |price| Limit { price };
+        let limit = |price: Option<char>| Limit {
+            price: price.map(String::from),
+        };
         let trade = |price, fees| (limit(Some('8')), limit(price), Fees(fees), Side::Buy);
         let draft = (limit(None), limit(None), Fees(vec![]), Side::Draft);
         let refused = [trade(Some('9'), vec![0]), draft];
