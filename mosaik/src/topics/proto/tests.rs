@@ -1,1 +1,277 @@
-//! Tests.
+//! Runs hands against dispatchers and the stored share.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{
+    dispatcher::{Dispatcher, MAX_JOBS},
+    hand::Hand,
+};
+use crate::{
+    groups::Ctx,
+    streams::{Key, Outcome, Terms},
+    topics::state::{
+        log::{Command as _, Log},
+        notes::Notes,
+        share::{Share, StoredJob},
+        upkeep::Upkeep,
+    },
+};
+
+const SHARE: &str = "mail";
+const SECOND: Duration = Duration::from_secs(1);
+
+struct Scene {
+    log: Log,
+    jobs: Vec<StoredJob>,
+    notes: Notes,
+    dispatcher: Dispatcher,
+    turn_began: Duration,
+    now: Duration,
+}
+
+impl Scene {
+    /// Each character is the key of a job, and `-` stands for no key.
+    fn new(keys: &str) -> Self {
+        let job = |(offset, key): (u64, char)| StoredJob {
+            offset,
+            layout: 0,
+            key: (key != '-').then(|| Key::of(&key.to_string())),
+            payload: Bytes::new(),
+        };
+        let mut log = Log::default();
+        log.shares.insert(SHARE.into(), Share::default());
+        log.end.offset = keys.len() as u64;
+        let mut scene = Self {
+            notes: Notes::read(&log.shares[SHARE], 0).0,
+            log,
+            jobs: (1..).zip(keys.chars()).map(job).collect(),
+            dispatcher: Dispatcher::default(),
+            turn_began: Duration::ZERO,
+            now: Duration::ZERO,
+        };
+        scene.change_leader();
+        scene
+    }
+
+    fn change_leader(&mut self) {
+        let share = &self.log.shares[SHARE];
+        let (notes, delays) = Notes::read(share, self.now.as_millis() as u64);
+        self.dispatcher = Dispatcher::new(share, &notes.workers(), &delays, None);
+        self.dispatcher.add(share, &self.jobs);
+        self.notes = notes;
+        self.turn_began = self.now;
+    }
+
+    fn commit(&mut self) {
+        self.dispatcher.dispatch();
+        while let Some(batch) = self.dispatcher.take_batch() {
+            let results = batch.results(&mut self.notes, self.now.as_millis() as u64);
+            assert!(Upkeep::Settle(SHARE.into(), 0, results).apply(&mut self.log, &Ctx::example()));
+            self.dispatcher.stored(&self.log.shares[SHARE], &batch);
+            self.dispatcher.dispatch();
+        }
+    }
+
+    fn join(&mut self, id: u64, prefetch: u32) -> Hand {
+        let terms = Terms {
+            prefetch,
+            ..Terms::DEFAULT
+        };
+        let mut hand = Hand::new(id, terms, Duration::ZERO);
+        assert!(hand.take(self.now).is_none());
+        assert!(self.exchange(&mut hand, true));
+        hand
+    }
+
+    /// Commits only if the report waits. Returns whether the worker is registered.
+    fn exchange(&mut self, hand: &mut Hand, is_greeting: bool) -> bool {
+        let report = hand.report(is_greeting, self.now);
+        let stamp = report.stamp;
+        if self.dispatcher.receive(&self.log.shares[SHARE], report) > 0 {
+            self.commit();
+        }
+        self.dispatcher.dispatch();
+        let unsent = self.dispatcher.unsent(hand.id).into_iter();
+        let loaded = unsent.map(|offset| self.jobs[offset as usize - 1].clone());
+        let answer = self.dispatcher.answer(hand.id, stamp, loaded.collect());
+        answer
+            .map(|answer| hand.receive(answer, self.now))
+            .is_some()
+    }
+
+    /// Lets time pass, in which only this worker reports.
+    fn pass(&mut self, seconds: u32, hand: &mut Hand) {
+        for _ in 0..seconds {
+            self.now += SECOND;
+            self.dispatcher.set_time(self.now - self.turn_began);
+            self.dispatcher.tick(&self.log.shares[SHARE]);
+            self.commit();
+            assert!(self.exchange(hand, false));
+        }
+    }
+
+    /// Starts all jobs that a worker can get now, and returns their offsets.
+    fn start(&mut self, hand: &mut Hand) -> Vec<u64> {
+        // The first answer may bring jobs without a lease.
+        for _ in 0..2 {
+            assert!(self.exchange(hand, false));
+        }
+        std::iter::from_fn(|| Some(hand.take(self.now)?.1.offset)).collect()
+    }
+}
+
+#[test]
+fn new_leader_waits_for_each_registered_worker() {
+    let mut scene = Scene::new("aa-");
+    let mut first = scene.join(1, 1);
+    assert_eq!(scene.start(&mut first), [1]);
+    scene.change_leader();
+    let mut second = scene.join(2, 8);
+    assert!(scene.start(&mut second).is_empty());
+    assert!(scene.exchange(&mut first, true));
+    assert_eq!(scene.start(&mut second), [3]);
+    assert!(first.renew(1, scene.now));
+}
+
+#[test]
+fn lease_ends_before_its_job_moves() {
+    for changes_leader in [false, true] {
+        let mut scene = Scene::new("a");
+        let mut silent = scene.join(1, 1);
+        assert_eq!(scene.start(&mut silent), [1]);
+        if changes_leader {
+            scene.change_leader();
+        }
+        let mut other = scene.join(2, 1);
+        scene.pass(7, &mut other);
+        assert!(silent.renew(1, scene.now));
+        scene.pass(1, &mut other);
+        assert!(!silent.renew(1, scene.now));
+        assert!(scene.start(&mut other).is_empty());
+        scene.pass(1, &mut other);
+        assert_eq!(scene.start(&mut other), [1]);
+        scene.change_leader();
+        assert!(!scene.exchange(&mut silent, true));
+    }
+}
+
+#[test]
+fn results_reach_the_next_leader_and_count_once() {
+    for is_stored in [false, true] {
+        let mut scene = Scene::new("---");
+        let mut hand = scene.join(1, 8);
+        assert_eq!(scene.start(&mut hand), [1, 2, 3]);
+        hand.acknowledge(1, 1);
+        hand.end(2, Outcome::Dropped);
+        hand.acknowledge(3, 3);
+        assert!(scene.exchange(&mut hand, false));
+        if is_stored {
+            scene.commit();
+        }
+        scene.change_leader();
+        assert!(scene.exchange(&mut hand, true));
+        assert_eq!(scene.start(&mut hand), [2]);
+        assert_eq!(scene.log.shares[SHARE].failures[&2], 1);
+        assert_eq!(scene.log.shares[SHARE].open(3), 1);
+    }
+}
+
+#[test]
+fn key_moves_only_after_its_results_are_stored() {
+    let mut scene = Scene::new("aa-");
+    let mut first = scene.join(1, 3);
+    assert_eq!(scene.start(&mut first), [1, 2, 3]);
+    let mut second = scene.join(2, 8);
+    first.acknowledge(1, 1);
+    first.end(2, Outcome::Unseen);
+    first.drain();
+    assert!(scene.exchange(&mut first, false));
+    assert!(scene.start(&mut second).is_empty());
+    scene.commit();
+    assert_eq!(scene.start(&mut second), [2]);
+}
+
+#[test]
+fn delays_outlast_leaders_and_reuse_their_slot() {
+    let mut scene = Scene::new("aa");
+    let mut hand = scene.join(1, 1);
+    for number in 1..=3 {
+        assert_eq!(scene.start(&mut hand), [1]);
+        hand.end(number, Outcome::RetryAfter(20 * SECOND));
+        scene.pass(10, &mut hand);
+        scene.change_leader();
+        assert!(scene.exchange(&mut hand, true));
+        scene.pass(10, &mut hand);
+        assert!(scene.start(&mut hand).is_empty());
+        scene.pass(2, &mut hand);
+        // One job, one worker of two words, and one due time of three.
+        assert_eq!(scene.log.shares[SHARE].failures.len(), 6);
+    }
+}
+
+#[test]
+fn blocked_jobs_hide_others_only_beyond_the_limit() {
+    for (blocked, is_full) in [(100_000, false), (MAX_JOBS, true)] {
+        let mut scene = Scene::new(&("a".repeat(blocked) + "b"));
+        scene.join(1, 1);
+        let mut second = scene.join(2, 1);
+        assert_eq!(scene.start(&mut second).is_empty(), is_full);
+        assert_eq!(scene.dispatcher.report().is_full, is_full);
+    }
+}
+
+#[test]
+fn busy_key_lets_other_keys_pass() {
+    let mut scene = Scene::new(&("a".repeat(100) + "bc"));
+    let mut hand = scene.join(1, 32);
+    let started = scene.start(&mut hand);
+    assert_eq!(started.len(), 32);
+    assert_eq!(started[15..19], [16, 101, 102, 17]);
+}
+
+#[test]
+fn unreadable_job_blocks_only_its_key() {
+    let mut scene = Scene::new("aab");
+    let mut old = scene.join(1, 1);
+    assert_eq!(scene.start(&mut old), [1]);
+    old.end(1, Outcome::Unreadable);
+    assert_eq!(scene.start(&mut old), [3]);
+    old.acknowledge(2, 3);
+    scene.pass(2, &mut old);
+    assert_eq!(scene.dispatcher.unreadable(), [1]);
+    let mut new = scene.join(2, 8);
+    assert_eq!(scene.start(&mut new), [1, 2]);
+    assert!(!scene.log.shares[SHARE].failures.contains_key(&1));
+}
+
+#[test]
+fn third_holder_runs_a_suspect_alone() {
+    let mut scene = Scene::new("--");
+    let mut hand = scene.join(1, 8);
+    for id in 2..=3 {
+        assert_eq!(scene.start(&mut hand), [1, 2]);
+        hand = scene.join(id, 8);
+        scene.pass(9, &mut hand);
+    }
+    assert_eq!(scene.start(&mut hand), [1]);
+    assert_eq!(scene.log.shares[SHARE].failures[&1], 1);
+    hand.drain();
+    hand.give_up();
+    assert!(!scene.exchange(&mut hand, false));
+    assert_eq!(scene.log.shares[SHARE].failures[&1], 0);
+}
+
+#[test]
+fn late_acknowledgement_prevents_the_next_try() {
+    let mut scene = Scene::new("a");
+    let mut hand = scene.join(1, 1);
+    assert_eq!(scene.start(&mut hand), [1]);
+    hand.end(1, Outcome::TimedOut);
+    scene.pass(2, &mut hand);
+    hand.acknowledge(1, 1);
+    scene.pass(2, &mut hand);
+    assert!(scene.start(&mut hand).is_empty());
+    assert!(scene.log.shares[SHARE].is_finished(1));
+}

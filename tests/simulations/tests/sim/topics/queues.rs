@@ -1,13 +1,18 @@
-//! Retries, dead letters, and jobs that no worker survives or can read.
+//! Leases, retries, dead letters, and jobs that no worker survives or can read.
 
 use std::{collections::BTreeSet, time::Duration};
 
-use mosaik::{Network, streams::Job, topics::operator::Operator};
+use mosaik::{
+    Network,
+    streams::Job,
+    topics::{TopicMember, operator::Operator},
+};
 
 use super::{
     reading::Costed,
-    store::{Item, PLAIN, TOPIC, soon, with_store},
+    store::{Item, PLAIN, TOPIC, item, member, soon, with_store},
 };
+use crate::outbox::site::Program;
 
 pub(super) const SHARE: &str = "all";
 
@@ -101,5 +106,85 @@ fn job_that_kills_each_leader_becomes_a_dead_letter() {
             store.start(PLAIN).await;
         }
         assert_eq!(dead(&store.desk).await, [FATAL]);
+    });
+}
+
+#[test]
+fn deployment_keeps_held_jobs_and_delays() {
+    const DELAY: Duration = Duration::from_secs(30);
+    with_store(3, PLAIN, async |store| {
+        let worker = || store.reader().share(SHARE).ack_timeout(DELAY * 2).build();
+        let mut first = worker();
+        store.send(1..=2).await;
+        let long = first.recv().await.unwrap();
+        Job::control(&first.recv().await.unwrap()).retry_after(DELAY);
+        let due = store.world.elapsed() + DELAY;
+        store
+            .producer
+            .send(Item { key: 1, ..item(3) })
+            .await
+            .unwrap();
+        let mut second = worker();
+        tokio::select! {
+            biased;
+            job = second.recv() => panic!("{job:?}"),
+            () = store.deploy(PLAIN) => {}
+        }
+        store.send(4..=4).await;
+        assert_eq!(second.recv().await.unwrap().ack().number, 4);
+        assert!(Job::control(&long).still_working());
+
+        // The worker ends while no leader can store its result.
+        store.leader().await.host.kill().await;
+        long.ack();
+        first.drain().await;
+        assert_eq!(second.recv().await.unwrap().ack().number, 3);
+        let job = second.recv().await.unwrap();
+        assert_eq!((job.number, job.failures()), (2, 1));
+        assert!(store.world.elapsed() >= due);
+    });
+}
+
+#[test]
+fn isolated_leader_grants_no_lease() {
+    with_store(3, PLAIN, async |store| {
+        store.send(1..=1).await;
+        let leader = store.leader().await;
+        let mut inside = Item::consumer_builder(&leader.seat.network)
+            .share(SHARE)
+            .build();
+        let stale = inside.recv().await.unwrap();
+        let mut others = store.world.hosts();
+        others.retain(|host| host.peer() != leader.host.peer());
+        store.world.partition(&[leader.host], &others);
+        let mut outside = store.reader().share(SHARE).build();
+        let job = outside.recv().await.unwrap();
+        assert_eq!((job.number, job.failures()), (1, 0));
+        assert!(!Job::control(&stale).still_working());
+        assert!(Job::control(&job).still_working());
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn each_worker_gets_a_large_job() {
+    let roomy: Program<TopicMember> = |seat| member(seat).retain_bytes(32 << 20).join();
+    with_store(1, roomy, async |store| {
+        let mut held = Vec::new();
+        for number in 1..=8 {
+            let filler = "x".repeat(1 << 20);
+            store
+                .producer
+                .send(Item {
+                    filler,
+                    ..item(number)
+                })
+                .await
+                .unwrap();
+            let mut worker = store.reader().share(SHARE).prefetch(1).build();
+            let job = worker.recv().await.unwrap();
+            assert_eq!(job.number, number);
+            held.push((worker, job));
+        }
     });
 }
