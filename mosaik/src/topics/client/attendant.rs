@@ -238,7 +238,13 @@ impl Attendant {
         shift.ending().await;
         self.bench.drain();
         shift.overdue().await;
-        self.bench.change(|hand, _| hand.give_up());
+        let jobs = self.bench.change(|hand, _| hand.give_up());
+        if jobs > 0 {
+            warn!(
+                topic = self.access.topic(),
+                jobs, "jobs have outlasted `task_grace`, and go to other workers"
+            );
+        }
         std::future::pending().await
     }
 
@@ -345,7 +351,8 @@ impl Attendant {
     /// Drops all jobs and results of another history.
     fn enter(&self, history: &mut Option<History>, next: Option<History>) {
         if std::mem::replace(history, next) != next {
-            self.bench.change(|hand, _| hand.restart(new_id(), false));
+            // The register may still list this id, and a leader would wait for it.
+            self.bench.change(|hand, _| hand.restart(hand.id, false));
         }
     }
 

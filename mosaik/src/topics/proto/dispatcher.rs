@@ -137,7 +137,13 @@ impl Dispatcher {
 
     /// Whether to read further jobs from the topic.
     pub(crate) fn wants_jobs(&self) -> bool {
-        self.backlog.pool.is_empty() && self.backlog.jobs.len() < MAX_JOBS && !self.is_paused
+        if !self.backlog.pool.is_empty() || self.backlog.jobs.len() >= MAX_JOBS || self.is_paused {
+            return false;
+        }
+        // A payload that is read too early leaves the memory, and is read again.
+        let mut open = self.seats.values().filter(|seat| seat.is_open()).peekable();
+        open.peek().is_none()
+            || open.any(|seat| seat.queue.first().is_none_or(|(is_busy, _)| *is_busy))
     }
 
     /// Adds the next datums of the topic, and returns the last offset that has fitted.
@@ -222,6 +228,10 @@ impl Dispatcher {
         // A job whose datum is gone still keeps its key.
         for job in &greeting.running {
             self.adopt(id, *job);
+            // The job has survived its trial, whose failure was stored in advance.
+            if share.failures.get(&job.offset) > Some(&job.failures) {
+                self.batch().failed.push((job.offset, job.failures));
+            }
         }
         for offset in &self.seats[&id].held - &running {
             self.take_back(id, offset);
@@ -772,7 +782,9 @@ impl Dispatcher {
             let seat = &self.seats[&id];
             let silence = self.now - seat.last_call;
             if silence > millis(LEASE) && seat.presence != Presence::Gone {
-                if seat.presence == Presence::Awaited && !self.has_absentee {
+                let may_have_had_jobs =
+                    seat.presence == Presence::Awaited && !self.backlog.pool.is_empty();
+                if may_have_had_jobs && !self.has_absentee {
                     self.has_absentee = true;
                     self.set_takeovers(self.takeovers.saturating_add(1));
                 }

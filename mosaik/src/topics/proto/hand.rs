@@ -194,14 +194,16 @@ impl Hand {
         self.hand_back(|_| true);
     }
 
-    /// Ends all tries without blame.
-    pub(crate) fn give_up(&mut self) {
+    /// Ends all tries without blame, and returns their number.
+    pub(crate) fn give_up(&mut self) -> usize {
+        let jobs = self.running.len();
         while let Some((&number, _)) = self.running.first_key_value() {
             self.end(number, Outcome::Unseen);
         }
+        jobs
     }
 
-    /// Begins again as another worker, because the leader has given all jobs away.
+    /// Begins again as a new worker, because the leader has given all jobs away.
     pub(crate) fn restart(&mut self, id: u64, is_same_history: bool) {
         self.id = id;
         self.granted = None;
