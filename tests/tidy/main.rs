@@ -365,6 +365,17 @@ fn handle_method_names_are_reserved() {
     wrong.check();
 }
 
+/// The dispatcher of queues decides on the replicated state, and shares the plain types of jobs. None of these does I/O.
+const QUEUE_PROTO_PATHS: [&str; 7] = [
+    "topics::state",
+    "groups::Ctx",
+    "streams::AbandonReason",
+    "streams::Key",
+    "streams::Outcome",
+    "streams::Terms",
+    "streams::retry_delay",
+];
+
 #[test]
 fn protos_have_no_io_or_clock() {
     let crates = dependencies();
@@ -384,7 +395,11 @@ fn protos_have_no_io_or_clock() {
             let fine = match &used.target {
                 Target::Crate(path) => {
                     let first = path.first().map(String::as_str).unwrap_or_default();
-                    PROTO_MODULES.contains(&first) || path.starts_with(&module[..2])
+                    let is_of_queues = module[0] == "topics"
+                        && QUEUE_PROTO_PATHS
+                            .iter()
+                            .any(|it| path.join("::").starts_with(it));
+                    PROTO_MODULES.contains(&first) || path.starts_with(&module[..2]) || is_of_queues
                 }
                 Target::Other(root) => {
                     !crates.contains(root) || PROTO_CRATES.contains(&root.as_str())
