@@ -100,6 +100,13 @@ impl Groups {
         report(self.peer_table(), name.into()).await
     }
 
+    /// The group's time in milliseconds since 1970, if this node runs a member.
+    pub(crate) fn time_of(&self, group: GroupId) -> Option<u64> {
+        let member = self.peer_table().local_member(&group)?;
+        let replica = member.serving().borrow().clone()?;
+        replica.time()
+    }
+
     /// This node's member of the group, if this node is `peer`.
     pub(super) fn own_member(&self, group: GroupId, peer: PeerId) -> Option<Arc<LocalMember>> {
         let member = self.peer_table().local_member(&group);

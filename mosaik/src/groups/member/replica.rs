@@ -288,6 +288,11 @@ impl Replica {
         self.raft.as_ref().map(|raft| &raft.clock)
     }
 
+    /// The group time that an entry would get now, if Raft runs.
+    pub(crate) fn time(&self) -> Option<u64> {
+        Some(self.clock()?.peek(self.applied.time()))
+    }
+
     /// Describes a group time that most clocks do not confirm.
     pub(crate) fn time_doubt(&self) -> Option<&'static str> {
         self.clock()?.doubt(self.applied.time())

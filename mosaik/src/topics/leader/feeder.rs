@@ -100,13 +100,23 @@ impl Feeder<'_> {
             .await
     }
 
+    /// The group's time, so that a successor with a wrong clock shortens no delay.
+    fn now(&self) -> u64 {
+        let groups = &self.keeper.access.reach.groups;
+        // Without a replica, the turn has ended, and commits nothing.
+        groups
+            .time_of(self.keeper.group.id())
+            .unwrap_or_else(rt::unix_millis)
+    }
+
     async fn serve(&self) -> anyhow::Result<()> {
         let keeper = self.keeper;
         let mut relay = Relay::new(keeper, self.lead, &self.name)?;
         // After this commit, the state has all that earlier turns have stored, and those turns grant no further lease.
         self.commit(Results::default()).await?;
+        let now = self.now();
         let begin = |share: &Share| {
-            let (notes, delays) = Notes::read(share, rt::unix_millis());
+            let (notes, delays) = Notes::read(share, now);
             let limit = keeper.queue_options.bury_unreadable_after;
             (
                 Dispatcher::new(share, &notes.workers(), &delays, limit),
@@ -184,7 +194,7 @@ impl Feeder<'_> {
         let Some(mut batch) = queue.change(Dispatcher::take_batch) else {
             return Ok(());
         };
-        let mut results = batch.results(notes, rt::unix_millis());
+        let mut results = batch.results(notes, self.now());
         self.add_letters(queue, &mut batch, &mut results).await?;
         self.commit(results).await?;
         self.look(|share| queue.change(|dispatcher| dispatcher.stored(share, &batch)))
