@@ -205,7 +205,7 @@ fn delays_outlast_leaders_and_reuse_their_slot() {
         assert!(scene.exchange(&mut hand, true));
         scene.pass(10, &mut hand);
         assert!(scene.start(&mut hand).is_empty());
-        scene.pass(2, &mut hand);
+        scene.pass(3, &mut hand);
         // One job, one worker of two words, and one due time of three.
         assert_eq!(scene.log.shares[SHARE].failures.len(), 6);
     }
@@ -213,13 +213,14 @@ fn delays_outlast_leaders_and_reuse_their_slot() {
 
 #[test]
 fn blocked_jobs_hide_others_only_beyond_the_limit() {
-    for (blocked, is_full) in [(100_000, false), (MAX_JOBS, true)] {
-        let mut scene = Scene::new(&("a".repeat(blocked) + "b"));
-        scene.join(1, 1);
-        let mut second = scene.join(2, 1);
-        assert_eq!(scene.start(&mut second).is_empty(), is_full);
-        assert_eq!(scene.dispatcher.report().is_full, is_full);
-    }
+    let mut scene = Scene::new(&("a".repeat(MAX_JOBS - 1) + "bc"));
+    scene.join(1, 1);
+    let mut second = scene.join(2, 1);
+    assert_eq!(scene.start(&mut second), [MAX_JOBS as u64]);
+    assert!(!scene.dispatcher.report().is_full);
+    let mut third = scene.join(3, 1);
+    assert!(scene.start(&mut third).is_empty());
+    assert!(scene.dispatcher.report().is_full);
 }
 
 #[test]
