@@ -593,6 +593,8 @@ impl Chunks {
             let parts = image
                 .read_importable()
                 .await
+                // A snapshot fails likewise, and health reports that until the state is corrected.
+                .inspect_err(|_| recorder.want_snapshot())
                 .map_err(|error| failed(&error))?;
             Ok((version, parts, assurance))
         };
