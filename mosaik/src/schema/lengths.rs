@@ -107,14 +107,18 @@ pub(super) fn pairs<'a>(
     let mut queue: VecDeque<Child> = VecDeque::from([(None, Table::ROOT, Table::ROOT)]);
     let mut seen = HashSet::new();
     let mut work = 0;
+    let has_json = theirs.iter().any(Type::is_json);
     std::iter::from_fn(move || {
         let (label, here, there) = queue.pop_front().filter(|_| work < MAX_WORK)?;
         let our_type = ours.get(here);
         let their_type = theirs.get(there);
         for (member, here, there) in children((here, our_type), (there, their_type), &mut work) {
-            // All JSON fields share one type, and each needs its own label.
-            if seen.insert((here, there)) || theirs.get(there).is_json() {
-                queue.push_back((member.or_else(|| label.clone()), here, there));
+            let member = member.or_else(|| label.clone());
+            // JSON fields share their types, such as `Option<Json<T>>`, and each needs its own label.
+            let ty = theirs.get(there);
+            let is_shared = has_json && (ty.is_json() || ty.name().is_none());
+            if seen.insert((here, there, member.clone().filter(|_| is_shared))) {
+                queue.push_back((member, here, there));
             }
         }
         Some((label, our_type, their_type))
