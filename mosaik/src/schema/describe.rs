@@ -1,14 +1,18 @@
 //! Finds the [forms](super::forms) of one of this program's types. This runs only when a peer asks.
 
+use std::sync::{Arc, Mutex, OnceLock};
+
 use super::{
-    Effort, FullSchema, Kind, Schema, Writable,
+    Effort, FullSchema, Kind, Origin, Schema, Writable,
     forms::{Form, Forms, Member},
     model::{Body, OR, Ref, Table, Type},
+    resolve::Samples,
     trace::{self, Markers},
 };
 use crate::{
     compact::{VecMap, VecSet},
-    wire::{self, Written},
+    rt,
+    wire::{self, Rules, Written},
 };
 
 impl Schema {
@@ -28,10 +32,14 @@ impl Schema {
         let Kind::Traced(plain) = self.with_aliases().kind else {
             return None;
         };
-        let (marked, markers) = trace::with_markers(origin.readable, self.is_searched)?;
+        let traces = Traces::of(origin);
+        let marked = traces
+            .marked
+            .get_or_init(|| trace::with_markers(origin.readable, self.is_searched));
+        let (marked, markers) = marked.as_ref()?;
         let mut builder = Builder {
             plain: &plain,
-            marked: &marked,
+            marked,
             markers,
             full: FullSchema::bare(self),
             knows_defaults: origin.lend.is_some(),
@@ -41,11 +49,49 @@ impl Schema {
         };
         let has_members = plain.iter().any(|ty| ty.name().is_some());
         if let Some(lend) = origin.lend.filter(|_| has_members) {
-            lend(&mut |ty| builder.learn(ty, self));
+            lend(&mut |ty| builder.learn(ty, self, &traces));
         }
         builder.form(Table::ROOT, Table::ROOT);
         Some(Forms(builder.forms))
     }
+}
+
+/// The slow parts of a description. Defaults are not among them, because a default may read a clock.
+#[derive(Default)]
+struct Traces {
+    marked: OnceLock<Option<(Table, Markers)>>,
+    rules: OnceLock<Rules>,
+    samples: Samples,
+    written: OnceLock<VecSet<wire::Field>>,
+}
+
+impl Traces {
+    fn of(origin: &Origin) -> Arc<Self> {
+        /// The name of a type, and the addresses of its functions. An origin has no `TypeId`.
+        type Key = (&'static str, usize, Option<usize>);
+        static KNOWN: Mutex<VecMap<Key, Arc<Traces>>> = Mutex::new(VecMap::new());
+        let Origin { readable, lend } = *origin;
+        let key = (
+            readable.rust_name,
+            readable.read as usize,
+            lend.map(|lend| lend as usize),
+        );
+        rt::lock(&KNOWN).entry(key).or_default().clone()
+    }
+}
+
+fn written_names(ty: Writable<'_>, is_searched: bool) -> VecSet<wire::Field> {
+    let mut names = VecSet::new();
+    trace::for_each_sample(ty, is_searched, &mut |sample| {
+        // A sample that cannot be written shows no names.
+        if let Ok(Written { parts, .. }) = Written::new(sample) {
+            names.extend(parts.fields);
+            for (name, _, variant) in parts.variants {
+                names.insert((name, variant, ""));
+            }
+        }
+    });
+    names
 }
 
 /// Walks two tables of one type together.
@@ -54,7 +100,7 @@ struct Builder<'a> {
     plain: &'a Table,
     /// The table in which a marker stands for each value with a format.
     marked: &'a Table,
-    markers: Markers,
+    markers: &'a Markers,
     full: FullSchema,
     knows_defaults: bool,
     /// The names that the type writes. The entry of a variant has an empty field name.
@@ -74,21 +120,18 @@ struct Owner<'a> {
 }
 
 impl Builder<'_> {
-    fn learn(&mut self, ty: Writable<'_>, schema: &Schema) {
-        let (_, rules) = Schema::of_writable(ty, Effort::Search);
-        self.full = FullSchema::of_writable(ty, schema, &rules);
-        if !self.full.has_aliases() {
-            return;
+    fn learn(&mut self, ty: Writable<'_>, schema: &Schema, traces: &Traces) {
+        let rules = traces
+            .rules
+            .get_or_init(|| Schema::of_writable(ty, Effort::Search).1);
+        self.full = FullSchema::of_samples(ty, schema, rules, &traces.samples);
+        if self.full.has_aliases() {
+            self.written.clone_from(
+                traces
+                    .written
+                    .get_or_init(|| written_names(ty, schema.is_searched)),
+            );
         }
-        trace::for_each_sample(ty, schema.is_searched, &mut |sample| {
-            // A sample that cannot be written shows no names.
-            if let Ok(Written { parts, .. }) = Written::new(sample) {
-                self.written.extend(parts.fields);
-                for (name, _, variant) in parts.variants {
-                    self.written.insert((name, variant, ""));
-                }
-            }
-        });
     }
 
     /// Adds the form of a type, and returns its position.

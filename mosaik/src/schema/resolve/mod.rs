@@ -24,6 +24,7 @@ use std::{fmt, marker::PhantomData};
 
 use serde::de::DeserializeOwned;
 
+pub(super) use self::probe::Samples;
 pub(crate) use self::{
     accepted::ValueChange,
     full::FullSchema,

@@ -1,5 +1,7 @@
 //! Finds the defaults of a type's fields by reading samples that lack one field each.
 
+use std::sync::OnceLock;
+
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
@@ -32,36 +34,54 @@ impl FullSchema {
     }
 
     pub(crate) fn of_writable(ty: Writable<'_>, schema: &Schema, rules: &Rules) -> Self {
+        Self::of_samples(ty, schema, rules, &Samples::default())
+    }
+
+    /// Traces only the `samples` that no earlier call has traced.
+    pub(in crate::schema) fn of_samples(
+        ty: Writable<'_>,
+        schema: &Schema,
+        rules: &Rules,
+        samples: &Samples,
+    ) -> Self {
         let mut full = Self::bare(schema);
         full.schema = full.schema.with_origin(ty.into());
-        if schema.is_json() || full.table().is_none_or(|table| owners(table).is_empty()) {
+        let table = full
+            .table()
+            .filter(|table| !schema.is_json() && !owners(table).is_empty());
+        let Some(table) = table.cloned() else {
             return full;
-        }
-        let mut samples = Vec::new();
-        trace::for_each_sample(ty, schema.is_searched, &mut |sample| {
-            let (mut bytes, mut released) = (Vec::new(), Vec::new());
-            if wire::write_erased(sample, rules, &mut bytes).is_ok()
-                && wire::write_released(sample, &mut released).is_ok()
-            {
-                samples.push((bytes, released));
-            }
-        });
-        full.probe(rules, &samples, &|plan, bytes| {
+        };
+        let rewrite = |plan: &Plan, bytes: &[u8]| {
             let mut again = Vec::new();
             let value = plan.decode_with(bytes, ty.read).ok()?;
             wire::write_erased(&*value, rules, &mut again).ok()?;
             Some(again)
-        });
+        };
+        let mut prober = Prober::new(&table, &rewrite);
+        let written = samples.written(ty, schema.is_searched, rules);
+        // A part that is not written as it is read spoils each sample that holds it.
+        for (owner, fields) in full.probe(&table, rules, written, &mut prober) {
+            let mut inputs = samples.inputs(ty).iter();
+            if let Some((sample, spans)) =
+                inputs.find_map(|input| prober.isolated(ty, owner, input))
+            {
+                full.probe_owner(&mut prober, owner, fields, &sample, &spans);
+            }
+        }
         full
     }
 
-    /// Each sample is given in this version's encoding and in plain postcard.
-    fn probe(&mut self, rules: &Rules, samples: &[(Vec<u8>, Vec<u8>)], rewrite: Rewrite<'_>) {
-        let Some(table) = self.table().cloned() else {
-            return;
-        };
+    /// Returns the structs that no readable sample holds.
+    fn probe<'t>(
+        &mut self,
+        table: &'t Table,
+        rules: &Rules,
+        samples: &[Encodings],
+        prober: &mut Prober<'_>,
+    ) -> Vec<(Owner, &'t [Field])> {
         let mut unprobed = VecMap::new();
-        for (owner, name, variant, fields) in owners(&table) {
+        for (owner, name, variant, fields) in owners(table) {
             unprobed.insert(owner, fields);
             for (index, field) in fields.iter().enumerate() {
                 let mut omitted = rules.omitted().filter(|(known, _)| {
@@ -75,25 +95,86 @@ impl FullSchema {
                 }
             }
         }
-        let mut prober = Prober::new(&table, rewrite);
+        let mut left = Vec::new();
         for (sample, released) in samples {
             self.is_irregular |= self.released(sample).as_ref() != Ok(released);
             // A sample that contradicts the schema shows no defaults.
-            let spans = spans(&table, sample).unwrap_or_default();
+            let spans = spans(table, sample).unwrap_or_default();
             for &((owner, _), _) in &spans {
                 let Some(fields) = unprobed.remove(&owner) else {
                     continue;
                 };
-                if prober.is_closed(owner, fields, sample) {
-                    self.closed.insert(owner);
-                }
-                for field in (0..fields.len()).map(|index| (owner, index)) {
-                    let default = prober.default(field, fields, sample, &spans);
-                    self.defaults
-                        .extend(default.map(|default| (field, default)));
+                self.probe_owner(prober, owner, fields, sample, &spans);
+                if self.closed.contains(&owner) && prober.rewritten(sample).is_none() {
+                    left.push((owner, fields));
                 }
             }
         }
+        left.extend(
+            unprobed
+                .into_iter()
+                .filter(|(_, fields)| !fields.is_empty()),
+        );
+        left
+    }
+
+    fn probe_owner(
+        &mut self,
+        prober: &mut Prober<'_>,
+        owner: Owner,
+        fields: &[Field],
+        sample: &[u8],
+        spans: &Spans,
+    ) {
+        if prober.is_closed(owner, fields, sample) {
+            self.closed.insert(owner);
+        } else {
+            self.closed.remove(&owner);
+        }
+        for field in (0..fields.len()).map(|index| (owner, index)) {
+            let default = prober.default(field, fields, sample, spans);
+            self.defaults
+                .extend(default.map(|default| (field, default)));
+        }
+    }
+}
+
+/// A sample in this version's encoding and in plain postcard.
+type Encodings = (Vec<u8>, Vec<u8>);
+
+/// The samples of one type, each kind traced at its first use.
+#[derive(Default)]
+pub(in crate::schema) struct Samples {
+    written: OnceLock<Vec<Encodings>>,
+    inputs: OnceLock<Vec<Vec<u8>>>,
+}
+
+impl Samples {
+    fn written(&self, ty: Writable<'_>, is_searched: bool, rules: &Rules) -> &[Encodings] {
+        self.written.get_or_init(|| {
+            let mut samples = Vec::new();
+            trace::for_each_sample(ty, is_searched, &mut |sample| {
+                let (mut bytes, mut released) = (Vec::new(), Vec::new());
+                if wire::write_erased(sample, rules, &mut bytes).is_ok()
+                    && wire::write_released(sample, &mut released).is_ok()
+                {
+                    samples.push((bytes, released));
+                }
+            });
+            samples
+        })
+    }
+
+    /// The samples as the type has read them. A type that cannot be recorded has none.
+    fn inputs(&self, ty: Writable<'_>) -> &[Vec<u8>] {
+        self.inputs.get_or_init(|| {
+            let inputs = trace::record(ty.readable).map(|(_, tape)| tape.inputs);
+            inputs
+                .unwrap_or_default()
+                .into_iter()
+                .map(|input| input.bytes)
+                .collect()
+        })
     }
 }
 
@@ -168,6 +249,42 @@ impl<'a> Prober<'a> {
         }
     }
 
+    fn rewritten(&self, bytes: &[u8]) -> Option<Vec<u8>> {
+        rt::caught(|| (self.rewrite)(&self.plan, bytes))
+            .ok()
+            .flatten()
+    }
+
+    /// Makes a readable sample with `owner`, by emptying the options and collections that are not around it.
+    fn isolated(&self, ty: Writable<'_>, owner: Owner, input: &[u8]) -> Option<(Vec<u8>, Spans)> {
+        let table = &self.plan.writer;
+        let found = spans(table, input).ok()?;
+        let (_, kept) = found.iter().find(|(field, _)| field.0 == owner)?;
+        let structs = owners(table);
+        let others = outermost(&found, |(other, index), range| {
+            let inner = structs
+                .iter()
+                .find(|it| it.0 == other)
+                .and_then(|(.., fields)| without_newtypes(table, fields[index].ty));
+            let can_be_empty = matches!(
+                inner.map(|at| table.get(at)),
+                Some(Type::Option(_) | Type::Seq(_) | Type::Map { .. })
+            );
+            can_be_empty && !(range.start < kept.start && kept.end <= range.end)
+        });
+        let mut input = input.to_vec();
+        for range in others.into_iter().rev() {
+            let emptied = [&input[..range.start], &[0], &input[range.end..]].concat();
+            if let Ok(Ok(())) = rt::caught(|| self.plan.decode_with(&emptied, ty.readable.read)) {
+                input = emptied;
+            }
+        }
+        let sample = self.rewritten(&input)?;
+        let found = spans(table, &sample).ok()?;
+        let has_owner = found.iter().any(|(field, _)| field.0 == owner);
+        (has_owner && self.rewritten(&sample)? == sample).then_some((sample, found))
+    }
+
     fn is_closed(&mut self, owner: Owner, fields: &[Field], sample: &[u8]) -> bool {
         let mut named = by_name(fields);
         named.push((UNKNOWN_FIELD.into(), self.nothing));
@@ -208,11 +325,11 @@ impl<'a> Prober<'a> {
         for id in ids {
             self.plan.steps[*id] = Step::ByName(named.to_vec());
         }
-        let rewritten = rt::caught(|| (self.rewrite)(&self.plan, bytes));
+        let rewritten = self.rewritten(bytes);
         for id in ids {
             self.plan.steps[*id] = by_position(fields.iter().map(|field| field.ty));
         }
-        rewritten.ok().flatten()
+        rewritten
     }
 }
 
