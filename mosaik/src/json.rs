@@ -28,7 +28,8 @@
 //! - a float that is not finite;
 //! - a `Some` that is written as `null`;
 //! - more than 127 nested arrays and objects;
-//! - a value that is not read back, or is then written differently.
+//! - a value that is not read back, or is then written differently;
+//! - an `untagged` variant that is read back as a variant with other types of numbers or structs.
 //!
 //! To trace a field with the attribute, mosaik makes up a value for it. If the field's type accepts none, the whole
 //! datum travels as JSON. The wrapper needs no such value.
@@ -69,7 +70,7 @@ impl<T> Json<T> {
         T: Serialize + DeserializeOwned,
     {
         let text = leaf::to_text(value)
-            .and_then(|text| Node::parse(&text)?.sorted())
+            .and_then(|text| text.sorted())
             .and_then(|text| leaf::verified(text, leaf::rewrite::<T>));
         Ok(Self::of_text(text.map_err(JsonError)?.into()))
     }
@@ -95,10 +96,10 @@ impl<T> Json<T> {
     /// Outside a check any text passes, because a replica stops at a value that it cannot decode.
     fn received(text: String) -> Result<Self, String>
     where
-        T: DeserializeOwned,
+        T: Serialize + DeserializeOwned,
     {
         if leaf::is_strict() {
-            leaf::read::<T>(&text)?;
+            leaf::check_exact(&text, leaf::rewrite::<T>)?;
         }
         Ok(Self::of_text(text.into()))
     }
@@ -170,7 +171,9 @@ pub fn serialize<T: Serialize + DeserializeOwned, S: Serializer>(
 ///
 /// # Errors
 /// Fails if `T` does not accept the JSON.
-pub fn deserialize<'de, T: DeserializeOwned, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+pub fn deserialize<'de, T: Serialize + DeserializeOwned, D: Deserializer<'de>>(
+    from: D,
+) -> Result<T, D::Error> {
     if from.is_human_readable() {
         return T::deserialize(from);
     }
@@ -215,7 +218,7 @@ impl<'de, T: Serialize + DeserializeOwned> Visitor<'de> for WrappedVisitor<T> {
 
 struct ParsedVisitor<T>(PhantomData<T>);
 
-impl<'de, T: DeserializeOwned> Visitor<'de> for ParsedVisitor<T> {
+impl<'de, T: Serialize + DeserializeOwned> Visitor<'de> for ParsedVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -223,7 +226,11 @@ impl<'de, T: DeserializeOwned> Visitor<'de> for ParsedVisitor<T> {
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<T, D::Error> {
-        leaf::read(&String::deserialize(from)?).map_err(D::Error::custom)
+        let text = String::deserialize(from)?;
+        if leaf::is_strict() {
+            leaf::check_exact(&text, leaf::rewrite::<T>).map_err(D::Error::custom)?;
+        }
+        leaf::read(&text).map_err(D::Error::custom)
     }
 
     /// A trace asks for a sample with a map, which no postcard bytes can do.

@@ -69,7 +69,7 @@ async fn volatile(network: &Network, args: &Publish, has_begun: &Cell<bool>) -> 
         return Ok(());
     };
     let client = Client::new(network).timeout(args.timeout);
-    let typed = client.publisher_of(topic, consumed).await;
+    let typed = client.publisher_of(topic, consumed).await?;
     let mut publisher = Publisher::new(network, args, typed.producer.clone());
     let convert = async |lines| encoded(&typed, lines).await;
     publisher.publish(args, lines, convert, has_begun).await

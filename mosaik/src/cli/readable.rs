@@ -21,7 +21,9 @@ impl Readable {
         if !self.is_on {
             return Description::default();
         }
-        let description = network.description(Described::Topic, topic).await;
+        let description = network
+            .description_for_output(None, Described::Topic, topic)
+            .await;
         description.readable(true)
     }
 }

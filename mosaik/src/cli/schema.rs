@@ -49,7 +49,9 @@ pub(super) async fn run(args: args::Schema, interrupt: &Interrupt) -> anyhow::Re
         if let Ok(report) = network.groups().report(&name).await {
             texts.extend(of_group(&network, &report).await?);
             if args.arguments {
-                let description = network.description(Described::Group, &name).await;
+                let description = network
+                    .description_for_output(None, Described::Group, &name)
+                    .await;
                 texts.extend(arguments(&description));
             }
         }
@@ -147,7 +149,9 @@ async fn of_durable_topic(network: &Network, name: &str) -> Option<String> {
     if !has_member || is_topic(network.groups(), &group).await == Some(false) {
         return None;
     }
-    let description = network.description(Described::Topic, name).await;
+    let description = network
+        .description_for_output(None, Described::Topic, name)
+        .await;
     let mut lines = vec![match &description.key_field {
         Some(field) => format!(
             "// durable topic `{name}`, with the key `{}`",

@@ -21,8 +21,8 @@ use crate::{
     wire::{self, Encodable, EncodeError, ReadBack, Rules, Unwritable},
 };
 
-const USE_JSON: &str =
-    "declare `codec = json` on both sides, or call the builder's `codec(Codec::Json)`";
+const USE_JSON: &str = "declare `codec = json` on both sides, or call the builder's `codec(Codec::Json)`; \
+     a durable topic that has datums then needs a new name";
 
 /// The encoding rules for one type. The default is plain postcard.
 #[derive(Clone, Debug, Default)]
@@ -89,6 +89,12 @@ impl DatumEncoder {
 
     pub(crate) fn is_json(&self) -> bool {
         self.is_json
+    }
+
+    /// See [`Schema::check_exact`].
+    pub(crate) fn check_exact(&self, bytes: &[u8]) -> Result<(), String> {
+        let rewrite = self.rewrite.filter(|_| self.is_json);
+        rewrite.map_or(Ok(()), |rewrite| leaf::check_exact_datum(bytes, rewrite))
     }
 
     pub(crate) fn rules(&self) -> &Rules {

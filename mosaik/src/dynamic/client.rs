@@ -2,6 +2,7 @@
 
 use std::{fmt, time::Duration};
 
+use super::error::{Error, ErrorKind};
 use crate::{
     declare::{Described, Description},
     groups::Options,
@@ -53,20 +54,23 @@ impl Client {
         self
     }
 
-    /// For the version that one node runs.
-    pub(super) async fn description_at(
+    /// Asks `peer`, or else any node. A late answer is an error, because input could mean something else without it.
+    pub(super) async fn description(
         &self,
-        peer: PeerId,
+        peer: Option<PeerId>,
         kind: Described,
         name: &str,
-    ) -> Description {
-        let description = self.network.description_at(peer, kind, name).await;
-        description.readable(self.is_readable)
-    }
-
-    pub(super) async fn description(&self, kind: Described, name: &str) -> Description {
-        let description = self.network.description(kind, name).await;
-        description.readable(self.is_readable)
+    ) -> Result<Description, Error> {
+        match self
+            .network
+            .description(peer, kind, name, self.timeout)
+            .await
+        {
+            Some(description) => Ok(description.readable(self.is_readable)),
+            None => Err(ErrorKind::Unavailable.because(format!(
+                "no node has described `{name}` in time: try again, or raise the timeout"
+            ))),
+        }
     }
 }
 

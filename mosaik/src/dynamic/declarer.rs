@@ -1,4 +1,4 @@
-//! Asks a node with the declared type for what a schema lacks: present defaults, and the check of each `Json<T>`.
+//! Asks a node with the declared type for what a schema lacks: present defaults, and the check of each JSON leaf.
 
 use bytes::Bytes;
 
@@ -62,7 +62,7 @@ impl<'a> Declarer<'a> {
         {
             bytes = encode(&self.renewed(takes).await?)?;
         }
-        if takes.has_wrapped_json() {
+        if takes.has_json() {
             self.check(takes, bytes.clone()).await?;
         }
         Ok(bytes)
@@ -70,10 +70,10 @@ impl<'a> Declarer<'a> {
 
     /// A default may read a clock, so a fetched default serves only one call or batch.
     async fn renewed(&self, schema: &Schema) -> Result<Schema, Error> {
-        let description = match self.peer {
-            Some(peer) => self.client.description_at(peer, self.kind, self.name).await,
-            None => self.client.description(self.kind, self.name).await,
-        };
+        let description = self
+            .client
+            .description(self.peer, self.kind, self.name)
+            .await?;
         if description.is_empty() {
             let why = format!(
                 "no node gives the defaults of `{}`: give all fields",

@@ -72,7 +72,7 @@ impl Client {
         let producer = Box::pin(operator.producer(topic))
             .await
             .map_err(Error::of_topic)?;
-        let description = self.description(Described::TopicInput, topic).await;
+        let description = self.description(None, Described::TopicInput, topic).await?;
         Ok(DurablePublisher {
             client: self.clone(),
             topic: topic.into(),
@@ -97,7 +97,7 @@ impl Client {
             .operator(topic)?
             .cursor(topic, place, keys, name.map(str::to_owned));
         let schemas = match self.is_readable {
-            true => Schemas::new(self.description(Described::Topic, topic).await),
+            true => Schemas::new(self.description(None, Described::Topic, topic).await?),
             false => Schemas::default(),
         };
         Ok(DurableSubscriber { cursor, schemas })

@@ -163,8 +163,10 @@ async fn ask(shared: Arc<FormatCache>, peer: PeerId, fingerprint: Option<Fingerp
             Ok(Some(schema)) => {
                 let description = shared
                     .client
-                    .description_at(peer, Described::Topic, &shared.topic)
-                    .await;
+                    .network
+                    .description_for_output(Some(peer), Described::Topic, &shared.topic)
+                    .await
+                    .readable(true);
                 // The producer's own answer has numbers in place of the names of members with aliases.
                 let named = description.datum();
                 break Format::Schema(

@@ -59,7 +59,7 @@ impl Client {
             )),
             error => Error::of_group(error).context(format!("cannot connect to `{name}`")),
         })?;
-        let description = self.description(Described::Group, name).await;
+        let description = self.description(None, Described::Group, name).await?;
         Ok(Group {
             client: self.clone(),
             name: name.into(),

@@ -80,8 +80,8 @@ impl Client {
         }
         let (server, methods) = methods_of(&self.network, service, &servers, wanted).await?;
         let description = self
-            .description_at(server, Described::Service, service)
-            .await;
+            .description(Some(server), Described::Service, service)
+            .await?;
         let methods = methods.into_iter().map(|mut fetched| {
             let name = &fetched.signature.name;
             fetched.takes = description.apply(&Place::Takes(name.clone()), &fetched.takes);

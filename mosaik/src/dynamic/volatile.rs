@@ -59,7 +59,7 @@ impl Client {
     /// Fails if no consumer on another node gives its type.
     pub async fn publisher(&self, topic: &str) -> Result<Publisher, Error> {
         let consumed = self.consumed_type(topic).await?;
-        Ok(self.publisher_of(topic, consumed).await)
+        self.publisher_of(topic, consumed).await
     }
 
     /// Creates a [passive](crate::ConsumerBuilder::passive) consumer of a volatile topic, which slows no producer.
@@ -86,15 +86,19 @@ impl Client {
         Ok(consumed)
     }
 
-    pub(crate) async fn publisher_of(&self, topic: &str, consumed: ConsumedType) -> Publisher {
-        let description = self.description(Described::TopicInput, topic).await;
-        Publisher {
+    pub(crate) async fn publisher_of(
+        &self,
+        topic: &str,
+        consumed: ConsumedType,
+    ) -> Result<Publisher, Error> {
+        let description = self.description(None, Described::TopicInput, topic).await?;
+        Ok(Publisher {
             client: self.clone(),
             producer: self.network.streams().produce_encoded(topic, &consumed),
             schema: description.apply(&Place::Datum, &consumed.full.schema),
             consumed,
             description,
-        }
+        })
     }
 
     /// Returns the first answer of a consumer with the `wanted` type.

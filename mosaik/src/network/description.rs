@@ -16,26 +16,43 @@ use crate::{
 
 /// The most nodes that are asked at once.
 const MAX_ASKED: usize = 3;
-/// The time that all nodes together have to answer.
+/// The least time that all nodes together have to answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Network {
-    /// Returns the first answer, or an empty description. Input that needs a description is then refused.
-    pub(crate) async fn description(&self, kind: Described, name: &str) -> Description {
-        self.first_description(self.declarers(kind, name), kind, name)
-            .boxed()
-            .await
-    }
-
-    /// Like `description`, for the version that one node runs.
-    pub(crate) async fn description_at(
+    /// A description for output, which stays plain if no answer arrives in time. Only `peer` is asked, if it is given.
+    pub(crate) async fn description_for_output(
         &self,
-        peer: PeerId,
+        peer: Option<PeerId>,
         kind: Described,
         name: &str,
     ) -> Description {
-        let entries = self.entries(&|entry| entry.peer() == peer);
-        self.first_description(entries, kind, name).boxed().await
+        self.description(peer, kind, name, TIMEOUT)
+            .await
+            .unwrap_or_else(|| {
+                warn!(
+                    name,
+                    "no description has arrived in time, so values keep their plain forms"
+                );
+                Description::default()
+            })
+    }
+
+    /// Returns the first answer, or `None` after `limit`. The description is empty if no node gives one.
+    pub(crate) async fn description(
+        &self,
+        peer: Option<PeerId>,
+        kind: Described,
+        name: &str,
+        limit: Duration,
+    ) -> Option<Description> {
+        let entries = match peer {
+            Some(peer) => self.entries(&|entry| entry.peer() == peer),
+            None => self.declarers(kind, name),
+        };
+        let limit = limit.max(TIMEOUT);
+        let first = self.first_description(entries, kind, name, limit).boxed();
+        rt::timeout(limit, first).await.ok().flatten()
     }
 
     /// Why the declared type rejects a value, by the first node that can tell. Only `peer` is asked, if it is given.
@@ -104,7 +121,8 @@ impl Network {
         entries: Vec<Entry>,
         kind: Described,
         name: &str,
-    ) -> Description {
+        limit: Duration,
+    ) -> Option<Description> {
         let mut questions = Vec::new();
         for entry in entries {
             questions.push(insight::description_of(
@@ -112,26 +130,17 @@ impl Network {
                 entry,
                 kind,
                 name,
-                TIMEOUT,
+                limit,
             ));
         }
         let mut answers = stream::iter(questions).buffer_unordered(MAX_ASKED);
-        let deadline = rt::now() + TIMEOUT;
-        loop {
-            match rt::timeout_at(deadline, answers.next()).await {
-                Ok(Some(Ok(description))) if !description.is_empty() => return description,
-                Ok(Some(Err(Silence::TimedOut))) | Err(_) => {
-                    warn!(
-                        name,
-                        "no description has arrived in time, so values keep their plain forms"
-                    );
-                    return Description::default();
-                }
-                Ok(Some(answer)) => {
-                    debug!(name, why = ?answer.err(), "a node gives no description")
-                }
-                Ok(None) => return Description::default(),
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok(description) if !description.is_empty() => return Some(description),
+                Err(Silence::TimedOut) => return None,
+                answer => debug!(name, why = ?answer.err(), "a node gives no description"),
             }
         }
+        Some(Description::default())
     }
 }

@@ -44,6 +44,10 @@ impl Schema {
         let quoted = serde_json::Value::from(word).to_string();
         self.encode_json(name, word).or_else(|error| {
             let is_json = checked(name, word).is_ok();
+            // A leaf would take broken JSON for a string.
+            if self.has_json() && word.trim_start().starts_with(['{', '[', '"']) {
+                return Err(error);
+            }
             let as_text = self.encode_json(name, &quoted);
             as_text.map_err(|other| if is_json { error } else { other })
         })
@@ -58,6 +62,8 @@ impl Schema {
             _ => return by_position,
         };
         match (by_position, by_name) {
+            // A leaf fits any object, so its fit means nothing.
+            (_, Ok(bytes)) if self.has_json() => Ok(bytes),
             // Input that is valid without a description keeps that meaning.
             (Ok(one), Ok(other)) if one != other && self.style.is_some() => {
                 let plain = Self {

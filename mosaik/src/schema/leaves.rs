@@ -2,7 +2,7 @@
 
 use super::{
     Kind, Schema, SchemaError,
-    leaf::{self, PARSED, WRAPPED},
+    leaf::{self, PARSED, Rewrite},
     lengths::pairs,
     model::{Body, Ref, Table, Type},
 };
@@ -42,13 +42,30 @@ impl Schema {
         self.places(Type::is_json)
     }
 
-    /// Whether a value can hold a `Json<T>`.
-    pub(crate) fn has_wrapped_json(&self) -> bool {
-        matches!(&self.kind, Kind::Traced(table) if table.iter().any(|ty| ty.name() == Some(WRAPPED)))
+    /// Whether a value can hold a leaf.
+    pub(crate) fn has_json(&self) -> bool {
+        matches!(&self.kind, Kind::Traced(table) if table.iter().any(Type::is_json))
+    }
+
+    /// Names the type for [`check_exact`](Self::check_exact).
+    pub(crate) fn with_rewrite(self, rewrite: Rewrite) -> Self {
+        Self {
+            rewrite: self.is_json().then_some(rewrite),
+            ..self
+        }
+    }
+
+    /// If the whole datum travels as JSON, checks that its type keeps all of it.
+    pub(crate) fn check_exact(&self, bytes: &[u8]) -> Result<(), String> {
+        self.rewrite
+            .map_or(Ok(()), |rewrite| leaf::check_exact_datum(bytes, rewrite))
     }
 
     /// Why this program's type, or the `T` of a `Json<T>` in it, rejects a value. Fails if the type cannot read that schema.
     pub(crate) fn rejection(&self, written: &Self, bytes: &[u8]) -> Result<Option<String>, String> {
+        if self.rewrite.is_some() && written.is_json() {
+            return Ok(leaf::strictly(&mut || self.check_exact(bytes)).err());
+        }
         let ty = self.origin.as_ref().ok_or("it lacks the type")?.readable;
         let plan = self.resolve_readable(ty, written)?;
         Ok(leaf::strictly(&mut || plan.decode_with(bytes, ty.read)).err())

@@ -70,6 +70,8 @@ pub struct Schema {
     /// The type, if this program has traced it.
     origin: Option<Arc<Origin>>,
     style: Option<Arc<Style>>,
+    /// The type of a datum that travels as JSON, if this program has that type.
+    rewrite: Option<leaf::Rewrite>,
 }
 
 impl PartialEq for Schema {
@@ -187,6 +189,7 @@ impl Schema {
             is_searched: false,
             origin: None,
             style: None,
+            rewrite: None,
         }
     }
 
@@ -210,6 +213,7 @@ impl Schema {
             is_searched: self.is_searched,
             origin: self.origin.clone(),
             style: self.style.clone(),
+            rewrite: self.rewrite,
         }
     }
 

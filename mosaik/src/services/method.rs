@@ -211,10 +211,14 @@ impl Declaration {
                 "`{name}` has a `hedge`, which needs an idempotent method with one answer"
             ));
         }
+        let in_json = || {
+            format!(
+                "`{name}` has `deny_unknown_arguments`, but its request travels as JSON: remove that option, or use no \
+                 `codec` and wrap each argument that needs JSON as `mosaik::json::Json<T>`"
+            )
+        };
         if options.codec == Codec::Json && options.request_defaults.is_some() {
-            return Err(format!(
-                "`{name}` cannot deny unknown arguments inside JSON: remove `codec`, and wrap single arguments as `mosaik::json::Json<T>`"
-            ));
+            return Err(in_json());
         }
         let refused = |error: SchemaError| format!("a type of `{name}` cannot be used: {error}");
         let schema = |tracer: Tracer| {
@@ -242,7 +246,10 @@ impl Declaration {
             request_defaults: defaults
                 .map(|find| find().map(Arc::new))
                 .transpose()
-                .map_err(refused)?,
+                .map_err(|error| match error {
+                    SchemaError::NeedsJson { .. } => in_json(),
+                    error => refused(error),
+                })?,
             reads,
         })
     }
@@ -294,9 +301,12 @@ impl Declaration {
             (Place::Returns(name.into()), self.types.written),
         ] {
             let schema = tracer.schema(name, self.options.stated, self.options.codec)?;
-            draft
-                .types
-                .push((place, schema.with_origin((tracer.origin)())));
+            draft.types.push((
+                place,
+                schema
+                    .with_origin((tracer.origin)())
+                    .with_rewrite(tracer.rewrite),
+            ));
         }
         Ok(())
     }

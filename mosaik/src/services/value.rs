@@ -12,7 +12,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::proto::frame::LARGE;
 use crate::{
     declare::{self, Codec, DatumEncoder},
-    schema::{Origin, Plan, Read, ReadError, Reader, Schema, SchemaError, Source},
+    schema::{
+        Origin, Plan, Read, ReadError, Reader, Schema, SchemaError, Source,
+        leaf::{self, Rewrite},
+    },
     wire::{self, DecodeError, EncodeError},
 };
 
@@ -123,6 +126,7 @@ pub(super) struct Tracer {
     traced: fn() -> Result<Schema, SchemaError>,
     checked: fn() -> Result<(), SchemaError>,
     pub(super) origin: fn() -> Origin,
+    pub(super) rewrite: Rewrite,
 }
 
 impl Tracer {
@@ -131,6 +135,7 @@ impl Tracer {
             traced: declare::traced::<T>,
             checked: declare::checked::<T>,
             origin: Origin::of::<T>,
+            rewrite: leaf::rewrite::<T>,
         }
     }
 

@@ -150,9 +150,11 @@ impl Topic {
         })
     }
 
-    /// Lets a description find the defaults and the primary names of the type.
-    pub(crate) fn with_origin(mut self, origin: Origin) -> Self {
-        self.schema = self.schema.map(|schema| schema.with_origin(origin));
+    /// Lets a description find the defaults and the primary names of the type, and a check look inside JSON.
+    pub(crate) fn with_origin(mut self, origin: Origin, rewrite: leaf::Rewrite) -> Self {
+        self.schema = self
+            .schema
+            .map(|schema| schema.with_origin(origin).with_rewrite(rewrite));
         self
     }
 

@@ -75,7 +75,7 @@ pub enum ReadError {
     )]
     OtherHistory,
     /// The consumer's type cannot read the next datum.
-    #[error("the datum at offset {} cannot be read: {why}; update this program, or call `skip_gap`", position.offset())]
+    #[error("the datum at offset {} cannot be read: {why}; deploy a type that reads it, or give up this datum with `skip_gap`", position.offset())]
     Unreadable {
         /// The position of that datum.
         position: TopicPosition,

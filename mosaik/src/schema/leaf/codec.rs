@@ -2,14 +2,17 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{tree::Node, writer::to_text};
+use super::{
+    tree::Node,
+    writer::{Text, to_text},
+};
 use crate::{
     schema::reader::{Read, Reader, Source},
     wire,
 };
 
 /// [`rewrite`] for one type.
-pub(crate) type Rewrite = fn(&mut dyn Source<'_>) -> Result<String, String>;
+pub(crate) type Rewrite = fn(&mut dyn Source<'_>) -> Result<Text, String>;
 
 /// Reads a value through the deserializer that each declared type has already met in its trace.
 pub(crate) fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
@@ -44,14 +47,14 @@ pub(crate) fn is_err(bytes: &[u8]) -> bool {
     wire::decode::<&[u8]>(bytes).is_ok_and(|text| text.starts_with(br#"{"Err""#))
 }
 
-fn text_of(bytes: &[u8]) -> Result<&str, String> {
+pub(super) fn text_of(bytes: &[u8]) -> Result<&str, String> {
     wire::decode(bytes).map_err(|error| error.to_string())
 }
 
 /// Reads a value, and writes it again.
 pub(crate) fn rewrite<T: Serialize + DeserializeOwned>(
     source: &mut dyn Source<'_>,
-) -> Result<String, String> {
+) -> Result<Text, String> {
     match Reader::read::<T>(source) {
         Ok(value) => to_text(&value),
         Err(error) => Err(error.into_text()),
@@ -59,16 +62,23 @@ pub(crate) fn rewrite<T: Serialize + DeserializeOwned>(
 }
 
 /// Returns `text` if readers get the value that it was written from.
-pub(crate) fn verified(text: String, rewrite: Rewrite) -> Result<String, String> {
-    let again = rewrite(&mut *Node::parse(&text)?.source());
+pub(crate) fn verified(text: Text, rewrite: Rewrite) -> Result<String, String> {
+    let again = rewrite(&mut *Node::parse(&text.json)?.source());
     let again = again.map_err(|why| format!("its JSON cannot be read back: {why}"))?;
-    // Equal maps and sets may list their entries in different orders.
-    let unordered = |text: &str| Node::parse(text)?.normalized(true);
-    if text == again || unordered(&text)? == unordered(&again)? {
-        return Ok(text);
+    if !is_same(&text.json, &again.json)? {
+        return Err(
+            "its JSON is read back as another value: make `Deserialize` undo what `Serialize` does"
+                .into(),
+        );
     }
-    Err(
-        "its JSON is read back as another value: make `Deserialize` undo what `Serialize` does"
-            .into(),
-    )
+    if text.types != again.types {
+        return Err("its JSON is read back as another variant of an `untagged` enum: send the first variant that fits, or add a tag".into());
+    }
+    Ok(text.json)
+}
+
+/// Equal maps and sets may list their entries in different orders.
+pub(super) fn is_same(one: &str, other: &str) -> Result<bool, String> {
+    let unordered = |text: &str| Node::parse(text)?.normalized(true);
+    Ok(one == other || unordered(one)? == unordered(other)?)
 }

@@ -4,6 +4,7 @@
 //! each would compile that crate's parser again. Also, serde_json rounds floats, and writes a NaN as `null`.
 
 mod codec;
+mod exact;
 mod guess;
 mod source;
 mod strict;
@@ -11,6 +12,7 @@ mod tree;
 mod writer;
 
 pub(crate) use codec::{Rewrite, is_err, read, read_datum, read_datum_with, rewrite, verified};
+pub(crate) use exact::{check_exact, check_exact_datum};
 pub(crate) use guess::{guess, guessed};
 pub(crate) use strict::{is_strict, strictly};
 pub(crate) use tree::{Node, PARSED, WRAPPED};

@@ -9,7 +9,7 @@ thread_local! {
     static IS_STRICT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// While `decode` runs, a `Json<T>` takes only a text that `T` accepts.
+/// While `decode` runs, a leaf takes only a text that its type keeps exactly.
 pub(crate) fn strictly(decode: &mut dyn FnMut() -> Result<(), String>) -> Result<(), String> {
     let before = IS_STRICT.replace(true);
     let decoded = rt::caught(decode);

@@ -3,7 +3,11 @@
 //! Each datum compiles its `Serialize` for this serializer, so the generic methods only erase their argument. A second
 //! mode of `wire`'s encoder would add a branch to each field of each postcard datum.
 
-use std::{any::type_name, mem};
+use std::{
+    any::type_name,
+    hash::{DefaultHasher, Hasher as _},
+    mem,
+};
 
 use serde::{
     Serialize, Serializer,
@@ -18,11 +22,28 @@ use crate::{compact::Order as _, wire::Unwritable};
 
 type Written = Result<(), Unwritable>;
 
+/// A written value.
+pub(crate) struct Text {
+    pub(super) json: String,
+    /// A digest of the types of its scalars and structs, in any order. It tells most `untagged` variants apart.
+    pub(super) types: u64,
+}
+
+impl Text {
+    pub(crate) fn sorted(self) -> Result<Self, String> {
+        let json = tree::Node::parse(&self.json)?.sorted()?;
+        Ok(Self { json, ..self })
+    }
+}
+
 /// Writes a value. An error names the innermost field that has failed.
-pub(crate) fn to_text(value: &dyn ToJson) -> Result<String, String> {
+pub(crate) fn to_text(value: &dyn ToJson) -> Result<Text, String> {
     let mut writer = Writer::default();
     match (value.write_json(&mut writer), writer.failed_field) {
-        (Ok(()), _) => String::from_utf8(writer.out).map_err(|error| error.to_string()),
+        (Ok(()), _) => Ok(Text {
+            json: String::from_utf8(writer.out).map_err(|error| error.to_string())?,
+            types: writer.types,
+        }),
         (Err(error), None) => Err(error.to_string()),
         (Err(error), Some(field)) => Err(format!("in the field `{field}`, {error}")),
     }
@@ -47,10 +68,18 @@ pub(crate) struct Writer {
     /// Whether the next string is JSON already.
     is_verbatim: bool,
     failed_field: Option<&'static str>,
+    types: u64,
 }
 
 impl Writer {
+    fn note_type(&mut self, name: &str) {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(name.as_bytes());
+        self.types = self.types.wrapping_add(hasher.finish());
+    }
+
     fn scalar<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
+        self.note_type(type_name::<T>());
         serde_json::to_writer(&mut self.out, value)
             .map_err(|error| Unwritable::new(error.to_string()))
     }
@@ -134,6 +163,7 @@ impl Writer {
     }
 
     fn newtype(&mut self, name: &str, value: &dyn ToJson) -> Written {
+        self.note_type(name);
         self.is_verbatim = name == WRAPPED;
         value.write_json(self)
     }
@@ -235,7 +265,8 @@ impl Serializer for &mut Writer {
         self.scalar(&())
     }
 
-    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Written {
+    fn serialize_unit_variant(self, name: &'static str, _: u32, variant: &'static str) -> Written {
+        self.note_type(name);
         self.scalar(variant)
     }
 
@@ -284,6 +315,7 @@ impl Serializer for &mut Writer {
     }
 
     fn serialize_struct(self, name: &'static str, _: usize) -> Result<Self, Unwritable> {
+        self.note_type(name);
         self.is_verbatim = matches!(name, RAW_VALUE | RAW_NUMBER);
         match self.is_verbatim {
             true => self.begin("", ""),

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     declare::{self, DatumEncoder, Declaration, Declared},
-    schema::Origin,
+    schema::{Origin, leaf},
     streams::{
         consumer::{desk::Desk, receive_queue::ReceiveQueue},
         driver,
@@ -118,7 +118,7 @@ fn declared<T: Declared>() -> Result<Topic, String> {
     let decl = T::declaration();
     declare::register_instance(Declaration::Topic(decl.clone()))
         .map_err(|error| error.to_string())?;
-    Ok(Topic::of_decl::<T>(&decl)?.with_origin(Origin::of::<T>()))
+    Ok(Topic::of_decl::<T>(&decl)?.with_origin(Origin::of::<T>(), leaf::rewrite::<T>))
 }
 
 /// Options of a producer.
@@ -151,7 +151,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
         let written = self.topic.and_then(|topic| {
             let writing =
                 DatumEncoder::of::<T>(topic.schema.as_ref()).map_err(|error| error.to_string())?;
-            let topic = topic.with_origin(Origin::of::<T>());
+            let topic = topic.with_origin(Origin::of::<T>(), leaf::rewrite::<T>);
             Ok((writing.with_key(topic.options.key.clone()), topic))
         });
         let node = &self.streams.node;

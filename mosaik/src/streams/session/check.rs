@@ -114,6 +114,9 @@ impl Judge {
         let mut link = Link::<Judged, Vec<Bytes>>::resume(link.into_halves(), MAX_FRAME);
         let payloads = within(TRANSFER, link.rx.answer()).await?;
         let verdict = Verdict::of(&payloads, self.topic.options.key.as_ref(), &|bytes| {
+            if let Some(schema) = &self.topic.schema {
+                schema.check_exact(bytes)?;
+            }
             (self.decode)(bytes, self.topic.is_json())
         });
         within(TRANSFER, link.tx.reply(&(self.consumed, verdict))).await

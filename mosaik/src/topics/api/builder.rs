@@ -125,12 +125,9 @@ impl<T: DurableTopic> TopicBuilder<T> {
     pub fn join(self) -> TopicMember {
         let (mut builder, codec) = self.group();
         builder.options.datum.0 = Some(draft::<T>);
-        TopicMember(hosting::join(
-            builder,
-            self.limits,
-            self.queues,
-            Checker::of::<T>(codec),
-        ))
+        let note = codec.note();
+        let group = hosting::join(builder, self.limits, self.queues, Checker::of::<T>(codec));
+        TopicMember { group, note }
     }
 
     /// Creates a producer. Clone it to share its batches.
@@ -278,36 +275,41 @@ fn connect(builder: GroupBuilder<Log>) -> Access {
 
 /// This node's part in storing a topic. Dropping the handle changes nothing.
 #[derive(Clone, Debug)]
-pub struct TopicMember(Group<()>);
+pub struct TopicMember {
+    group: Group<()>,
+    note: Option<&'static str>,
+}
 
 impl TopicMember {
     /// Builds conditions that wait for a state of the topic's group.
     pub fn when(&self) -> When {
-        self.0.when()
+        self.group.when()
     }
 
     /// Whether the topic's group can apply commands, as far as this node knows.
     pub fn is_online(&self) -> bool {
-        self.0.is_online()
+        self.group.is_online()
     }
 
     /// The current leader, as far as this node knows.
     pub fn leader(&self) -> Option<PeerId> {
-        self.0.leader()
+        self.group.leader()
     }
 
     /// Whether this node is the leader.
     pub fn is_leader(&self) -> bool {
-        self.0.is_leader()
+        self.group.is_leader()
     }
 
     /// The voters and learners.
     pub fn members(&self) -> Vec<Member> {
-        self.0.members()
+        self.group.members()
     }
 
     /// Describes the topic's group and, if it is not online, what it is waiting for.
     pub fn explain(&self) -> GroupExplanation {
-        self.0.explain()
+        let mut explanation = self.group.explain();
+        explanation.note = self.note;
+        explanation
     }
 }

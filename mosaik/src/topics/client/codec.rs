@@ -15,6 +15,11 @@ use crate::{
     wire,
 };
 
+const OTHER_CODEC: &str =
+    "a topic cannot change between postcard and JSON, so the changed type needs a new name";
+const UNTYPED: &str =
+    "the type has changed, and only a program with the new type can send its first datum";
+
 type Resolve = fn(&Schema, &Schema) -> Result<Plan, String>;
 
 /// The default belongs to a refused handle.
@@ -102,6 +107,11 @@ impl Codec {
         }
     }
 
+    /// See [`Schema::check_exact`].
+    pub(crate) fn check_exact(&self, payload: &[u8]) -> Result<(), String> {
+        self.encoder.check_exact(payload)
+    }
+
     pub(crate) fn key(&self) -> Option<&KeyOf> {
         self.encoder.key_of()
     }
@@ -112,8 +122,12 @@ impl Codec {
 
     /// Adds the codec to the explanation of the topic's group.
     pub(crate) fn explain(&self, mut group: GroupExplanation) -> GroupExplanation {
-        group.note = self.encoder.is_json().then_some(leaf::EXPLAINED);
+        group.note = self.note();
         group
+    }
+
+    pub(crate) fn note(&self) -> Option<&'static str> {
+        self.encoder.is_json().then_some(leaf::EXPLAINED)
     }
 
     pub(crate) fn knows(&self, layout: u64) -> bool {
@@ -142,11 +156,23 @@ impl Codec {
         if written.schema == self.layout.schema {
             return Ok(None);
         }
-        let (own, resolve) = self.own.as_ref().ok_or("this handle has no type")?;
         let written = written.decode()?;
+        let is_json = written.schema.is_json();
+        let has_other_codec = self
+            .layout
+            .decode()
+            .is_ok_and(|own| own.schema.is_json() != is_json);
+        let (own, resolve) = self.own.as_ref().ok_or(if has_other_codec {
+            OTHER_CODEC
+        } else {
+            UNTYPED
+        })?;
         let plan = resolve(&own.schema, &written.schema).or_else(|why| {
             let rest = Transcoder::without_changed_variants(written, own);
-            resolve(&own.schema, &rest.schema).map_err(|_| why)
+            resolve(&own.schema, &rest.schema).map_err(|_| match has_other_codec {
+                true => format!("{why}; {OTHER_CODEC}"),
+                false => why,
+            })
         })?;
         Ok(Some(Arc::new(plan)))
     }

@@ -31,7 +31,10 @@ impl Checker {
         // During a deployment, another member may read this layout.
         let codec = self.codec.reading(layout).map_err(Failure::Unavailable)?;
         let id = layout.id();
-        let decode = |payload: &[u8]| (self.decode)(&codec, id, payload);
+        let decode = |payload: &[u8]| {
+            codec.check_exact(payload)?;
+            (self.decode)(&codec, id, payload)
+        };
         Ok(Verdict::of(payloads, codec.key(), &decode))
     }
 }
