@@ -55,16 +55,23 @@ impl Schema {
         }
     }
 
-    /// If the whole datum travels as JSON, checks that its type keeps all of it.
-    pub(crate) fn check_exact(&self, bytes: &[u8]) -> Result<(), String> {
-        self.rewrite
-            .map_or(Ok(()), |rewrite| leaf::check_exact_datum(bytes, rewrite))
+    /// If the whole datum travels as JSON, checks that its type keeps all of it. `decode` reads `bytes` as that type.
+    pub(crate) fn check_exact(
+        &self,
+        bytes: &[u8],
+        decode: &mut dyn FnMut() -> Result<(), String>,
+    ) -> Result<(), String> {
+        match self.rewrite {
+            Some(rewrite) => leaf::check_exact_datum(bytes, rewrite),
+            None if self.is_json() => leaf::warily(decode),
+            None => Ok(()),
+        }
     }
 
     /// Why this program's type, or the `T` of a `Json<T>` in it, rejects a value. Fails if the type cannot read that schema.
     pub(crate) fn rejection(&self, written: &Self, bytes: &[u8]) -> Result<Option<String>, String> {
-        if self.rewrite.is_some() && written.is_json() {
-            return Ok(leaf::strictly(&mut || self.check_exact(bytes)).err());
+        if let Some(rewrite) = self.rewrite.filter(|_| written.is_json()) {
+            return Ok(leaf::strictly(&mut || leaf::check_exact_datum(bytes, rewrite)).err());
         }
         let ty = self.origin.as_ref().ok_or("it lacks the type")?.readable;
         let plan = self.resolve_readable(ty, written)?;

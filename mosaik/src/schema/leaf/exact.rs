@@ -84,19 +84,13 @@ impl Check<'_> {
                     let found = keys.binary_search_by_key(&&**key, |(key, _)| *key).ok();
                     let kept = found.map(|at| &kept_entries[keys[at].1].1);
                     if kept.is_none() && self.is_ignored(&path, value) {
-                        return Err(format!(
-                            "`{}` is unknown: correct its name, or leave it out",
-                            path.trim_start_matches('.')
-                        ));
+                        return Err(unknown(path.trim_start_matches('.')));
                     }
                     self.value(&path, value, kept)?;
                 }
             }
             _ if self.is_rounded(path, given, kept) => {
-                return Err(format!(
-                    "the number {:.60} would be rounded: write it as a string if its type takes one, or give fewer digits",
-                    given.text
-                ));
+                return Err(rounded(given.text));
             }
             _ => {}
         }
@@ -130,12 +124,24 @@ impl Check<'_> {
             None => {
                 let is_integer =
                     given.text.parse::<u64>().is_ok() || given.text.parse::<i64>().is_ok();
-                matches!(given.content, Content::Word)
-                    && !is_integer
-                    && !is_float(given.text, &wanted)
+                matches!(given.content, Content::Word) && !is_integer && !fits_float(given.text)
             }
         }
     }
+}
+
+pub(super) fn unknown(field: &str) -> String {
+    format!("`{field}` is unknown: correct its name, or leave it out")
+}
+
+pub(super) fn rounded(number: &str) -> String {
+    format!(
+        "the number {number:.60} would be rounded: write it as a string if its type takes one, or give fewer digits"
+    )
+}
+
+pub(super) fn fits_float(number: &str) -> bool {
+    normal_form(number).is_some_and(|wanted| is_float(number, &wanted))
 }
 
 /// Whether `wanted` is a usual way to print the `f64` in `text`.

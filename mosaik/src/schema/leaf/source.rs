@@ -4,7 +4,11 @@ use std::{borrow::Cow, slice, str::FromStr};
 
 use serde::de::Error as _;
 
-use super::tree::{self, Content, MAX_DEPTH, Node, RAW_NUMBER, RAW_VALUE, WRAPPED};
+use super::{
+    exact,
+    strict::is_wary,
+    tree::{self, Content, MAX_DEPTH, Node, RAW_NUMBER, RAW_VALUE, WRAPPED},
+};
 use crate::schema::reader::{
     Container, Empty, Form, Identifier, Layout, Mark, Member, ReadError, RustType, Source,
 };
@@ -20,6 +24,7 @@ impl Node<'_> {
         Box::new(Walk {
             at: At::Value(self),
             open: Vec::new(),
+            field: "",
         })
     }
 }
@@ -28,6 +33,8 @@ struct Walk<'de> {
     at: At<'de>,
     /// The unread members of the containers around the current position, outermost first.
     open: Vec<Unread<'de>>,
+    /// The name of the last field that was read.
+    field: &'de str,
 }
 
 #[derive(Clone, Copy)]
@@ -111,6 +118,9 @@ impl<'de> Walk<'de> {
 
     fn float<T: FromStr + Copy + Into<f64>>(&self, wanted: &str) -> Result<T, ReadError> {
         let float: T = self.word(wanted)?;
+        if is_wary() && !exact::fits_float(self.text()) {
+            return Err(ReadError::custom(exact::rounded(self.text())));
+        }
         match f64::is_finite(float.into()) {
             true => Ok(float),
             false => Err(self.misfit(wanted)),
@@ -171,6 +181,9 @@ impl<'de> Source<'de> for Walk<'de> {
     }
 
     fn read_empty(&mut self, empty: Empty, rust_name: &'static str) -> Result<(), ReadError> {
+        if matches!(empty, Empty::Ignored) && is_wary() {
+            return Err(ReadError::custom(exact::unknown(self.field)));
+        }
         match matches!(empty, Empty::Ignored) || self.is_null() {
             true => Ok(()),
             false => Err(self.misfit(rust_name)),
@@ -260,7 +273,9 @@ impl<'de> Source<'de> for Walk<'de> {
     }
 
     fn field(&mut self) -> Result<Option<&str>, ReadError> {
-        Ok(self.next_key())
+        let key = self.next_key();
+        self.field = key.unwrap_or_default();
+        Ok(key)
     }
 
     fn variant(&mut self) -> Result<Identifier<'_>, ReadError> {

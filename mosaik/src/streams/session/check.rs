@@ -114,10 +114,11 @@ impl Judge {
         let mut link = Link::<Judged, Vec<Bytes>>::resume(link.into_halves(), MAX_FRAME);
         let payloads = within(TRANSFER, link.rx.answer()).await?;
         let verdict = Verdict::of(&payloads, self.topic.options.key.as_ref(), &|bytes| {
+            let decode = || (self.decode)(bytes, self.topic.is_json());
             if let Some(schema) = &self.topic.schema {
-                schema.check_exact(bytes)?;
+                schema.check_exact(bytes, &mut || decode().map(drop))?;
             }
-            (self.decode)(bytes, self.topic.is_json())
+            decode()
         });
         within(TRANSFER, link.tx.reply(&(self.consumed, verdict))).await
     }
