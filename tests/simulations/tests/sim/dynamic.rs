@@ -320,3 +320,114 @@ fn wrappers_are_checked_and_defaults_fresh() {
         assert_eq!(ok(answers.recv()).await.unwrap().value, now);
     });
 }
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Levy {
+    Flat {
+        #[serde(alias = "percent")]
+        rate: f64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        cap: Option<u8>,
+    },
+}
+
+#[mosaik::stream(name = "tolls", retain = "1h", founders = 1, join = tag("probes"))]
+#[derive(Clone)]
+struct Toll {
+    price: Value,
+    levy: Option<Levy>,
+}
+
+#[mosaik::stream(name = "live tolls")]
+struct LiveToll(Toll);
+
+#[mosaik::replicated(name = "toll files", founders = 1)]
+struct TollFiles {
+    tolls: Map<u8, Json<Toll>>,
+}
+
+struct TollDesk;
+
+#[mosaik::service(name = "toll desk")]
+impl TollDesk {
+    #[call]
+    async fn pay(&self, price: Value, levy: Option<Levy>) -> Toll {
+        Toll { price, levy }
+    }
+
+    #[call]
+    async fn echo(&self, body: Json<Value>) -> Json<Value> {
+        body
+    }
+}
+
+#[test]
+fn json_arrives_exactly_or_is_refused() {
+    simulate(1, 2, async |fleet| {
+        let node = fleet.nodes[0].clone();
+        let _live = LiveToll::consumer_builder(&node).build();
+        let _named = node.streams().topic::<(Toll,)>("named tolls").consume();
+        let starting = async move {
+            (
+                Toll::topic_builder(&node).join(),
+                TollFiles::writer(&node),
+                TollDesk.serve(&node),
+            )
+        };
+        let (topic, files, _desk) = fleet.hosts[0].run(starting).await.unwrap();
+        within(topic.when().online()).await;
+        within(files.when().online()).await;
+        let client = Client::new(&fleet.nodes[1]);
+        let durable = found(|| client.durable_publisher("tolls")).await;
+        let volatile = found(|| client.publisher("live tolls")).await;
+        let named = found(|| client.publisher("named tolls")).await;
+        let store = found(|| client.store("toll files")).await;
+        let method = found(|| client.method("toll desk", "pay", None)).await;
+        let buffered = r#"{"price":1,"levy":{"type":"Flat","rate":1,"capp":1}}"#;
+        for (text, refusal) in [
+            (r#"{"price":[0.1,1.50,1e3,0.10000000000000001]}"#, None),
+            (
+                r#"{"price":1,"levy":{"type":"Flat","percent":0.1,"cap":null}}"#,
+                None,
+            ),
+            (r#"{"price":100000000000000000001}"#, Some("as a string")),
+            (r#"{"price":[1234567890.123456789012]}"#, Some("rounded")),
+            (
+                r#"{"price":1,"levy":{"type":"Flat","percent":1e-999}}"#,
+                Some("rounded"),
+            ),
+            (r#"{"price":1,"levi":null}"#, Some("`levi` is unknown")),
+            (buffered, Some("`levy.capp` is unknown")),
+        ] {
+            let item = ["1", text].map(Input::json);
+            let mut errors = vec![
+                within(durable.send(&item[1])).await.err(),
+                within(volatile.send(&item[1])).await.err(),
+                within(store.put(None, &item)).await.err(),
+                within(method.call(&item[1..], Metadata::new())).await.err(),
+            ];
+            // This consumer cannot write its type, and so cannot see into serde's buffer.
+            if text != buffered {
+                errors.push(
+                    within(named.send(&Input::json(format!("[{text}]"))))
+                        .await
+                        .err(),
+                );
+            }
+            for error in errors {
+                match refusal {
+                    Some(words) => {
+                        assert!(error.expect(text).to_string().contains(words), "{text}")
+                    }
+                    None => assert!(error.is_none(), "{text}: {error:?}"),
+                }
+            }
+        }
+        let broken = ["1", r#"{"broken"#].map(Input::word);
+        fails(ErrorKind::Invalid, store.put(None, &broken)).await;
+        let echo = found(|| client.method("toll desk", "echo", None)).await;
+        let mut answers = ok(echo.call(&[json!({ "body": 1 }).into()], Metadata::new())).await;
+        assert_eq!(ok(answers.recv()).await.unwrap().value, 1);
+    });
+}

@@ -43,6 +43,9 @@ datums! {
     #[serde(tag = "type")]
     struct Labelled { size: u8 }
     enum Plain { Unit, One(char), Two(u8, ()), Named { size: Option<i8> } }
+    #[serde(untagged)]
+    enum Width { Small(u32), Big(u64) }
+    struct Two<T> { left: Option<T>, right: Option<T> }
     struct Spot { x: u8 }
     struct Flat { x: u8, #[serde(flatten)] rest: BTreeMap<String, Value> }
     struct Held<T> { body: T, end: u8 }
@@ -142,6 +145,8 @@ fn ambiguous_values_are_refused() {
     check(nested(128), "deeper than 127");
     check(BTreeMap::from([((1, 2), 3)]), "a key");
     check(Forgetful { size: 1 }, "another value");
+    check(Width::Big(5), "another variant");
+    assert!(Json::new(&[Width::Small(5), Width::Big(u64::MAX)]).is_ok());
 }
 
 #[test]
@@ -300,10 +305,11 @@ fn durable_json_is_keyed_and_checked() {
         };
         let node = fleet.nodes[0].clone();
         let joining = async move { Hook::topic_builder(&node).join() };
-        let _member = fleet.hosts[0].run(joining).await.unwrap();
+        let member = fleet.hosts[0].run(joining).await.unwrap();
         let producer = Hook::producer(&fleet.nodes[1]);
         within(producer.send(hook(1))).await.unwrap();
         says(producer.explain(), "travel as JSON");
+        says(member.explain(), "travel as JSON");
         let client = Client::new(&fleet.nodes[1]);
         let publisher = within(client.durable_publisher("json hooks"))
             .await
@@ -365,7 +371,10 @@ fn requests_and_answers_fall_back() {
                 .client_builder("json strict")
                 .call(method)
                 .build();
-            says(client.explain().cause().unwrap(), "mosaik::json::Json<");
+            says(
+                client.explain().cause().unwrap(),
+                "`deny_unknown_arguments`",
+            );
         }
     });
 }
@@ -427,4 +436,7 @@ fn diff_lists_leaves_and_objects() {
     let turned = diff::<Held<String>, Held<Json<Spot>>>();
     says(&turned, "does not fit: `Held.body`");
     assert!(turned.accepting("Held.body").fits());
+    let rest = diff::<Two<String>, Two<Json<Spot>>>().accepting("Two.left");
+    assert!(!rest.fits());
+    assert!(rest.accepting("Two.right").fits());
 }
