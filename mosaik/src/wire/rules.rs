@@ -532,7 +532,7 @@ mod tests {
     #[test]
     fn only_registered_types_are_read_back() {
         let mut rules = Rules::default();
-        rules.add_read_back(1, |_, _| Ok(()));
+        rules.add_read_back(1, |_, _, _| Ok(()));
         assert!(rules.reads_back_type(1));
         assert!(!rules.reads_back_type(2));
     }
