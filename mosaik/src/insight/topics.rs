@@ -45,10 +45,12 @@ pub(super) fn judge(
             continue;
         };
         of_files(&subject, &topic.files, &mut found);
+        let refused = std::mem::take(&mut topic.refused_queues);
         if group.role != Role::Leader {
             continue;
         }
         of_topic(&subject, topic, entries, &mut found);
+        found.extend(refused.iter().map(|name| of_refused_queue(&subject, name)));
         let slowest = topic
             .readers
             .first()
@@ -369,6 +371,17 @@ fn of_stall(subject: &Subject, reader: &TopicReader, stall: Stall) -> Option<Pro
     };
     let problem = subject.fault(Code::ReaderStalled, format!("{reader} {stall}"), &remedy);
     Some(problem.raising(Alert::ReaderStalled))
+}
+
+fn of_refused_queue(subject: &Subject, name: &str) -> Problem {
+    let forget = suggest("topic forget --share=NAME {}", &[subject.topic()]);
+    let cause = format!(
+        "the declared queue `{name}` does not exist, because the topic has too many shares"
+    );
+    let remedy = format!("remove another share with {forget}");
+    subject
+        .fault(Code::NoWorker, cause, &remedy)
+        .raising(Alert::ShareStuck)
 }
 
 fn of_letters(subject: &Subject, share: &TopicReader) -> Option<Problem> {

@@ -90,6 +90,15 @@ pub(crate) fn unix_millis() -> u64 {
         })
 }
 
+/// Whether a simulated host stands in for version 0.1.3, which takes no questions about panics, and no reports of workers.
+pub(crate) fn plays_earlier_version() -> bool {
+    #[cfg(any(test, feature = "sim"))]
+    if let Some(machine) = Machine::current() {
+        return machine.replicas().plays_earlier_version();
+    }
+    false
+}
+
 pub(crate) async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }

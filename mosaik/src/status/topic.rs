@@ -50,6 +50,9 @@ pub struct TopicStatus {
     pub readers: Vec<TopicReader>,
     /// This member's files.
     pub files: TopicFiles,
+    /// The declared queues for which the topic has no room, until `insight` has made problems of them.
+    #[serde(skip)]
+    pub(crate) refused_queues: Vec<String>,
 }
 
 /// A named consumer or a share of a durable topic.

@@ -50,6 +50,8 @@ pub(crate) enum Request {
     Heartbeat(Heartbeat),
     /// Makes dead letters of a share's unreadable jobs: those with these offsets, or all. Returns `Result<u64, String>`.
     Bury(String, Option<Vec<u64>>),
+    /// Returns whether the member's program declares this queue.
+    Declares(String),
 }
 
 /// Tells the leader that a named consumer runs.

@@ -17,6 +17,7 @@ use super::access::{Access, Host};
 use crate::{
     groups::layer::Reporter,
     id::PeerId,
+    metrics,
     rt::{self, Backoff, Instant, lock},
     status::{Channel, Consumer, LayerStatus, Missing, Obstacle},
     streams::{Job, Outcome, Shift, StoredTries, Streams, Terms, Worker},
@@ -155,11 +156,12 @@ impl Bench {
     }
 
     fn count(&self, answer: &Answer) {
+        let jobs = answer.jobs.len() as u64;
+        let bytes = answer.payload_bytes();
+        metrics::received(jobs, bytes);
         let mut served = lock(&self.served);
-        for (job, _) in &answer.jobs {
-            served.jobs += 1;
-            served.bytes += job.payload.len() as u64;
-        }
+        served.jobs += jobs;
+        served.bytes += bytes as u64;
     }
 
     fn wake(&self) {

@@ -1,5 +1,6 @@
 //! Brings the program's limits and queues into the state, and advances the age clock.
 
+use futures::future::try_join;
 use tracing::warn;
 
 use crate::{
@@ -9,7 +10,7 @@ use crate::{
         client::access::insist,
         member::keeper::Keeper,
         state::{
-            consumer::{Claim, DEFAULT_TRIES, IfNew, Role},
+            consumer::{Claim, DEFAULT_TRIES, IfNew, MAX_SHARES, Role},
             limits::Limits,
             log::Log,
             upkeep::Upkeep,
@@ -22,10 +23,19 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Caller, program: Limits) -> anyh
         .until(|log| (!log.is_blank()).then_some(log.declared))
         .await;
     // A new topic takes no datum before it has limits, so its queues miss no job.
-    create_queues(keeper, lead).await?;
+    let refused = create_queues(keeper, lead, &keeper.queue_options.names).await?;
     if declared.is_none_or(|it| it.raised(it, program) != it) {
         insist(lead, &Upkeep::Declare(program)).await?;
     }
+    try_join(
+        keep_ticking(keeper, lead),
+        await_room(keeper, lead, refused),
+    )
+    .await
+    .map(drop)
+}
+
+async fn keep_ticking(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
     loop {
         let ticking = |log: &Log| log.needs_ticks().then_some(log.limits);
         let limits = keeper.until(ticking).await;
@@ -38,8 +48,29 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Caller, program: Limits) -> anyh
     }
 }
 
-async fn create_queues(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
-    for name in &keeper.queue_options.names {
+/// Creates the refused queues once an operator has removed others.
+async fn await_room(
+    keeper: &Keeper,
+    lead: &Caller,
+    mut refused: Vec<String>,
+) -> anyhow::Result<()> {
+    while !refused.is_empty() {
+        keeper
+            .until(|log| (log.shares.len() < MAX_SHARES).then_some(()))
+            .await;
+        refused = create_queues(keeper, lead, &refused).await?;
+    }
+    Ok(())
+}
+
+/// Returns the names for which the topic has no room.
+async fn create_queues(
+    keeper: &Keeper,
+    lead: &Caller,
+    names: &[String],
+) -> anyhow::Result<Vec<String>> {
+    let mut refused = Vec::new();
+    for name in names {
         if keeper.look(|log| log.shares.contains_key(name)).await {
             continue;
         }
@@ -58,7 +89,8 @@ async fn create_queues(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
                 why,
                 "a declared queue cannot be created"
             );
+            refused.push(name.clone());
         }
     }
-    Ok(())
+    Ok(refused)
 }

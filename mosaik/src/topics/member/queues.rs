@@ -13,12 +13,13 @@ use super::payloads::{Jobs, Payloads};
 use crate::{
     compact::VecMap,
     groups::Group,
+    metrics,
     rt::{self, Instant, lock},
     topics::{
         client::access::Access,
         message::Failure,
         proto::{
-            dispatcher::{Dispatcher, MAX_BURIALS, QueueReport},
+            dispatcher::{Dispatcher, MAX_BURIALS, QueueReport, RELAY},
             exchange::{Answer, BELL_POLL, Report, Turn},
         },
         state::{
@@ -74,6 +75,9 @@ impl Queues {
     }
 
     pub(super) fn turn(&self, share: &str) -> Result<Turn, Failure> {
+        if rt::plays_earlier_version() {
+            return Err(Failure::unavailable(Failure::UNKNOWN_REQUEST));
+        }
         self.get(share).map(|queue| queue.turn).ok_or_else(not_led)
     }
 
@@ -218,11 +222,19 @@ impl Queue {
         })?
     }
 
-    async fn answer(&self, report: Report) -> Result<Option<Answer>, Failure> {
+    async fn answer(&self, mut report: Report) -> Result<Option<Answer>, Failure> {
         let Report { worker, stamp, .. } = report;
+        if worker == RELAY {
+            return Err(Failure::unavailable("the worker's id is reserved"));
+        }
+        report.confine(self.group.local(|log| log.end.offset).ok_or_else(not_led)?);
         let batch = self.look(|share| self.change(|dispatcher| dispatcher.receive(share, report)));
         self.stored(batch.ok_or_else(not_led)?).await;
-        Ok(self.deliver(worker, stamp).await)
+        let answer = self.deliver(worker, stamp).await;
+        if let Some(answer) = &answer {
+            metrics::sent(answer.jobs.len() as u64, answer.payload_bytes());
+        }
+        Ok(answer)
     }
 
     /// Reads the payloads of a worker's unsent jobs, and makes the answer.

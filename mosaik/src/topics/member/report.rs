@@ -9,6 +9,7 @@ use crate::{
         proto::dispatcher::{MAX_JOBS, QueueReport},
         state::{
             append::{Declined, check_pace},
+            consumer::MAX_SHARES,
             log::Log,
         },
     },
@@ -75,8 +76,18 @@ fn describe(log: &Log, keeper: &Keeper) -> TopicStatus {
         },
         consumers: log.consumers.len() as u64,
         readers: readers(log, keeper),
+        refused_queues: refused_queues(log, keeper),
         ..TopicStatus::default()
     }
+}
+
+fn refused_queues(log: &Log, keeper: &Keeper) -> Vec<String> {
+    let names = keeper.queue_options.names.iter();
+    let is_full = log.shares.len() >= MAX_SHARES;
+    names
+        .filter(|name| is_full && !log.shares.contains_key(*name))
+        .cloned()
+        .collect()
 }
 
 /// The open blocks and the segments, the latest first. Each comes as its last offset, and the bytes from its start to the topic's end.

@@ -120,6 +120,7 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
             encode(keeper.queues.bell(&share, turn, worker).await)
         }
         Request::Bury(share, offsets) => encode(Box::pin(bury(keeper, &share, offsets)).await),
+        Request::Declares(share) => encode(Ok(keeper.queue_options.names.contains(&share))),
         Request::Holdings => encode(Ok(&*keeper.holdings.borrow())),
     }
 }

@@ -121,9 +121,11 @@ impl Operator {
     /// Removes a share with its open jobs and dead letters.
     ///
     /// # Errors
-    /// Fails if the topic has no such share.
+    /// Fails if the topic has no such share, or a running member declares it in `queues`.
     pub async fn forget_share(&self, topic: &str, name: &str) -> Result<(), OperatorError> {
-        self.change(topic, Order::ForgetShare(name.into())).await
+        let topic = self.open(topic);
+        topic.check_undeclared(name).await?;
+        topic.order(Order::ForgetShare(name.into())).await.map(drop)
     }
 
     /// Returns the position of the last datum before a place.

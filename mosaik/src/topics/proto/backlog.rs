@@ -182,6 +182,15 @@ impl Backlog {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn entry_bytes(&self) -> usize {
+        self.jobs.len() * size_of::<(u64, Job)>()
+            + self.lanes.len() * size_of::<(Lane, u64)>()
+            + self.holds.len() * size_of::<(Lane, Hold)>()
+            + self.pool.len() * size_of::<u64>()
+            + self.timers.len() * size_of::<(Millis, u64)>()
+    }
+
     fn leave(&mut self, lane: Lane, place: Place, now: Millis) {
         if place == Place::Held
             && let Some(hold) = self.holds.get_mut(&lane)

@@ -24,7 +24,7 @@ use crate::{
     wire,
 };
 
-/// The most jobs that a leader knows of one queue. Each takes about 120 bytes.
+/// The most jobs that a leader knows of one queue.
 pub(crate) const MAX_JOBS: usize = 120_000;
 /// The worker that stands for all workers of mosaik 0.1.3. It has no lease, and is not registered.
 pub(crate) const RELAY: u64 = 0;
@@ -81,8 +81,10 @@ pub(crate) struct Dispatcher {
     seats: VecMap<u64, Seat>,
     /// The stored due times of the jobs that are not known yet.
     dues: BTreeMap<u64, Millis>,
-    /// The jobs that no present worker can read, each with the start of that state.
-    unreadable: BTreeMap<u64, Millis>,
+    /// The jobs that no present worker can read.
+    unreadable: BTreeSet<u64>,
+    /// The time that counts towards each job's burial. It stands still without workers, and while a new worker tries the job.
+    unreadable_for: BTreeMap<u64, Millis>,
     bury_unreadable_after: Option<Millis>,
     /// The suspects that wait for the end of a trial.
     suspects: BTreeSet<u64>,
@@ -291,6 +293,7 @@ impl Dispatcher {
             }
             End::Returned | End::Unreadable | End::DoneLate => return,
         }
+        self.unreadable_for.remove(&offset);
         self.last_progress = self.now;
     }
 
@@ -395,7 +398,7 @@ impl Dispatcher {
         if !was_present && seat.is_present() {
             self.backlog
                 .pool
-                .extend(std::mem::take(&mut self.unreadable).keys());
+                .extend(std::mem::take(&mut self.unreadable));
         }
         if !seat.is_open() {
             self.take_unsent(id);
@@ -557,7 +560,7 @@ impl Dispatcher {
             None => self.choose(offset, &job, is_suspect, has_sound_worker),
         };
         let Some(id) = id else {
-            self.unreadable.entry(offset).or_insert(now);
+            self.unreadable.insert(offset);
             return;
         };
         let must_wait = is_suspect && self.has_trial();
@@ -645,7 +648,7 @@ impl Dispatcher {
     }
 
     pub(crate) fn unreadable(&self) -> Vec<u64> {
-        self.unreadable.keys().copied().collect()
+        self.unreadable.iter().copied().collect()
     }
 
     /// Whether a job is known, and no worker can have it.
@@ -726,6 +729,7 @@ impl Dispatcher {
     fn forget(&mut self, offset: u64) {
         self.backlog.remove(offset, self.now);
         self.unreadable.remove(&offset);
+        self.unreadable_for.remove(&offset);
         self.done_late.remove(&offset);
         for seat in self.seats.values_mut() {
             seat.failed.remove(&offset);
@@ -823,11 +827,15 @@ impl Dispatcher {
         if self.is_paused || !self.seats.values().any(Seat::is_present) {
             return;
         }
-        let overdue = self
-            .unreadable
-            .iter()
-            .filter(|(_, since)| self.now - **since >= limit);
-        for offset in Vec::from_iter(overdue.map(|(offset, _)| *offset).take(MAX_BURIALS)) {
+        let passed = (self.now - self.last_sweep).min(PAUSED);
+        let mut overdue = Vec::new();
+        for offset in &self.unreadable {
+            let time = self.unreadable_for.entry(*offset);
+            if *time.and_modify(|time| *time += passed).or_default() >= limit {
+                overdue.push(*offset);
+            }
+        }
+        for offset in overdue.into_iter().take(MAX_BURIALS) {
             self.bury(offset, &AbandonReason::Unreadable.to_string());
         }
     }
@@ -877,6 +885,15 @@ impl Dispatcher {
         (behind.len() as u64, behind.values().sum())
     }
 
+    /// The size of the entries for waiting jobs, without the spare room of their trees.
+    #[cfg(test)]
+    pub(super) fn entry_bytes(&self) -> usize {
+        let failed: usize = self.seats.values().map(|seat| seat.failed.len()).sum();
+        self.backlog.entry_bytes()
+            + self.dues.len() * size_of::<(u64, Millis)>()
+            + failed * size_of::<u64>()
+    }
+
     /// Leaves `read_error` and the failing keys to the caller.
     pub(crate) fn report(&self) -> QueueReport {
         let mut report = QueueReport {
@@ -885,7 +902,7 @@ impl Dispatcher {
             due: (self.backlog.pool.len() + self.suspects.len()) as u64,
             stalled_for: Duration::from_millis(self.last_sweep.saturating_sub(self.last_progress)),
             unreadable: self.unreadable.len() as u64,
-            first_unreadable: self.unreadable.keys().next().copied(),
+            first_unreadable: self.unreadable.first().copied(),
             is_full: self.backlog.jobs.len() >= MAX_JOBS && self.seats.values().any(Seat::is_idle),
             is_singly: self.is_singly() && self.first_delivery.is_some(),
             ..QueueReport::default()

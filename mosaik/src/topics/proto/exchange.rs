@@ -59,6 +59,17 @@ pub(crate) struct Report {
     pub(crate) is_leaving: bool,
 }
 
+impl Report {
+    /// Drops the tries of jobs that a topic with this last offset lacks. They would stand for later jobs, or for the leader's notes.
+    pub(crate) fn confine(&mut self, last: u64) {
+        let exists = |job: &Try| (1..=last).contains(&job.offset);
+        self.ends.retain(|(job, _)| exists(job));
+        if let Some(greeting) = &mut self.greeting {
+            greeting.running.retain(exists);
+        }
+    }
+}
+
 /// Begins each connection.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Greeting {
@@ -129,4 +140,10 @@ pub(crate) struct Answer {
     pub(crate) has_more: bool,
     /// Whether a worker waits for jobs, and has none.
     pub(crate) has_idle_worker: bool,
+}
+
+impl Answer {
+    pub(crate) fn payload_bytes(&self) -> usize {
+        self.jobs.iter().map(|(job, _)| job.payload.len()).sum()
+    }
 }

@@ -21,6 +21,7 @@ use crate::{
 
 const SHARE: &str = "mail";
 const SECOND: Duration = Duration::from_secs(1);
+const BURY_AFTER: Duration = Duration::from_secs(10);
 
 struct Scene {
     log: Log,
@@ -58,7 +59,7 @@ impl Scene {
     fn change_leader(&mut self) {
         let share = &self.log.shares[SHARE];
         let (notes, delays) = Notes::read(share, self.now.as_millis() as u64);
-        self.dispatcher = Dispatcher::new(share, &notes.workers(), &delays, None);
+        self.dispatcher = Dispatcher::new(share, &notes.workers(), &delays, Some(BURY_AFTER));
         self.dispatcher.add(share, &self.jobs);
         self.notes = notes;
         self.turn_began = self.now;
@@ -87,7 +88,8 @@ impl Scene {
 
     /// Commits only if the report waits. Returns whether the worker is registered.
     fn exchange(&mut self, hand: &mut Hand, is_greeting: bool) -> bool {
-        let report = hand.report(is_greeting, self.now);
+        let mut report = hand.report(is_greeting, self.now);
+        report.confine(self.log.end.offset);
         let stamp = report.stamp;
         if self.dispatcher.receive(&self.log.shares[SHARE], report) > 0 {
             self.commit();
@@ -275,4 +277,57 @@ fn late_acknowledgement_prevents_the_next_try() {
     scene.pass(2, &mut hand);
     assert!(scene.start(&mut hand).is_empty());
     assert!(scene.log.shares[SHARE].is_finished(1));
+}
+
+#[test]
+fn new_workers_do_not_put_off_a_burial() {
+    let mut scene = Scene::new("a");
+    for id in 1..=3 {
+        let mut hand = scene.join(id, 1);
+        assert_eq!(scene.start(&mut hand), [1]);
+        hand.end(1, Outcome::Unreadable);
+        scene.pass(6, &mut hand);
+        assert_eq!(scene.dispatcher.is_waiting(1), id < 3);
+        hand.drain();
+        assert!(!scene.exchange(&mut hand, false));
+    }
+}
+
+#[test]
+fn try_beyond_the_end_finishes_no_later_job() {
+    let mut hand = Scene::new("-").join(1, 1);
+    assert!(hand.take(Duration::ZERO).is_some());
+
+    // The disk is from a time before that job.
+    let mut scene = Scene::new("");
+    scene.join(1, 1);
+    scene.change_leader();
+    hand.drain();
+    assert!(scene.exchange(&mut hand, true));
+    scene.log.end.offset = 1;
+    hand.acknowledge(1, 1);
+    assert!(!scene.exchange(&mut hand, false));
+    assert!(scene.log.shares[SHARE].is_open(1));
+}
+
+#[test]
+fn postponed_jobs_fit_into_their_memory() {
+    const JOBS: usize = 1_000;
+    // Payloads take up to 4 of the 32 MiB for 100,000 jobs.
+    const BUDGET: usize = (28 << 20) / 100_000 * JOBS;
+    let mut scene = Scene::new(&String::from_iter(('a'..).take(JOBS)));
+    let mut hand = scene.join(1, u32::MAX);
+    assert_eq!(scene.start(&mut hand).len(), JOBS);
+    for number in 1..=JOBS as u64 {
+        hand.end(number, Outcome::RetryAfter(3600 * SECOND));
+    }
+    scene.pass(2, &mut hand);
+    for _ in 0..2 {
+        let words = scene.log.shares[SHARE].failures.len() * (size_of::<u64>() + size_of::<u32>());
+        let slots = JOBS * size_of::<(u64, usize)>();
+        // Trees and heaps that only grow are about half full, or more.
+        let bytes = 2 * (scene.dispatcher.entry_bytes() + words + slots);
+        assert!((BUDGET / 2..=BUDGET).contains(&bytes), "{bytes}");
+        scene.change_leader();
+    }
 }

@@ -577,7 +577,7 @@ impl PeerTable {
         };
         conn.send(Control::GREETING);
         conn.send(Control::KNOWS_STANCE);
-        if !plays_earlier_version() {
+        if !rt::plays_earlier_version() {
             conn.send(Control::KNOWS_PANICS);
         }
         // Send the clock probe before the presences, so that the peer's clock is known for its sessions.
@@ -641,7 +641,7 @@ impl PeerTable {
         }
         match message {
             _ if message == Control::KNOWS_STANCE => conn.record_knows_stance(),
-            _ if message == Control::KNOWS_PANICS && !plays_earlier_version() => {
+            _ if message == Control::KNOWS_PANICS && !rt::plays_earlier_version() => {
                 conn.record_knows_panics()
             }
             Control::Clock(message) => {
@@ -692,13 +692,4 @@ impl Link {
         };
         local_member.presence(prove)
     }
-}
-
-/// Whether a simulated host stands in for version 0.1.3, which takes no questions about panics.
-fn plays_earlier_version() -> bool {
-    #[cfg(any(test, feature = "sim"))]
-    if let Some(machine) = rt::machine::Machine::current() {
-        return machine.replicas().plays_earlier_version();
-    }
-    false
 }

@@ -10,7 +10,7 @@ use mosaik::{
 
 use super::{
     reading::Costed,
-    store::{Item, PLAIN, TOPIC, item, member, soon, with_store},
+    store::{GROUP, Item, PLAIN, TOPIC, item, member, soon, with_store},
 };
 use crate::outbox::site::Program;
 
@@ -185,6 +185,72 @@ fn each_worker_gets_a_large_job() {
             let job = worker.recv().await.unwrap();
             assert_eq!(job.number, number);
             held.push((worker, job));
+        }
+    });
+}
+
+#[test]
+fn relayed_worker_shares_keys_and_delays() {
+    const DELAY: Duration = Duration::from_secs(10);
+    with_store(1, PLAIN, async |store| {
+        // This worker joins the volatile share, as a worker of version 0.1.3 does.
+        store.hosts[0].__play_earlier_version(true);
+        let mut relayed = store.reader().share(SHARE).build();
+        store.send(1..=3).await;
+        let held = relayed.recv().await.unwrap();
+        Job::control(&relayed.recv().await.unwrap()).retry_after(DELAY);
+        let due = store.world.elapsed() + DELAY;
+        Job::control(&relayed.recv().await.unwrap()).never_retry("invalid");
+        assert!(relayed.explain().contains("#all"), "{}", relayed.explain());
+
+        store.hosts[0].__play_earlier_version(false);
+        let mut direct = store.reader().share(SHARE).build();
+        store
+            .producer
+            .send(Item { key: 1, ..item(4) })
+            .await
+            .unwrap();
+        assert!(soon(direct.recv()).await.is_none());
+        assert_eq!(held.ack().number, 1);
+        relayed.drain().await;
+        assert_eq!(direct.recv().await.unwrap().ack().number, 4);
+        let job = direct.recv().await.unwrap();
+        assert_eq!((job.number, job.failures()), (2, 1));
+        assert!(store.world.elapsed() >= due);
+        assert_eq!(dead(&store.desk).await, [3]);
+    });
+}
+
+#[test]
+fn undone_jobs_finish_no_jobs_after_a_recovery() {
+    with_store(3, PLAIN, async |store| {
+        let mut worker = store.reader().share(SHARE).build();
+        worker.when().online().await;
+        store.pass(1).await;
+        for host in &store.hosts[..2] {
+            store.world.cut(host, &store.hosts[2]);
+        }
+        store.pass(5).await;
+        store.send(1..=2).await;
+        let early = worker.recv().await.unwrap();
+        let late = worker.recv().await.unwrap();
+        for host in &store.hosts[..2] {
+            host.crash().await;
+        }
+        early.ack();
+        store.pass(10).await;
+        let groups = store.desk.groups();
+        groups
+            .recover_at(GROUP, store.hosts[2].peer(), None)
+            .await
+            .unwrap();
+        store.producer.when().online().await;
+        assert_eq!(store.send(11..=12).await.offset(), 2);
+        worker.when().online().await;
+        late.ack();
+        store.pass(1).await;
+        for number in [11, 12] {
+            assert_eq!(worker.recv().await.unwrap().ack().number, number);
         }
     });
 }

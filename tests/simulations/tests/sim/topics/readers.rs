@@ -237,6 +237,37 @@ fn declared_queue_keeps_jobs_for_its_first_worker() {
 }
 
 #[test]
+fn declared_queue_is_not_forgotten() {
+    with_store(1, DECLARING, async |store| {
+        store.send(1..=1).await;
+        let refusal = store.orders().forget_share(TOPIC, "mail").await;
+        check_words(refusal.unwrap_err(), "remove it from `queues`");
+        store.crash().await;
+        store.start(PLAIN).await;
+        store.orders().forget_share(TOPIC, "mail").await.unwrap();
+    });
+}
+
+#[test]
+fn declared_queue_without_room_is_a_fault() {
+    const CAUSE: &str = "queue `mail` does not exist";
+    let crowded: Program<TopicMember> =
+        |seat| member(seat).queues((0..64).map(|n| format!("q{n}"))).join();
+    with_store(1, crowded, async |store| {
+        store.send(1..=1).await;
+        store.crash().await;
+        store.start(DECLARING).await;
+        store.pass(1).await;
+        check_words(store.network().await.health(), CAUSE);
+        store.orders().forget_share(TOPIC, "q0").await.unwrap();
+        store.pass(1).await;
+        assert!(!store.network().await.health().to_string().contains(CAUSE));
+        let shares = store.orders().get(TOPIC).await.unwrap().shares;
+        assert!(shares.iter().any(|share| share.name == "mail"));
+    });
+}
+
+#[test]
 fn exact_start_overrides_the_stored_position() {
     with_store(1, PLAIN, async |store| {
         let first = store.send(1..=1).await;

@@ -1,10 +1,11 @@
-//! Workers and links whose other side loses its member ticket, and gets it back.
+//! Workers, links and operators of queues, when a credential is missing.
 
 use std::time::Duration;
 
 use mosaik::{
     Ctx,
     outbox::{Inbox, Outbox},
+    topics::operator::Operator,
 };
 use mosaik_tests::within;
 use tokio::time::timeout;
@@ -60,6 +61,42 @@ fn worker_takes_no_job_from_feeder_without_ticket() {
         );
         host.discovery().add_ticket(ticket("member")).unwrap();
         assert_eq!(within(worker.recv()).await.unwrap().ack().0, 1);
+    });
+}
+
+#[test]
+fn worker_without_ticket_loses_its_jobs() {
+    SIMULATION.run(async |world| {
+        let host = node(world, "user member disk storage").await;
+        let client = node(world, "user").await;
+        let producer = Sale::producer(&host);
+        let mut former = Sale::consumer_builder(&client).share("all").build();
+        producer.send(Sale(1)).await.unwrap();
+        let _held = within(former.recv()).await.unwrap();
+        client.discovery().remove_tickets("user");
+        WAIT.until(|| !former.is_online()).await;
+        producer.send(Sale(2)).await.unwrap();
+        let next = timeout(Duration::from_secs(10), former.recv()).await;
+        assert!(!matches!(next, Ok(Ok(_))));
+        let mut worker = Sale::consumer_builder(&host).share("all").build();
+        assert_eq!(within(worker.recv()).await.unwrap().ack().0, 1);
+    });
+}
+
+#[test]
+fn only_an_operator_buries_jobs() {
+    SIMULATION.run(async |world| {
+        let host = node(world, "user member disk storage operator").await;
+        let worker = Sale::consumer_builder(&host).share("all").build();
+        within(worker.when().online()).await;
+        let bury = async |words| {
+            let node = node(world, words).await;
+            let operator = Operator::new(node.groups()).key(KEY);
+            operator.bury("guarded sales", "all", None).await
+        };
+        check_refused(bury("user").await, "secret");
+        check_refused(bury("user impostor").await, "secret");
+        assert_eq!(bury("user operator").await.unwrap(), 0);
     });
 }
 
