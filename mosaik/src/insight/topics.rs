@@ -348,7 +348,9 @@ fn of_stall(subject: &Subject, reader: &TopicReader, stall: Stall) -> Option<Pro
         }
         Stall::UnreadableJobs { .. } => {
             let bury = suggest("topic bury --all {} {}", &names);
-            format!("start a worker that reads them, or make them dead letters with {bury}")
+            format!(
+                "start a worker that reads them, or make them dead letters with {bury}, so that later jobs of their keys overtake them"
+            )
         }
         Stall::Crowded(_) => {
             "mend the jobs that fail, postpone fewer jobs, or use more keys".into()

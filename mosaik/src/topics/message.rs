@@ -52,6 +52,8 @@ pub(crate) enum Request {
     Bury(String, Option<Vec<u64>>),
     /// Returns whether the member's program declares this queue.
     Declares(String),
+    /// Returns the name of each share with postponed jobs, their number, and the shortest remaining delay.
+    Postponed,
 }
 
 /// Tells the leader that a named consumer runs.

@@ -95,6 +95,9 @@ pub(in crate::cli) enum Command {
         share: String,
     },
     /// Make dead letters of the jobs that no worker can read
+    ///
+    /// `--all` includes the unreadable jobs that wait behind them for their keys. Busy workers may find those only after the command
+    /// has ended. A job that is buried and requeued runs after later jobs of its key.
     #[command(after_help = EXAMPLES)]
     Bury {
         #[command(flatten)]

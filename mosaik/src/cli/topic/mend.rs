@@ -215,7 +215,7 @@ impl Mender<'_> {
             .await?;
         self.conclude(
             &json!({ "buried": count }),
-            &format!("{count} job(s) have become dead letters"),
+            &format!("{count} job(s) have become dead letters; if requeued, they run after later jobs of their keys"),
         )
     }
 

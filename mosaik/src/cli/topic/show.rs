@@ -70,9 +70,19 @@ pub(super) async fn list(network: &Network, operator: &Operator, json: bool) -> 
 
 pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyhow::Result<()> {
     let (view, members) = (operator.get(topic).await?, operator.members(topic).await?);
+    let mut postponed = Vec::new();
+    if view.shares.iter().any(|it| it.open > 0) {
+        match operator.postponed(topic).await {
+            Ok(shares) => postponed = shares,
+            Err(error) => note(escaped(&format!("the postponed jobs are unknown: {error}"))),
+        }
+    }
     if json {
         let mut object = json!(view);
         object["members"] = json!(members);
+        if !postponed.is_empty() {
+            object["postponed"] = json!(postponed);
+        }
         return print([object.to_string()]);
     }
     let mut rows = vec![
@@ -106,6 +116,14 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
                 it.name, it.open, it.dead_letters, it.missed
             ),
         ));
+    }
+    for it in &postponed {
+        let secs = it.due_in_millis.div_ceil(1000);
+        let text = format!(
+            "{}: {} job(s), the next is due in {secs} s",
+            it.share, it.jobs
+        );
+        rows.push(("postponed", text));
     }
     rows.extend(members.iter().map(|it| {
         (

@@ -51,7 +51,7 @@ const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Why the state of a topic is neither exported nor imported alone.
 pub(super) const KEEPS_FILES: &str = "a durable topic keeps its datums in files beside its state; use `mosaik backup DIR` and \
-    `mosaik restore DIR` of a version that knows durable topics";
+    `mosaik restore DIR` of a version that knows durable topics; without a quorum, the backup needs `--allow-stale`";
 
 /// Why a member has no state to export.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]

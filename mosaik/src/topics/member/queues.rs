@@ -1,6 +1,7 @@
 //! The queues that this member leads, and its answers to their workers.
 
 use std::{
+    collections::BTreeSet,
     pin::pin,
     sync::{Arc, Mutex},
     time::Duration,
@@ -15,9 +16,10 @@ use crate::{
     groups::Group,
     metrics,
     rt::{self, Instant, lock},
+    streams::AbandonReason,
     topics::{
         client::access::Access,
-        message::Failure,
+        message::{Failure, LONG_POLL},
         proto::{
             dispatcher::{Dispatcher, MAX_BURIALS, QueueReport, RELAY},
             exchange::{Answer, BELL_POLL, Report, Turn},
@@ -35,6 +37,8 @@ const ANSWER_BYTES: usize = 1 << 20;
 pub(crate) const READ_TIME: Duration = Duration::from_secs(2);
 /// A job whose payload cannot be read waits this long for the next attempt.
 const READ_PAUSE: Duration = Duration::from_secs(5);
+/// An operator's burial is answered after this time without a further unreadable job.
+const BURIAL_LULL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Queues {
@@ -71,7 +75,13 @@ impl Queues {
         offsets: Option<Vec<u64>>,
     ) -> Option<Result<u64, String>> {
         let queue = self.get(share)?;
-        queue.ended.run_until_cancelled(queue.bury(offsets)).await
+        let burial = async {
+            match offsets {
+                Some(offsets) => queue.bury(&offsets).await,
+                None => queue.bury_all().await,
+            }
+        };
+        queue.ended.run_until_cancelled(burial).await
     }
 
     pub(super) fn turn(&self, share: &str) -> Result<Turn, Failure> {
@@ -280,10 +290,68 @@ impl Queue {
         page.starting_at(offset).first().cloned()
     }
 
-    async fn bury(&self, offsets: Option<Vec<u64>>) -> Result<u64, String> {
+    /// Workers see only the first job of a blocked key, so this waits while they try the later jobs.
+    async fn bury_all(&self) -> Result<u64, String> {
+        let deadline = rt::now() + LONG_POLL;
+        let (heads, followers) = self.change(|dispatcher| {
+            let heads = dispatcher.unreadable();
+            for offset in &heads {
+                dispatcher.add_followers(*offset);
+            }
+            (heads, dispatcher.followers())
+        });
+        let buried_heads = self.bury(&heads).await?;
+        let mut buried = buried_heads;
+        let obstacle = loop {
+            let finished = self.until(&self.changed, |dispatcher| {
+                !followers.iter().rev().any(|it| dispatcher.knows(*it))
+            });
+            let is_finished = rt::timeout(BURIAL_LULL, finished).await.is_ok();
+            let before = buried;
+            buried = buried_heads + self.count_buried(&followers);
+            if is_finished {
+                break None;
+            } else if buried == before {
+                break self.obstacle_of(&followers);
+            } else if rt::now() >= deadline {
+                break Some("the burial goes on");
+            }
+        };
+        match obstacle {
+            None => Ok(buried),
+            Some(why) => Err(format!(
+                "{buried} job(s) are buried, but their keys may still be blocked, because {why}; try again"
+            )),
+        }
+    }
+
+    fn count_buried(&self, followers: &BTreeSet<u64>) -> u64 {
+        let reason = AbandonReason::Unreadable.to_string();
+        let count = self.look(|share| {
+            let letters = share.letters.iter().filter(|(_, it)| it.reason == reason);
+            letters
+                .filter(|(offset, _)| followers.contains(*offset) && !share.is_open(**offset))
+                .count()
+        });
+        count.unwrap_or(0) as u64
+    }
+
+    /// Why the unreadable jobs among these will not be buried.
+    fn obstacle_of(&self, followers: &BTreeSet<u64>) -> Option<&'static str> {
+        if self.look(Share::is_paused)? {
+            return Some("the share is paused until you discard dead letters");
+        }
+        let dispatcher = lock(&self.dispatcher);
+        if dispatcher.report().workers == 0 {
+            return Some("no worker runs that could try the later jobs");
+        }
+        let is_blocked = followers.iter().any(|it| dispatcher.is_unreadable(*it));
+        is_blocked.then_some("the workers have changed")
+    }
+
+    async fn bury(&self, offsets: &[u64]) -> Result<u64, String> {
         let name = &self.name;
         let unreadable = lock(&self.dispatcher).unreadable();
-        let offsets = offsets.unwrap_or_else(|| unreadable.clone());
         if let Some(offset) = offsets
             .iter()
             .find(|it| unreadable.binary_search(it).is_err())
@@ -295,6 +363,10 @@ impl Queue {
         for chunk in offsets.chunks(MAX_BURIALS) {
             let batch = self.change(|dispatcher| {
                 for offset in chunk {
+                    // A worker that has joined since the first chunk may read the job.
+                    if !dispatcher.is_unreadable(*offset) {
+                        continue;
+                    }
                     dispatcher.bury(
                         *offset,
                         "no worker could read the job, and an operator has buried it",

@@ -18,7 +18,10 @@ use crate::{
         error::ReadError,
         message::{Failure, LONG_POLL, Request, Synced},
         proto::exchange::Call,
-        state::log::{Log, SegmentId},
+        state::{
+            log::{Log, SegmentId},
+            notes::Notes,
+        },
         summary::{LetterPage, Summary},
     },
     wire::{self, EncodeError},
@@ -121,8 +124,22 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
         }
         Request::Bury(share, offsets) => encode(Box::pin(bury(keeper, &share, offsets)).await),
         Request::Declares(share) => encode(Ok(keeper.queue_options.names.contains(&share))),
+        Request::Postponed => {
+            let time = keeper.access.reach.groups.time_of(keeper.group.id());
+            let now = time.unwrap_or_else(rt::unix_millis);
+            encode(current(keeper, |log| postponed(log, now)).await)
+        }
         Request::Holdings => encode(Ok(&*keeper.holdings.borrow())),
     }
+}
+
+fn postponed(log: &Log, now: u64) -> Vec<(String, u64, Duration)> {
+    let shares = log.shares.iter().filter_map(|(name, share)| {
+        // A job can have several notes.
+        let delays = BTreeMap::from_iter(Notes::read(share, now).1);
+        Some((name.clone(), delays.len() as u64, *delays.values().min()?))
+    });
+    shares.collect()
 }
 
 async fn bury(

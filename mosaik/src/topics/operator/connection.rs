@@ -1,5 +1,7 @@
 //! Sends an operator's requests and orders to one topic, each within the operator's timeout.
 
+use std::time::Duration;
+
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use serde::de::DeserializeOwned;
 
@@ -105,18 +107,32 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends an order that only the leader can carry out.
-    pub(super) async fn order_leader(&self, request: &Request) -> Result<u64, OperatorError> {
+    async fn leader(&self) -> Result<PeerId, OperatorError> {
         let patience = self.0.reach.patience();
         let mut retry = RETRY;
-        let leader = loop {
+        loop {
             self.0.check_open().map_err(refused)?;
             if let Some(leader) = self.0.group().leader() {
-                break leader;
+                return Ok(leader);
             }
             let error = OperatorError::Unavailable("no leader is known".into());
             patience.wait_or(retry.delay(), error).await?;
-        };
+        }
+    }
+
+    /// A leader with mosaik 0.1.3 stores no delays, and so lists none.
+    pub(super) async fn postponed(&self) -> Result<Vec<(String, u64, Duration)>, OperatorError> {
+        match self.ask(self.leader().await?, &Request::Postponed).await {
+            Ok(shares) => Ok(shares),
+            Err(failure) if failure.is_unknown_request() => Ok(Vec::new()),
+            Err(Failure::Read(error)) => Err(refused(error)),
+            Err(Failure::Unavailable(why)) => Err(OperatorError::Unavailable(why)),
+        }
+    }
+
+    /// Sends an order that only the leader can carry out.
+    pub(super) async fn order_leader(&self, request: &Request) -> Result<u64, OperatorError> {
+        let leader = self.leader().await?;
         match self.ask::<Result<u64, String>>(leader, request).await {
             Ok(outcome) => outcome.map_err(OperatorError::Refused),
             Err(failure) if failure.is_unknown_request() => Err(OperatorError::Refused(

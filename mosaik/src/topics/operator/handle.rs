@@ -8,8 +8,8 @@ use super::{
     json::Schemas,
     producer::RawProducer,
     view::{
-        DeadLetter, FileCheck, MemberFiles, MemberView, OperatorError, Place, TopicLimits,
-        TopicView, offsets,
+        DeadLetter, FileCheck, MemberFiles, MemberView, OperatorError, Place, PostponedJobs,
+        TopicLimits, TopicView, offsets,
     },
 };
 use crate::{
@@ -65,6 +65,20 @@ impl Operator {
     /// Like all calls, fails if the topic refuses this node or does not answer.
     pub async fn get(&self, topic: &str) -> Result<TopicView, OperatorError> {
         Ok(TopicView::new(topic, self.open(topic).summary().await?))
+    }
+
+    /// Lists the shares that have postponed jobs. The list is empty if the leader runs mosaik 0.1.3.
+    ///
+    /// # Errors
+    /// See [`get`](Self::get).
+    pub async fn postponed(&self, topic: &str) -> Result<Vec<PostponedJobs>, OperatorError> {
+        let shares = self.open(topic).postponed().await?.into_iter();
+        let views = shares.map(|(share, jobs, delay)| PostponedJobs {
+            share,
+            jobs,
+            due_in_millis: delay.as_millis() as u64,
+        });
+        Ok(views.collect())
     }
 
     /// Returns each member's record of its files.
@@ -197,8 +211,11 @@ impl Operator {
 
     /// Makes dead letters of the jobs that no worker can read: those with these offsets, or all. Returns their number.
     ///
+    /// `None` includes the unreadable jobs that wait behind them for their keys. Busy workers may find those only after this call.
+    /// A job that is buried and requeued runs after later jobs of its key.
+    ///
     /// # Errors
-    /// Fails without a change if an offset is not that of such a job.
+    /// Fails without a change if an offset is not that of such a job. Also fails if the burial is incomplete.
     pub async fn bury(
         &self,
         topic: &str,

@@ -9,8 +9,8 @@ mod view;
 
 pub use handle::Operator;
 pub use view::{
-    ConsumerView, DeadLetter, FileCheck, MemberFiles, MemberView, OperatorError, Place, SchemaView,
-    ShareView, TopicLimits, TopicView,
+    ConsumerView, DeadLetter, FileCheck, MemberFiles, MemberView, OperatorError, Place,
+    PostponedJobs, SchemaView, ShareView, TopicLimits, TopicView,
 };
 pub(crate) use {json::Schemas, producer::RawProducer};
 

@@ -286,3 +286,15 @@ pub(super) fn offsets<'a>(
 fn as_text<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(value)
 }
+
+/// The jobs of a share that wait for the time of their next try.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct PostponedJobs {
+    /// The name of the share.
+    pub share: String,
+    /// The number of jobs.
+    pub jobs: u64,
+    /// The time until the first of them is due.
+    pub due_in_millis: u64,
+}

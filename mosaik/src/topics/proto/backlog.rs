@@ -117,10 +117,10 @@ impl Backlog {
         }
     }
 
-    /// The number of a key's jobs that wait after this offset.
-    pub(super) fn count_behind(&self, lane: Lane, offset: u64) -> u64 {
+    /// The jobs of a key that wait after this offset.
+    pub(super) fn behind(&self, lane: Lane, offset: u64) -> impl Iterator<Item = u64> {
         let later = (lane, offset.saturating_add(1))..=(lane, u64::MAX);
-        self.lanes.range(later).count() as u64
+        self.lanes.range(later).map(|(_, offset)| *offset)
     }
 
     pub(super) fn hold_of(&self, job: &Job) -> Option<Hold> {

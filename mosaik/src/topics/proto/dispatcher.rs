@@ -86,6 +86,8 @@ pub(crate) struct Dispatcher {
     /// The time that counts towards each job's burial. It stands still without workers, and while a new worker tries the job.
     unreadable_for: BTreeMap<u64, Millis>,
     bury_unreadable_after: Option<Millis>,
+    /// The jobs that have waited behind a buried job of their key. Each is buried as soon as the same workers find it unreadable.
+    followers: BTreeSet<u64>,
     /// The suspects that wait for the end of a trial.
     suspects: BTreeSet<u64>,
     /// The held jobs that an earlier holder has acknowledged.
@@ -294,6 +296,7 @@ impl Dispatcher {
             End::Returned | End::Unreadable | End::DoneLate => return,
         }
         self.unreadable_for.remove(&offset);
+        self.followers.remove(&offset);
         self.last_progress = self.now;
     }
 
@@ -390,6 +393,8 @@ impl Dispatcher {
         seat.presence = presence;
         seat.demand = demand;
         if was_present != seat.is_present() {
+            // The only worker that reads a follower may be restarting.
+            self.followers.clear();
             let queue = std::mem::take(&mut seat.queue);
             self.backlog
                 .pool
@@ -425,6 +430,9 @@ impl Dispatcher {
 
     /// Describes the workers behind the relay. They take `room` further jobs.
     pub(crate) fn set_relay(&mut self, workers: usize, room: usize, is_running: bool) {
+        if self.relayed_workers != workers {
+            self.followers.clear();
+        }
         self.relayed_workers = workers;
         let seat = self.seats.entry(RELAY).or_default();
         seat.is_running = is_running;
@@ -561,6 +569,9 @@ impl Dispatcher {
         };
         let Some(id) = id else {
             self.unreadable.insert(offset);
+            if self.followers.remove(&offset) {
+                self.bury(offset, &AbandonReason::Unreadable.to_string());
+            }
             return;
         };
         let must_wait = is_suspect && self.has_trial();
@@ -651,6 +662,25 @@ impl Dispatcher {
         self.unreadable.iter().copied().collect()
     }
 
+    pub(crate) fn is_unreadable(&self, offset: u64) -> bool {
+        self.unreadable.contains(&offset)
+    }
+
+    pub(crate) fn knows(&self, offset: u64) -> bool {
+        self.backlog.jobs.contains_key(&offset)
+    }
+
+    pub(crate) fn followers(&self) -> BTreeSet<u64> {
+        self.followers.clone()
+    }
+
+    /// Extends the burial of a job to the unreadable jobs that now wait behind it.
+    pub(crate) fn add_followers(&mut self, offset: u64) {
+        if let Some(lane) = self.backlog.jobs.get(&offset).and_then(|job| job.lane) {
+            self.followers.extend(self.backlog.behind(lane, offset));
+        }
+    }
+
     /// Whether a job is known, and no worker can have it.
     pub(crate) fn is_waiting(&self, offset: u64) -> bool {
         let job = self.backlog.jobs.get(&offset);
@@ -730,6 +760,7 @@ impl Dispatcher {
         self.backlog.remove(offset, self.now);
         self.unreadable.remove(&offset);
         self.unreadable_for.remove(&offset);
+        self.followers.remove(&offset);
         self.done_late.remove(&offset);
         for seat in self.seats.values_mut() {
             seat.failed.remove(&offset);
@@ -836,6 +867,7 @@ impl Dispatcher {
             }
         }
         for offset in overdue.into_iter().take(MAX_BURIALS) {
+            self.add_followers(offset);
             self.bury(offset, &AbandonReason::Unreadable.to_string());
         }
     }
@@ -879,7 +911,7 @@ impl Dispatcher {
             {
                 behind
                     .entry(lane)
-                    .or_insert_with(|| self.backlog.count_behind(lane, *offset));
+                    .or_insert_with(|| self.backlog.behind(lane, *offset).count() as u64);
             }
         }
         (behind.len() as u64, behind.values().sum())

@@ -138,6 +138,72 @@ fn unreadable_job_is_a_fault_until_it_is_buried() {
 }
 
 #[test]
+fn one_burial_frees_a_key_and_spares_readable_jobs() {
+    for (program, is_timed) in [(PLAIN, false), (DECLARING, true)] {
+        with_store(1, program, async |store| {
+            store.send(1..=1).await;
+            let canary = Bare::topic_builder(&store.desk).named(TOPIC).producer();
+            for number in 2..=23 {
+                if [12, 23].contains(&number) {
+                    let readable = Item {
+                        key: 1,
+                        ..item(number)
+                    };
+                    store.producer.send(readable).await.unwrap();
+                } else {
+                    canary.send(Bare { key: 1, number }).await.unwrap();
+                }
+            }
+            let mut worker = store.reader().share("mail").build();
+            let orders = store.orders();
+            let began = store.world.elapsed();
+            let work = async {
+                for number in [1, 12, 23] {
+                    assert_eq!(worker.recv().await.unwrap().ack().number, number);
+                }
+            };
+            let order = async {
+                store.check_stalls(5, &["offset 2"]).await;
+                if !is_timed {
+                    assert_eq!(orders.bury(TOPIC, "mail", None).await.unwrap(), 20);
+                }
+            };
+            tokio::join!(biased; work, order);
+            assert!(store.world.elapsed() - began < Duration::from_secs(30));
+
+            // The burial does not extend to a later job.
+            canary.send(Bare { key: 1, number: 24 }).await.unwrap();
+            assert!(soon(worker.recv()).await.is_none());
+            store.check_stalls(0, &["offset 24"]).await;
+
+            canary.send(Bare { key: 1, number: 25 }).await.unwrap();
+            worker.drain().await;
+            store.pass(1).await;
+            let partial = orders.bury(TOPIC, "mail", None).await;
+            check_words(partial.unwrap_err(), "no worker runs");
+            let mut worker = store.reader().share("mail").build();
+            assert!(soon(worker.recv()).await.is_none());
+            store.check_stalls(0, &["offset 25"]).await;
+        });
+    }
+}
+
+#[test]
+fn operator_sees_postponed_jobs() {
+    with_store(1, PLAIN, async |store| {
+        store.send(1..=3).await;
+        let mut worker = store.reader().share("mail").build();
+        for secs in [3600, 60, 1] {
+            Job::control(&worker.recv().await.unwrap()).retry_after(Duration::from_secs(secs));
+        }
+        store.pass(5).await;
+        let shares = store.orders().postponed(TOPIC).await.unwrap();
+        assert_eq!((shares[0].share.as_str(), shares[0].jobs), ("mail", 2));
+        assert!((54_000..56_000).contains(&shares[0].due_in_millis));
+    });
+}
+
+#[test]
 fn only_a_queue_with_untaken_jobs_stalls() {
     with_store(1, PLAIN, async |store| {
         store.send(1..=2).await;
