@@ -65,7 +65,7 @@ const DIRECTION: [(&str, &str); 31] = [
     ),
     (
         "topics",
-        "id wire rt discovery schema declare streams groups operator outbox status network",
+        "id wire rt discovery schema declare streams groups operator outbox status network metrics",
     ),
     (
         "keyed",

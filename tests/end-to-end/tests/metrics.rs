@@ -14,11 +14,11 @@ use mosaik::{
     declare::Lag,
     metric_names::{
         GROUP_COMMAND_SECONDS, GROUP_QUERY_SECONDS, STREAM_DATUMS_ABANDONED, STREAM_DATUMS_DROPPED,
-        STREAM_DATUMS_FENCED, STREAM_DATUMS_MISSED,
+        STREAM_DATUMS_FENCED, STREAM_DATUMS_MISSED, STREAM_DATUMS_RECEIVED, STREAM_DATUMS_SENT,
     },
     streams::Event,
 };
-use mosaik_tests::{DEADLINE, machines, node, unique, within};
+use mosaik_tests::{DEADLINE, loopback, machines, node, unique, within};
 
 /// Recorded histogram samples and counter increments by metric name.
 #[derive(Clone, Default)]
@@ -176,5 +176,27 @@ fn lost_datums_are_counted_by_cause() {
         (STREAM_DATUMS_ABANDONED, 1.0),
     ] {
         assert_eq!(recorded.of(name).iter().sum::<f64>(), count, "{name}");
+    }
+}
+
+#[mosaik::stream(retain = "1h", join = tag("chores"))]
+struct Chore(u64);
+
+#[test]
+fn jobs_of_a_queue_count_as_datums() {
+    let dir = tempfile::tempdir().unwrap();
+    let recorded = record(async {
+        let builder = loopback(&unique("metrics")).tags(["chores"]);
+        let network = builder.data_dir(dir.path()).build().await.unwrap();
+        let mut worker = Chore::consumer_builder(&network).share("all").build();
+        within(worker.when().online()).await;
+        within(Chore::producer(&network).send(Chore(7)))
+            .await
+            .unwrap();
+        assert_eq!(within(worker.recv()).await.unwrap().ack().0, 7);
+        network.shutdown().await;
+    });
+    for name in [STREAM_DATUMS_SENT, STREAM_DATUMS_RECEIVED] {
+        assert_eq!(recorded.of(name).iter().sum::<f64>(), 1.0, "{name}");
     }
 }

@@ -91,7 +91,7 @@ fn only_an_operator_buries_jobs() {
         within(worker.when().online()).await;
         let bury = async |words| {
             let node = node(world, words).await;
-            let operator = Operator::new(node.groups()).key(KEY);
+            let operator = Operator::new(node.groups()).keys(|_| Some(KEY.into()));
             operator.bury("guarded sales", "all", None).await
         };
         check_refused(bury("user").await, "secret");
