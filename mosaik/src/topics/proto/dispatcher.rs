@@ -24,8 +24,8 @@ use crate::{
     wire,
 };
 
-/// The most jobs that a leader knows of one queue.
-pub(crate) const MAX_JOBS: usize = 120_000;
+/// The most jobs that a leader knows of one queue. They take up to 28 MiB, with their stored due times.
+pub(crate) const MAX_JOBS: usize = 105_000;
 /// The worker that stands for all workers of mosaik 0.1.3. It has no lease, and is not registered.
 pub(crate) const RELAY: u64 = 0;
 /// The most waiting jobs that one batch buries.

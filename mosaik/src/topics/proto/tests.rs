@@ -313,8 +313,8 @@ fn try_beyond_the_end_finishes_no_later_job() {
 #[test]
 fn postponed_jobs_fit_into_their_memory() {
     const JOBS: usize = 1_000;
-    // Payloads take up to 4 of the 32 MiB for 100,000 jobs.
-    const BUDGET: usize = (28 << 20) / 100_000 * JOBS;
+    // Payloads take up to 4 of a queue's 32 MiB.
+    const BUDGET: usize = (28 << 20) / MAX_JOBS * JOBS;
     let mut scene = Scene::new(&String::from_iter(('a'..).take(JOBS)));
     let mut hand = scene.join(1, u32::MAX);
     assert_eq!(scene.start(&mut hand).len(), JOBS);
