@@ -28,7 +28,7 @@ use crate::{
             exchange::{Answer, Call, History, Turn},
             hand::{Hand, Urgency},
         },
-        state::share::StoredJob,
+        state::{position::TopicPosition, share::StoredJob},
     },
 };
 
@@ -60,6 +60,8 @@ pub(crate) struct Bench {
     /// Why the last connection has ended.
     obstacle: Mutex<Option<String>>,
     served: Mutex<Served>,
+    /// The topic's last position at the last delivery. Its hash covers all jobs that this worker has had.
+    delivered: Mutex<Option<TopicPosition>>,
 }
 
 /// The facts for the node's status.
@@ -92,6 +94,7 @@ impl Bench {
             volatile: Mutex::default(),
             obstacle: Mutex::default(),
             served: Mutex::default(),
+            delivered: Mutex::default(),
         }
     }
 
@@ -337,6 +340,15 @@ impl Attendant {
             }
         };
         self.retire_volatile();
+        // Disks that are restored from copies keep their charter, but give their last offsets to other jobs.
+        let delivered = *lock(&self.bench.delivered);
+        if let Some(position) = delivered
+            && !host
+                .ask::<bool>(&self.request(Call::Continues(position)))
+                .await?
+        {
+            self.enter(history, None);
+        }
         self.enter(history, Some(turn.history));
         if !self.exchange(&mut host, turn.id, true).await? {
             return Ok(());
@@ -355,6 +367,7 @@ impl Attendant {
         if std::mem::replace(history, next) != next {
             // The register may still list this id, and a leader would wait for it.
             self.bench.change(|hand, _| hand.restart(hand.id, false));
+            *lock(&self.bench.delivered) = None;
         }
     }
 
@@ -380,8 +393,12 @@ impl Attendant {
         let report = self.bench.change(|hand, now| hand.report(is_greeting, now));
         let is_leaving = report.is_leaving;
         let request = self.request(Call::Report { turn, report });
-        match host.ask::<Option<Answer>>(&request).await? {
+        let (answer, end): (Option<Answer>, TopicPosition) = host.ask(&request).await?;
+        match answer {
             Some(answer) => {
+                if !answer.jobs.is_empty() {
+                    *lock(&self.bench.delivered) = Some(end);
+                }
                 self.bench.count(&answer);
                 self.bench.change(|hand, now| hand.receive(answer, now));
                 self.bench.wake();

@@ -47,6 +47,18 @@ pub(super) async fn blocks_after(
     Ok((blocks.first().map_or(end, |it| it.position(offset)), blocks))
 }
 
+/// Whether the offsets up to a position are known to stand for no other datums.
+pub(super) async fn continues(keeper: &Keeper, position: TopicPosition) -> bool {
+    match blocks_after(keeper, position.offset).await {
+        Ok((found, _)) => found == position || position.offset == 0,
+        Err(Failure::Read(ReadError::Dropped { .. })) => true,
+        Err(failure) => {
+            tracing::debug!(%failure, "a position is not confirmed");
+            false
+        }
+    }
+}
+
 enum Place {
     Tail(Vec<Block>),
     File(SegmentId),

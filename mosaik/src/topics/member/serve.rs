@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::Serialize;
 
-use super::{keeper::Keeper, pages, report};
+use super::{keeper::Keeper, pages, report, seek};
 use crate::{
     groups::{
         Refusal,
@@ -117,7 +117,12 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
         }
         Request::Queue(share, Call::Turn) => encode(keeper.queues.turn(&share)),
         Request::Queue(share, Call::Report { turn, report }) => {
-            encode(keeper.queues.answer(&share, turn, report).await)
+            let answer = keeper.queues.answer(&share, turn, report).await;
+            let end = keeper.look(|log| log.end).await;
+            encode(answer.map(|answer| (answer, end)))
+        }
+        Request::Queue(_, Call::Continues(position)) => {
+            encode(Ok(Box::pin(seek::continues(keeper, position)).await))
         }
         Request::Queue(share, Call::Bell { turn, worker }) => {
             encode(keeper.queues.bell(&share, turn, worker).await)

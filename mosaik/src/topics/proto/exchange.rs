@@ -12,7 +12,7 @@ use std::{num::NonZeroU64, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::topics::state::share::StoredJob;
+use crate::topics::state::{position::TopicPosition, share::StoredJob};
 
 /// Outlasts an election. Leaders and workers of all versions must agree on this time.
 pub(crate) const LEASE: Duration = Duration::from_secs(8);
@@ -26,10 +26,12 @@ pub(crate) type Lane = NonZeroU64;
 pub(crate) enum Call {
     /// Returns the [`Turn`].
     Turn,
-    /// Returns an [`Answer`], or `None` if the worker is no longer registered.
+    /// Returns an [`Answer`], or `None` if the worker is no longer registered, and then the topic's last position.
     Report { turn: u64, report: Report },
     /// Waits for jobs, and returns whether a report would get some.
     Bell { turn: u64, worker: u64 },
+    /// Returns whether the topic still has the datums up to this position.
+    Continues(TopicPosition),
 }
 
 /// One leader's time at one queue.

@@ -254,3 +254,24 @@ fn undone_jobs_finish_no_jobs_after_a_recovery() {
         }
     });
 }
+
+#[test]
+fn undone_job_finishes_no_job_on_a_copied_disk() {
+    with_store(1, PLAIN, async |store| {
+        let mut worker = store.reader().share(SHARE).build();
+        worker.when().online().await;
+        let host = &store.hosts[0];
+        let copy = host.disk().image();
+        store.send(1..=1).await;
+        let undone = worker.recv().await.unwrap();
+        host.crash().await;
+        host.disk().restore(&copy);
+        host.restart().await;
+        store.pass(30).await;
+        let stored = Item::producer(&store.desk).send(item(11)).await.unwrap();
+        assert_eq!(stored.offset(), 1);
+        undone.ack();
+        store.pass(1).await;
+        assert_eq!(worker.recv().await.unwrap().ack().number, 11);
+    });
+}
