@@ -266,7 +266,7 @@ fn undone_job_finishes_no_job_on_a_copied_disk() {
         let undone = worker.recv().await.unwrap();
         host.crash().await;
         host.disk().restore(&copy);
-        host.restart().await;
+        store.start(PLAIN).await;
         store.pass(30).await;
         let stored = Item::producer(&store.desk).send(item(11)).await.unwrap();
         assert_eq!(stored.offset(), 1);
