@@ -204,7 +204,7 @@ struct Checks<'a> {
     rules: &'a Rules,
     /// Whether plain postcard would have written different bytes.
     differs: bool,
-    /// Whether a unit was written since the end of the last named field.
+    /// Whether a unit was written since the last call of `field_with_unit`.
     has_unit: bool,
     /// Collects the structure if the value is a sample.
     parts: Option<&'a mut SampleParts>,
@@ -482,6 +482,15 @@ pub(crate) struct Fields<'b, 'a, F: Flavor> {
     variant: &'static str,
 }
 
+/// Whether a value may be serde's adapter for `with`, which holds one reference.
+///
+/// The compiler evaluates this, so other fields need no test for a unit. With that test on all fields, the `send` of a
+/// datum with 800 small fields takes 4.5 µs in place of 4.0 µs.
+#[inline]
+fn may_be_adapter(size: usize, name: &str) -> bool {
+    size == size_of::<&()>() && name.len() > "__SerializeWith".len()
+}
+
 macro_rules! fields {
     ($($compound:ident)+) => {$(
         impl<F: Flavor> $compound for Fields<'_, '_, F> {
@@ -497,6 +506,9 @@ macro_rules! fields {
                 if self.encoder.checks.parts.is_some() {
                     let field = (self.name, self.variant, field);
                     self.encoder.checks.field(field, &value)?;
+                }
+                if !may_be_adapter(size_of_val(value), type_name::<T>()) {
+                    return value.serialize(&mut *self.encoder);
                 }
                 value.serialize(&mut *self.encoder)?;
                 if self.encoder.checks.has_unit {
