@@ -41,6 +41,7 @@ use serde::{
     de::{DeserializeOwned, Error as _, MapAccess, Visitor},
     ser::Error as _,
 };
+use serde_json::Value;
 
 use crate::schema::leaf::{self, Node, PARSED, WRAPPED};
 
@@ -201,6 +202,11 @@ impl<'de, T: Serialize + DeserializeOwned> Visitor<'de> for WrappedVisitor<T> {
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Json<T>, D::Error> {
+        if from.is_human_readable() && leaf::is_in_leaf() {
+            // A detour through an older `T` would drop the newer fields.
+            let text = Value::deserialize(from)?.to_string();
+            return Json::received(text).map_err(D::Error::custom);
+        }
         if from.is_human_readable() {
             return Json::new(&T::deserialize(from)?).map_err(D::Error::custom);
         }

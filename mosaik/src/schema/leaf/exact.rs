@@ -5,6 +5,7 @@
 
 use super::{
     codec::{Rewrite, is_same, text_of},
+    strict::leniently,
     tree::{Content, Node},
 };
 use crate::compact::{Order as _, VecSet};
@@ -48,8 +49,9 @@ struct Check<'a> {
     rewrite: Rewrite,
     /// All written numbers, in normal form and sorted.
     numbers: Vec<String>,
-    /// The paths of the fields that were tried. All items of an array share one path.
-    tried: VecSet<String>,
+    /// The fields that were tried. Items of an array share a trial if their fields have one path, one kind of value, and
+    /// as many neighbours.
+    tried: VecSet<(String, bool, usize)>,
 }
 
 impl Check<'_> {
@@ -80,10 +82,10 @@ impl Check<'_> {
                     .collect();
                 keys.order();
                 for (key, value) in entries {
-                    let path = format!("{path}.{key}");
+                    let path = format!("{path}.{key:.100}");
                     let found = keys.binary_search_by_key(&&**key, |(key, _)| *key).ok();
                     let kept = found.map(|at| &kept_entries[keys[at].1].1);
-                    if kept.is_none() && self.is_ignored(&path, value) {
+                    if kept.is_none() && self.is_ignored(&path, value, keys.len())? {
                         return Err(unknown(path.trim_start_matches('.')));
                     }
                     self.value(&path, value, kept)?;
@@ -98,15 +100,27 @@ impl Check<'_> {
     }
 
     /// An alias or an omitted default is not written back either, but the type notices another value there.
-    fn is_ignored(&mut self, path: &str, value: &Node<'_>) -> bool {
-        if self.tried.len() == MAX_TRIALS || !self.tried.insert(path.into()) {
-            return false;
+    fn is_ignored(
+        &mut self,
+        path: &str,
+        value: &Node<'_>,
+        neighbours: usize,
+    ) -> Result<bool, String> {
+        let is_empty = matches!(value.text, "null" | "false" | "0" | "[]" | "{}" | r#""""#);
+        if !self.tried.insert((path.into(), is_empty, neighbours)) {
+            return Ok(false);
+        }
+        if self.tried.len() > MAX_TRIALS {
+            return Err(format!(
+                "over {MAX_TRIALS} fields are not written back: use their primary names, and leave out defaults"
+            ));
         }
         let start = value.text.as_ptr().addr() - self.text.as_ptr().addr();
         let mut changed = self.text.to_owned();
         changed.replace_range(start..start + value.text.len(), ODD_VALUE);
-        let again = Node::parse(&changed).and_then(|node| (self.rewrite)(&mut *node.source()));
-        again.is_ok_and(|again| is_same(&again.json, self.written) == Ok(true))
+        let again = Node::parse(&changed)
+            .and_then(|node| leniently(|| (self.rewrite)(&mut *node.source())));
+        Ok(again.is_ok_and(|again| is_same(&again.json, self.written) == Ok(true)))
     }
 
     fn is_rounded(&self, path: &str, given: &Node<'_>, kept: Option<&Node<'_>>) -> bool {

@@ -14,6 +14,7 @@ mod writer;
 pub(crate) use codec::{Rewrite, is_err, read, read_datum, read_datum_with, rewrite, verified};
 pub(crate) use exact::{check_exact, check_exact_datum};
 pub(crate) use guess::{guess, guessed};
+pub(crate) use source::is_in_leaf;
 pub(crate) use strict::{is_strict, strictly, warily};
 pub(crate) use tree::{Node, PARSED, WRAPPED};
 pub(crate) use writer::{ToJson, to_text};

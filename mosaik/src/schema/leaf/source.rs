@@ -1,6 +1,6 @@
 //! Supplies parsed JSON to a type, in the forms that serde_json accepts.
 
-use std::{borrow::Cow, slice, str::FromStr};
+use std::{borrow::Cow, cell::Cell, slice, str::FromStr};
 
 use serde::de::Error as _;
 
@@ -18,9 +18,20 @@ const MAX_OPEN: usize = 4 * MAX_DEPTH;
 /// The longest excerpt of a value in an error, in characters.
 const MAX_EXCERPT: usize = 40;
 
+thread_local! {
+    /// The number of leaves that this thread is reading.
+    static WALKS: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Whether the current value comes from a leaf. Under `tag`, `untagged` or `flatten`, serde's buffer hides the deserializer.
+pub(crate) fn is_in_leaf() -> bool {
+    WALKS.get() > 0
+}
+
 impl Node<'_> {
     #[inline(never)]
     pub(super) fn source<'de>(&'de self) -> Box<dyn Source<'de> + 'de> {
+        WALKS.set(WALKS.get() + 1);
         Box::new(Walk {
             at: At::Value(self),
             open: Vec::new(),
@@ -35,6 +46,12 @@ struct Walk<'de> {
     open: Vec<Unread<'de>>,
     /// The name of the last field that was read.
     field: &'de str,
+}
+
+impl Drop for Walk<'_> {
+    fn drop(&mut self) {
+        WALKS.set(WALKS.get() - 1);
+    }
 }
 
 #[derive(Clone, Copy)]

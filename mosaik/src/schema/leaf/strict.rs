@@ -26,6 +26,14 @@ pub(crate) fn warily(decode: &mut dyn FnMut() -> Result<(), String>) -> Result<(
     decoded
 }
 
+/// Suspends the checks of nested leaves. After a panic, the enclosing [`strictly`] restores the mode.
+pub(super) fn leniently<T>(decode: impl FnOnce() -> T) -> T {
+    let before = IS_STRICT.replace(false);
+    let decoded = decode();
+    IS_STRICT.set(before);
+    decoded
+}
+
 pub(super) fn is_wary() -> bool {
     IS_WARY.get()
 }

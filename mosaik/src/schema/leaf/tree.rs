@@ -59,6 +59,10 @@ impl<'t> Node<'t> {
                 let mut entries = Vec::new();
                 while !take_end(rest) {
                     let key = take_string(rest)?;
+                    // serde_json would parse the value of this key again, and past the limit of the depth.
+                    if key == RAW_VALUE {
+                        return Err(format!("the key {RAW_VALUE:?} is reserved"));
+                    }
                     entries.push((key, Self::take(rest, depth + 1)?));
                 }
                 Content::Object(entries)
@@ -136,6 +140,7 @@ impl Serialize for Node<'_> {
                 to.collect_map(entries.iter().map(|(key, value)| (key, value)))
             }
             Content::Word if text == "null" => to.serialize_none(),
+            Content::Word if text == "-0" => to.serialize_f64(-0.0),
             Content::Word if let Ok(flag) = text.parse() => to.serialize_bool(flag),
             Content::Word if let Ok(number) = text.parse() => to.serialize_u64(number),
             Content::Word if let Ok(number) = text.parse() => to.serialize_i64(number),

@@ -261,7 +261,8 @@ impl Serializer for &mut Writer {
         self.scalar(&())
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Written {
+    fn serialize_unit_struct(self, name: &'static str) -> Written {
+        self.note_type(name);
         self.scalar(&())
     }
 
@@ -280,11 +281,12 @@ impl Serializer for &mut Writer {
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
         self,
-        _: &'static str,
+        name: &'static str,
         _: u32,
         variant: &'static str,
         value: &T,
     ) -> Written {
+        self.note_type(name);
         self.newtype_variant(variant, &value)
     }
 
@@ -296,17 +298,19 @@ impl Serializer for &mut Writer {
         self.begin("[", "]")
     }
 
-    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Self, Unwritable> {
+    fn serialize_tuple_struct(self, name: &'static str, _: usize) -> Result<Self, Unwritable> {
+        self.note_type(name);
         self.begin("[", "]")
     }
 
     fn serialize_tuple_variant(
         self,
-        _: &'static str,
+        name: &'static str,
         _: u32,
         variant: &'static str,
         _: usize,
     ) -> Result<Self, Unwritable> {
+        self.note_type(name);
         self.begin_variant(variant)?.begin("[", "]}")
     }
 
@@ -325,11 +329,12 @@ impl Serializer for &mut Writer {
 
     fn serialize_struct_variant(
         self,
-        _: &'static str,
+        name: &'static str,
         _: u32,
         variant: &'static str,
         _: usize,
     ) -> Result<Self, Unwritable> {
+        self.note_type(name);
         self.begin_variant(variant)?.begin("{", "}}")
     }
 

@@ -45,6 +45,12 @@ datums! {
     enum Plain { Unit, One(char), Two(u8, ()), Named { size: Option<i8> } }
     #[serde(untagged)]
     enum Width { Small(u32), Big(u64) }
+    struct Grey(u8, u8);
+    struct Hue(u8, u8);
+    #[serde(untagged)]
+    enum Colour { Grey(Grey), Hue(Hue) }
+    #[serde(tag = "type")]
+    enum Relayed<T> { Body { body: T } }
     struct Two<T> { left: Option<T>, right: Option<T> }
     struct Spot { x: u8 }
     struct Flat { x: u8, #[serde(flatten)] rest: BTreeMap<String, Value> }
@@ -146,6 +152,8 @@ fn ambiguous_values_are_refused() {
     check(BTreeMap::from([((1, 2), 3)]), "a key");
     check(Forgetful { size: 1 }, "another value");
     check(Width::Big(5), "another variant");
+    check(Colour::Hue(Hue(1, 2)), "another variant");
+    check(flat("$serde_json::private::RawValue"), "reserved");
     assert!(Json::new(&[Width::Small(5), Width::Big(u64::MAX)]).is_ok());
 }
 
@@ -163,6 +171,14 @@ fn wrapper_keeps_one_text() {
         Json::new(&older).unwrap().get().unwrap().text(),
         newer.text()
     );
+    let relayed = Json::new(&Relayed::Body {
+        body: newer.clone(),
+    })
+    .unwrap();
+    let Relayed::Body { body } = retyped::<Json<Relayed<Json<Spot>>>>(&relayed)
+        .get()
+        .unwrap();
+    assert_eq!(body.text(), newer.text());
     for text in ["", "{", "1,2", "[1,2]", r#""\ud800""#, &"[".repeat(100_000)] {
         let broken: Json<Spot> = retyped(&text);
         assert!(broken.get().is_err());
