@@ -344,7 +344,9 @@ fn of_stall(subject: &Subject, reader: &TopicReader, stall: Stall) -> Option<Pro
     let seek = suggest("topic seek --after OFFSET {} {}", &names);
     let remedy = match stall {
         Stall::Unreadable { .. } => {
-            format!("deploy a consumer that reads the datum, or give the datum up with {seek}")
+            format!(
+                "deploy a consumer that reads the datum, or give the datum up with {seek}; a program with `resume_exactly` must move its own position"
+            )
         }
         Stall::UnreadableJobs { .. } => {
             let bury = suggest("topic bury --all {} {}", &names);

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Mutex};
 
+use tokio::sync::RwLock;
 use tracing::warn;
 
 use super::{
@@ -12,11 +13,12 @@ use crate::{
     rt::{self, lock},
     topics::{
         error::{CommitError, ReadError},
-        message::{Page, Start},
+        message::{Page, Request, Start},
         state::{
             consumer::{Claim, Commit, IfNew, Role},
             position::TopicPosition,
         },
+        summary::Summary,
     },
 };
 
@@ -29,6 +31,8 @@ pub(crate) struct Holder {
     is_exact: bool,
     /// The end of the latest page, which the application may have yet to see.
     furthest: Mutex<TopicPosition>,
+    /// Excludes other commits while the claim is renewed.
+    renewal: RwLock<()>,
 }
 
 impl Holder {
@@ -39,6 +43,7 @@ impl Holder {
             number: rt::random_u64(),
             is_exact,
             furthest: Mutex::default(),
+            renewal: RwLock::default(),
         }
     }
 
@@ -75,13 +80,19 @@ impl Holder {
             holder: self.number,
             position,
         };
-        let caller = &self.access.caller;
-        if call(caller, &commit).await.map_err(unavailable)? {
+        let store = || call(&self.access.caller, &commit);
+        let shared = self.renewal.read().await;
+        if store().await.map_err(unavailable)? {
             return Ok(());
         }
+        drop(shared);
+        let _alone = self.renewal.write().await;
         Box::pin(self.renew()).await?;
-        let is_stored = call(caller, &commit).await.map_err(unavailable)?;
-        is_stored.then_some(()).ok_or(CommitError::Replaced)
+        store()
+            .await
+            .map_err(unavailable)?
+            .then_some(())
+            .ok_or(CommitError::Replaced)
     }
 
     /// Claims the name in the present charter, if this handle still holds it and has read only datums of the present history.
@@ -89,6 +100,7 @@ impl Holder {
     /// A claim ends with its charter, because a recovery can undo datums and give their offsets to others.
     async fn renew(&self) -> Result<(), CommitError> {
         let caller = &self.access.caller;
+        let stored = self.stored_position().await;
         let furthest = *lock(&self.furthest);
         let mut reader = Reader::new(self.access.clone(), Start::After(furthest));
         reader.read.holder = Some((self.name.clone(), self.number));
@@ -96,19 +108,47 @@ impl Holder {
         let page = rt::timeout(caller.timeout, reader.next()).await;
         match page.map_err(unavailable)? {
             // The member has checked the holder first, and `recv` reports the gap.
-            Ok(_) | Err(ReadError::Dropped { .. } | ReadError::Lost { .. }) => {}
-            Err(ReadError::Replaced | ReadError::OtherHistory) => {
+            Ok(_) | Err(ReadError::Dropped { .. }) => {}
+            // A lost segment proves nothing about the datums before it.
+            Err(ReadError::Replaced | ReadError::OtherHistory | ReadError::Lost { .. }) => {
                 return Err(CommitError::Replaced);
             }
             Err(error) => return Err(unavailable(error)),
         }
+        let stored = stored?;
+        if self.claim_again(self.number).await? == stored {
+            return Ok(());
+        }
+        // A `seek` has come between the check and the claim. No commit of this handle may undo it.
+        self.claim_again(rt::random_u64()).await?;
+        Err(CommitError::Replaced)
+    }
+
+    async fn stored_position(&self) -> Result<Option<TopicPosition>, CommitError> {
+        let leader = self.access.group().leader();
+        let leader = leader.ok_or_else(|| unavailable("no leader is known"))?;
+        let mut host = self.access.dial(leader).await.map_err(unavailable)?;
+        let summary: Summary = host.ask(&Request::Summary).await.map_err(unavailable)?;
+        let own = summary
+            .consumers
+            .iter()
+            .find(|(name, _)| *name == self.name);
+        Ok(own.map(|(_, position)| *position))
+    }
+
+    /// Gives an existing name to a holder, and returns the name's position.
+    async fn claim_again(&self, holder: u64) -> Result<Option<TopicPosition>, CommitError> {
         let claim = Claim {
             name: self.name.clone(),
-            role: self.role(),
+            role: Role::Consumer { holder },
             if_new: IfNew::Decline,
         };
-        let claimed = call(caller, &claim).await.map_err(unavailable)?;
-        claimed.map(drop).map_err(unavailable)
+        let claimed = call(&self.access.caller, &claim)
+            .await
+            .map_err(unavailable)?;
+        Ok(claimed
+            .map_err(unavailable)?
+            .map(|claimed| claimed.position))
     }
 
     fn role(&self) -> Role {
