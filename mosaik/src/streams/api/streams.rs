@@ -110,12 +110,20 @@ impl Streams {
 
     /// Gives the workers `grace` for their jobs, and then a fifth of `limit` to hand the unfinished jobs back.
     pub(crate) async fn end_jobs(&self, grace: Duration, limit: Duration) {
-        let volatile = self.drain_workers(grace.min(limit) * 3 / 5);
+        // A volatile job may end with this node, so a short grace must not cut its time.
+        let volatile_grace = grace.max(limit * 4 / 5);
+        let volatile = self.drain_workers(limit * 3 / 5);
         let mut drained = pin!(futures::future::join(volatile, self.shifts.end()));
         if rt::timeout(grace, &mut drained).await.is_ok() {
             return;
         }
         self.shifts.set_overdue();
+        if rt::timeout(volatile_grace - grace, &mut drained)
+            .await
+            .is_ok()
+        {
+            return;
+        }
         for (queue, _) in self.node.consumers() {
             if let Some(desk) = queue.desk() {
                 desk.give_up(&queue.topic().name);

@@ -120,3 +120,25 @@ fn volatile_job_and_step_share_the_grace() {
         assert_eq!(soon(staying.recv()).await.unwrap().unwrap().failures(), 0);
     });
 }
+
+#[test]
+fn volatile_job_outlasts_a_short_grace() {
+    simulate(1, 1, async |fleet| {
+        let host = fleet.world.host("hasty");
+        let builder = host
+            .builder("hasty", &fleet.hosts)
+            .task_grace(Duration::ZERO);
+        let node = mosaik_tests::build_on(&host, builder).await;
+        let topic = || node.streams().topic::<u64>("jobs");
+        let mut worker = topic().consumer_builder().share(SHARE).build();
+        let producer = topic().produce();
+        producer.send(1).await.unwrap();
+        let job = worker.recv().await.unwrap();
+        let work = async {
+            fleet.world.sleep(2 * SECOND).await;
+            assert!(Job::control(&job).still_working());
+            job.ack();
+        };
+        futures::join!(stop(&host, &node), work);
+    });
+}
