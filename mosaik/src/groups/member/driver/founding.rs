@@ -186,7 +186,7 @@ fn closed_holders(
             peer,
             why,
             charter,
-            is_on_disk: charter.is_some_and(|id| !peer_table.is_in_memory(host.group(), id)),
+            is_on_disk: charter.is_none_or(|id| !peer_table.is_in_memory(host.group(), id)),
             expires: None,
         })
     });
