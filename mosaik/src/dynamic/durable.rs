@@ -40,7 +40,7 @@ pub struct DurableSubscriber {
 /// A datum of a durable topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Stored {
+pub struct StoredDatum {
     /// The datum, or `{"undecoded":HEX}` if its schema does not describe it.
     pub value: Value,
     /// The position, after which a subscriber can resume.
@@ -160,7 +160,7 @@ impl DurableSubscriber {
     ///
     /// # Errors
     /// Fails as a typed consumer does, and stays in its place.
-    pub async fn recv(&mut self) -> Result<Stored, ReadError> {
+    pub async fn recv(&mut self) -> Result<StoredDatum, ReadError> {
         loop {
             if let Some(stored) = self.take(u64::MAX)? {
                 return Ok(stored);
@@ -186,7 +186,7 @@ impl DurableSubscriber {
     }
 
     /// Takes the next datum of the current page, unless its offset is beyond `end`.
-    pub(crate) fn take(&mut self, end: u64) -> Result<Option<Stored>, ReadError> {
+    pub(crate) fn take(&mut self, end: u64) -> Result<Option<StoredDatum>, ReadError> {
         self.schemas.learn(std::mem::take(&mut self.cursor.layouts));
         let next = self.cursor.peek();
         let Some((run, payload)) = next.filter(|(run, _)| run.first.offset() <= end) else {
@@ -196,7 +196,7 @@ impl DurableSubscriber {
             position: run.first,
             why: "it is malformed".into(),
         })?;
-        let stored = Stored {
+        let stored = StoredDatum {
             value: self.schemas.decode(run.layout, payload),
             position: run.first,
             time_ms: run.time,

@@ -45,7 +45,7 @@ mod volatile;
 mod writing;
 
 pub use client::Client;
-pub use durable::{DurablePublisher, DurableSubscriber, Stored};
+pub use durable::{DurablePublisher, DurableSubscriber, StoredDatum};
 pub use error::{Error, ErrorKind};
 pub use follow::{Followed, Follower};
 pub use group::Group;

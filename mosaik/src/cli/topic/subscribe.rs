@@ -15,7 +15,7 @@ use crate::{
         data::Printer,
         output::{Reader, note},
     },
-    dynamic::{DurableSubscriber, Stored},
+    dynamic::{DurableSubscriber, StoredDatum},
     network::Network,
     rt,
     status::text::escaped,
@@ -107,7 +107,7 @@ impl Reading {
                 end = cursor.end;
             }
             while left > 0
-                && let Some(Stored {
+                && let Some(StoredDatum {
                     value,
                     position,
                     time_ms,
