@@ -67,8 +67,6 @@ struct Peer {
     version: Option<u64>,
     /// Whether the last exchange has timed out. A round does not wait for such a peer.
     is_silent: bool,
-    /// The entry for which a silent member before 0.1.4 owes a digest.
-    owed: Option<u64>,
 }
 
 /// The peer replies with an `Option<Reply>`, once it has stored the records.
@@ -187,17 +185,23 @@ impl PanicPoll {
 
     fn decide(&self, place: Place, verdict: Verdict) {
         debug!(?place, ?verdict, "the members have answered");
-        let recorder = self.recorder();
-        let is_unproved = |panics: &Panics| {
-            panics.is_replayed(place.index) || panics.runs.has_unaware(place.index)
+        self.recorder()
+            .change_panics(|panics| panics.decide(place, verdict));
+    }
+
+    /// Warns if the first round lets a panic stand without the result of a version that may have answered its entry.
+    fn warn_if_unproved(&self, place: Place, round: &Round<'_>, verdict: &Verdict) {
+        let is_unproved = |panics: &Panics| match verdict {
+            Verdict::Store if panics.is_replayed(place.index) => true,
+            Verdict::Store | Verdict::Defer => panics.runs.has_unaware(place.index),
+            Verdict::Settle | Verdict::Overrule(_) => false,
         };
-        if verdict == Verdict::Store && recorder.panics(is_unproved) {
+        if self.recorder().panics(is_unproved) && !round.has_unaware_panicked() {
             warn!(
                 index = place.index,
-                "a command from before a restart panics without a record; another build may have acknowledged it"
+                "a command panics without a record; an earlier build may have acknowledged it"
             );
         }
-        recorder.change_panics(|panics| panics.decide(place, verdict));
     }
 
     /// Runs one round.
@@ -216,16 +220,14 @@ impl PanicPoll {
         let mut exchanges = FuturesUnordered::new();
         for member in membership.members() {
             if let Some((peer, _)) = self.peer(&member) {
-                let is_back = peer
-                    .owed
-                    .is_some_and(|index| self.comparison.has_digest(&member, index));
-                awaited.extend((!peer.is_silent || is_back).then_some(member));
+                awaited.extend((!peer.is_silent).then_some(member));
                 exchanges
                     .push(async move { (member, self.exchange(member, Some(question)).await) });
             }
         }
         loop {
             if let Some(verdict) = round.verdict(awaited.is_empty()) {
+                self.warn_if_unproved(question.place, &round, &verdict);
                 return Some(verdict);
             }
             if awaited.is_empty() {
@@ -265,17 +267,7 @@ impl PanicPoll {
             };
             let index = question.place.index;
             let answer = self.comparison.infer_answer(member, index, limit).await;
-            let updated = Peer {
-                is_silent: answer.is_none(),
-                owed: Some(index),
-                ..peer
-            };
-            self.set_peer(member, updated);
-            let answer = answer.ok_or(LinkError::TIMED_OUT)?;
-            return Ok(Some(Reply {
-                answer,
-                ..Reply::UNAWARE
-            }));
+            return Ok(Some(Reply::inferred(answer)));
         }
         let news = |panics: &Panics| (panics.version(), panics.shared(peer.version));
         let (version, records) = self.recorder().panics(news);
@@ -300,7 +292,6 @@ impl PanicPoll {
             serial: peer.serial,
             version: matches!(answer, Ok(Ok(_))).then_some(version),
             is_silent: answer.is_err(),
-            owed: None,
         };
         self.set_peer(member, updated);
         answer.unwrap_or(Err(LinkError::TIMED_OUT))
@@ -348,12 +339,25 @@ impl PanicPoll {
     }
 
     fn reply(&self, question: &Question, answer: Answer) -> Reply {
+        let reaches_unaware = self.reaches_unaware();
         self.recorder().panics(|panics| Reply {
             answer,
             build: Some(self.build),
+            reads_digests: reaches_unaware && panics.is_open(question.place),
             others: panics.runs.at(question.place.index),
             stopped: panics.runs.stopped_before(question.place.index),
         })
+    }
+
+    /// Whether this member trades digests with a connected member before 0.1.4.
+    fn reaches_unaware(&self) -> bool {
+        let is_unaware = |member: &MemberId| {
+            let session = (self.session)(member);
+            session.is_some_and(|(_, conn)| !conn.knows_panics())
+                && self.comparison.is_compared_with(member)
+        };
+        let membership = self.comparison.membership();
+        membership.is_some_and(|all| all.members().iter().any(is_unaware))
     }
 
     /// Waits until the records are on disk.

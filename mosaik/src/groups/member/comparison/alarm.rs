@@ -10,11 +10,10 @@ use crate::{
         machine::{Entry, Machine},
         proto::{
             comparison::{Aspect, Difference},
-            panics::Overruled,
+            panics::{Lacking, Overruled},
         },
         storage::{GroupLog, Kind},
     },
-    id::PeerId,
     rt::{self, Instant},
     status::suggest,
 };
@@ -140,7 +139,17 @@ pub(super) fn describe_overruled(overruled: &Overruled) -> String {
 }
 
 /// Describes a panic whose verdict waits for a member with another build.
-pub(super) fn describe_awaited(group: &str, peer: PeerId) -> String {
+pub(super) fn describe_awaited(group: &str, lacking: Lacking) -> String {
+    let peer = match lacking {
+        Lacking::Build(peer) => peer,
+        Lacking::Digest(peer) => {
+            return format!(
+                "a command has panicked on this member, and {} may still acknowledge it with a version before 0.1.4. \
+                 This member waits until that node has applied the command. If that node is stuck, stop it",
+                peer.short()
+            );
+        }
+    };
     let repair = suggest("group repair --from PEER {}", &[group]);
     format!(
         "a command has panicked on this member, and {} may have acknowledged it with another build. Start that \

@@ -74,7 +74,7 @@ async fn inform(comparison: Arc<Comparison>, header: GroupHeader, connection: Co
             let theirs = Box::pin(within(TIMEOUT, ask(&connection, &header, &own))).await;
             let theirs = theirs.inspect_err(|error| debug!(%error, "no digests received"));
             let has_failed = theirs.is_err();
-            comparison.received(header.to, theirs.ok());
+            comparison.received(header.to, theirs);
             match pauses.next().filter(|_| has_failed) {
                 Some(pause) => rt::sleep(pause).await,
                 None => break,
@@ -102,7 +102,7 @@ impl Comparison {
     pub(crate) async fn serve(&self, from: MemberId, halves: Halves) -> Result<(), LinkError> {
         let mut link = Link::<(Stamp, Report), (Stamp, Report)>::resume(halves, MAX_REPORT);
         let served = within(TIMEOUT, async {
-            self.received(from, Some(link.rx.answer().await?));
+            self.received(from, Ok(link.rx.answer().await?));
             let own = self.report.borrow().clone();
             link.tx.reply(&own).await
         });
@@ -110,17 +110,19 @@ impl Comparison {
     }
 
     /// Records a peer's report, or a failed exchange.
-    fn received(&self, from: MemberId, report: Option<(Stamp, Report)>) {
+    fn received(&self, from: MemberId, report: Result<(Stamp, Report), LinkError>) {
         self.change_peers(|peers| {
             let Some(peer) = peers.get_mut(&from) else {
                 return;
             };
-            (peer.is_mute, peer.is_earlier) = (report.is_none(), false);
+            peer.is_mute = report.is_err();
+            peer.has_refused = peer.is_mute && report != Err(LinkError::TIMED_OUT);
+            peer.is_earlier = false;
             let held = peer.report.as_ref().map(|(stamp, _)| *stamp);
             let is_new = |((start, count), _): &(Stamp, Report)| {
                 held.is_none_or(|held| held.0 != *start || held.1 < *count)
             };
-            if let Some(report) = report.filter(is_new) {
+            if let Some(report) = report.ok().filter(is_new) {
                 peer.report = Some(report);
             }
         });

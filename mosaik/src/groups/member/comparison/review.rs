@@ -417,7 +417,7 @@ impl Review {
             Some(failed) => format!("the switch in entry {} failed", failed.index),
             None if !gates.withholds() => return None,
             None => match self.parts.recorder.panics(|panics| panics.awaited) {
-                Some(peer) => return Some(alarm::describe_awaited(&self.parts.group, peer)),
+                Some(lacking) => return Some(alarm::describe_awaited(&self.parts.group, lacking)),
                 None => "a command has panicked".into(),
             },
         };

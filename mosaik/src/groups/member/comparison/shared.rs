@@ -42,8 +42,10 @@ pub(super) type Stamp = (u64, u64);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
     pub(super) report: Option<(Stamp, Report)>,
-    /// Whether the last exchange has failed, as it does with a version before 0.1.2.
+    /// Whether the last exchange has failed.
     pub(super) is_mute: bool,
+    /// Whether the peer has ended that exchange. Such a peer runs no replica, or a version before 0.1.2.
+    pub(super) has_refused: bool,
     /// Whether the report is from before the comparison on request.
     pub(super) is_earlier: bool,
 }

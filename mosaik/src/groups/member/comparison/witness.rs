@@ -1,82 +1,83 @@
 //! Learns from the digests of a member before 0.1.4 whether that member has shared a panic.
 
-use std::time::Duration;
+use std::{convert::Infallible, time::Duration};
 
 use super::shared::Comparison;
 use crate::{
     groups::proto::panics::{Answer, Panics},
     id::MemberId,
-    rt::{self, Instant},
+    rt,
 };
-
-/// The pause between two reads of a member's digests.
-const RECHECK: Duration = Duration::from_millis(10);
 
 impl Comparison {
     /// Returns a member's answer about the panic in the entry at `index`.
     ///
-    /// Returns `None` if the member sends no digest for that entry within `patience`, besides the time for digests.
+    /// The answer is `Behind` if no digest decides within `patience`, besides the time for digests.
     pub(crate) async fn infer_answer(
         &self,
         member: MemberId,
         index: u64,
         patience: Duration,
-    ) -> Option<Answer> {
-        let known = self.read_answer(&member, index);
-        if known != Answer::Behind {
-            return Some(known);
-        }
-        self.recorder.change_panics(Panics::run_ahead);
-        let deadline = rt::now() + patience + self.recorder.digest_allowance();
-        // The request makes the member record a digest now, and not only after its next burst.
-        tokio::select! {
-            biased;
-            answer = self.await_digest(member, index, deadline) => answer,
-            never = self.keep_asking() => match never {},
-        }
-    }
-
-    /// Whether a member has sent a digest that covers the entry at `index`.
-    pub(crate) fn has_digest(&self, member: &MemberId, index: u64) -> bool {
-        let reports = self.reports();
-        let last = reports.get(member).and_then(|report| report.points.last());
-        last.is_some_and(|point| point.index >= index)
-    }
-
-    async fn await_digest(
-        &self,
-        member: MemberId,
-        index: u64,
-        deadline: Instant,
-    ) -> Option<Answer> {
-        loop {
-            let answer = self.read_answer(&member, index);
-            if answer != Answer::Behind {
-                return Some(answer);
+    ) -> Answer {
+        let inferred = async {
+            tokio::select! {
+                biased;
+                answer = self.await_digest(member, index) => answer,
+                never = self.hasten_digests() => match never {},
             }
-            // If only this replica is behind, the digest will still decide.
-            let next = self.recorder.position().index.map_or(0, |last| last + 1);
-            if rt::now() >= deadline && !self.has_digest(&member, next) {
-                return None;
-            }
-            rt::sleep(RECHECK).await;
-        }
-    }
-
-    fn read_answer(&self, member: &MemberId, index: u64) -> Answer {
-        let peer = self.peers.borrow().get(member).cloned().unwrap_or_default();
-        // Two members without votes trade no digests.
-        let is_compared = self
-            .membership()
-            .is_some_and(|membership| membership.votes(member) || membership.votes(&self.me));
-        let Some((_, report)) = peer.report else {
-            return match peer.is_mute || !is_compared {
-                true => Answer::Unaware,
-                false => Answer::Behind,
-            };
         };
-        let own = self.report.borrow().1.clone();
-        self.recorder
-            .panics(|panics| panics.infer_answer(index, &own, &report))
+        let limit = patience + self.recorder.digest_allowance();
+        match rt::timeout(limit, inferred).await {
+            Ok(answer) => answer,
+            Err(_) if self.may_serve(&member) => Answer::Behind,
+            // The transfer of a snapshot can take minutes, and its receiver answers no call meanwhile.
+            Err(_) => Answer::Abstains,
+        }
+    }
+
+    /// Two members without votes trade no digests.
+    pub(crate) fn is_compared_with(&self, member: &MemberId) -> bool {
+        self.membership()
+            .is_some_and(|membership| membership.votes(member) || membership.votes(&self.me))
+    }
+
+    async fn await_digest(&self, member: MemberId, index: u64) -> Answer {
+        let mut peers = self.peers.subscribe();
+        loop {
+            let peer = peers.borrow_and_update().get(&member).cloned();
+            let peer = peer.unwrap_or_default();
+            let (_, theirs) = peer.report.unwrap_or_default();
+            let own = self.report.borrow().1.clone();
+            let infer = |panics: &Panics| panics.infer_answer(index, &own, &theirs);
+            let answer = self.recorder.panics(infer);
+            if answer != Answer::Behind {
+                return answer;
+            }
+            if peer.has_refused || !self.is_compared_with(&member) {
+                return Answer::Abstains;
+            }
+            let is_decided = |panics: &Panics| infer(panics) != Answer::Behind;
+            tokio::select! {
+                biased;
+                // `self` owns the sender, so the channel stays open.
+                _ = peers.changed() => {}
+                () = self.recorder.until_applied(&is_decided) => {}
+            }
+        }
+    }
+
+    /// Lets this replica reach the peers' next digests, and makes the peers record them before their bursts end.
+    async fn hasten_digests(&self) -> Infallible {
+        self.recorder.change_panics(Panics::run_ahead);
+        self.keep_asking().await
+    }
+
+    /// Whether a member votes, or has applied commands.
+    fn may_serve(&self, member: &MemberId) -> bool {
+        let peers = self.peers.borrow();
+        let report = peers.get(member).and_then(|peer| peer.report.as_ref());
+        let has_points = report.is_some_and(|(_, report)| !report.points.is_empty());
+        drop(peers);
+        has_points || self.membership().is_some_and(|all| all.votes(member))
     }
 }

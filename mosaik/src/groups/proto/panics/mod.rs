@@ -12,8 +12,9 @@
 //! So the first round also needs the result of each other build that may have answered, even if its members are away.
 //! That includes a member's own earlier build, because a new build can bring a panic as well as fix one.
 //!
-//! A version before 0.1.4 takes no questions, so its digests show its result. If such a member is away, no
-//! result can ever arrive, and an unchanged program must not stop at its old panics. The log is then kept for a rollback.
+//! A version before 0.1.4 takes no questions, so its digests show its result. The first round waits for those digests while the
+//! member is connected. If it is away, no result can ever arrive, and an unchanged program must not stop at its old panics.
+//! The log is then kept for a rollback.
 //!
 //! A member that was away gets the records before any entry, and so never runs the failed command.
 
@@ -24,5 +25,5 @@ mod tests;
 mod verdict;
 
 pub(crate) use builds::{Announced, Build, End, Run, Runs};
-pub(crate) use records::{Overruled, Panic, Panics, Place, Question};
+pub(crate) use records::{Lacking, Overruled, Panic, Panics, Place, Question};
 pub(crate) use verdict::{Answer, Reply, Round, Verdict};

@@ -78,8 +78,16 @@ pub(crate) struct Panics {
     disputed: Range<u64>,
     overruled: Option<Overruled>,
     pub(crate) runs: Runs,
-    /// The member whose result the last round has lacked.
-    pub(crate) awaited: Option<PeerId>,
+    pub(crate) awaited: Option<Lacking>,
+}
+
+/// The result that the last round has lacked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lacking {
+    /// The result of another build that has run on this peer.
+    Build(PeerId),
+    /// The next digest of a connected member before 0.1.4.
+    Digest(PeerId),
 }
 
 #[derive(Debug)]
@@ -245,7 +253,8 @@ impl Panics {
     pub(crate) fn set_awaited(&mut self, place: Place, round: &Round<'_>) {
         let awaited = round.awaited();
         let own = round.is_disputed.then_some(round.me.peer);
-        self.awaited = awaited.map(|run| run.peer).or(own);
+        let build = awaited.map(|run| run.peer).or(own).map(Lacking::Build);
+        self.awaited = round.late_unaware().map(Lacking::Digest).or(build);
         // The only peer that knows of this member may be absent in the next round.
         let is_new = awaited.is_some_and(|run| self.runs.learn(run, place.index));
         self.version += u64::from(is_new);
@@ -266,6 +275,11 @@ impl Panics {
         let place = self.undecided().filter(|_| self.overruled.is_none())?;
         let before = self.digest_before(place.index);
         Some(Question { place, before })
+    }
+
+    /// Whether the first round about a panic is due.
+    pub(crate) fn is_open(&self, place: Place) -> bool {
+        self.stage(place) == Some(Stage::Open)
     }
 
     /// `is_sound` is false if the comparison doubts this replica.
@@ -299,7 +313,7 @@ impl Panics {
     /// The answer that the digests of a member before 0.1.4 give about the panic in the entry at `index`.
     pub(crate) fn infer_answer(&self, index: u64, own: &Report, report: &Report) -> Answer {
         if report.is_out {
-            return Answer::Unaware;
+            return Answer::Abstains;
         }
         for point in &report.points {
             let recent = self.digest_before(point.index.saturating_add(1));
@@ -310,8 +324,9 @@ impl Panics {
             match (point.index >= index, replies == point.replies) {
                 (false, true) => {}
                 (true, false) => return Answer::Succeeded,
-                // The member has the same panic, or its results have differed before.
-                (true, true) | (false, false) => return Answer::Unaware,
+                (true, true) => return Answer::Panicked,
+                // The results have differed before the entry.
+                (false, false) => return Answer::Abstains,
             }
         }
         Answer::Behind

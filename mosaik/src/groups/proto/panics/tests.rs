@@ -23,6 +23,7 @@ fn reply(answer: Answer, build: Build) -> Reply {
     Reply {
         answer,
         build: Some(build),
+        reads_digests: false,
         others: Vec::new(),
         stopped: Vec::new(),
     }
@@ -95,8 +96,6 @@ fn answers_of_three_voters_give_verdict() {
             Some(Verdict::Settle),
         ),
         (&[Panicked, Abstains], true, Some(Verdict::Defer)),
-        (&[Panicked, Unaware, Unaware], true, Some(Verdict::Defer)),
-        (&[Panicked, Panicked, Unaware], true, Some(Verdict::Defer)),
         (&[Stored, Abstains], true, Some(Verdict::Settle)),
         (&[Stored, Behind], true, None),
         (&[Stored, Stored], true, Some(Verdict::Settle)),
@@ -112,6 +111,42 @@ fn answers_of_three_voters_give_verdict() {
                 .collect(),
         };
         assert_eq!(round.verdict(is_complete), expected, "{answers:?}");
+    }
+}
+
+#[test]
+fn verdict_needs_the_digests_of_an_unaware_member() {
+    let membership = three_voters();
+    let deferred = || Some(Verdict::Defer);
+    let overruled = Some(Verdict::Overrule(vec![member(2)]));
+    let plain = || reply(Panicked, NEW);
+    let reader = || Reply {
+        reads_digests: true,
+        ..plain()
+    };
+    let unaware = Reply::inferred;
+    for (replies, expected) in [
+        (
+            vec![reader(), unaware(Panicked), unaware(Panicked)],
+            deferred(),
+        ),
+        (
+            vec![reader(), unaware(Abstains), unaware(Abstains)],
+            deferred(),
+        ),
+        (vec![reader(), reader(), unaware(Panicked)], deferred()),
+        (vec![reader(), reader(), unaware(Behind)], None),
+        (vec![reader(), reader(), unaware(Succeeded)], overruled),
+        (vec![plain(), reader()], None),
+        (vec![plain(), plain()], Some(Verdict::Store)),
+    ] {
+        let round = Round {
+            me: member(0),
+            membership: &membership,
+            is_disputed: false,
+            replies: (0..).map(member).zip(replies).collect(),
+        };
+        assert_eq!(round.verdict(true), expected, "{round:?}");
     }
 }
 
@@ -309,20 +344,24 @@ fn disputed_panic_waits_although_no_run_is_known() {
     panics.distrust_replay(0..9);
     assert!(panics.withholds());
     assert_eq!(panics.answer(&panics.question().unwrap(), false), Behind);
-    for (answer, expected) in [
-        (Abstains, None),
-        (Unaware, None),
-        (Settled, Some(Verdict::Settle)),
-        (Succeeded, Some(Verdict::Overrule(vec![member(1)]))),
+    for (other, expected) in [
+        (reply(Abstains, NEW), None),
+        (Reply::inferred(Abstains), None),
+        (Reply::inferred(Panicked), None),
+        (reply(Settled, NEW), Some(Verdict::Settle)),
+        (
+            reply(Succeeded, NEW),
+            Some(Verdict::Overrule(vec![member(1)])),
+        ),
     ] {
-        let replies = [reply(Abstains, NEW), reply(answer, NEW)];
+        let replies = [reply(Abstains, NEW), other];
         let round = Round {
             me: member(0),
             membership: &membership,
             is_disputed: panics.is_disputed(PLACE.index),
             replies: (0..).map(member).zip(replies).collect(),
         };
-        assert_eq!(round.verdict(true), expected, "{answer:?}");
+        assert_eq!(round.verdict(true), expected, "{round:?}");
     }
 }
 
@@ -333,10 +372,10 @@ fn digests_of_an_unaware_member_give_its_answer() {
     for (digests, expected) in [
         (&[(4, 4)][..], Behind),
         (&[(4, 4), (7, 7)], Behind),
-        (&[(4, 4), (6, 100)], Unaware),
-        (&[(5, 99), (6, 6)], Unaware),
+        (&[(4, 4), (6, 100)], Panicked),
+        (&[(5, 99), (6, 6)], Panicked),
         (&[(4, 4), (6, 6)], Succeeded),
-        (&[(4, 77), (6, 6)], Unaware),
+        (&[(4, 77), (6, 6)], Abstains),
     ] {
         let point = |&(index, replies): &(u64, u64)| Point {
             index,

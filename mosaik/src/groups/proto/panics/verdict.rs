@@ -3,7 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 use super::builds::{Build, Run};
-use crate::{compact::VecMap, groups::proto::membership::Membership, id::MemberId};
+use crate::{
+    compact::VecMap,
+    groups::proto::membership::Membership,
+    id::{MemberId, PeerId},
+};
 
 /// One member's knowledge of a panic. The encoding is part of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,16 +26,16 @@ pub(crate) enum Answer {
     Past,
     /// The member's result proves nothing, because its state differs or is in doubt.
     Abstains,
-    /// The member runs a version before 0.1.4, which keeps no records. Its digests show no success.
-    Unaware,
 }
 
 /// An answer, and the builds that bear on it. The encoding is part of the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reply {
     pub(crate) answer: Answer,
-    /// `None` for a version before 0.1.4.
+    /// `None` for a version before 0.1.4, which keeps no records.
     pub(crate) build: Option<Build>,
+    /// Whether the member's own first round still reads the digests of such a version.
+    pub(crate) reads_digests: bool,
     /// The runs that may have answered the entry.
     pub(crate) others: Vec<Run>,
     /// The runs that have stopped in order before the entry.
@@ -39,13 +43,16 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
-    /// Stands for the reply of a version before 0.1.4.
-    pub(crate) const UNAWARE: Self = Self {
-        answer: Answer::Unaware,
-        build: None,
-        others: Vec::new(),
-        stopped: Vec::new(),
-    };
+    /// Stands for the reply of a version before 0.1.4, whose digests give this answer.
+    pub(crate) fn inferred(answer: Answer) -> Self {
+        Self {
+            answer,
+            build: None,
+            reads_digests: false,
+            others: Vec::new(),
+            stopped: Vec::new(),
+        }
+    }
 }
 
 /// The next step for a panic.
@@ -88,7 +95,7 @@ impl Round<'_> {
         if self.has(Answer::Past) && self.unheard().next().is_some() {
             return Some(self.overrule(Answer::Past));
         }
-        if self.awaited().is_some() {
+        if self.awaited().is_some() || self.late_unaware().is_some() || self.awaits_reader() {
             return None;
         }
         if self.is_majority(|answer| answer == Answer::Stored) {
@@ -99,7 +106,8 @@ impl Round<'_> {
         let is_first_round = self.answer(&self.me) != Some(Answer::Stored);
         let agrees = |answer| matches!(answer, Answer::Panicked | Answer::Stored);
         // A member before 0.1.4 stores no record, and may have sent no digests.
-        let is_agreed = self.is_majority(agrees) && !self.has(Answer::Unaware);
+        let has_unaware = self.unaware().next().is_some();
+        let is_agreed = self.is_majority(agrees) && !has_unaware;
         if is_member && is_first_round && is_agreed {
             return Some(Verdict::Store);
         }
@@ -116,7 +124,7 @@ impl Round<'_> {
             .values()
             .filter(|reply| has_result(reply.answer));
         let is_final = match is_member {
-            true => self.has(Answer::Unaware) || self.is_majority(has_result),
+            true => has_unaware || self.is_majority(has_result),
             false => results.count() > 1,
         };
         // In the second round, a majority has had the panic, and no member objects.
@@ -129,6 +137,32 @@ impl Round<'_> {
     /// A run that may have acknowledged a success, and whose result the round lacks.
     pub(crate) fn awaited(&self) -> Option<Run> {
         self.unheard().find(|run| !self.has_result_of(run)).copied()
+    }
+
+    /// A connected member before 0.1.4 that has yet to show its result. However late it is, it can acknowledge a success.
+    pub(crate) fn late_unaware(&self) -> Option<PeerId> {
+        let late = self.unaware().find(|(_, answer)| *answer == Answer::Behind);
+        late.map(|(member, _)| member.peer)
+    }
+
+    /// Whether the digests of a member before 0.1.4 show the same panic.
+    pub(crate) fn has_unaware_panicked(&self) -> bool {
+        self.unaware().any(|(_, answer)| answer == Answer::Panicked)
+    }
+
+    /// Whether only other members reach a member before 0.1.4. A reader waits for no other reader, so no cycle forms.
+    fn awaits_reader(&self) -> bool {
+        let reads = |reply: &Reply| reply.reads_digests;
+        !self.replies.get(&self.me).is_some_and(reads) && self.replies.values().any(reads)
+    }
+
+    /// The answers of the members before 0.1.4.
+    fn unaware(&self) -> impl Iterator<Item = (MemberId, Answer)> {
+        let inferred = self
+            .replies
+            .iter()
+            .filter(|(_, reply)| reply.build.is_none());
+        inferred.map(|(member, reply)| (*member, reply.answer))
     }
 
     /// The runs that may have answered the entry, with a build that is not known to panic there.

@@ -1,6 +1,6 @@
 //! A deployment upgrades mosaik, and the last earlier member takes no questions about panics.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use mosaik::sim::World;
@@ -25,6 +25,27 @@ fn new_panic_yields_to_the_earlier_member() {
             let others = join_all((0..3).map(|at| office.work(at)));
             let (result, _) = futures::join!(office.settle(caller, 0), others);
             assert_eq!(result, Some(true));
+            office.check().await;
+        });
+    }
+}
+
+#[test]
+fn new_panic_waits_for_a_busy_earlier_member() {
+    for is_cut in [false, true] {
+        THREE.run(async |world| {
+            let office = with_one_earlier_member(world).await;
+            if office.leader() != Some(1) {
+                office.give_lead(1).await;
+            }
+            if is_cut {
+                // The third member learns only from the leader that a result is missing.
+                world.cut(&office.host(0), &office.host(2));
+                world.sleep(Duration::from_secs(6)).await;
+            }
+            office.host(0).disk().stall(Duration::from_secs(5));
+            assert_eq!(office.settle(0, 0).await, Some(true));
+            world.heal_all();
             office.check().await;
         });
     }
