@@ -265,6 +265,8 @@ pub(crate) enum Control {
         terms: Terms,
         declaration: Arc<Declaration>,
     },
+    /// Follows `Sick` if the sender is a writer with values on its disk. Needs a receiver that has sent [`Control::KNOWS_PANICS`].
+    HasValues { group: GroupId },
 }
 
 impl Control {
@@ -305,6 +307,7 @@ impl Control {
             | Self::Stance { group, .. }
             | Self::Build { group, .. }
             | Self::Declared { group, .. }
+            | Self::HasValues { group }
             | Self::Verdict { group, .. } => Some(*group),
         }
     }

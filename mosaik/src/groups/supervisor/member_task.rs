@@ -1,6 +1,6 @@
 //! The task that runs the driver of one member, and restarts it after a storage failure.
 
-use std::sync::Arc;
+use std::{path::PathBuf, sync::Arc};
 
 use tracing::{Instrument as _, info_span, warn};
 
@@ -18,7 +18,7 @@ use crate::{
             options::ResolvedOptions,
         },
         member::{
-            driver::{Driver, DriverExit, DriverParts, MakeMachine, Stop},
+            driver::{Driver, DriverExit, DriverParts, MakeMachine, Stop, may_have_run},
             peers::Sickness,
         },
         storage::{Failure, Storage, aside::SNAPSHOTS},
@@ -85,8 +85,7 @@ impl MemberTask {
                 rt::sleep(rt::jitter(REOPEN)).await;
                 continue;
             };
-            let is_stopped = matches!(ended, CloseReason::Stopped(_));
-            self.set_sickness(is_stopped.then(|| format!("stopped: {text}")), true);
+            self.set_sickness(self.final_sickness(&ended, &text));
             match &ended {
                 CloseReason::Stopped(why) => warn!(why, "the replica has stopped permanently"),
                 CloseReason::Refused(why) => warn!(%why, "the group is refused"),
@@ -152,21 +151,56 @@ impl MemberTask {
         let mut status = self.shared.status().borrow().clone();
         status.wait_for_storage(error.unwrap_or_else(|| Unavailable::NoProgress(why.clone())));
         self.shared.set_status(status);
-        self.set_sickness(Some(why), false);
+        self.set_sickness(Some(self.sickness(why)));
     }
 
-    fn set_sickness(&self, why: Option<String>, is_final: bool) {
-        let sickness = why.map(|why| Sickness {
+    fn set_sickness(&self, sickness: Option<Sickness>) {
+        let peer_table = &self.node.peer_table;
+        peer_table.set_sickness(self.shared.id(), sickness);
+    }
+
+    /// The sickness of a member that has ended, if its peers must know of it.
+    fn final_sickness(&self, ended: &CloseReason, text: &str) -> Option<Sickness> {
+        let sickness = match ended {
+            CloseReason::Stopped(_) => self.sickness(format!("stopped: {text}")),
+            CloseReason::Refused(Refusal::StoredTypes { .. }) => Sickness {
+                has_values: true,
+                ..self.sickness(format!("refused: {text}"))
+            },
+            CloseReason::Refused(_) | CloseReason::Superseded | CloseReason::Closed => return None,
+        };
+        Some(Sickness {
+            is_final: true,
+            ..sickness
+        })
+    }
+
+    fn sickness(&self, why: String) -> Sickness {
+        let boot = self.shared.status().borrow().me.map(|me| me.boot);
+        let has_values = match boot {
+            _ if !self.resolved.durable => false,
+            Some(_) => self.shared.program().schemas().upgrade().has_values,
+            // The log has not been open, so only the files show whether the group has run here.
+            None => self
+                .snapshots()
+                .is_some_and(|dir| may_have_run(&dir, self.shared.id())),
+        };
+        Sickness {
             name: self.shared.name().into(),
             kind: self.resolved.options.kind.0,
             writer: self.is_writer(),
             durable: self.resolved.durable,
-            boot: self.shared.status().borrow().me.map(|me| me.boot),
-            is_final,
+            boot,
+            is_final: false,
+            has_values,
             why,
-        });
-        let peer_table = &self.node.peer_table;
-        peer_table.set_sickness(self.shared.id(), sickness);
+        }
+    }
+
+    /// The folder of a durable group's snapshots and types.
+    fn snapshots(&self) -> Option<PathBuf> {
+        let dir = self.node.config.dir.as_ref()?;
+        self.resolved.durable.then(|| dir.join(SNAPSHOTS))
     }
 
     /// The error that calls return immediately while the disk is full. After other failures, calls
@@ -187,7 +221,6 @@ impl MemberTask {
             }
         }
         let node = &self.node;
-        let dir = node.config.dir.as_ref().map(|dir| dir.join(SNAPSHOTS));
         let mut names = node.config.names.clone();
         // The directory chooses the founders of a key.
         names.founded_by.take_if(|_| self.shared.seat().is_some());
@@ -203,7 +236,7 @@ impl MemberTask {
             peer_table: node.peer_table.clone(),
             storage,
             volatile: node.volatile.clone(),
-            dir: dir.filter(|_| self.resolved.durable),
+            dir: self.snapshots(),
             marker: node.marker.subscribe(),
             slots: node.slots.clone(),
             turns: node.turns.clone(),

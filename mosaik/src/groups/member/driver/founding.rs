@@ -38,12 +38,19 @@ pub(super) struct Founding {
 /// A writer that holds a history of the group, which this member cannot join. A founding beside it would serve an empty state.
 struct Holder {
     peer: PeerId,
-    why: Refusal,
+    why: Closed,
     /// `None` if the writer has values, but serves no replica now.
     charter: Option<CharterId>,
     is_on_disk: bool,
     /// When this member stops waiting, if the writer has gone.
     expires: Option<Instant>,
+}
+
+/// Why this member cannot join a holder.
+enum Closed {
+    Refused(Refusal),
+    /// The holder's replica does not run, for this reason.
+    Sick(String),
 }
 
 impl Founding {
@@ -93,16 +100,21 @@ impl Founding {
         // Such a writer has no session, and so is no rival.
         status.namesake = host.running().and_then(|running| {
             let own = running.charter().charter_id;
-            let mut holders = closed_holders(host, base, &status.refusals).into_iter();
+            let mut holders = refused_holders(host, base, &status.refusals).into_iter();
             let other = holders.find(|holder| holder.charter.is_some_and(|id| id != own))?;
-            Some((other.peer, other.why))
+            match other.why {
+                Closed::Refused(why) => Some((other.peer, why)),
+                Closed::Sick(_) => None,
+            }
         });
         if let (Phase::Founding(text), Some(holder)) = (&mut status.phase, &self.holder) {
-            *text = format!(
-                "the group exists on {}, but {}",
-                holder.peer.short(),
-                holder.why
-            );
+            let peer = holder.peer.short();
+            *text = match &holder.why {
+                Closed::Refused(why) => format!("the group exists on {peer}, but {why}"),
+                Closed::Sick(why) => format!(
+                    "the group exists on {peer}, whose member does not run ({why}); mend that node, or stop it to start afresh"
+                ),
+            };
             if holder.expires.is_some() {
                 text.push_str("; that node has gone, and has a minute to return");
             }
@@ -125,7 +137,8 @@ impl Founding {
         let mut refused = local_member.refusals();
         // A running replica ties the member to its charter anyway.
         if host.running().is_none() {
-            let holders = closed_holders(host, base, &refused);
+            let mut holders = refused_holders(host, base, &refused);
+            holders.extend(sick_holders(host));
             let former = former.filter(|holder| !base.will_yield(&holder.peer));
             self.holder = next_holder(holders, former);
             let may_found = host.may_found() && self.holder.is_none();
@@ -158,7 +171,7 @@ impl Founding {
 }
 
 /// Lists the holders whose key, tickets, options or types do not fit this member.
-fn closed_holders(
+fn refused_holders(
     host: &Host,
     base: &BaseSchema,
     refused: &[(PeerId, PeerRefusal)],
@@ -184,11 +197,29 @@ fn closed_holders(
         };
         has_history.then(|| Holder {
             peer,
-            why,
+            why: Closed::Refused(why),
             charter,
             is_on_disk: charter.is_none_or(|id| !peer_table.is_in_memory(host.group(), id)),
             expires: None,
         })
+    });
+    holders.collect()
+}
+
+/// Lists the connected writers that have values on their disks, and whose replicas do not run.
+fn sick_holders(host: &Host) -> Vec<Holder> {
+    // A directory knows whether its key has been founded.
+    if host.shared().seat().is_some() {
+        return Vec::new();
+    }
+    let sick = host.peer_table().sick_peers(&host.group()).into_iter();
+    let holders = sick.filter(|(_, sickness)| sickness.has_values);
+    let holders = holders.map(|(peer, sickness)| Holder {
+        peer,
+        why: Closed::Sick(sickness.why),
+        charter: None,
+        is_on_disk: true,
+        expires: None,
     });
     holders.collect()
 }

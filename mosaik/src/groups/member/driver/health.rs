@@ -145,11 +145,11 @@ impl Checkup {
         peers.extend(roll.absences.retain(|peer| voters.contains(peer)));
         for peer in peers {
             let mut state = local_member.attendance(&peer);
-            if let Some(why) = host.peer_table().sickness_of(&peer, &host.group()) {
+            if let Some(sickness) = host.peer_table().sickness_of(&peer, &host.group()) {
                 // No link is at fault.
                 roll.unreached.retain(|voter| voter.peer != peer);
-                roll.sick.insert(peer, why.clone());
-                state = Attendance::Sick(why);
+                roll.sick.insert(peer, sickness.why.clone());
+                state = Attendance::Sick(sickness.why);
             }
             let (group, member) = (host.shared().name(), peer.short());
             for line in roll.absences.note(self.began.elapsed(), peer, &state) {

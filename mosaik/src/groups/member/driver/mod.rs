@@ -47,4 +47,4 @@ mod types;
 pub(crate) use parts::{DriverExit, DriverParts, MakeMachine, Stop};
 pub(crate) use run::Driver;
 pub(crate) use save_state::saved_states;
-pub(crate) use types::file::stored_schemas;
+pub(crate) use types::file::{may_have_run, stored_schemas};

@@ -82,7 +82,7 @@ impl LocalMember {
                 ..
             } => self.record_run(conn, build, started, end),
             // The peer table holds the reason.
-            Control::Sick { .. } => {
+            Control::Sick { .. } | Control::HasValues { .. } => {
                 self.core().notices.push_back(Notice::PeersChanged);
                 self.news.notify_one();
             }

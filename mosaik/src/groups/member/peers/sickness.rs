@@ -3,6 +3,7 @@
 //! A sick member stays in the catalog, answers requests for its report, and names its sickness to its
 //! peers. It does not end its peer sessions, because a missing session counts towards a lost quorum.
 
+use super::PeerConnection;
 use crate::{
     compact::VecMap,
     groups::message::peer::Control,
@@ -14,7 +15,7 @@ const MAX_REASON: usize = 512;
 /// Maximum number of sick members that are remembered per peer.
 const MAX_SICK: usize = 4096;
 
-/// A member of this node that a full disk or a fatal error keeps from running.
+/// A member of this node that a full disk, a fatal error or the types of its stored values keep from running.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Sickness {
     pub(crate) name: String,
@@ -26,6 +27,8 @@ pub(crate) struct Sickness {
     pub(crate) boot: Option<u64>,
     /// Whether the member has stopped for good.
     pub(crate) is_final: bool,
+    /// Whether the disk may have values of the group. Beside such a writer, peers found no second history.
+    pub(crate) has_values: bool,
     pub(crate) why: String,
 }
 
@@ -35,27 +38,59 @@ impl Sickness {
         shortened(&self.why)
     }
 
-    /// The message that announces a sickness, or its end.
-    pub(super) fn message(group: GroupId, sickness: Option<&Self>) -> Control {
-        let why = sickness.map(|it| it.reason().into());
-        Control::Sick { group, why }
+    /// Announces a sickness, or its end, in the messages that the peer knows.
+    pub(super) fn announce(group: GroupId, sickness: Option<&Self>, conn: &PeerConnection) {
+        if conn.knows_health() {
+            let why = sickness.map(|it| it.reason().into());
+            conn.send(Control::Sick { group, why });
+        }
+        if conn.knows_panics() && sickness.is_some_and(|it| it.writer && it.has_values) {
+            conn.send(Control::HasValues { group });
+        }
     }
+}
+
+/// The sickness that a peer has announced.
+#[derive(Clone, Debug)]
+pub(crate) struct PeerSickness {
+    pub(crate) why: String,
+    /// See [`Sickness::has_values`]. A version before 0.1.4 does not say.
+    pub(crate) has_values: bool,
 }
 
 /// The sick members of one peer.
 #[derive(Debug, Default)]
-pub(super) struct Sicknesses(VecMap<GroupId, String>);
+pub(super) struct Sicknesses(VecMap<GroupId, PeerSickness>);
 
 impl Sicknesses {
-    pub(super) fn set(&mut self, group: GroupId, why: Option<&str>) {
-        self.0.remove(&group);
-        if let Some(why) = why.filter(|_| self.0.len() < MAX_SICK) {
-            self.0
-                .insert(group, shortened(why).replace(char::is_control, " "));
+    /// Records a `Sick` or `HasValues` message.
+    pub(super) fn remember(&mut self, message: &Control) {
+        match message {
+            Control::Sick { group, why: None } => drop(self.0.remove(group)),
+            Control::Sick {
+                group,
+                why: Some(why),
+            } => {
+                let before = self.0.remove(group);
+                let sickness = PeerSickness {
+                    why: shortened(why).replace(char::is_control, " "),
+                    // The next message repeats this fact, and no founding may come between the two.
+                    has_values: before.is_some_and(|before| before.has_values),
+                };
+                if self.0.len() < MAX_SICK {
+                    self.0.insert(*group, sickness);
+                }
+            }
+            Control::HasValues { group } => {
+                if let Some(sickness) = self.0.get_mut(group) {
+                    sickness.has_values = true;
+                }
+            }
+            _ => {}
         }
     }
 
-    pub(super) fn get(&self, group: &GroupId) -> Option<&String> {
+    pub(super) fn get(&self, group: &GroupId) -> Option<&PeerSickness> {
         self.0.get(group)
     }
 }

@@ -17,7 +17,7 @@ use super::{
     presences::Presences,
     restore_mode::{IsOperator, RestoreConfig, RestoreMode},
     serve::{self, ServeOperator},
-    sickness::{Sickness, Sicknesses},
+    sickness::{PeerSickness, Sickness, Sicknesses},
     spreading::Spreading,
     ticket_expiry,
     writers::Writers,
@@ -364,8 +364,8 @@ impl PeerTable {
         if state.sick.get(&group) == sickness.as_ref() {
             return;
         }
-        for link in state.links.values().filter(|it| it.conn.knows_health()) {
-            link.conn.send(Sickness::message(group, sickness.as_ref()));
+        for link in state.links.values() {
+            Sickness::announce(group, sickness.as_ref(), &link.conn);
         }
         match sickness {
             Some(sickness) => state.sick.insert(group, sickness),
@@ -375,8 +375,17 @@ impl PeerTable {
     }
 
     /// The sickness that a connected peer has named.
-    pub(crate) fn sickness_of(&self, peer: &PeerId, group: &GroupId) -> Option<String> {
+    pub(crate) fn sickness_of(&self, peer: &PeerId, group: &GroupId) -> Option<PeerSickness> {
         self.state().links.get(peer)?.sick.get(group).cloned()
+    }
+
+    /// The connected peers that have named a sickness.
+    pub(crate) fn sick_peers(&self, group: &GroupId) -> Vec<(PeerId, PeerSickness)> {
+        let state = self.state();
+        let links = state.links.iter();
+        links
+            .filter_map(|(peer, link)| Some((*peer, link.sick.get(group)?.clone())))
+            .collect()
     }
 
     /// Registers a local member, announces it to all connected peers, and passes it their known
@@ -636,13 +645,17 @@ impl PeerTable {
             .is_some_and(|group| local_members.contains_key(&group));
         link.presences.remember(&message, takes_part);
         conn.record_contact();
-        if let Control::Sick { group, why } = &message {
-            link.sick.set(*group, why.as_deref());
-        }
+        link.sick.remember(&message);
+        let announce_sick = || {
+            for (group, sickness) in sick.iter() {
+                Sickness::announce(*group, Some(sickness), conn);
+            }
+        };
         match message {
             _ if message == Control::KNOWS_STANCE => conn.record_knows_stance(),
             _ if message == Control::KNOWS_PANICS && !rt::plays_earlier_version() => {
-                conn.record_knows_panics()
+                conn.record_knows_panics();
+                announce_sick();
             }
             Control::Clock(message) => {
                 let answer = self.inner.clocks.received(conn.connection.peer(), message);
@@ -653,9 +666,7 @@ impl PeerTable {
             Control::Echo { question } => conn.send(Control::Echoed { question }),
             Control::Echoed { question: 0 } => {
                 conn.record_greeting();
-                for (group, sickness) in sick {
-                    conn.send(Sickness::message(*group, Some(sickness)));
-                }
+                announce_sick();
             }
             Control::Echoed { question } => conn.on_echo(question),
             Control::Declared {

@@ -263,6 +263,11 @@ pub(crate) async fn stored_schemas(
     }
 }
 
+/// Whether a member of `group` has opened its log on this disk, or the disk does not tell.
+pub(crate) fn may_have_run(dir: &Path, group: GroupId) -> bool {
+    fs::exists(&path_in(dir, group)).unwrap_or(true)
+}
+
 fn path(parts: &DriverParts) -> Option<PathBuf> {
     Some(path_in(parts.dir.as_ref()?, parts.shared.id()))
 }

@@ -6,6 +6,7 @@ mod founding;
 mod memory;
 mod names;
 mod rivals;
+mod sick_holders;
 mod timing;
 mod votes;
 
