@@ -1,7 +1,7 @@
 //! The [JSON leaves](super::leaf) of a schema, and the datums that are one such leaf.
 
 use super::{
-    Kind, Schema, SchemaError,
+    Kind, Origin, Schema, SchemaError,
     leaf::{self, PARSED, Rewrite},
     lengths::pairs,
     model::{Body, Ref, Table, Type},
@@ -55,15 +55,11 @@ impl Schema {
         }
     }
 
-    /// If the whole datum travels as JSON, checks that its type keeps all of it. `decode` reads `bytes` as that type.
-    pub(crate) fn check_exact(
-        &self,
-        bytes: &[u8],
-        decode: &mut dyn FnMut() -> Result<(), String>,
-    ) -> Result<(), String> {
+    /// If the whole datum travels as JSON, checks that its type `ty` keeps all of it.
+    pub(crate) fn check_exact(&self, bytes: &[u8], ty: &Origin) -> Result<(), String> {
         match self.rewrite {
             Some(rewrite) => leaf::check_exact_datum(bytes, rewrite),
-            None if self.is_json() => leaf::warily(decode),
+            None if self.is_json() => leaf::check_read_datum(bytes, ty.readable.read),
             None => Ok(()),
         }
     }

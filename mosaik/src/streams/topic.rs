@@ -9,7 +9,7 @@ use crate::{
     discovery::Entry,
     discovery::MAX_LISTED,
     id::TopicId,
-    schema::{Fingerprint, Lengths, Origin, Plan, Schema, SchemaError, leaf},
+    schema::{Fingerprint, Lengths, Origin, Plan, Readable, Schema, SchemaError, leaf},
     wire,
 };
 
@@ -23,6 +23,8 @@ pub(crate) struct Topic {
     /// `None` for a topic without a type.
     pub(crate) resolve: Option<Resolve>,
     pub(crate) decode: Option<DecodeAny>,
+    /// The type, for the check of a datum that was made without it.
+    pub(crate) origin: Option<Origin>,
     /// Why the schema is missing, for diagnostics.
     pub(crate) unchecked: Option<SchemaError>,
     pub(crate) options: TopicOptions,
@@ -92,6 +94,7 @@ impl Topic {
             schema,
             resolve: Some(Schema::resolve::<T>),
             decode: Some(decode_any::<T>),
+            origin: Some(Readable::of::<T>().into()),
             unchecked,
             options: TopicOptions::default(),
             fence: None,
@@ -119,6 +122,7 @@ impl Topic {
             schema: None,
             resolve: None,
             decode: None,
+            origin: None,
             unchecked: None,
             options: TopicOptions::default(),
             fence: None,
@@ -144,6 +148,7 @@ impl Topic {
             schema: Some(schema),
             resolve: Some(Schema::resolve::<T>),
             decode: Some(decode_any::<T>),
+            origin: Some(Readable::of::<T>().into()),
             unchecked: None,
             options: decl.options.clone(),
             fence: None,

@@ -3,19 +3,16 @@
 //! serde buffers the content of `tag`, `untagged` and `flatten`, so a deserializer cannot see what a type drops or
 //! rounds. This check compares the text with what the type writes back.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::{
     codec::{Rewrite, is_same, text_of},
+    numbers::{digits, fits_f64, is_float, nearest_f32, nearest_f64, normal_form, rounded},
     strict::leniently,
     tree::{Content, Node},
+    trials::{ODD_VALUE, Trials, unknown},
 };
-use crate::compact::{Order as _, VecSet};
-
-/// A value that a field rejects or keeps, unless the type ignores that field.
-const ODD_VALUE: &str = r#"[{"\u0000":[]},-0.5]"#;
-/// The most fields that are tried, because each trial reads the whole text.
-const MAX_TRIALS: usize = 256;
-/// The most digits that tools print for an `f64`.
-const FLOAT_DIGITS: usize = 17;
+use crate::compact::Order as _;
 
 /// Fails if the type rejects the text, ignores a field, or changes a number.
 pub(crate) fn check_exact(text: &str, rewrite: Rewrite) -> Result<(), String> {
@@ -25,17 +22,22 @@ pub(crate) fn check_exact(text: &str, rewrite: Rewrite) -> Result<(), String> {
         return Ok(());
     }
     let kept = Node::parse(&written)?;
-    let mut numbers = Vec::new();
-    collect_numbers(&kept, &mut numbers);
-    numbers.order();
     let mut check = Check {
-        text,
         written: &written,
         rewrite,
-        numbers,
-        tried: VecSet::new(),
+        trials: Trials::new(text),
+        matched: Vec::new(),
+        missing: Vec::new(),
     };
-    check.value("", &given, Some(&kept))
+    let root = Place {
+        path: "",
+        field: "",
+        may_move: false,
+        given: &given,
+        kept: Some(&kept),
+    };
+    check.value(root)?;
+    check.missing_numbers(&kept)
 }
 
 /// Like [`check_exact`], for a datum that consists of one leaf.
@@ -43,35 +45,57 @@ pub(crate) fn check_exact_datum(bytes: &[u8], rewrite: Rewrite) -> Result<(), St
     check_exact(text_of(bytes)?, rewrite)
 }
 
-struct Check<'a> {
-    text: &'a str,
-    written: &'a str,
+struct Check<'t> {
+    written: &'t str,
     rewrite: Rewrite,
-    /// All written numbers, in normal form and sorted.
-    numbers: Vec<String>,
-    /// The fields that were tried. Items of an array share a trial if their fields have one path, one kind of value, and
-    /// as many neighbours.
-    tried: VecSet<(String, bool, usize)>,
+    trials: Trials<'t>,
+    /// The addresses of the written numbers that were given at the same place.
+    matched: Vec<usize>,
+    /// The given numbers that are not written at the same place.
+    missing: Vec<Place<'static, 't>>,
 }
 
-impl Check<'_> {
-    /// `kept` is the written value at the same place.
-    fn value(
-        &mut self,
-        path: &str,
-        given: &Node<'_>,
-        kept: Option<&Node<'_>>,
-    ) -> Result<(), String> {
-        let (kept_items, kept_entries) = match kept.map(|node| &node.content) {
+/// One value of the given text.
+#[derive(Clone, Copy)]
+struct Place<'p, 't> {
+    path: &'p str,
+    /// The name of the innermost field.
+    field: &'t str,
+    /// Whether the value is inside an array, which may be a set that reorders its items.
+    may_move: bool,
+    given: &'t Node<'t>,
+    /// The written value at the same place.
+    kept: Option<&'t Node<'t>>,
+}
+
+/// The written numbers that no given number accounts for: each normal form, with the fields that hold it.
+#[derive(Default)]
+struct Spare<'t>(BTreeMap<String, Vec<&'t str>>);
+
+impl<'t> Check<'t> {
+    fn value(&mut self, place: Place<'_, 't>) -> Result<(), String> {
+        let (kept_items, kept_entries) = match place.kept.map(|node| &node.content) {
             Some(Content::Array(items, _)) => (&items[..], &[][..]),
             Some(Content::Object(entries)) => (&[][..], &entries[..]),
             _ => (&[][..], &[][..]),
         };
-        match &given.content {
+        match &place.given.content {
             Content::Array(items, _) => {
-                let path = format!("{path}[]");
-                for (index, item) in items.iter().enumerate() {
-                    self.value(&path, item, kept_items.get(index))?;
+                let path = format!("{}[]", place.path);
+                let mut seen = BTreeSet::new();
+                // A set writes a repeated item once.
+                let has_shrunk = kept_items.len() < items.len();
+                let items = items
+                    .iter()
+                    .filter(|item| !has_shrunk || seen.insert(item.text));
+                for (index, given) in items.enumerate() {
+                    self.value(Place {
+                        path: &path,
+                        field: place.field,
+                        may_move: true,
+                        given,
+                        kept: kept_items.get(index),
+                    })?;
                 }
             }
             Content::Object(entries) => {
@@ -81,20 +105,23 @@ impl Check<'_> {
                     .zip(0..)
                     .collect();
                 keys.order();
-                for (key, value) in entries {
-                    let path = format!("{path}.{key:.100}");
-                    let found = keys.binary_search_by_key(&&**key, |(key, _)| *key).ok();
+                for (field, given) in entries {
+                    let path = format!("{}.{field:.100}", place.path);
+                    let found = keys.binary_search_by_key(&&**field, |(key, _)| *key).ok();
                     let kept = found.map(|at| &kept_entries[keys[at].1].1);
-                    if kept.is_none() && self.is_ignored(&path, value, keys.len())? {
-                        return Err(unknown(path.trim_start_matches('.')));
+                    if kept.is_none() && self.is_ignored(&path, given, keys.len())? {
+                        return Err(unknown(&path));
                     }
-                    self.value(&path, value, kept)?;
+                    self.value(Place {
+                        path: &path,
+                        field,
+                        may_move: place.may_move,
+                        given,
+                        kept,
+                    })?;
                 }
             }
-            _ if self.is_rounded(path, given, kept) => {
-                return Err(rounded(given.text));
-            }
-            _ => {}
+            Content::Word | Content::String(_) => self.scalar(place),
         }
         Ok(())
     }
@@ -107,99 +134,111 @@ impl Check<'_> {
         neighbours: usize,
     ) -> Result<bool, String> {
         let is_empty = matches!(value.text, "null" | "false" | "0" | "[]" | "{}" | r#""""#);
-        if !self.tried.insert((path.into(), is_empty, neighbours)) {
+        let similarity = (path.into(), is_empty.into(), neighbours);
+        let Some(trial) = self.trials.replace(value, ODD_VALUE, similarity)? else {
             return Ok(false);
-        }
-        if self.tried.len() > MAX_TRIALS {
-            return Err(format!(
-                "over {MAX_TRIALS} fields are not written back: use their primary names, and leave out defaults"
-            ));
-        }
-        let start = value.text.as_ptr().addr() - self.text.as_ptr().addr();
-        let mut changed = self.text.to_owned();
-        changed.replace_range(start..start + value.text.len(), ODD_VALUE);
-        let again = Node::parse(&changed)
+        };
+        let again = Node::parse(&trial.text)
             .and_then(|node| leniently(|| (self.rewrite)(&mut *node.source())));
         Ok(again.is_ok_and(|again| is_same(&again.json, self.written) == Ok(true)))
     }
 
-    fn is_rounded(&self, path: &str, given: &Node<'_>, kept: Option<&Node<'_>>) -> bool {
-        let Some(wanted) = number(given) else {
-            return false;
+    fn scalar(&mut self, place: Place<'_, 't>) {
+        let number = digits(place.given);
+        let Some(wanted) = normal_form(number) else {
+            return;
         };
-        // A set reorders its items, and an alias renames its field.
-        let may_move = kept.is_none() || path.contains("[]");
-        if may_move && self.numbers.binary_search(&wanted).is_ok() {
-            return false;
+        let is_kept = |kept: &&Node<'_>| {
+            normal_form(digits(kept)).as_ref() == Some(&wanted) || is_float(kept.text, number)
+        };
+        match place.kept.filter(is_kept) {
+            Some(kept) => self.matched.push(kept.address()),
+            None => self.missing.push(Place {
+                path: "",
+                field: place.field,
+                may_move: place.may_move,
+                given: place.given,
+                kept: place.kept,
+            }),
         }
-        match kept.zip(kept.and_then(number)) {
-            Some((kept, found)) => found != wanted && !is_float(kept.text, &wanted),
-            // The number has changed its form, perhaps by way of a float.
-            None => {
-                let is_integer =
-                    given.text.parse::<u64>().is_ok() || given.text.parse::<i64>().is_ok();
-                matches!(given.content, Content::Word) && !is_integer && !fits_float(given.text)
+    }
+
+    /// Looks for the missing numbers elsewhere. Each written number stands for only one given number.
+    fn missing_numbers(mut self, written: &'t Node<'t>) -> Result<(), String> {
+        if self.missing.is_empty() {
+            return Ok(());
+        }
+        self.matched.order();
+        let mut spare = Spare::default();
+        spare.collect(written, "", &self.matched);
+        self.missing.retain(|place| !spare.take(place));
+        match self
+            .missing
+            .iter()
+            .find(|place| spare.shows_rounding(place))
+        {
+            Some(place) => Err(rounded(place.given.text)),
+            None => Ok(()),
+        }
+    }
+}
+
+impl<'t> Spare<'t> {
+    fn collect(&mut self, node: &'t Node<'t>, field: &'t str, matched: &[usize]) {
+        match &node.content {
+            Content::Array(items, _) => {
+                for item in items {
+                    self.collect(item, field, matched);
+                }
+            }
+            Content::Object(entries) => {
+                for (field, value) in entries {
+                    self.collect(value, field, matched);
+                }
+            }
+            _ if matched.binary_search(&node.address()).is_ok() => {}
+            _ => {
+                if let Some(number) = normal_form(digits(node)) {
+                    self.0.entry(number).or_default().push(field);
+                }
             }
         }
     }
-}
 
-pub(super) fn unknown(field: &str) -> String {
-    format!("`{field}` is unknown: correct its name, or leave it out")
-}
-
-pub(super) fn rounded(number: &str) -> String {
-    format!(
-        "the number {number:.60} would be rounded: write it as a string if its type takes one, or give fewer digits"
-    )
-}
-
-pub(super) fn fits_float(number: &str) -> bool {
-    normal_form(number).is_some_and(|wanted| is_float(number, &wanted))
-}
-
-/// Whether `wanted` is a usual way to print the `f64` in `text`.
-fn is_float(text: &str, wanted: &str) -> bool {
-    text.parse::<f64>().is_ok_and(|float| {
-        let forms = [
-            format!("{float:e}"),
-            format!("{float:.*e}", FLOAT_DIGITS - 1),
-        ];
-        forms
-            .iter()
-            .any(|form| normal_form(form).as_deref() == Some(wanted))
-    })
-}
-
-fn collect_numbers(node: &Node<'_>, numbers: &mut Vec<String>) {
-    match &node.content {
-        Content::Array(items, _) => items.iter().for_each(|item| collect_numbers(item, numbers)),
-        Content::Object(entries) => entries
-            .iter()
-            .for_each(|(_, value)| collect_numbers(value, numbers)),
-        Content::Word | Content::String(_) => numbers.extend(number(node)),
+    /// Takes the written number that the given number has become at another place.
+    fn take(&mut self, place: &Place<'_, '_>) -> bool {
+        let given = digits(place.given);
+        // An alias renames its field, and a set only moves the number to another item.
+        let is_reachable =
+            |field: &&str| place.kept.is_none() || place.may_move && *field == place.field;
+        let shortest = nearest_f64(given).filter(|_| fits_f64(given));
+        for form in [Some(given), shortest.as_deref()].into_iter().flatten() {
+            if let Some(fields) = normal_form(form).and_then(|number| self.0.get_mut(&number))
+                && let Some(at) = fields.iter().rposition(is_reachable)
+            {
+                fields.swap_remove(at);
+                return true;
+            }
+        }
+        false
     }
-}
 
-/// The normal form of a number, which may be in quotes.
-fn number(node: &Node<'_>) -> Option<String> {
-    normal_form(node.text.trim_matches('"'))
-}
-
-/// Gives equal decimal numbers the same text.
-fn normal_form(text: &str) -> Option<String> {
-    let (sign, unsigned) = text.split_at(text.starts_with('-').into());
-    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let digits = [whole, fraction].concat();
-    if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
-        return None;
+    /// Judges a given number that is written nowhere. The type may also have omitted that number, or changed its form.
+    fn shows_rounding(&self, place: &Place<'_, '_>) -> bool {
+        let given = place.given.text;
+        let is_replaced = place
+            .kept
+            .is_some_and(|kept| normal_form(digits(kept)).is_some());
+        if is_replaced || !matches!(place.given.content, Content::Word) {
+            return is_replaced;
+        }
+        let is_spare = |float: String| {
+            let fields = normal_form(&float).and_then(|number| self.0.get(&number));
+            fields.is_some_and(|fields| !fields.is_empty())
+        };
+        let floats = [nearest_f32(given), nearest_f64(given)];
+        let is_integer = given.parse::<u64>().is_ok() || given.parse::<i64>().is_ok();
+        // Another form may have come by way of a float.
+        floats.into_iter().flatten().any(is_spare) || !is_integer && !fits_f64(given)
     }
-    let shift = whole.len() as f64 - digits.trim_end_matches('0').len() as f64;
-    // A float takes an exponent of any length.
-    let exponent = exponent.parse::<f64>().ok()? + shift;
-    Some(match digits.trim_matches('0') {
-        "" => "0".into(),
-        significant => format!("{sign}{significant}e{exponent}"),
-    })
 }

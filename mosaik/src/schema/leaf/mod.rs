@@ -6,17 +6,21 @@
 mod codec;
 mod exact;
 mod guess;
+mod numbers;
 mod source;
 mod strict;
 mod tree;
+mod trials;
+mod wary;
 mod writer;
 
 pub(crate) use codec::{Rewrite, is_err, read, read_datum, read_datum_with, rewrite, verified};
 pub(crate) use exact::{check_exact, check_exact_datum};
 pub(crate) use guess::{guess, guessed};
 pub(crate) use source::is_in_leaf;
-pub(crate) use strict::{is_strict, strictly, warily};
+pub(crate) use strict::{is_strict, strictly};
 pub(crate) use tree::{Node, PARSED, WRAPPED};
+pub(crate) use wary::check_read_datum;
 pub(crate) use writer::{ToJson, to_text};
 
 /// The line of `explain()` for a topic whose datums are one leaf.

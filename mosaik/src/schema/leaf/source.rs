@@ -1,13 +1,18 @@
 //! Supplies parsed JSON to a type, in the forms that serde_json accepts.
 
-use std::{borrow::Cow, cell::Cell, slice, str::FromStr};
+use std::{
+    borrow::Cow,
+    cell::{Cell, RefCell},
+    slice,
+    str::FromStr,
+};
 
 use serde::de::Error as _;
 
 use super::{
-    exact,
-    strict::is_wary,
+    numbers,
     tree::{self, Content, MAX_DEPTH, Node, RAW_NUMBER, RAW_VALUE, WRAPPED},
+    trials,
 };
 use crate::schema::reader::{
     Container, Empty, Form, Identifier, Layout, Mark, Member, ReadError, RustType, Source,
@@ -28,14 +33,29 @@ pub(crate) fn is_in_leaf() -> bool {
     WALKS.get() > 0
 }
 
+/// The part that a source takes in the check of a type without `Serialize`.
+#[derive(Clone, Copy)]
+pub(super) enum Mode<'de> {
+    Plain,
+    /// Refuses what the type skips or rounds, and lists the addresses of the values that serde buffers.
+    Wary(&'de RefCell<Vec<usize>>),
+    /// Offers the value at this address as a newtype, which even a `serde_json::Value` rejects.
+    Spoiling(usize),
+}
+
 impl Node<'_> {
     #[inline(never)]
     pub(super) fn source<'de>(&'de self) -> Box<dyn Source<'de> + 'de> {
+        self.source_in(Mode::Plain)
+    }
+
+    pub(super) fn source_in<'de>(&'de self, mode: Mode<'de>) -> Box<dyn Source<'de> + 'de> {
         WALKS.set(WALKS.get() + 1);
         Box::new(Walk {
             at: At::Value(self),
             open: Vec::new(),
             field: "",
+            mode,
         })
     }
 }
@@ -46,6 +66,7 @@ struct Walk<'de> {
     open: Vec<Unread<'de>>,
     /// The name of the last field that was read.
     field: &'de str,
+    mode: Mode<'de>,
 }
 
 impl Drop for Walk<'_> {
@@ -123,7 +144,25 @@ impl<'de> Walk<'de> {
         }
     }
 
+    fn is_wary(&self) -> bool {
+        matches!(self.mode, Mode::Wary(_))
+    }
+
+    fn is_spoiled(&self) -> bool {
+        matches!((self.mode, self.at), (Mode::Spoiling(address), At::Value(node)) if node.address() == address)
+    }
+
+    /// Lists the current value if the type that asks for it is serde's buffer.
+    fn note_buffered(&self, rust_name: &str) {
+        if let (Mode::Wary(buffered), At::Value(node)) = (self.mode, self.at)
+            && rust_name.contains("::content::Content")
+        {
+            buffered.borrow_mut().push(node.address());
+        }
+    }
+
     fn word<T: FromStr>(&self, wanted: &str) -> Result<T, ReadError> {
+        self.note_buffered(wanted);
         self.text().parse().map_err(|_| self.misfit(wanted))
     }
 
@@ -135,8 +174,12 @@ impl<'de> Walk<'de> {
 
     fn float<T: FromStr + Copy + Into<f64>>(&self, wanted: &str) -> Result<T, ReadError> {
         let float: T = self.word(wanted)?;
-        if is_wary() && !exact::fits_float(self.text()) {
-            return Err(ReadError::custom(exact::rounded(self.text())));
+        let fits = match size_of::<T>() == size_of::<f32>() {
+            true => numbers::fits_f32,
+            false => numbers::fits_f64,
+        };
+        if self.is_wary() && !fits(self.text()) {
+            return Err(ReadError::custom(numbers::rounded(self.text())));
         }
         match f64::is_finite(float.into()) {
             true => Ok(float),
@@ -198,8 +241,8 @@ impl<'de> Source<'de> for Walk<'de> {
     }
 
     fn read_empty(&mut self, empty: Empty, rust_name: &'static str) -> Result<(), ReadError> {
-        if matches!(empty, Empty::Ignored) && is_wary() {
-            return Err(ReadError::custom(exact::unknown(self.field)));
+        if matches!(empty, Empty::Ignored) && self.is_wary() {
+            return Err(ReadError::custom(trials::unknown(self.field)));
         }
         match matches!(empty, Empty::Ignored) || self.is_null() {
             true => Ok(()),
@@ -214,6 +257,7 @@ impl<'de> Source<'de> for Walk<'de> {
     fn form(&self) -> Form {
         let text = self.text();
         match self.content() {
+            _ if self.is_spoiled() => Form::Verbatim(""),
             None | Some(Content::String(_)) => Form::Str,
             Some(Content::Array(..)) => Form::Seq,
             Some(Content::Object(_)) => Form::Map,
@@ -233,6 +277,10 @@ impl<'de> Source<'de> for Walk<'de> {
         use Container::{Enum, Map, Newtype, Struct, StructVariant};
         if self.open.len() == MAX_OPEN {
             return Err(ReadError::custom(tree::too_deep()));
+        }
+        if self.is_spoiled() {
+            // The content of the newtype is the plain value.
+            self.mode = Mode::Plain;
         }
         let unread = match (*container, self.content()) {
             (Container::Option, _) if self.is_null() => return Ok(Layout::Absent),
@@ -267,13 +315,14 @@ impl<'de> Source<'de> for Walk<'de> {
         Ok(())
     }
 
-    fn begin_member(&mut self, member: Member, _: &'static str) -> Result<bool, ReadError> {
+    fn begin_member(&mut self, member: Member, rust_name: &'static str) -> Result<bool, ReadError> {
         let next = match member {
             Member::Root | Member::Content => return Ok(!matches!(self.at, At::Nothing)),
             Member::Key => self.next_key().map(At::Key),
             Member::Value => self.next_value(),
         };
         self.at = next.unwrap_or(At::Nothing);
+        self.note_buffered(rust_name);
         Ok(next.is_some())
     }
 

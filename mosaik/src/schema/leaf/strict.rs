@@ -7,7 +7,6 @@ use crate::rt;
 thread_local! {
     /// A deserializer can pass nothing to the types that it reads.
     static IS_STRICT: Cell<bool> = const { Cell::new(false) };
-    static IS_WARY: Cell<bool> = const { Cell::new(false) };
 }
 
 /// While `decode` runs, a leaf takes only a text that its type keeps exactly.
@@ -18,24 +17,12 @@ pub(crate) fn strictly(decode: &mut dyn FnMut() -> Result<(), String>) -> Result
     decoded.unwrap_or_else(|_| Err("the type has panicked".into()))
 }
 
-/// Like [`strictly`], for a type that may lack `Serialize`. The reader refuses what it skips or rounds itself.
-pub(crate) fn warily(decode: &mut dyn FnMut() -> Result<(), String>) -> Result<(), String> {
-    let before = IS_WARY.replace(true);
-    let decoded = strictly(decode);
-    IS_WARY.set(before);
-    decoded
-}
-
 /// Suspends the checks of nested leaves. After a panic, the enclosing [`strictly`] restores the mode.
 pub(super) fn leniently<T>(decode: impl FnOnce() -> T) -> T {
     let before = IS_STRICT.replace(false);
     let decoded = decode();
     IS_STRICT.set(before);
     decoded
-}
-
-pub(super) fn is_wary() -> bool {
-    IS_WARY.get()
 }
 
 pub(crate) fn is_strict() -> bool {

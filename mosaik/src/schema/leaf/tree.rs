@@ -80,6 +80,11 @@ impl<'t> Node<'t> {
         Ok(Self { text, content })
     }
 
+    /// Identifies the value within its text.
+    pub(super) fn address(&self) -> usize {
+        self.text.as_ptr().addr()
+    }
+
     /// The text with sorted keys and without spaces. Fails if an object has a key twice.
     pub(crate) fn sorted(&self) -> Result<String, String> {
         self.normalized(false)

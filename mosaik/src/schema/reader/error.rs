@@ -1,6 +1,6 @@
 //! The errors of a trace, and their form for `Deserialize`.
 
-use std::fmt;
+use std::{cell::RefCell, fmt};
 
 use serde::de::{self, Expected, Unexpected};
 
@@ -22,6 +22,47 @@ struct Failure {
 pub(crate) enum Wanted {
     Field(&'static str),
     Variant(&'static [&'static str]),
+}
+
+/// The string for which [`Rejections`] record the expected types.
+pub(crate) const ODD_TEXT: &str = "\0mosaik";
+
+/// The errors that a type has made. serde's buffer hides the deserializer from a field, but still makes our errors.
+#[derive(Default)]
+pub(crate) struct Rejections {
+    pub(crate) has_any: bool,
+    /// The types that were expected in place of [`ODD_TEXT`], in serde's words.
+    pub(crate) expected: Vec<String>,
+}
+
+thread_local! {
+    static REJECTIONS: RefCell<Option<Rejections>> = const { RefCell::new(None) };
+}
+
+impl Rejections {
+    pub(crate) fn during<T>(read: impl FnOnce() -> T) -> (T, Self) {
+        /// Also ends the record if the type panics.
+        struct Recording;
+
+        impl Drop for Recording {
+            fn drop(&mut self) {
+                REJECTIONS.set(None);
+            }
+        }
+
+        let _recording = Recording;
+        REJECTIONS.set(Some(Self::default()));
+        let result = read();
+        (result, REJECTIONS.take().unwrap_or_default())
+    }
+
+    fn note(change: impl FnOnce(&mut Self)) {
+        REJECTIONS.with_borrow_mut(|recorded| {
+            if let Some(rejections) = recorded {
+                change(rejections);
+            }
+        });
+    }
 }
 
 impl ReadError {
@@ -55,6 +96,7 @@ impl ReadError {
 
 impl From<TraceError> for ReadError {
     fn from(cause: TraceError) -> Self {
+        Rejections::note(|rejections| rejections.has_any = true);
         Self(Box::new(Failure {
             cause,
             message: None,
@@ -88,16 +130,18 @@ impl de::Error for ReadError {
 
     fn invalid_type(unexpected: Unexpected<'_>, expected: &dyn Expected) -> Self {
         let message = format!("invalid type: {unexpected}, expected {expected}");
+        if unexpected == Unexpected::Str(ODD_TEXT) {
+            let expected = expected.to_string();
+            Rejections::note(|rejections| rejections.expected.push(expected));
+        }
         match unexpected {
             // The type rejects this kind of value regardless of content, and postcard cannot offer
             // another kind. For example, `serde_json::value::RawValue` asks for a newtype but
             // accepts only a map.
             Unexpected::NewtypeStruct | Unexpected::Seq | Unexpected::Map | Unexpected::Enum => {
-                Self(Box::new(Failure {
-                    cause: TraceError::SelfDescribing,
-                    message: Some(message),
-                    wanted: None,
-                }))
+                let mut error = Self::from(TraceError::SelfDescribing);
+                error.0.message = Some(message);
+                error
             }
             _ => TraceError::Refused(message).into(),
         }

@@ -12,7 +12,7 @@ use crate::{
     declare::{Verdict, traced},
     id::{PeerId, TopicId},
     mesh::Denied,
-    schema::FullSchema,
+    schema::{FullSchema, Origin},
     streams::{
         node::Node,
         proto::subscription::{ConsumerMessage, MAX_MESSAGE, ProducerMessage},
@@ -59,6 +59,7 @@ pub(super) struct Judge {
     topic: Arc<Topic>,
     consumed: ConsumedType,
     decode: DecodeAny,
+    origin: Origin,
 }
 
 impl Judge {
@@ -99,6 +100,7 @@ impl Judge {
             topic: topic.clone(),
             consumed,
             decode: topic.decode?,
+            origin: topic.origin?,
         })
     }
 
@@ -114,11 +116,10 @@ impl Judge {
         let mut link = Link::<Judged, Vec<Bytes>>::resume(link.into_halves(), MAX_FRAME);
         let payloads = within(TRANSFER, link.rx.answer()).await?;
         let verdict = Verdict::of(&payloads, self.topic.options.key.as_ref(), &|bytes| {
-            let decode = || (self.decode)(bytes, self.topic.is_json());
             if let Some(schema) = &self.topic.schema {
-                schema.check_exact(bytes, &mut || decode().map(drop))?;
+                schema.check_exact(bytes, &self.origin)?;
             }
-            decode()
+            (self.decode)(bytes, self.topic.is_json())
         });
         within(TRANSFER, link.tx.reply(&(self.consumed, verdict))).await
     }

@@ -1,6 +1,7 @@
 //! A node without the types uses groups, stores, services and topics through JSON.
 
 use std::{
+    collections::BTreeSet,
     net::Ipv4Addr,
     num::NonZeroU32,
     sync::atomic::{AtomicU32, Ordering},
@@ -384,7 +385,6 @@ fn json_arrives_exactly_or_is_refused() {
         let named = found(|| client.publisher("named tolls")).await;
         let store = found(|| client.store("toll files")).await;
         let method = found(|| client.method("toll desk", "pay", None)).await;
-        let buffered = r#"{"price":1,"levy":{"type":"Flat","rate":1,"capp":1}}"#;
         for (text, refusal) in [
             (r#"{"price":[0.1,1.50,1e3,0.10000000000000001]}"#, None),
             (
@@ -398,23 +398,20 @@ fn json_arrives_exactly_or_is_refused() {
                 Some("rounded"),
             ),
             (r#"{"price":1,"levi":null}"#, Some("`levi` is unknown")),
-            (buffered, Some("`levy.capp` is unknown")),
+            (
+                r#"{"price":1,"levy":{"type":"Flat","rate":1,"capp":1}}"#,
+                Some("levy.capp` is unknown"),
+            ),
         ] {
             let item = ["1", text].map(Input::json);
-            let mut errors = vec![
+            let tuple = Input::json(format!("[{text}]"));
+            let errors = [
+                within(named.send(&tuple)).await.err(),
                 within(durable.send(&item[1])).await.err(),
                 within(volatile.send(&item[1])).await.err(),
                 within(store.put(None, &item)).await.err(),
                 within(method.call(&item[1..], Metadata::new())).await.err(),
             ];
-            // This consumer cannot write its type, and so cannot see into serde's buffer.
-            if text != buffered {
-                errors.push(
-                    within(named.send(&Input::json(format!("[{text}]"))))
-                        .await
-                        .err(),
-                );
-            }
             for error in errors {
                 match refusal {
                     Some(words) => {
@@ -429,5 +426,111 @@ fn json_arrives_exactly_or_is_refused() {
         let echo = found(|| client.method("toll desk", "echo", None)).await;
         let mut answers = ok(echo.call(&[json!({ "body": 1 }).into()], Metadata::new())).await;
         assert_eq!(ok(answers.recv()).await.unwrap().value, 1);
+    });
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Reading {
+    Coarse {
+        level: f32,
+    },
+    Fine {
+        level: f64,
+        exact: Option<f64>,
+    },
+    Aliased {
+        #[serde(alias = "height")]
+        level: f32,
+    },
+    Free {
+        rest: Value,
+    },
+    Blank,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Unit {
+    unit: String,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Scale {
+    #[serde(flatten)]
+    unit: Option<Unit>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Gauge {
+    readings: Vec<Reading>,
+    pair: (f32, f64),
+    ids: BTreeSet<u64>,
+    scale: Option<Scale>,
+}
+
+#[mosaik::stream(name = "gauges")]
+struct LiveGauge(Gauge);
+
+#[test]
+fn consumer_with_or_without_serialize_finds_each_change() {
+    simulate(1, 2, async |fleet| {
+        let node = &fleet.nodes[0];
+        let _declared = LiveGauge::consumer_builder(node).build();
+        let _named = node.streams().topic::<Gauge>("named gauges").consume();
+        let client = Client::new(&fleet.nodes[1]);
+        let readings = |items: Value| json!({ "readings": items });
+        let long = 0.123_456_789_012;
+        let coarse = |level: f64| json!({ "type": "Coarse", "level": level });
+        let fine = json!({ "type": "Fine", "level": long, "exact": 1 });
+        let free = json!({ "type": "Free", "rest": { "a": [long, { "b": null }] } });
+        let cases = [
+            (readings(json!([coarse(0.1), fine, free])), None),
+            (json!({ "pair": [0.1, long] }), None),
+            (json!({ "ids": [3, 1, 1, u64::MAX, 2] }), None),
+            (json!({ "scale": { "unit": "m" } }), None),
+            (json!({ "pair": [long, long] }), Some("rounded")),
+            (json!({ "pair": [16_777_217, 1] }), Some("rounded")),
+            (readings(json!([fine, coarse(long)])), Some("rounded")),
+            (
+                readings(json!([{ "type": "Aliased", "height": long }])),
+                Some("rounded"),
+            ),
+            (
+                readings(json!([{ "type": "Fine", "level": (1_u64 << 53) + 1 }])),
+                Some("rounded"),
+            ),
+            (
+                readings(json!([fine, { "type": "Coarse", "level": 1, "exact": 1 }])),
+                Some("`readings[].exact` is unknown"),
+            ),
+            (
+                readings(
+                    json!([{ "type": "Aliased", "height": 1 }, { "type": "Coarse", "level": 1, "height": 1 }]),
+                ),
+                Some("`readings[].height` is unknown"),
+            ),
+            (
+                readings(json!([{ "type": "Blank", "level": 1 }])),
+                Some("`readings[].level` is unknown"),
+            ),
+            (
+                json!({ "scale": { "unit": "m", "size": 1 } }),
+                Some("`scale.size` is unknown"),
+            ),
+        ];
+        let mut faults = Vec::new();
+        for topic in ["gauges", "named gauges"] {
+            let publisher = found(|| client.publisher(topic)).await;
+            for (datum, refusal) in &cases {
+                let sent = within(publisher.send(&datum.clone().into())).await;
+                match (sent, refusal) {
+                    (Ok(()), None) => {}
+                    (Err(error), Some(words)) if error.to_string().contains(words) => {}
+                    (sent, _) => faults.push(format!("{topic}: {datum}: {sent:?}")),
+                }
+            }
+        }
+        assert!(faults.is_empty(), "{}", faults.join("\n"));
     });
 }

@@ -1,0 +1,65 @@
+//! Compares decimal numbers by their digits.
+
+use super::tree::Node;
+
+/// The most digits that tools print for an `f64`.
+const FLOAT_DIGITS: usize = 17;
+
+pub(super) fn rounded(number: &str) -> String {
+    format!(
+        "the number {number:.60} would be rounded: write it as a string if its type takes one, or give fewer digits"
+    )
+}
+
+pub(super) fn fits_f32(number: &str) -> bool {
+    nearest_f32(number).is_some_and(|float| is_float(&float, number))
+}
+
+pub(super) fn fits_f64(number: &str) -> bool {
+    is_float(number, number)
+}
+
+pub(super) fn nearest_f32(number: &str) -> Option<String> {
+    Some(format!("{:e}", number.parse::<f32>().ok()?))
+}
+
+pub(super) fn nearest_f64(number: &str) -> Option<String> {
+    Some(format!("{:e}", number.parse::<f64>().ok()?))
+}
+
+/// Whether `number` is a usual way to print the `f64` in `text`.
+pub(super) fn is_float(text: &str, number: &str) -> bool {
+    let (Ok(float), Some(wanted)) = (text.parse::<f64>(), normal_form(number)) else {
+        return false;
+    };
+    let forms = [
+        format!("{float:e}"),
+        format!("{float:.*e}", FLOAT_DIGITS - 1),
+    ];
+    forms
+        .iter()
+        .any(|form| normal_form(form).as_ref() == Some(&wanted))
+}
+
+/// The text of a value without its quotes, in which a number may stand.
+pub(super) fn digits<'t>(node: &Node<'t>) -> &'t str {
+    node.text.trim_matches('"')
+}
+
+/// Gives equal decimal numbers the same text.
+pub(super) fn normal_form(text: &str) -> Option<String> {
+    let (sign, unsigned) = text.split_at(text.starts_with('-').into());
+    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = [whole, fraction].concat();
+    if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+    let shift = whole.len() as f64 - digits.trim_end_matches('0').len() as f64;
+    // A float takes an exponent of any length.
+    let exponent = exponent.parse::<f64>().ok()? + shift;
+    Some(match digits.trim_matches('0') {
+        "" => "0".into(),
+        significant => format!("{sign}{significant}e{exponent}"),
+    })
+}
