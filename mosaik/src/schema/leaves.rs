@@ -10,6 +10,8 @@ use crate::compact::VecSet;
 
 /// Stands for a place outside all structs and enums.
 const WHOLE: &str = "value";
+/// The name of [`Schema::any_bytes`].
+const ANY_BYTES: &str = "mosaik::any_bytes";
 
 impl Schema {
     /// The schema of a datum that travels as JSON. A version meets the same version only in that codec.
@@ -19,6 +21,15 @@ impl Schema {
         }
         let types = [Type::parsed_json(1), Type::Str];
         Self::of_kind(Kind::Traced(Table::canonical(&types, Table::ROOT)))
+    }
+
+    /// The schema with which a consumer of raw bytes accepts JSON. A consumer without a schema expects postcard.
+    pub(crate) fn any_bytes() -> Self {
+        Self::stated(ANY_BYTES, "1")
+    }
+
+    pub(crate) fn is_any_bytes(&self) -> bool {
+        matches!(&self.kind, Kind::Stated { name, .. } if name == ANY_BYTES)
     }
 
     /// Falls back to JSON if the trace has failed for want of a self-describing format.

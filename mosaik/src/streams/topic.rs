@@ -32,6 +32,10 @@ pub(crate) struct Topic {
     pub(crate) fence: Option<u64>,
 }
 
+/// The reason why a topic that travels as JSON does not fit a topic without a schema, which travels as postcard.
+pub(crate) const ONE_SIDED_JSON: &str = "one side uses JSON, and the other side has no schema: declare `codec = json` \
+     on both sides, or upgrade a consumer of raw bytes from mosaik 0.1.3 or older";
+
 /// [`Schema::resolve`] for the topic's type.
 type Resolve = fn(&Schema, &Schema) -> Result<Plan, String>;
 /// Takes a datum, and whether it is JSON.
@@ -178,6 +182,17 @@ impl Topic {
         self.schema.as_ref().is_some_and(Schema::is_json)
     }
 
+    /// Whether the datums are not decoded.
+    pub(crate) fn is_raw(&self) -> bool {
+        self.schema.is_none() && self.decode.is_none()
+    }
+
+    /// The schema with which a consumer subscribes to a producer on its own node.
+    pub(crate) fn local_schema(&self) -> Option<Schema> {
+        let any = || self.is_raw().then(Schema::any_bytes);
+        self.schema.clone().or_else(any)
+    }
+
     /// The fingerprint to announce, which includes the names of aliased members.
     pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
         let schema = self.schema.as_ref()?;
@@ -222,13 +237,19 @@ impl Topic {
         }
     }
 
-    /// Compares the producer's schema with a consumer's schema. Succeeds if either is missing.
+    /// Compares the producer's schema with a consumer's schema. Succeeds if either is missing, unless the other
+    /// is JSON.
     ///
     /// # Errors
     /// Returns a description of the difference.
     pub(crate) fn compare(&self, consumers: Option<&Schema>) -> Result<(), String> {
-        let (Some(mine), Some(other)) = (&self.schema, consumers) else {
-            return Ok(());
+        let (mine, other) = match (&self.schema, consumers) {
+            (_, Some(other)) if other.is_any_bytes() => return Ok(()),
+            (Some(mine), Some(other)) => (mine, other),
+            (Some(only), None) | (None, Some(only)) if only.is_json() => {
+                return self.refusal(Some(ONE_SIDED_JSON.into()));
+            }
+            _ => return Ok(()),
         };
         self.compare_lengths(other.lengths())?;
         // A consumer of the first release does not send the names of members that have aliases.

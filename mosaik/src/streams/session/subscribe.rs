@@ -16,7 +16,7 @@ use crate::{
     mesh::{Admission, Claim},
     metrics,
     rt::{self, Tasks},
-    schema::Lengths,
+    schema::{Lengths, Schema},
     streams::{
         consumer::{
             negotiation::Negotiation,
@@ -38,6 +38,7 @@ use crate::{
                 Subscribe,
             },
         },
+        topic::ONE_SIDED_JSON,
     },
     transport::{CloseCode, ConnectError, Connection, Link, LinkError, LinkSender, tcp, within},
 };
@@ -350,8 +351,11 @@ impl Session {
     ) -> Result<(), AttemptEnd> {
         let topic = self.receive_queue.topic();
         let announced = self.node.fingerprint_of(&self.peer, &self.receive_queue);
-        if negotiation.needs_schema(topic, announced) {
+        // Up to mosaik 0.1.3, a producer without a schema would accept, and count its postcard datums as delivered.
+        let may_lack_json = topic.is_json() && announced.is_none();
+        if may_lack_json || negotiation.needs_schema(topic, announced) {
             match describe::announced_schema(connection, topic.id, announced).await {
+                Ok(None) if topic.is_json() => return Err(one_sided_json()),
                 Ok(written) => negotiation.learn(topic, written.as_ref()),
                 Err(DescribeError::NotProduced) => {}
                 Err(DescribeError::Connect(error)) => return Err(AttemptEnd::Unreachable(error)),
@@ -373,11 +377,12 @@ impl Session {
             .retain(|it| !self.node.rejects(queue.topic(), &it.peer));
         *choice = Choice::new(queue, self.peer, &open, Some(listing));
         let start = self.begin(choice);
+        let schema = queue.topic().local_schema();
         let topic_producer = match self.node.find(
             &self.receive_queue.topic().id,
             start.position,
             self.receive_queue.filter(),
-            self.receive_queue.topic().schema.as_ref(),
+            schema.as_ref(),
         ) {
             ProducerLookup::Serving(topic_producer) => topic_producer,
             ProducerLookup::EpochEnded { next } => return self.epoch_ended(next, &start),
@@ -388,7 +393,7 @@ impl Session {
         }
         let (own, produced) = (self.receive_queue.topic(), topic_producer.topic());
         negotiation.learn(own, produced.schema.as_ref());
-        let compared = produced.compare(negotiation.written().or(own.schema.as_ref()));
+        let compared = produced.compare(negotiation.written().or(schema.as_ref()));
         if let Err(difference) = compared.and_then(|()| produced.compare_lengths(own.lengths())) {
             return AttemptEnd::Refused(CloseCode::SchemaMismatch, difference);
         }
@@ -505,6 +510,14 @@ impl Session {
         negotiation: &Negotiation,
         choice: &Choice,
     ) -> Result<ActiveSubscription<'_>, AttemptEnd> {
+        let topic = self.receive_queue.topic();
+        let announced = self.node.fingerprint_of(&self.peer, &self.receive_queue);
+        let mut schema = negotiation.written().cloned();
+        schema = schema.or_else(|| topic.schema_for(announced));
+        // Up to mosaik 0.1.3, a producer would refuse this schema, so only a producer of JSON gets it.
+        if topic.is_raw() && announced == Some(Schema::json(None).fingerprint()) {
+            schema = Some(Schema::any_bytes());
+        }
         let mut filter = self.receive_queue.filter().clone();
         if choice.position.is_some() {
             // This spares the round trip of a refusal.
@@ -512,15 +525,31 @@ impl Session {
                 .after_refusal(false, Filter::FENCED)
                 .unwrap_or(filter);
         }
-        let asked = self
-            .ask_for(connection, negotiation, choice, filter.clone())
-            .await;
-        if let Err(AttemptEnd::Refused(code, reason)) = &asked
-            && let Some(other) = filter.after_refusal(*code == CloseCode::Malformed, reason)
-        {
-            return self.ask_for(connection, negotiation, choice, other).await;
+        let mut has_changed_filter = false;
+        loop {
+            let asked = self
+                .ask_for(
+                    connection,
+                    negotiation,
+                    choice,
+                    filter.clone(),
+                    schema.as_ref(),
+                )
+                .await;
+            let Err(AttemptEnd::Refused(code, reason)) = &asked else {
+                return asked;
+            };
+            // The announced fingerprint does not reveal JSON with a stated version, or a closed producer.
+            if *code == CloseCode::SchemaMismatch && topic.is_raw() && schema.is_none() {
+                schema = Some(Schema::any_bytes());
+                continue;
+            }
+            match filter.after_refusal(*code == CloseCode::Malformed, reason) {
+                Some(other) if !has_changed_filter => filter = other,
+                _ => return asked,
+            }
+            has_changed_filter = true;
         }
-        asked
     }
 
     /// A legacy producer learns neither the fixed lengths nor the extras.
@@ -549,17 +578,15 @@ impl Session {
         negotiation: &Negotiation,
         choice: &Choice,
         filter: Filter,
+        schema: Option<&Schema>,
     ) -> Result<ActiveSubscription<'_>, AttemptEnd> {
         let start = self.begin(choice);
         let window = self.receive_queue.window();
         let topic = self.receive_queue.topic();
-        let announced = self.node.fingerprint_of(&self.peer, &self.receive_queue);
-        let schema = negotiation.written().cloned();
-        let schema = schema.or_else(|| topic.schema_for(announced));
         let request = Subscribe {
             topic: topic.id,
             consumer: self.receive_queue.id(),
-            schema: schema.map(|schema| schema.encode()),
+            schema: schema.map(Schema::encode),
             filter,
             resume: start.position,
             limit: Receiving::first_limit(start.held, window),
@@ -570,6 +597,9 @@ impl Session {
         let (accept, negotiation) = match answer {
             Some(ProducerMessage::Accept(accept)) if accept.first <= MAX_SEQUENCE => {
                 (accept, negotiation.clone())
+            }
+            Some(ProducerMessage::AcceptUnchecked(_)) if topic.is_json() => {
+                return Err(one_sided_json());
             }
             // The plan belongs to another producer.
             Some(ProducerMessage::AcceptUnchecked(accept)) if accept.first <= MAX_SEQUENCE => {
@@ -608,7 +638,7 @@ impl Session {
             half: self.node.tcp().receiver(connection, link.rx.into_half()),
             buffer: BytesMut::new(),
             tx: link.tx,
-            has_unconfirmed_plan: has_plan && is_legacy,
+            has_unconfirmed_plan: (has_plan || topic.is_json()) && is_legacy,
         })
     }
 }
@@ -619,6 +649,10 @@ fn dialect(connection: &Connection) -> Dialect {
         (_, true) => Dialect::Unleased,
         _ => Dialect::Legacy,
     }
+}
+
+fn one_sided_json() -> AttemptEnd {
+    AttemptEnd::Refused(CloseCode::SchemaMismatch, ONE_SIDED_JSON.into())
 }
 
 fn refusal(answer: Option<ProducerMessage>) -> AttemptEnd {
@@ -658,7 +692,7 @@ struct ActiveSubscription<'a> {
     half: tcp::Receiver,
     buffer: BytesMut,
     tx: LinkSender<ConsumerMessage>,
-    /// Whether datums are read by a plan, and the producer is too old to confirm that it has a schema.
+    /// Whether datums are read by a plan or as JSON, and the producer is too old to confirm that it has a schema.
     has_unconfirmed_plan: bool,
 }
 

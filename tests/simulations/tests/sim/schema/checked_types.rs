@@ -5,10 +5,11 @@ use std::fmt::Debug;
 use mosaik::{
     Network, ProgramSchemas,
     collections::Map,
-    declare::{Resolver, Schema},
+    declare::{Codec, Resolver, Schema},
     services::Method,
+    streams::ChannelState,
 };
-use mosaik_tests::simulate;
+use mosaik_tests::{simulate, until, within};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{DeserializeOwned, Error as _},
@@ -295,4 +296,52 @@ fn unchecked_topic_is_not_saved_as_json() {
     type Datum = (Only<70_003>, Option<serde_json::Value>);
     let saved = ProgramSchemas::default().with_topic::<Datum>("unchecked");
     assert!(saved.unwrap_err().to_string().contains("self-describing"));
+}
+
+#[test]
+fn json_and_unchecked_handles_refuse_each_other() {
+    simulate(1, 2, async |fleet| {
+        let topic = |at: usize, name: &str, codec| {
+            let streams = fleet.nodes[at].streams();
+            streams.topic::<Only<70_009>>(name).codec(codec)
+        };
+        for (name, written, read) in [
+            ("json", Codec::Json, Codec::Automatic),
+            ("unchecked", Codec::Automatic, Codec::Json),
+        ] {
+            let _producer = topic(0, name, written).produce();
+            for at in [0, 1] {
+                let consumer = topic(at, name, read).consume();
+                let is_refused = || {
+                    consumer.producers().iter().any(|channel| {
+                        matches!(&channel.state, ChannelState::Refused(why) if why.contains("JSON"))
+                    })
+                };
+                until(is_refused).await;
+            }
+            let second = topic(0, name, read).produce();
+            assert!(within(second.send(Only(70_009))).await.is_err());
+        }
+    });
+}
+
+#[test]
+fn raw_consumer_reads_json() {
+    simulate(1, 2, async |fleet| {
+        let topic = |name: &str| {
+            let streams = fleet.nodes[0].streams();
+            streams.topic::<u8>(name).codec(Codec::Json)
+        };
+        for (name, producer) in [
+            ("traced", topic("traced").produce()),
+            ("stated", topic("stated").schema("v1").produce()),
+        ] {
+            for node in &fleet.nodes {
+                let mut raw = node.streams().topic(name).consume_raw();
+                within(raw.when().online()).await;
+                within(producer.send(7)).await.unwrap();
+                assert_eq!(within(raw.next()).await.unwrap(), b"\x017"[..]);
+            }
+        }
+    });
 }
