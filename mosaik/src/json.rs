@@ -23,13 +23,16 @@
 //! ```
 //!
 //! A value means what serde_json makes of it, except that floats are read exactly. So an `untagged` enum is read as
-//! the first variant that fits. The sender refuses:
+//! the first variant that fits, and an omitted field as its default. The sender refuses:
 //!
 //! - a float that is not finite;
 //! - a `Some` that is written as `null`;
 //! - more than 127 nested arrays and objects;
 //! - a value that is not read back, or is then written differently;
-//! - an `untagged` variant that is read back as a variant with other types of numbers or structs.
+//! - an `untagged` variant that is read back as another variant.
+//!
+//! serde hides the variant of a nested value. Variants that write the same types are told apart only in a whole
+//! datum, in a marked part, or in a field of a declared datum. That field may also be an `Option` or a `Vec`.
 //!
 //! To trace a field with the attribute, mosaik makes up a value for it. If the field's type accepts none, the whole
 //! datum travels as JSON. The wrapper needs no such value.

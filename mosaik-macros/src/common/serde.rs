@@ -33,6 +33,14 @@ pub(crate) fn needs_json(declared: &Declared) -> bool {
         .any(|word| is_self_describing(&word))
 }
 
+/// Whether the attribute may keep a field from arriving on purpose.
+pub(crate) fn may_drop(attribute: &Attribute) -> bool {
+    let dropping = ["skip", "from", "try_from", "into"];
+    keys(attribute)
+        .iter()
+        .any(|word| dropping.iter().any(|name| word == name))
+}
+
 /// Parses the value of the option `codec`.
 pub(crate) fn codec(input: ParseStream<'_>) -> syn::Result<()> {
     let span = input.span();

@@ -4,7 +4,7 @@ use proc_macro2::{Literal, TokenStream};
 use quote::quote;
 use syn::ext::IdentExt;
 
-use super::{options::Options, valid};
+use super::{comparison, options::Options, valid};
 use crate::common::{
     declaration, derives,
     item::{Declared, variable},
@@ -16,12 +16,14 @@ pub(crate) fn expand(declared: &Declared, options: &Options) -> TokenStream {
     let item = derives::complete(&stripped, options.skip, &options.runtime);
     let samples = options.samples.submission(&options.runtime);
     let implementation = implementation(declared, options);
+    let comparison = comparison::submission(declared, options);
     quote! {
         #item
 
         const _: () = {
             #implementation
             #samples
+            #comparison
         };
     }
 }

@@ -1,5 +1,6 @@
 //! `#[stream]`: parse, validate, expand, with a fallback when one of the first two fails.
 
+mod comparison;
 mod durable;
 mod expand;
 mod fallback;

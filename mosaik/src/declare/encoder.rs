@@ -9,14 +9,15 @@ use std::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
+    comparison::Comparison,
     once::{TypeCache, once},
     rules::KeyOf,
 };
 use crate::{
     rt,
     schema::{
-        Effort, Schema, SchemaError, Writable,
-        leaf::{self, Rewrite, ToJson},
+        Effort, Read, ReadError, Reader, Schema, SchemaError, Source, Writable,
+        leaf::{self, Rewrite, Text},
     },
     wire::{self, Encodable, EncodeError, ReadBack, Rules, Unwritable},
 };
@@ -30,10 +31,30 @@ pub(crate) struct DatumEncoder {
     rules: Rules,
     /// Verifies each datum by decoding it. Only set if tracing the type was incomplete.
     read_back: Option<ReadBack>,
+    retry: Option<Retry>,
     key: Option<KeyOf>,
     is_json: bool,
     /// `None` for an encoder without a type.
     rewrite: Option<Rewrite>,
+    /// Only set for a declared datum.
+    comparer: Option<Comparer>,
+}
+
+/// Looser rules for a datum that the usual rules refuse. Such a datum is verified.
+#[derive(Clone, Debug)]
+struct Retry {
+    rules: Rules,
+    read_back: ReadBack,
+    /// Whether only `==` can show that readers get the datum.
+    needs_equality: bool,
+}
+
+/// A comparison, and the functions that read its second value.
+#[derive(Clone, Debug)]
+struct Comparer {
+    comparison: &'static Comparison,
+    read_json: Read<Box<dyn Datum>>,
+    decode: fn(&[u8]) -> Option<Box<dyn Datum>>,
 }
 
 impl DatumEncoder {
@@ -78,12 +99,56 @@ impl DatumEncoder {
             {
                 return Err(error.or_with_json(USE_JSON));
             }
-            let read_back = rules.is_partial().then_some(ty.read_back);
-            Ok(Arc::new(Self {
-                rules,
-                read_back,
-                ..plain
-            }))
+            Ok(Arc::new(plain.with_rules(rules, ty.read_back)))
+        })
+    }
+
+    fn with_rules(mut self, rules: Rules, read_back: ReadBack) -> Self {
+        let retry = |rules, needs_equality| Retry {
+            rules,
+            read_back,
+            needs_equality,
+        };
+        if rules.is_partial() {
+            self.read_back = Some(read_back);
+            self.retry = rules.without_doubts().map(|rules| retry(rules, true));
+            self.rules = rules;
+        } else if let Some(refusing) = rules.refusing_units() {
+            // A unit that no sample has shown may stand where readers expect bytes.
+            self.retry = Some(retry(rules, false));
+            self.rules = refusing;
+        } else {
+            self.rules = rules;
+        }
+        self
+    }
+
+    /// Like [`of`](Self::of), for the datums of a topic, whose type may have a declaration.
+    pub(crate) fn of_datum<T>(schema: Option<&Schema>) -> Result<Arc<Self>, SchemaError>
+    where
+        T: Serialize + DeserializeOwned + 'static,
+    {
+        let encoder = Self::of::<T>(schema)?;
+        Ok(encoder.comparing(TypeId::of::<T>(), read_boxed::<T>, decode_boxed::<T>))
+    }
+
+    fn comparing(
+        self: Arc<Self>,
+        id: TypeId,
+        read_json: Read<Box<dyn Datum>>,
+        decode: fn(&[u8]) -> Option<Box<dyn Datum>>,
+    ) -> Arc<Self> {
+        let Some(comparison) = Comparison::of(id) else {
+            return self;
+        };
+        let comparer = Comparer {
+            comparison,
+            read_json,
+            decode,
+        };
+        Arc::new(Self {
+            comparer: Some(comparer),
+            ..Self::clone(&self)
         })
     }
 
@@ -97,8 +162,12 @@ impl DatumEncoder {
         rewrite.map_or(Ok(()), |rewrite| leaf::check_exact_datum(bytes, rewrite))
     }
 
+    /// The rules as the samples give them, for a writer that makes no second try.
     pub(crate) fn rules(&self) -> &Rules {
-        &self.rules
+        match &self.retry {
+            Some(retry) if !retry.needs_equality => &retry.rules,
+            _ => &self.rules,
+        }
     }
 
     pub(crate) fn key_of(&self) -> Option<&KeyOf> {
@@ -136,7 +205,7 @@ impl DatumEncoder {
     /// # Errors
     /// Fails if consumers would not decode the same value. `out` may then end with a partial datum.
     #[inline]
-    pub(crate) fn write<T: Serialize>(
+    pub(crate) fn write<T: Serialize + 'static>(
         &self,
         datum: &T,
         out: &mut Vec<u8>,
@@ -144,9 +213,10 @@ impl DatumEncoder {
         if self.is_json || self.read_back.is_some() {
             return self.write_verified(datum, out);
         }
+        let start = out.len();
         match wire::write(datum, &self.rules, out) {
             Ok(()) => Ok(()),
-            Err(error) => Err(self.with_remedy(error, datum)),
+            Err(error) => self.write_refused(error, datum, out, start),
         }
     }
 
@@ -158,33 +228,64 @@ impl DatumEncoder {
         let start = out.len();
         wire::write_erased(datum, &self.rules, out)
             .and_then(|()| self.check_written(datum, &out[start..]))
-            .map_err(|error| self.with_remedy(error, datum))
+            .or_else(|error| self.write_refused(error, datum, out, start))
     }
 
     fn check_written(&self, datum: &dyn Datum, bytes: &[u8]) -> Result<(), Unwritable> {
-        let Some(read_back) = self.read_back else {
-            return Ok(());
+        match self.read_back {
+            Some(read_back) => verify(read_back, &self.rules, datum, bytes),
+            None => Ok(()),
+        }
+    }
+
+    /// Tries the looser rules on a datum whose partial encoding begins at `start`.
+    #[cold]
+    fn write_refused(
+        &self,
+        error: Unwritable,
+        datum: &dyn Datum,
+        out: &mut Vec<u8>,
+        start: usize,
+    ) -> Result<(), EncodeError> {
+        let Some(retry) = &self.retry else {
+            return Err(self.with_remedy(error, datum));
         };
-        read_back(bytes, &self.rules, &|rules, out| {
-            wire::write_erased(datum, rules, out)
+        out.truncate(start);
+        wire::write_erased(datum, &retry.rules, out)
+            .and_then(|()| verify(retry.read_back, &retry.rules, datum, &out[start..]))
+            .map_err(|error| self.with_remedy(error, datum))?;
+        if retry.needs_equality && !self.is_equal(datum, &out[start..]) {
+            // JSON is no remedy, because it omits the same values.
+            return Err(error.into());
+        }
+        Ok(())
+    }
+
+    fn is_equal(&self, datum: &dyn Datum, bytes: &[u8]) -> bool {
+        self.comparer.as_ref().is_some_and(|comparer| {
+            let read = (comparer.decode)(bytes);
+            read.is_some_and(|read| (comparer.comparison.are_equal)(datum, &*read))
         })
     }
 
-    fn write_json(&self, datum: &dyn ToJson, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    fn write_json(&self, datum: &dyn Datum, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         let text = self
             .json_of(datum)
             .map_err(|why| Unwritable::new(format!("it travels as JSON: {why}")))?;
         Ok(wire::write(&text, &self.rules, out)?)
     }
 
-    fn json_of(&self, datum: &dyn ToJson) -> Result<String, String> {
+    fn json_of(&self, datum: &dyn Datum) -> Result<String, String> {
         let rewrite = self.rewrite.ok_or("the handle has no type")?;
-        leaf::verified(leaf::to_text(datum)?, rewrite)
+        let text = datum.to_text()?;
+        match &self.comparer {
+            Some(comparer) => leaf::verified_with(text, &|source| comparer.rewrite(datum, source)),
+            None => leaf::verified(text, rewrite),
+        }
     }
 
     /// Names the codec JSON, if that codec would carry the datum.
-    #[cold]
-    fn with_remedy(&self, error: Unwritable, datum: &dyn ToJson) -> EncodeError {
+    fn with_remedy(&self, error: Unwritable, datum: &dyn Datum) -> EncodeError {
         // A type that has only met binary formats may panic in another format.
         match rt::caught(|| self.json_of(datum)) {
             Ok(Ok(_)) => {
@@ -195,7 +296,11 @@ impl DatumEncoder {
     }
 
     /// Encodes a datum of at most `limit` bytes. Returns `None`, after little work, for a longer datum or an error.
-    pub(crate) fn write_short<T: Serialize>(&self, datum: &T, limit: usize) -> Option<Vec<u8>> {
+    pub(crate) fn write_short<T: Serialize + 'static>(
+        &self,
+        datum: &T,
+        limit: usize,
+    ) -> Option<Vec<u8>> {
         // The length of JSON is known only after all the work.
         if self.is_json {
             return None;
@@ -210,10 +315,57 @@ impl DatumEncoder {
     }
 }
 
-/// A datum whose type is erased, for either codec.
-trait Datum: Encodable + ToJson {}
+impl Comparer {
+    /// Reads the JSON of `sent`, and writes it again.
+    fn rewrite(&self, sent: &dyn Datum, source: &mut dyn Source<'_>) -> Result<Text, String> {
+        let read = (self.read_json)(source).map_err(ReadError::into_text)?;
+        match (self.comparison.changed_field)(sent, &*read) {
+            Some(field) => Err(format!(
+                "the field `{field}` would arrive as another variant: add a tag to an `untagged` enum, and omit only \
+                 the default"
+            )),
+            None => read.to_text(),
+        }
+    }
+}
 
-impl<T: Serialize> Datum for T {}
+fn verify(
+    read_back: ReadBack,
+    rules: &Rules,
+    datum: &dyn Datum,
+    bytes: &[u8],
+) -> Result<(), Unwritable> {
+    read_back(bytes, rules, &|rules, out| {
+        wire::write_erased(datum, rules, out)
+    })
+}
+
+/// A datum whose type is erased, for either codec.
+trait Datum: Encodable + Any {
+    fn to_text(&self) -> Result<Text, String>;
+}
+
+impl<T: Serialize + 'static> Datum for T {
+    fn to_text(&self) -> Result<Text, String> {
+        leaf::to_text(self)
+    }
+}
+
+fn read_boxed<T: Serialize + DeserializeOwned + 'static>(
+    source: &mut dyn Source<'_>,
+) -> Result<Box<dyn Datum>, ReadError> {
+    match Reader::read::<T>(source) {
+        Ok(datum) => Ok(Box::new(datum)),
+        Err(error) => Err(error),
+    }
+}
+
+fn decode_boxed<T: Serialize + DeserializeOwned + 'static>(bytes: &[u8]) -> Option<Box<dyn Datum>> {
+    match wire::decode::<T>(bytes) {
+        Ok(datum) => Some(Box::new(datum)),
+        Err(_) => None,
+    }
+}
 
 /// A buffer with a limit on its length.
 struct Capped {

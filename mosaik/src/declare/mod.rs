@@ -7,6 +7,7 @@
 //! This layer is above discovery, because options hold ticket validators that read catalog entries.
 
 mod codec;
+pub(crate) mod comparison;
 mod description;
 mod encoder;
 mod once;

@@ -1,7 +1,7 @@
 //! A postcard serializer that applies [`Rules`]. Either readers decode the original value, or the
 //! writer gets a descriptive error.
 
-use std::{any::type_name, io};
+use std::{any::type_name, fmt::Display, io};
 
 use postcard::ser_flavors::{Flavor, io::WriteFlavor};
 use serde::{
@@ -12,7 +12,7 @@ use serde::{
     },
 };
 
-use super::rules::{Field, Rules, Tuple, Unwritable};
+use super::rules::{Field, Rules, Tuple, Unnamed, Unwritable, path};
 
 /// Appends a value as postcard, applying the rules for its type. On error, `bytes` may contain a
 /// partial value.
@@ -105,6 +105,9 @@ pub(crate) struct SampleParts {
     pub(crate) fields: Vec<Field>,
     /// The plain postcard encoding of each of `fields`; empty for an omitted field.
     pub(crate) values: Vec<Vec<u8>>,
+    /// The fields that have a `with` and no name, and whether each has written nothing.
+    pub(crate) adapted: Vec<(Unnamed, bool)>,
+    pub(crate) has_units: bool,
     /// The positions of omitted fields in `fields`.
     left_out: Vec<usize>,
 }
@@ -196,6 +199,24 @@ impl<'a, F: Flavor> Encoder<'a, F> {
         }
         self.checks.tuple(tuple)
     }
+
+    /// Writes a field of a newtype, a tuple struct or a tuple variant.
+    #[inline]
+    fn unnamed<T: Serialize + ?Sized>(
+        &mut self,
+        field: Unnamed,
+        value: &T,
+    ) -> Result<(), Unwritable> {
+        if !may_be_adapter(size_of_val(value), type_name::<T>()) {
+            return value.serialize(self);
+        }
+        self.checks.has_unit = false;
+        value.serialize(&mut *self)?;
+        if self.checks.has_unit || self.checks.parts.is_some() {
+            return self.checks.unnamed(field, &value);
+        }
+        Ok(())
+    }
 }
 
 /// The non-generic checks, which are compiled only once. For a sample, they record its structure
@@ -204,7 +225,7 @@ struct Checks<'a> {
     rules: &'a Rules,
     /// Whether plain postcard would have written different bytes.
     differs: bool,
-    /// Whether a unit was written since the last call of `field_with_unit`.
+    /// Whether a unit was written since the start of the last field that may have a `with`.
     has_unit: bool,
     /// Collects the structure if the value is a sample.
     parts: Option<&'a mut SampleParts>,
@@ -254,20 +275,39 @@ impl Checks<'_> {
 
     /// Refuses a unit in place of a field's value, as serde_with's `unwrap_or_skip` writes for `None`. No reader
     /// makes that value, so no sample shows it.
-    fn field_with_unit(&mut self, field: Field, value: &dyn Encodable) -> Result<(), Unwritable> {
-        self.has_unit = false;
-        if !self.rules.expects_bytes(&field) {
+    fn field_with_unit(&self, field: Field, value: &dyn Encodable) -> Result<(), Unwritable> {
+        if self.rules.expects_bytes(&field) && is_empty(value)? {
+            let (name, _, field) = field;
+            return Err(writes_nothing(&field, name));
+        }
+        Ok(())
+    }
+
+    /// Like `field_with_unit`, for a field without a name. For a sample, records the field instead.
+    fn unnamed(&mut self, field: Unnamed, value: &dyn Encodable) -> Result<(), Unwritable> {
+        if let Some(parts) = &mut self.parts {
+            if value.type_name().contains(ADAPTER) {
+                parts.adapted.push((field, is_empty(value)?));
+            }
             return Ok(());
         }
-        let mut bytes = Vec::new();
-        write_released(value, &mut bytes)?;
-        if !bytes.is_empty() {
-            return Ok(());
+        if self.rules.expects_unnamed_bytes(&field) && is_empty(value)? {
+            let (name, variant, index) = field;
+            return Err(writes_nothing(&index, &path(name, variant)));
         }
-        let (name, _, field) = field;
-        Err(Unwritable::new(format!(
-            "the field `{field}` of `{name}` writes nothing for this value, and readers expect it: remove its `with`"
-        )))
+        Ok(())
+    }
+
+    #[inline]
+    fn unit(&mut self) -> Result<(), Unwritable> {
+        if self.rules.refuses_units() {
+            return Err(Unwritable::new("no sample has written a unit".into()));
+        }
+        self.has_unit = true;
+        if let Some(parts) = &mut self.parts {
+            parts.has_units = true;
+        }
+        Ok(())
     }
 
     /// Checks that an omitted field is known to be empty. Returns whether to write an empty value
@@ -284,6 +324,18 @@ impl Checks<'_> {
     }
 }
 
+fn is_empty(value: &dyn Encodable) -> Result<bool, Unwritable> {
+    let mut bytes = Vec::new();
+    write_released(value, &mut bytes)?;
+    Ok(bytes.is_empty())
+}
+
+fn writes_nothing(field: &dyn Display, owner: &str) -> Unwritable {
+    Unwritable::new(format!(
+        "the field `{field}` of `{owner}` writes nothing for this value, and readers expect it: remove its `with`"
+    ))
+}
+
 macro_rules! leaves {
     ($($method:ident($($value:ident: $type:ty)?);)+) => {$(
         #[inline]
@@ -298,8 +350,8 @@ impl<'b, 'a, F: Flavor> Serializer for &'b mut Encoder<'a, F> {
     type Error = Unwritable;
     type SerializeSeq = Self;
     type SerializeTuple = Self;
-    type SerializeTupleStruct = Self;
-    type SerializeTupleVariant = Self;
+    type SerializeTupleStruct = UnnamedFields<'b, 'a, F>;
+    type SerializeTupleVariant = UnnamedFields<'b, 'a, F>;
     type SerializeMap = Self;
     type SerializeStruct = Fields<'b, 'a, F>;
     type SerializeStructVariant = Fields<'b, 'a, F>;
@@ -322,13 +374,16 @@ impl<'b, 'a, F: Flavor> Serializer for &'b mut Encoder<'a, F> {
         serialize_str(value: &str);
         serialize_bytes(value: &[u8]);
         serialize_none();
-        serialize_unit_struct(name: &'static str);
     }
 
     #[inline]
     fn serialize_unit(self) -> Result<(), Unwritable> {
-        self.checks.has_unit = true;
-        Ok(())
+        self.checks.unit()
+    }
+
+    #[inline]
+    fn serialize_unit_struct(self, _: &'static str) -> Result<(), Unwritable> {
+        self.checks.unit()
     }
 
     #[inline]
@@ -350,10 +405,10 @@ impl<'b, 'a, F: Flavor> Serializer for &'b mut Encoder<'a, F> {
     #[inline]
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
         self,
-        _: &'static str,
+        name: &'static str,
         value: &T,
     ) -> Result<(), Unwritable> {
-        value.serialize(self)
+        self.unnamed((name, "", 0), value)
     }
 
     #[inline]
@@ -365,7 +420,7 @@ impl<'b, 'a, F: Flavor> Serializer for &'b mut Encoder<'a, F> {
         value: &T,
     ) -> Result<(), Unwritable> {
         self.variant(name, index, variant, Some(1))?;
-        value.serialize(self)
+        self.unnamed((name, variant, 0), value)
     }
 
     #[inline]
@@ -380,9 +435,16 @@ impl<'b, 'a, F: Flavor> Serializer for &'b mut Encoder<'a, F> {
     }
 
     #[inline]
-    fn serialize_tuple_struct(self, name: &'static str, len: usize) -> Result<Self, Unwritable> {
+    fn serialize_tuple_struct(
+        self,
+        name: &'static str,
+        len: usize,
+    ) -> Result<UnnamedFields<'b, 'a, F>, Unwritable> {
         self.tuple((name, "", len))?;
-        Ok(self)
+        Ok(UnnamedFields {
+            encoder: self,
+            next: (name, "", 0),
+        })
     }
 
     #[inline]
@@ -392,10 +454,13 @@ impl<'b, 'a, F: Flavor> Serializer for &'b mut Encoder<'a, F> {
         index: u32,
         variant: &'static str,
         len: usize,
-    ) -> Result<Self, Unwritable> {
+    ) -> Result<UnnamedFields<'b, 'a, F>, Unwritable> {
         self.variant(name, index, variant, None)?;
         self.tuple((name, variant, len))?;
-        Ok(self)
+        Ok(UnnamedFields {
+            encoder: self,
+            next: (name, variant, 0),
+        })
     }
 
     #[inline]
@@ -434,7 +499,7 @@ impl<'b, 'a, F: Flavor> Serializer for &'b mut Encoder<'a, F> {
     }
 
     #[inline]
-    fn collect_str<T: std::fmt::Display + ?Sized>(self, value: &T) -> Result<(), Unwritable> {
+    fn collect_str<T: Display + ?Sized>(self, value: &T) -> Result<(), Unwritable> {
         Ok(self.postcard.collect_str(value)?)
     }
 
@@ -468,10 +533,37 @@ macro_rules! items {
 items! {
     SerializeSeq: serialize_element;
     SerializeTuple: serialize_element;
-    SerializeTupleStruct: serialize_field;
-    SerializeTupleVariant: serialize_field;
     SerializeMap: serialize_key serialize_value;
 }
+
+/// A tuple struct or a tuple variant that is being written.
+pub(crate) struct UnnamedFields<'b, 'a, F: Flavor> {
+    encoder: &'b mut Encoder<'a, F>,
+    next: Unnamed,
+}
+
+macro_rules! unnamed_fields {
+    ($($compound:ident)+) => {$(
+        impl<F: Flavor> $compound for UnnamedFields<'_, '_, F> {
+            type Ok = ();
+            type Error = Unwritable;
+
+            #[inline]
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Unwritable> {
+                let field = self.next;
+                self.next.2 += 1;
+                self.encoder.unnamed(field, value)
+            }
+
+            #[inline]
+            fn end(self) -> Result<(), Unwritable> {
+                Ok(())
+            }
+        }
+    )+};
+}
+
+unnamed_fields!(SerializeTupleStruct SerializeTupleVariant);
 
 /// A struct, or a variant with named fields, that is being written.
 pub(crate) struct Fields<'b, 'a, F: Flavor> {
@@ -482,13 +574,16 @@ pub(crate) struct Fields<'b, 'a, F: Flavor> {
     variant: &'static str,
 }
 
+/// The name of the type that serde derives for a field with `with`.
+const ADAPTER: &str = "__SerializeWith";
+
 /// Whether a value may be serde's adapter for `with`, which holds one reference.
 ///
 /// The compiler evaluates this, so other fields need no test for a unit. With that test on all fields, the `send` of a
 /// datum with 800 small fields takes 4.5 µs in place of 4.0 µs.
 #[inline]
 fn may_be_adapter(size: usize, name: &str) -> bool {
-    size == size_of::<&()>() && name.len() > "__SerializeWith".len()
+    size == size_of::<&()>() && name.len() > ADAPTER.len()
 }
 
 macro_rules! fields {
@@ -510,6 +605,7 @@ macro_rules! fields {
                 if !may_be_adapter(size_of_val(value), type_name::<T>()) {
                     return value.serialize(&mut *self.encoder);
                 }
+                self.encoder.checks.has_unit = false;
                 value.serialize(&mut *self.encoder)?;
                 if self.encoder.checks.has_unit {
                     let field = (self.name, self.variant, field);

@@ -17,6 +17,9 @@ pub(crate) type Field = (&'static str, &'static str, &'static str);
 /// A tuple struct or tuple variant: (type name, variant name or `""`, number of fields).
 pub(crate) type Tuple = (&'static str, &'static str, usize);
 
+/// A field without a name: (type name, variant name or `""`, index).
+pub(crate) type Unnamed = (&'static str, &'static str, usize);
+
 /// Number of hash buckets for names. Names that collide may need a slower lookup.
 const BUCKETS: usize = 64;
 /// Marks a bucket whose tuples may have any number of fields.
@@ -58,7 +61,10 @@ pub struct Rules {
     omissible: VecSet<Field>,
     /// Fields that `Serialize` may omit even if they are not empty. Omitting them is an error.
     required: VecSet<Field>,
+    /// Fields that `Serialize` may also omit if they are `Some("")`. Omitting them is an error too.
+    doubtful: VecSet<Field>,
     adapted: AdaptedFields,
+    units: Units,
     /// Whether the samples fail to prove that values round-trip under these rules.
     partial: bool,
     /// Enums of types with partial rules: they may have variants that are not listed.
@@ -70,6 +76,15 @@ pub struct Rules {
     read_back: VecMap<u64, ReadBack>,
 }
 
+/// Whether values may write a unit, which has no bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Units {
+    Expected,
+    /// No sample has written a unit.
+    Unsampled,
+    Refused,
+}
+
 /// The facts about fields with the attribute `with` or `deserialize_with`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AdaptedFields {
@@ -79,6 +94,8 @@ pub(crate) struct AdaptedFields {
     pub(crate) empty: VecSet<Field>,
     /// Fields of which a sample was written with another length than it was read with.
     pub(crate) resized: VecSet<Field>,
+    /// For each field without a name, whether a sample has written no bytes.
+    pub(crate) unnamed: VecMap<Unnamed, bool>,
 }
 
 /// How readers number the variants of an enum.
@@ -116,11 +133,14 @@ impl Rules {
             tuples: Vec::new(),
             omissible: VecSet::new(),
             required: VecSet::new(),
+            doubtful: VecSet::new(),
             adapted: AdaptedFields {
                 filled: VecSet::new(),
                 empty: VecSet::new(),
                 resized: VecSet::new(),
+                unnamed: VecMap::new(),
             },
+            units: Units::Expected,
             partial: true,
             open: VecSet::new(),
             omits: false,
@@ -143,12 +163,47 @@ impl Rules {
         self
     }
 
+    pub(crate) fn doubting(self, doubtful: VecSet<Field>) -> Self {
+        Self { doubtful, ..self }
+    }
+
+    /// Rules that write each omitted doubtful field as `None`, if there are such fields. Only `==` can tell whether
+    /// readers then get the sender's value.
+    pub(crate) fn without_doubts(&self) -> Option<Self> {
+        (!self.doubtful.is_empty()).then(|| self.clone().doubting(VecSet::new()))
+    }
+
+    pub(crate) fn with_sampled_units(self, has_units: bool) -> Self {
+        let units = match has_units {
+            true => Units::Expected,
+            false => Units::Unsampled,
+        };
+        Self { units, ..self }
+    }
+
+    /// Rules that refuse each unit, if no sample has written a unit. They suit only the sampled type itself.
+    pub(crate) fn refusing_units(&self) -> Option<Self> {
+        (self.units == Units::Unsampled).then(|| Self {
+            units: Units::Refused,
+            ..self.clone()
+        })
+    }
+
+    #[inline]
+    pub(super) fn refuses_units(&self) -> bool {
+        matches!(self.units, Units::Refused)
+    }
+
     pub(crate) fn with_adapted(self, adapted: AdaptedFields) -> Self {
         Self { adapted, ..self }
     }
 
     pub(super) fn expects_bytes(&self, field: &Field) -> bool {
         self.adapted.filled.contains(field) && !self.adapted.empty.contains(field)
+    }
+
+    pub(super) fn expects_unnamed_bytes(&self, field: &Unnamed) -> bool {
+        self.adapted.unnamed.get(field) == Some(&false)
     }
 
     /// Whether a variant with an unknown name may be written.
@@ -188,7 +243,11 @@ impl Rules {
     pub(crate) fn omitted(&self) -> impl Iterator<Item = (Field, bool)> {
         self.omissible
             .iter()
-            .map(|field| (*field, !self.required.contains(field)))
+            .map(|field| (*field, !self.is_required(field)))
+    }
+
+    fn is_required(&self, field: &Field) -> bool {
+        self.required.contains(field) || self.doubtful.contains(field)
     }
 
     /// Whether values of the type must be read back.
@@ -202,9 +261,13 @@ impl Rules {
         add_new(&mut self.tuples, other.tuples);
         self.omissible.extend(other.omissible);
         self.required.extend(other.required);
+        self.doubtful.extend(other.doubtful);
         self.adapted.filled.extend(other.adapted.filled);
         self.adapted.empty.extend(other.adapted.empty);
         self.adapted.resized.extend(other.adapted.resized);
+        for (field, is_empty) in other.adapted.unnamed {
+            *self.adapted.unnamed.entry(field).or_default() |= is_empty;
+        }
         self.open.extend(other.open);
         self.read_back.extend(other.read_back);
         self.summarize();
@@ -301,10 +364,7 @@ impl Rules {
         let Some(first) = known.find(|known| (known.0, known.1) == (name, variant)) else {
             return Ok(());
         };
-        let path = match variant {
-            "" => name.to_owned(),
-            variant => format!("{name}::{variant}"),
-        };
+        let path = path(name, variant);
         Err(Unwritable::new(format!(
             "`{path}` is written with {fields} of its {} fields, and readers expect all of them: remove \
              `skip_serializing_if`",
@@ -315,7 +375,7 @@ impl Rules {
     /// Checks that an omitted field is known to be empty. Returns whether to write an empty value
     /// for it.
     pub(super) fn check_omitted(&self, field: Field) -> Result<bool, Unwritable> {
-        if self.omits || (self.omissible.contains(&field) && !self.required.contains(&field)) {
+        if self.omits || (self.omissible.contains(&field) && !self.is_required(&field)) {
             return Ok(!self.omits);
         }
         let (name, _, field) = field;
@@ -359,6 +419,14 @@ impl Numbering {
             .ok()
             .filter(|position| *position <= index);
         Some(position.filter(|_| !self.aliased).unwrap_or(index))
+    }
+}
+
+/// The name of a struct, or of an enum's variant.
+pub(super) fn path(name: &str, variant: &str) -> String {
+    match variant {
+        "" => name.to_owned(),
+        variant => format!("{name}::{variant}"),
     }
 }
 

@@ -63,6 +63,13 @@ pub(crate) fn rewrite<T: Serialize + DeserializeOwned>(
 
 /// Returns `text` if readers get the value that it was written from.
 pub(crate) fn verified(text: Text, rewrite: Rewrite) -> Result<String, String> {
+    verified_with(text, &rewrite)
+}
+
+pub(crate) fn verified_with(
+    text: Text,
+    rewrite: &dyn Fn(&mut dyn Source<'_>) -> Result<Text, String>,
+) -> Result<String, String> {
     let again = rewrite(&mut *Node::parse(&text.json)?.source());
     let again = again.map_err(|why| format!("its JSON cannot be read back: {why}"))?;
     if !is_same(&text.json, &again.json)? {

@@ -14,14 +14,16 @@ mod trials;
 mod wary;
 mod writer;
 
-pub(crate) use codec::{Rewrite, is_err, read, read_datum, read_datum_with, rewrite, verified};
+pub(crate) use codec::{
+    Rewrite, is_err, read, read_datum, read_datum_with, rewrite, verified, verified_with,
+};
 pub(crate) use exact::{check_exact, check_exact_datum};
 pub(crate) use guess::{guess, guessed};
 pub(crate) use source::is_in_leaf;
 pub(crate) use strict::{is_strict, strictly};
 pub(crate) use tree::{Node, PARSED, WRAPPED};
 pub(crate) use wary::check_read_datum;
-pub(crate) use writer::{ToJson, to_text};
+pub(crate) use writer::{Text, to_text, variant_of};
 
 /// The line of `explain()` for a topic whose datums are one leaf.
 pub(crate) const EXPLAINED: &str = "the datums travel as JSON, so no schema checks their fields";

@@ -59,9 +59,9 @@ impl<'t> Node<'t> {
                 let mut entries = Vec::new();
                 while !take_end(rest) {
                     let key = take_string(rest)?;
-                    // serde_json would parse the value of this key again, and past the limit of the depth.
-                    if key == RAW_VALUE {
-                        return Err(format!("the key {RAW_VALUE:?} is reserved"));
+                    // With a feature, a reader's serde_json would parse the value of such a key, in place of the object.
+                    if matches!(&*key, RAW_VALUE | RAW_NUMBER) {
+                        return Err(format!("the key {key:?} is reserved"));
                     }
                     entries.push((key, Self::take(rest, depth + 1)?));
                 }

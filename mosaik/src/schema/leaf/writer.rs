@@ -1,4 +1,4 @@
-//! Writes the JSON that serde_json writes, and refuses the values that JSON cannot tell apart.
+//! Writes JSON as serde_json does, and refuses the values that JSON cannot tell apart.
 //!
 //! Each datum compiles its `Serialize` for this serializer, so the generic methods only erase their argument. A second
 //! mode of `wire`'s encoder would add a branch to each field of each postcard datum.
@@ -12,13 +12,13 @@ use std::{
 use serde::{
     Serialize, Serializer,
     ser::{
-        SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
-        SerializeTupleStruct, SerializeTupleVariant,
+        Error as _, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant,
+        SerializeTuple, SerializeTupleStruct, SerializeTupleVariant,
     },
 };
 
 use super::tree::{self, MAX_DEPTH, RAW_NUMBER, RAW_VALUE, WRAPPED};
-use crate::{compact::Order as _, wire::Unwritable};
+use crate::{compact::Order as _, schema::reader::Mark, wire::Unwritable};
 
 type Written = Result<(), Unwritable>;
 
@@ -26,6 +26,7 @@ type Written = Result<(), Unwritable>;
 pub(crate) struct Text {
     pub(super) json: String,
     /// A digest of the types of its scalars and structs, in any order. It tells most `untagged` variants apart.
+    /// The digest also covers the variant of the value itself.
     pub(super) types: u64,
 }
 
@@ -37,8 +38,30 @@ impl Text {
 }
 
 /// Writes a value. An error names the innermost field that has failed.
-pub(crate) fn to_text(value: &dyn ToJson) -> Result<Text, String> {
-    let mut writer = Writer::default();
+pub(crate) fn to_text<T: Serialize>(value: &T) -> Result<Text, String> {
+    write(value, variant_of(value))
+}
+
+/// Identifies the variant of an enum, which an `untagged` enum does not write. Other types have one variant.
+///
+/// A serializer cannot ask this of a nested value, whose type may lack a size.
+pub(crate) fn variant_of<T>(value: &T) -> u64 {
+    significant(Mark::of(value), type_name::<T>())
+}
+
+fn significant(variant: Mark, rust_name: &str) -> u64 {
+    // A borrowed value is read back as an equal, owned value.
+    match rust_name.starts_with("alloc::borrow::Cow<") {
+        true => 0,
+        false => variant.finish(),
+    }
+}
+
+fn write(value: &dyn ToJson, variant: u64) -> Result<Text, String> {
+    let mut writer = Writer {
+        types: variant,
+        ..Writer::default()
+    };
     match (value.write_json(&mut writer), writer.failed_field) {
         (Ok(()), _) => Ok(Text {
             json: String::from_utf8(writer.out).map_err(|error| error.to_string())?,
@@ -50,7 +73,7 @@ pub(crate) fn to_text(value: &dyn ToJson) -> Result<Text, String> {
 }
 
 /// A value whose type is erased.
-pub(crate) trait ToJson {
+trait ToJson {
     fn write_json(&self, writer: &mut Writer) -> Written;
 }
 
@@ -61,7 +84,7 @@ impl<T: Serialize> ToJson for T {
 }
 
 #[derive(Default)]
-pub(crate) struct Writer {
+struct Writer {
     out: Vec<u8>,
     /// The closing brackets of the open arrays and objects. A struct that stands for a text has none.
     open: Vec<&'static str>,
@@ -80,6 +103,10 @@ impl Writer {
 
     fn scalar<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
         self.note_type(type_name::<T>());
+        self.plain(value)
+    }
+
+    fn plain<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
         serde_json::to_writer(&mut self.out, value)
             .map_err(|error| Unwritable::new(error.to_string()))
     }
@@ -231,7 +258,11 @@ impl Serializer for &mut Writer {
 
     fn serialize_f32(self, value: f32) -> Written {
         check_finite(value.into())?;
-        self.scalar(&value)
+        // serde_json prints the same digits in another notation for an `f64`, as in `0.000001` and `1e-6`. With
+        // `arbitrary_precision`, a reader takes only that notation for a float.
+        let digits = serde_json::to_string(&value).unwrap_or_default();
+        self.note_type(type_name::<f32>());
+        self.plain(&digits.parse::<f64>().map_err(Unwritable::custom)?)
     }
 
     fn serialize_f64(self, value: f64) -> Written {

@@ -1,6 +1,6 @@
 //! Passes the requests of `Deserialize` to a [`Source`].
 
-use std::{any::type_name, marker::PhantomData};
+use std::{any::type_name, marker::PhantomData, mem::needs_drop};
 
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, EnumAccess, MapAccess, SeqAccess, VariantAccess,
@@ -157,8 +157,6 @@ impl<'de, S: Source<'de> + ?Sized> Deserializer<'de> for Reader<'_, S> {
         deserialize_f32 => visit_f32(read_f32);
         deserialize_f64 => visit_f64(read_f64);
         deserialize_char => visit_char(read_char);
-        deserialize_str => visit_borrowed_str(read_str);
-        deserialize_string => visit_borrowed_str(read_str);
         deserialize_bytes => visit_borrowed_bytes(read_bytes);
         deserialize_byte_buf => visit_borrowed_bytes(read_bytes);
     }
@@ -175,6 +173,21 @@ impl<'de, S: Source<'de> + ?Sized> Deserializer<'de> for Reader<'_, S> {
         deserialize_tuple(len: usize) => visit_seq(Container::Tuple(len));
         deserialize_tuple_struct(name: &'static str, len: usize) => visit_seq(Container::TupleStruct(name, len));
         deserialize_enum(name: &'static str, names: Names) => visit_enum(Container::Enum(name, names));
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        let value = visitor.visit_borrowed_str(self.0.read_str(type_name::<V::Value>())?);
+        if const { !needs_drop::<V::Value>() }
+            && let Ok(value) = &value
+        {
+            self.0.parsed(Mark::of(value), type_name::<V::Value>());
+        }
+        self.0.end_leaf(error_of(&value).is_none());
+        value
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {
+        self.deserialize_str(visitor)
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ReadError> {

@@ -56,6 +56,10 @@ pub(crate) trait Source<'de> {
     /// Reports whether the type has accepted the result of the last `read_*` call.
     fn end_leaf(&mut self, is_accepted: bool);
 
+    /// Reports the variant that a type without a destructor has made of the last string.
+    #[inline]
+    fn parsed(&mut self, _variant: Mark, _rust_name: &'static str) {}
+
     fn begin(&mut self, container: &Container, ty: &RustType) -> Result<Layout, ReadError>;
 
     fn end(&mut self, container: &Container, error: Option<&ReadError>) -> Result<(), ReadError>;
@@ -167,10 +171,15 @@ pub(crate) struct Mark(u64);
 
 impl Mark {
     /// If `M` is not an enum, all members get the same mark.
-    pub(super) fn of<M>(member: &M) -> Self {
+    pub(in crate::schema) fn of<M>(member: &M) -> Self {
         let mut mark = Self(0);
         mem::discriminant(member).hash(&mut mark);
         mark
+    }
+
+    /// Whether the mark of an `Option` stands for `None`.
+    pub(crate) fn is_none(self) -> bool {
+        self == Self::of(&None::<()>)
     }
 }
 

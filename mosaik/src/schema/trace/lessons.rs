@@ -48,7 +48,7 @@ pub(in crate::schema) fn trace_written(
     let differs = lessons.differs;
     // A type that refuses all guesses may also refuse a value that its own program has made.
     let is_checked = tracer.search.as_ref().is_some_and(Search::needs_given);
-    let is_unproven = is_checked || lessons.refused || lessons.folds_empty_text;
+    let is_unproven = is_checked || lessons.refused || lessons.omits_empty_text;
     let (traced, rules) = lessons.conclude(&tracer, traced);
     if traced.is_err() || rules.is_partial() {
         return (traced, rules);
@@ -113,6 +113,8 @@ pub(super) struct Read {
     fields: Vec<ReadField>,
     /// The offset in `bytes` of the last string.
     last_text: Option<usize>,
+    /// Whether a visitor has made `None` of that string.
+    is_text_folded: bool,
 }
 
 /// The code that reads a named field.
@@ -138,6 +140,8 @@ struct ReadField {
     is_zero: bool,
     /// Whether the field's own reader has got `Some("")`.
     is_empty_text: bool,
+    /// Whether that reader was seen to make `None` of the string.
+    is_folded: bool,
     reader: FieldReader,
     /// The number of bytes, with one byte for each variant.
     len: usize,
@@ -159,6 +163,11 @@ impl Read {
 
     pub(super) fn begin_text(&mut self) {
         self.last_text = Some(self.bytes.len());
+        self.is_text_folded = false;
+    }
+
+    pub(super) fn fold_text(&mut self) {
+        self.is_text_folded = true;
     }
 
     pub(super) fn put_variant(&mut self, key: Key, index: u32) {
@@ -175,6 +184,7 @@ impl Read {
             next: 0,
             is_zero: false,
             is_empty_text: false,
+            is_folded: false,
             reader: FieldReader::Derived,
             len: 0,
         });
@@ -196,6 +206,7 @@ impl Read {
         field.is_empty_text = reader == FieldReader::OwnOption
             && self.bytes[field.start..] == [1, 0]
             && self.last_text == Some(field.start + 1);
+        field.is_folded = field.is_empty_text && self.is_text_folded;
     }
 
     /// Whether the fields and variants were read and written with the same names.
@@ -252,7 +263,11 @@ struct Lessons {
     /// Fields that were omitted with a nonzero value, or written with a zero value. If such a field
     /// is omitted, its value is unknown.
     required: VecSet<Field>,
+    /// Fields that were omitted for a value that is either `None` or `Some("")`.
+    doubtful: VecSet<Field>,
     adapted: AdaptedFields,
+    /// Whether a sample has written a unit.
+    has_units: bool,
     /// Tuple structs and tuple variants that were written.
     tuples: VecSet<Tuple>,
     /// Variants that were written without a field, or with one that has no name.
@@ -266,7 +281,7 @@ struct Lessons {
     /// Whether there are samples that `Serialize` refuses.
     refused: bool,
     /// Whether a field is omitted after it was read from `Some("")`. A sender may still hold that value.
-    folds_empty_text: bool,
+    omits_empty_text: bool,
     /// Whether there was a sample of every variant.
     are_complete: bool,
 }
@@ -380,25 +395,33 @@ impl Lessons {
                 self.adapted.resized.insert(*field);
             }
         }
+        for (place, is_empty) in &parts.adapted {
+            let is_ever_empty = self.adapted.unnamed.entry(*place).or_default();
+            *is_ever_empty |= is_empty;
+        }
+        self.has_units |= parts.has_units;
     }
 
     /// Records for which values fields are omitted. `fields` holds the values that were read.
     fn learn_left_out(&mut self, fields: &[&ReadField], parts: &SampleParts) {
         for (place, field) in parts.fields.iter().enumerate() {
-            let zero = fields.get(place).filter(|read| read.is_zero);
-            let is_empty_text = fields.get(place).is_some_and(|read| read.is_empty_text);
-            match (parts.is_left_out(place), zero) {
-                (true, Some(read)) => {
+            match (parts.is_left_out(place), fields.get(place)) {
+                (true, Some(read)) if read.is_zero => {
                     self.omissible.insert(*field);
                     self.left_out.insert(read.place);
                 }
-                // The reader has made `None` of the empty string, as `rust_decimal::serde::str_option` does. A predicate that
-                // omits `Some("")` looks the same, and then every serde format reads that value as `None`.
-                (true, None) if is_empty_text => self.folds_empty_text = true,
-                (true, None) | (false, Some(_)) => {
+                // `rust_decimal::serde::str_option` reads in this way.
+                (true, Some(read)) if read.is_folded => self.omits_empty_text = true,
+                // The reader may have made `None` of the string, or the predicate may omit `Some("")`. serde shows
+                // no difference.
+                (true, Some(read)) if read.is_empty_text => {
+                    self.omits_empty_text = true;
+                    self.doubtful.insert(*field);
+                }
+                (false, read) if !read.is_some_and(|read| read.is_zero) => {}
+                _ => {
                     self.required.insert(*field);
                 }
-                (false, None) => {}
             }
         }
     }
@@ -420,7 +443,9 @@ impl Lessons {
         let rules = Rules::new(enums.collect(), tuples.collect(), omissible);
         let rules = rules
             .requiring(self.required.iter().copied())
-            .with_adapted(self.adapted.clone());
+            .doubting(self.doubtful.clone())
+            .with_adapted(self.adapted.clone())
+            .with_sampled_units(self.has_units);
         if !self.are_complete {
             return (traced, rules.partial());
         }

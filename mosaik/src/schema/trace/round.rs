@@ -406,6 +406,16 @@ impl Source<'static> for Round<'_> {
         }
     }
 
+    fn parsed(&mut self, variant: Mark, rust_name: &'static str) {
+        // A sender can hold an empty `String` or `Vec`, even if no reader makes one. Those have destructors.
+        if let Some(read) = &mut self.tracer.read
+            && rust_name.starts_with("core::option::Option<")
+            && variant.is_none()
+        {
+            read.fold_text();
+        }
+    }
+
     fn begin(&mut self, container: &Container, ty: &RustType) -> Result<Layout, ReadError> {
         if let (Site::Unknown, Container::Option) = (self.site, container) {
             return Ok(Layout::Absent);

@@ -149,8 +149,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
     /// Creates the producer.
     pub fn build(self) -> Producer<T> {
         let written = self.topic.and_then(|topic| {
-            let writing =
-                DatumEncoder::of::<T>(topic.schema.as_ref()).map_err(|error| error.to_string())?;
+            let writing = DatumEncoder::of_datum::<T>(topic.schema.as_ref())
+                .map_err(|error| error.to_string())?;
             let topic = topic.with_origin(Origin::of::<T>(), leaf::rewrite::<T>);
             Ok((writing.with_key(topic.options.key.clone()), topic))
         });

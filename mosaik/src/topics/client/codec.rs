@@ -47,7 +47,7 @@ impl Codec {
             .schema_of::<T>("a durable topic")
             .map_err(refused)?;
         let (encoder, key) = (
-            DatumEncoder::of::<T>(Some(&schema)).map_err(refused)?,
+            DatumEncoder::of_datum::<T>(Some(&schema)).map_err(refused)?,
             &declaration.options.key,
         );
         let (layout, mut plans) = (Layout::new(&schema, key.is_some())?, VecMap::new());

@@ -1,6 +1,6 @@
 //! Types that check or omit their values arrive equal, or are refused at the sender.
 
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 
 use mosaik::{
     Network, ProgramSchemas,
@@ -12,7 +12,7 @@ use mosaik::{
 use mosaik_tests::{simulate, until, within};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
-    de::{DeserializeOwned, Error as _},
+    de::{self, DeserializeOwned, Error as _, Visitor},
 };
 
 /// Samples serve the whole process, so each use has a number of its own.
@@ -172,12 +172,34 @@ fn is_refused<T: Debug>(result: Result<T, impl ToString>) {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Limit {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "price")]
-    price: Option<String>,
+    price: Option<char>,
+}
+
+fn price<'de, D: Deserializer<'de>>(from: D) -> Result<Option<char>, D::Error> {
+    from.deserialize_option(PriceVisitor)
 }
 
 /// Takes the empty string for `None`, as rust_decimal's `str_option` does.
-fn price<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
-    Ok(Option::<String>::deserialize(from)?.filter(|text| !text.is_empty()))
+struct PriceVisitor;
+
+impl<'de> Visitor<'de> for PriceVisitor {
+    type Value = Option<char>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a digit")
+    }
+
+    fn visit_none<E: de::Error>(self) -> Result<Self::Value, E> {
+        Ok(None)
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
+        from.deserialize_str(self)
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
+        Ok(text.chars().next())
+    }
 }
 
 /// Is omitted for two values, so neither can be sent.
@@ -206,19 +228,28 @@ enum Side {
     Buy,
 }
 
-async fn check<T>(node: &Network, name: &str, sound: T, refused: &[T])
+async fn check_stream<T>(node: &Network, name: &str, sound: T, refused: &[T])
 where
     T: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static,
 {
     let topic = node.streams().topic::<T>(name);
     let producer = topic.produce();
     let mut consumer = topic.consume();
-    let store = Map::<u8, T>::writer(node, name);
-    producer.send(sound.clone()).await.unwrap();
-    assert_eq!(consumer.next().await.as_ref(), Some(&sound));
-    store.insert(0, sound.clone()).await.unwrap();
     for value in refused {
         is_refused(producer.send(value.clone()).await);
+    }
+    producer.send(sound.clone()).await.unwrap();
+    assert_eq!(consumer.next().await, Some(sound));
+}
+
+async fn check<T>(node: &Network, name: &str, sound: T, refused: &[T])
+where
+    T: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static,
+{
+    check_stream(node, name, sound.clone(), refused).await;
+    let store = Map::<u8, T>::writer(node, name);
+    store.insert(0, sound.clone()).await.unwrap();
+    for value in refused {
         is_refused(store.insert(0, value.clone()).await);
     }
     assert_eq!(store.get(&0), Some(sound));
@@ -228,9 +259,7 @@ where
 fn omitted_field_ends_no_check() {
     simulate(1, 1, async |fleet| {
         let node = &fleet.nodes[0];
-        let limit = |price: Option<char>| Limit {
-            price: price.map(String::from),
-        };
+        let limit = |price| Limit { price };
         let trade = |price, fees| (limit(Some('8')), limit(price), Fees(fees), Side::Buy);
         let draft = (limit(None), limit(None), Fees(vec![]), Side::Draft);
         let refused = [trade(Some('9'), vec![0]), draft];
@@ -245,6 +274,78 @@ fn omitted_field_ends_no_check() {
     });
 }
 
+/// serde shows no difference between the two fields, but only the second field omits `Some("")`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Texts {
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "filled")]
+    limit: Option<String>,
+    #[serde(skip_serializing_if = "is_blank", deserialize_with = "filled")]
+    memo: Option<String>,
+}
+
+fn filled<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    Ok(Option::<String>::deserialize(from)?.filter(|text| !text.is_empty()))
+}
+
+fn texts(limit: Option<&str>, memo: Option<&str>) -> Texts {
+    Texts {
+        limit: limit.map(String::from),
+        memo: memo.map(String::from),
+    }
+}
+
+#[mosaik::stream(name = "compared texts")]
+#[derive(Debug, PartialEq)]
+struct Compared {
+    texts: Texts,
+    rate: f64,
+    #[serde(skip)]
+    attempts: u8,
+}
+
+#[test]
+fn omitted_text_without_equality_is_refused() {
+    simulate(1, 1, async |fleet| {
+        let sound = texts(Some("a"), Some("b"));
+        let refused = [texts(Some("a"), Some("")), texts(Some(""), Some("b"))];
+        check(&fleet.nodes[0], "texts", sound, &refused).await;
+    });
+}
+
+#[test]
+fn omitted_text_with_equality_is_sent_only_if_equal() {
+    simulate(1, 1, async |fleet| {
+        let node = &fleet.nodes[0];
+        let compared = |texts| Compared {
+            texts,
+            rate: 0.5,
+            attempts: 0,
+        };
+        let refused = [texts(None, Some("")), texts(Some(""), None)].map(compared);
+        check_stream(node, "texts", compared(texts(None, None)), &refused).await;
+
+        let producer = node.streams().produce::<Compared>();
+        let _consumer = node.streams().consume::<Compared>();
+        let unequal = Compared {
+            texts: texts(Some("a"), Some("b")),
+            rate: f64::NAN,
+            attempts: 1,
+        };
+        producer.send(unequal).await.unwrap();
+    });
+}
+
+fn unwrapped<T: Serialize, S: Serializer>(size: &Option<T>, to: S) -> Result<S::Ok, S::Error> {
+    match size {
+        Some(size) => size.serialize(to),
+        None => to.serialize_unit(),
+    }
+}
+
+fn wrapped<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
+}
+
 #[test]
 fn unit_in_place_of_a_field_is_refused() {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -252,22 +353,63 @@ fn unit_in_place_of_a_field_is_refused() {
         #[serde(serialize_with = "unwrapped", deserialize_with = "wrapped")]
         size: Option<T>,
     }
-    fn unwrapped<T: Serialize, S: Serializer>(size: &Option<T>, to: S) -> Result<S::Ok, S::Error> {
-        match size {
-            Some(size) => size.serialize(to),
-            None => to.serialize_unit(),
-        }
-    }
-    fn wrapped<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
-        from: D,
-    ) -> Result<Option<T>, D::Error> {
-        T::deserialize(from).map(Some)
-    }
     simulate(1, 1, async |fleet| {
         let node = &fleet.nodes[0];
         let patch = |size: Option<u8>| ((), Patch { size });
         check(node, "patches", patch(Some(1)), &[patch(None)]).await;
         check(node, "units", Patch { size: Some(()) }, &[]).await;
+    });
+}
+
+#[test]
+fn unit_in_place_of_an_unnamed_field_is_refused() {
+    mod bare {
+        pub(super) use super::{unwrapped as serialize, wrapped as deserialize};
+    }
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Size(#[serde(with = "bare")] Option<u8>);
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Span(
+        #[serde(with = "bare")] Option<()>,
+        #[serde(with = "bare")] Option<u8>,
+    );
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    enum Patch {
+        Size(Size),
+        Span(Span),
+        One(#[serde(with = "bare")] Option<u8>),
+        Two(u8, #[serde(with = "bare")] Option<u8>),
+    }
+    simulate(1, 1, async |fleet| {
+        let patches = |size| {
+            [
+                Patch::Size(Size(size)),
+                Patch::Span(Span(Some(()), size)),
+                Patch::One(size),
+                Patch::Two(1, size),
+            ]
+        };
+        let refused = patches(None).map(|patch| vec![patch]);
+        check(&fleet.nodes[0], "a", patches(Some(1)).to_vec(), &refused).await;
+    });
+}
+
+#[test]
+fn unit_that_no_sample_writes_is_read_back() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(transparent)]
+    struct Size(#[serde(serialize_with = "unwrapped", deserialize_with = "wrapped")] Option<u8>);
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Padded(#[serde(serialize_with = "padded")] u8);
+    fn padded<S: Serializer>(size: &u8, to: S) -> Result<S::Ok, S::Error> {
+        match size {
+            77 => ((), size).serialize(to),
+            _ => size.serialize(to),
+        }
+    }
+    simulate(1, 1, async |fleet| {
+        let datum = |size| (Size(size), Padded(77));
+        check_stream(&fleet.nodes[0], "a", datum(Some(1)), &[datum(None)]).await;
     });
 }
 

@@ -1,6 +1,7 @@
 //! Types that need a self-describing format travel as JSON.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, HashMap, HashSet},
     fmt::Debug,
     net::Ipv4Addr,
@@ -45,6 +46,8 @@ datums! {
     enum Plain { Unit, One(char), Two(u8, ()), Named { size: Option<i8> } }
     #[serde(untagged)]
     enum Width { Small(u32), Big(u64) }
+    #[serde(untagged)]
+    enum Contact { Name(String), Mail(String) }
     struct Grey(u8, u8);
     struct Hue(u8, u8);
     #[serde(untagged)]
@@ -138,6 +141,35 @@ fn floats_come_back_exactly() {
     }
 }
 
+/// `.ci/long types` also runs this test with the features of serde_json.
+#[test]
+fn leaf_is_exact_with_any_features() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Level {
+        Narrow { narrow: f32 },
+        Other(Value),
+    }
+    #[track_caller]
+    fn check<T: Datum>(body: T) {
+        assert_eq!(Json::new(&body).unwrap().get().unwrap(), body);
+        let marked = Marked { body, end: 7 };
+        assert_eq!(retyped::<Marked<T>>(&marked), marked);
+    }
+    let numbers = "[1.10,0.000001,1e3,-0.0,-1,18446744073709551616,0.1234567890123456789012]";
+    for text in [numbers, r#"{"b":1,"a":{"d":[],"c":0.5}}"#] {
+        let body: Value = serde_json::from_str(text).unwrap();
+        check(body.clone());
+        check(Relayed::Body { body });
+    }
+    for narrow in [0.1, 1e-6, 1e13, f32::MAX, f32::MIN_POSITIVE] {
+        check(Level::Narrow { narrow });
+        // A reader's features may differ from the writer's, so the text must be a float to all readers.
+        let text = Json::new(&narrow).unwrap().text().to_owned();
+        assert_eq!(json!(text.parse::<f64>().unwrap()).to_string(), text);
+    }
+}
+
 #[test]
 fn ambiguous_values_are_refused() {
     #[track_caller]
@@ -153,7 +185,10 @@ fn ambiguous_values_are_refused() {
     check(Forgetful { size: 1 }, "another value");
     check(Width::Big(5), "another variant");
     check(Colour::Hue(Hue(1, 2)), "another variant");
+    check(Contact::Mail("a".into()), "another variant");
     check(flat("$serde_json::private::RawValue"), "reserved");
+    check(flat("$serde_json::private::Number"), "reserved");
+    assert!(Json::new(&Cow::Borrowed("a")).is_ok());
     assert!(Json::new(&[Width::Small(5), Width::Big(u64::MAX)]).is_ok());
 }
 
@@ -266,6 +301,48 @@ fn datum_falls_back_or_names_codec() {
         send(&fleet, Codec::Json, Labelled { size: 1 })
             .await
             .unwrap();
+    });
+}
+
+#[mosaik::stream(name = "json cards")]
+#[derive(Debug, PartialEq)]
+struct Card {
+    owner: Contact,
+    deputy: Option<Contact>,
+    readers: Vec<Contact>,
+    title: Cow<'static, str>,
+    #[serde(skip)]
+    error: Option<String>,
+}
+
+#[test]
+fn field_that_changes_its_variant_is_refused() {
+    simulate(1, 2, async |fleet| {
+        let mail = || Contact::Mail("a".into());
+        let card = || Card {
+            owner: Contact::Name("a".into()),
+            deputy: Some(Contact::Name("b".into())),
+            readers: vec![Contact::Name("c".into())],
+            title: "borrowed".into(),
+            error: None,
+        };
+        let producer = fleet.nodes[0].streams().produce::<Card>();
+        let mut consumer = fleet.nodes[1].streams().consume::<Card>();
+        let mut cards = [card(), card(), card()];
+        cards[0].owner = mail();
+        cards[1].deputy = Some(mail());
+        cards[2].readers.push(mail());
+        for (card, field) in cards.into_iter().zip(["`owner`", "`deputy`", "`readers`"]) {
+            says(within(producer.send(card)).await.unwrap_err(), field);
+        }
+        let failed = Card {
+            error: Some("skipped".into()),
+            ..card()
+        };
+        within(producer.send(failed)).await.unwrap();
+        assert_eq!(within(consumer.next()).await, Some(card()));
+        let refused = send(&fleet, Codec::Automatic, mail()).await;
+        says(refused.unwrap_err(), "another variant");
     });
 }
 

@@ -1,0 +1,87 @@
+//! Registers the comparisons with which a sender checks what its readers get.
+
+use proc_macro2::TokenStream;
+use quote::quote;
+use syn::{Attribute, Field, Item, Member};
+
+use super::{options::Options, valid};
+use crate::common::{
+    item::{Declared, variable},
+    serde, source,
+};
+
+pub(super) fn submission(declared: &Declared, options: &Options) -> Option<TokenStream> {
+    if declared.is_generic() {
+        return None;
+    }
+    let private = options.runtime.private();
+    let ident = &declared.ident;
+    let sent = variable("sent");
+    let read = variable("read");
+    let typed = quote! {
+        let #sent = #private::compared::<#ident>(#sent);
+        let #read = #private::compared::<#ident>(#read);
+    };
+    let members = serialized_members(declared, options);
+    let names = members.iter().map(|member| quote!(#member).to_string());
+    let changed_field = match members.is_empty() {
+        true => quote!(|_, _| ::core::option::Option::None),
+        false => quote! {
+            |#sent, #read| {
+                #typed
+                #(if !#private::Pair::new(&#sent.#members, &#read.#members).have_same_variants() {
+                    return ::core::option::Option::Some(#names);
+                })*
+                ::core::option::Option::None
+            }
+        },
+    };
+    Some(quote! {
+        #private::inventory::submit! {
+            #private::Comparison {
+                type_id: ::core::any::TypeId::of::<#ident>(),
+                are_equal: |#sent, #read| {
+                    #typed
+                    #private::Pair::new(#sent, #read).are_equal()
+                },
+                changed_field: #changed_field,
+            }
+        }
+    })
+}
+
+/// The fields that surely exist, can be borrowed, and are meant to arrive.
+fn serialized_members(declared: &Declared, options: &Options) -> Vec<Member> {
+    let Item::Struct(item) = &declared.item else {
+        return Vec::new();
+    };
+    let is_derived = !options.skip.serialize && !options.skip.deserialize;
+    if !is_derived || !item.attrs.iter().all(is_plain) {
+        return Vec::new();
+    }
+    let is_compared = |field: &Field| field.attrs.iter().all(is_plain);
+    let mut members = Vec::new();
+    for (member, field) in item.fields.members().zip(&item.fields) {
+        let is_conditional = field.attrs.iter().any(|attribute| {
+            attribute.path().is_ident("cfg") || attribute.path().is_ident("cfg_attr")
+        });
+        // A field that may be absent leaves the later indices unknown.
+        if is_conditional && field.ident.is_none() {
+            break;
+        }
+        if is_compared(field) {
+            members.push(member);
+        }
+    }
+    members
+}
+
+/// Whether the attribute leaves the fields as they are written, and lets a closure borrow them without a warning.
+fn is_plain(attribute: &Attribute) -> bool {
+    let path = attribute.path();
+    let is_known = source::is_inert(attribute) || valid::is_key(attribute);
+    is_known
+        && !path.is_ident("repr")
+        && !path.is_ident("deprecated")
+        && !serde::may_drop(attribute)
+}
