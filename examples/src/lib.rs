@@ -72,6 +72,8 @@ mod book {
     mod online {}
     #[doc = include_str!("../../book/src/accidents.md")]
     mod accidents {}
+    #[doc = include_str!("../../book/src/failing-effects.md")]
+    mod failing_effects {}
     #[doc = include_str!("../../book/src/fixing.md")]
     mod fixing {}
     #[doc = include_str!("../../book/src/access.md")]
@@ -88,8 +90,6 @@ mod book {
     mod following {}
     #[doc = include_str!("../../book/src/leading.md")]
     mod leading {}
-    #[doc = include_str!("../../book/src/internals.md")]
-    mod internals {}
     #[doc = include_str!("../../book/src/founding.md")]
     mod founding {}
     #[doc = include_str!("../../book/src/operating.md")]

@@ -230,6 +230,10 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// |---|---|---|---|
 /// | `limit = N` | `to`, `run`, a time | 1,000,000 | the number of messages or keys at which commands fail with `Busy` |
 /// | `then = Self::method` | `run` | none | is applied exactly once, with an optional `&Ctx`, the message and the function's output |
+/// | `otherwise = Self::method` | `then` | none | is applied in place of `then` to a message that is given up or skipped, with an `outbox::GivenUp` in place of the output |
+/// | `tries = N` | `otherwise` | no limit | the number of failed calls after which a message is given up |
+/// | `give_up_after = "…"` | `otherwise` | no limit | the age of a message from which a failed call gives it up |
+/// | `backoff = "…"`, `max_backoff = "…"` | `run` | `"50ms"`, `"5s"` | the pause after the first failure, which doubles up to the longest pause |
 /// | `batch = N` | `run` | none | the function takes a `Vec<(EffectKey, T)>`; with `then`, it returns a `Vec` of outputs |
 /// | `concurrency = N` | `run` | 1 | the most calls at a time |
 /// | `timeout = "…"` | `run` | `"60s"` | the time after which a call is cancelled and retried |
@@ -238,6 +242,9 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// A `#[command(once = field[key])]` does not run for a key that the `Seen` field has, and returns the first answer. The key
 /// is an expression of the borrowed arguments, such as `order.id` or `(customer, request)`.
+///
+/// With `compare = (account, cents), mismatch = Err(…)`, a known key gets the answer `mismatch` if the command or that
+/// expression differs from the first call. The field is then a `Seen<K, Compared<C, V>>`, where `C` is the type of `compare`.
 ///
 /// # What it makes
 ///

@@ -23,7 +23,17 @@ const LIMIT: u64 = 1_000_000;
 /// The default time for one call of an effect, in milliseconds.
 const TIMEOUT: u64 = 60_000;
 /// The options that only an effect has.
-const OF_EFFECTS: [&str; 4] = ["then", "batch", "concurrency", "timeout"];
+const OF_EFFECTS: [&str; 9] = [
+    "then",
+    "otherwise",
+    "batch",
+    "concurrency",
+    "timeout",
+    "tries",
+    "give_up_after",
+    "backoff",
+    "max_backoff",
+];
 
 /// A field with one of the attributes.
 pub(super) struct Field {
@@ -47,7 +57,7 @@ enum Role {
     Topic {
         limit: u64,
     },
-    Effect(Path, Options),
+    Effect(Path, Box<Options>),
     Inbox,
     Table {
         millis: u64,
@@ -58,9 +68,14 @@ enum Role {
 #[derive(Default)]
 struct Options {
     then: Option<Path>,
+    otherwise: Option<Path>,
     batch: Option<u64>,
     concurrency: Option<u64>,
     timeout: Option<u64>,
+    tries: Option<u64>,
+    give_up_after: Option<u64>,
+    backoff: Option<u64>,
+    max_backoff: Option<u64>,
     limit: Option<u64>,
 }
 
@@ -259,17 +274,24 @@ fn table(input: ParseStream<'_>) -> syn::Result<Role> {
 
 fn outbox(whole: &Meta, args: TokenStream, state: &Ident) -> syn::Result<Role> {
     const FORMS: &str = "an outbox has one of `to = Group::command`, `run = function` and `topic`";
-    let (mut to, mut run, mut options, mut of_effects) =
-        (None::<Path>, None, Options::default(), None);
+    let mut to = None::<Path>;
+    let mut run = None;
+    let mut options = Options::default();
+    let mut of_effects = Vec::new();
     let names = Names {
         valid: &[
             "to",
             "run",
             "topic",
             "then",
+            "otherwise",
             "batch",
             "concurrency",
             "timeout",
+            "tries",
+            "give_up_after",
+            "backoff",
+            "max_backoff",
             "limit",
         ],
         ..Names::default()
@@ -289,26 +311,39 @@ fn outbox(whole: &Meta, args: TokenStream, state: &Ident) -> syn::Result<Role> {
             };
         }
         let input = value(meta)?;
-        let (count, path) = (|| count(input).map(Some), || function(input).map(Some));
+        let count = || count(input).map(Some);
+        let path = || function(input).map(Some);
+        let method = || own_method(function(input)?, name, state).map(Some);
+        let time = || literal::duration(&literal::time(input)?).map(Some);
         match name {
             "to" => to = path()?,
             "run" => run = path()?,
-            "then" => options.then = Some(own_method(function(input)?, state)?),
+            "then" => options.then = method()?,
+            "otherwise" => options.otherwise = method()?,
             "batch" => options.batch = count()?,
             "concurrency" => options.concurrency = count()?,
             "limit" => options.limit = count()?,
-            _ => options.timeout = Some(literal::duration(&literal::time(input)?)?),
+            "tries" => options.tries = count()?,
+            "give_up_after" => options.give_up_after = time()?,
+            "backoff" => options.backoff = time()?,
+            "max_backoff" => options.max_backoff = time()?,
+            _ => options.timeout = time()?,
         }
         if OF_EFFECTS.contains(&name) {
-            of_effects.get_or_insert(meta.path.clone());
+            of_effects.push(meta.path.clone());
         }
         Ok(())
     });
     errors.into_iter().next().map_or(Ok(()), Err)?;
     let limit = options.limit.unwrap_or(LIMIT);
-    match (run, of_effects, to) {
+    match (run, of_effects.first(), to) {
         _ if form.is_none() => refuse(whole, FORMS),
-        (Some(run), ..) => Ok(Role::Effect(run, options)),
+        (Some(run), ..) => {
+            of_effects
+                .iter()
+                .try_for_each(|option| options.check(option))?;
+            Ok(Role::Effect(run, Box::new(options)))
+        }
         (_, Some(option), _) => refuse(option, "only an outbox with `run` has this option"),
         (.., Some(to)) => link(to, options.limit),
         (.., None) => Ok(Role::Topic { limit }),
@@ -348,7 +383,7 @@ fn function(input: ParseStream<'_>) -> syn::Result<Path> {
 }
 
 /// The log knows a `then` by its last name, which functions of two modules could share.
-fn own_method(path: Path, state: &Ident) -> syn::Result<Path> {
+fn own_method(path: Path, option: &str, state: &Ident) -> syn::Result<Path> {
     match Vec::from_iter(&path.segments)[..] {
         [owner, method]
             if (owner.ident == "Self" || owner.ident == *state) && method.arguments.is_none() =>
@@ -357,7 +392,7 @@ fn own_method(path: Path, state: &Ident) -> syn::Result<Path> {
         }
         _ => refuse(
             path,
-            "name a method of this state, as in `then = Self::paid`",
+            &format!("name a method of this state, as in `{option} = Self::paid`"),
         ),
     }
 }
@@ -501,6 +536,37 @@ impl Field {
 }
 
 impl Options {
+    /// Refuses a given option that does not fit the other options.
+    fn check(&self, option: &Path) -> syn::Result<()> {
+        let is_limit = option.is_ident("tries") || option.is_ident("give_up_after");
+        let text = if is_limit && self.otherwise.is_none() {
+            "a message that is given up would be lost: add `otherwise = Self::method`, which gets that message"
+        } else if option.is_ident("otherwise") && self.then.is_none() {
+            "`otherwise` needs its counterpart for a success: add `then = Self::method`, whose body may be empty"
+        } else if option.is_ident("max_backoff") && self.max_backoff < self.backoff {
+            "this must be at least as long as `backoff`"
+        } else {
+            return Ok(());
+        };
+        refuse(option, text)
+    }
+
+    fn retries(&self, private: &TokenStream) -> TokenStream {
+        let values = [
+            self.tries,
+            self.give_up_after,
+            self.backoff,
+            self.max_backoff,
+        ];
+        let [tries, give_up_after, backoff, max_backoff] = values.map(|value| match value {
+            Some(value) => quote!(::core::option::Option::Some(#value)),
+            None => quote!(::core::option::Option::None),
+        });
+        quote! {
+            #private::outbox::Retries { tries: #tries, give_up_after: #give_up_after, backoff: #backoff, max_backoff: #max_backoff }
+        }
+    }
+
     fn effect(&self, run: &Path, access: &TokenStream, private: &TokenStream) -> TokenStream {
         let [batch, concurrency] =
             [self.batch, self.concurrency].map(|it| it.unwrap_or(1) as usize);
@@ -514,8 +580,9 @@ impl Options {
             (Some(_), Some(_)) => quote!(batch_with_outputs),
         };
         let run = checks::located(run.span(), quote!(#private::outbox::Run::#form(#run)));
+        let retries = self.retries(private);
         let arguments = quote! {
-            #access, #limit, #private::outbox::Pace { batch: #batch, concurrency: #concurrency, timeout: #timeout }, #run
+            #access, #limit, #private::outbox::Pace { batch: #batch, concurrency: #concurrency, timeout: #timeout, retries: #retries }, #run
         };
         match self
             .then
@@ -524,7 +591,8 @@ impl Options {
         {
             Some((then, last)) => {
                 let name = format!("{}.then", last.ident.unraw());
-                quote!(effect_then(#arguments, #name, #then))
+                let otherwise = self.otherwise.iter();
+                quote!(effect_then(#arguments, #name, #then) #(.otherwise(#otherwise))*)
             }
             None => quote!(effect(#arguments)),
         }

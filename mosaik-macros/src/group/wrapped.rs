@@ -3,7 +3,7 @@
 use proc_macro2::{Delimiter, Group, Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::{
-    Attribute, Expr, ExprPath, FnArg, Ident, Meta, Pat, ReturnType, Signature, Token, Type,
+    Attribute, Expr, ExprPath, FnArg, Ident, Meta, Pat, Path, ReturnType, Signature, Token, Type,
     ext::IdentExt as _, parse_quote, spanned::Spanned as _, visit_mut::VisitMut,
 };
 
@@ -15,7 +15,17 @@ use crate::common::{
 
 pub(super) enum Wrapper {
     Inbox(Span),
-    Once { table: Ident, key: Box<Expr> },
+    Once {
+        table: Ident,
+        key: Box<Expr>,
+        comparison: Option<Box<Comparison>>,
+    },
+}
+
+/// The options by which `once` tells a repetition from another call with the same key.
+pub(super) struct Comparison {
+    compare: Expr,
+    mismatch: Expr,
 }
 
 /// Parses the options of `#[command]`.
@@ -33,14 +43,22 @@ pub(super) fn parse(attribute: &Attribute, errors: &mut Vec<syn::Error>) -> Opti
             return None;
         }
     };
-    let (names, mut wrapper) = (
-        Names {
-            valid: &["inbox", "once"],
-            ..Names::default()
-        },
-        None,
-    );
-    errors.extend(arguments::parse(args, names, |name, meta| {
+    let names = Names {
+        valid: &["inbox", "once", "compare", "mismatch"],
+        ..Names::default()
+    };
+    let mut wrapper = None;
+    let mut compare = None;
+    let mut mismatch = None;
+    let wrong = arguments::parse(args, names, |name, meta| {
+        if let "compare" | "mismatch" = name {
+            let option = Some((meta.path.clone(), value(meta)?.parse()?));
+            match name {
+                "compare" => compare = option,
+                _ => mismatch = option,
+            }
+            return Ok(());
+        }
         if wrapper.is_some() {
             return Err(meta.error(
                 "an inbox applies each message once by itself: keep either `inbox` or `once`",
@@ -60,12 +78,45 @@ pub(super) fn parse(attribute: &Attribute, errors: &mut Vec<syn::Error>) -> Opti
             wrapper = Some(Wrapper::Once {
                 table,
                 key: index.index.clone(),
+                comparison: None,
             });
             return Ok(());
         }
         Err(syn::Error::new_spanned(written, ONCE))
-    }));
+    });
+    // A wrong option would also count as a missing option.
+    if wrong.is_empty() {
+        errors.extend(add_comparison(&mut wrapper, compare, mismatch).err());
+    }
+    errors.extend(wrong);
     wrapper
+}
+
+/// Adds `compare` and `mismatch` to a `once`. Each comes with the name of its option.
+fn add_comparison(
+    wrapper: &mut Option<Wrapper>,
+    compare: Option<(Path, Expr)>,
+    mismatch: Option<(Path, Expr)>,
+) -> syn::Result<()> {
+    let (option, text) = match (wrapper, compare, mismatch) {
+        (_, None, None) => return Ok(()),
+        (Some(Wrapper::Once { comparison, .. }), Some((_, compare)), Some((_, mismatch))) => {
+            *comparison = Some(Box::new(Comparison { compare, mismatch }));
+            return Ok(());
+        }
+        (Some(Wrapper::Once { .. }), Some((option, _)), None) => (
+            option,
+            "add the answer for a call that differs, as in `mismatch = Err(Declined::KeyInUse)`",
+        ),
+        (Some(Wrapper::Once { .. }), None, Some((option, _))) => (
+            option,
+            "add the arguments that a repetition must share, as in `compare = (account, cents)`",
+        ),
+        (_, Some((option, _)), _) | (_, _, Some((option, _))) => {
+            (option, "only a command with `once` has this option")
+        }
+    };
+    Err(syn::Error::new_spanned(option, text))
 }
 
 impl Wrapper {
@@ -86,6 +137,16 @@ impl Wrapper {
                     "a repeated call must have the same key, so compute the key from the command's arguments alone",
                 )
             }
+            (
+                Self::Once {
+                    comparison: Some(comparison),
+                    ..
+                },
+                ..,
+            ) if checks::mentions(&comparison.compare, &["self"]) => (
+                &comparison.compare,
+                "a repeated call must have the same value, so compute it from the command's arguments alone",
+            ),
             (Self::Once { .. }, ..) => return None,
             (_, [], _) => (&signature.ident, ONE),
             (_, [_, second, ..], _) => (&second.ty, ONE),
@@ -100,11 +161,21 @@ impl Wrapper {
         Some(syn::Error::new_spanned(at, text))
     }
 
-    /// Spares the warning about an argument that only the key uses.
+    /// Spares the warning about an argument that only the key or `compare` uses.
     pub(super) fn allow_unused(&self, signature: &mut Signature) {
+        let Self::Once {
+            key, comparison, ..
+        } = self
+        else {
+            return;
+        };
+        let is_compared = |argument: &Ident| {
+            let comparison = comparison.as_ref();
+            comparison.is_some_and(|comparison| uses(&comparison.compare, argument))
+        };
         for input in &mut signature.inputs {
-            if let (Self::Once { key, .. }, FnArg::Typed(input)) = (self, input)
-                && matches!(&*input.pat, Pat::Ident(it) if uses(key, &it.ident))
+            if let FnArg::Typed(input) = input
+                && matches!(&*input.pat, Pat::Ident(it) if uses(key, &it.ident) || is_compared(&it.ident))
             {
                 input.attrs.push(parse_quote!(#[allow(unused_variables)]));
             }
@@ -219,13 +290,28 @@ impl Expansion<'_> {
                 let receive = Ident::new("receive", *span);
                 quote!(#receive::<#message>(#name, |#state, #ctx, #(#names)*| #run))
             }
-            Wrapper::Once { table, key } => {
+            Wrapper::Once {
+                table,
+                key,
+                comparison,
+            } => {
                 let (name, field) = (method.name(), table.unraw().to_string());
                 let (arguments, output) = (self.sent(method), self.checked(&method.output));
                 let (text, key) = (by_position(key, &method.arguments), owned(key));
+                let Some(comparison) = comparison else {
+                    return quote_spanned! {table.span()=>
+                        once::<#arguments, _, #output, { #private::number(#field) }>(
+                            #name, #text, |(#(#names,)*)| { #key }, |#state, #ctx, (#(#names,)*)| { #run },
+                        )
+                    };
+                };
+                let Comparison { compare, mismatch } = &**comparison;
+                let text = format!("{text};{}", by_position(compare, &method.arguments));
+                let compare = owned(compare);
                 quote_spanned! {table.span()=>
-                    once::<#arguments, _, #output, { #private::number(#field) }>(
+                    compared_once::<#arguments, _, _, #output, { #private::number(#field) }>(
                         #name, #text, |(#(#names,)*)| { #key }, |#state, #ctx, (#(#names,)*)| { #run },
+                        |(#(#names,)*)| { #compare }, || { #mismatch },
                     )
                 }
             }

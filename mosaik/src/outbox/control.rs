@@ -3,12 +3,14 @@
 use std::any::Any;
 
 use super::{
+    failure::give_up,
     fields::{Fields, OutboxField},
     message::{Change, Holding, Listed, Listing, Order, Page, Read, TO_KEYS},
     state::{
         lanes::{lane_name, split_lane},
         ledger::{Head, Lease},
         queue::Queue,
+        retries::GivenUp,
     },
 };
 use crate::{groups::Ctx, id::keyed::group_name};
@@ -27,6 +29,17 @@ pub(super) fn apply(fields: &Fields, state: &mut dyn Any, ctx: &Ctx, order: Orde
         Order::Outbox(name, what) => {
             let (name, key) = split_lane(&name);
             let outbox = fields.named(state, name);
+            // An outbox with `otherwise` has a `then`, so only an operator removes its messages in this way.
+            if let (Change::Remove(positions), None, Some(outbox)) = (&what, key, outbox)
+                && let Some(otherwise) = outbox.otherwise(settings)
+            {
+                let mut has_any = false;
+                for position in positions {
+                    let skipped = (*position, GivenUp::Skipped);
+                    has_any |= give_up(outbox, otherwise, state, ctx, skipped);
+                }
+                return has_any;
+            }
             let Some(key) = key else {
                 let queue = outbox.and_then(|it| it.field.open(state, settings));
                 return queue.is_some_and(|queue| change(queue, ctx, what));

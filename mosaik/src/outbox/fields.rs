@@ -15,11 +15,12 @@ use super::state::{
     ledger::{Head, Kept},
     position::Position,
     queue::Queue,
+    retries::{GivenUp, Retries},
     seen::{Table, Window},
 };
 use crate::groups::{
-    GroupError, Groups, Resources,
-    layer::{Caller, Setting, Settings},
+    Ctx, GroupError, Groups, Resources,
+    layer::{Caller, Setting, SettingId, Settings},
 };
 
 /// A group takes no outside commands while its outboxes together hold this much: 256 MiB.
@@ -72,9 +73,16 @@ pub(super) struct OutboxField {
     /// The backlog at which the group takes no outside commands.
     pub(super) limit: usize,
     pub(super) target: Target,
+    pub(super) otherwise: Option<Otherwise>,
 }
 
 impl OutboxField {
+    /// The `otherwise` method, from the switch that brings it.
+    pub(super) fn otherwise(&self, settings: Option<&Settings>) -> Option<&Otherwise> {
+        let otherwise = self.otherwise.as_ref()?;
+        settings?.get(otherwise.id).map(|_| otherwise)
+    }
+
     pub(super) fn is_link(&self) -> bool {
         matches!(self.target, Target::Group(_))
     }
@@ -165,6 +173,7 @@ pub(super) struct Effect {
     pub(super) batch: usize,
     pub(super) concurrency: usize,
     pub(super) timeout: Duration,
+    pub(super) retries: Retries,
     /// Copies the messages at these indices.
     pub(super) start: Box<Start>,
     pub(super) then: Option<Then>,
@@ -177,6 +186,16 @@ pub(super) struct Then {
     pub(super) schema: fn() -> Vec<u8>,
     /// Converts a stored output to this program's type.
     pub(super) revive: fn(&Kept) -> Result<Vec<u8>, String>,
+}
+
+type GiveUp = dyn Fn(&mut dyn Any, &Ctx, usize, GivenUp) + Send + Sync;
+
+/// The `otherwise` of an outbox.
+pub(super) struct Otherwise {
+    pub(super) setting: Setting,
+    pub(super) id: SettingId,
+    /// Removes the message at an index, and calls the method with it.
+    pub(super) call: Box<GiveUp>,
 }
 
 impl Fields {

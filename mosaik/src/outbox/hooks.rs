@@ -94,7 +94,9 @@ impl Layer for Hooks {
         let outboxes = fields.outboxes.iter().map(|outbox| &outbox.field.setting);
         let inbox = fields.inbox.iter().map(|inbox| &inbox.setting);
         let tables = fields.tables.iter().map(|table| &table.setting);
-        for setting in outboxes.chain(inbox).chain(tables) {
+        let methods = fields.outboxes.iter().flat_map(|outbox| &outbox.otherwise);
+        let methods = methods.map(|otherwise| &otherwise.setting);
+        for setting in outboxes.chain(inbox).chain(tables).chain(methods) {
             interface.setting(setting);
         }
         self.commands.values().for_each(|it| it.declare(interface));

@@ -10,11 +10,14 @@ use super::state::{
     inbox::{LinkId, Progress},
     ledger::{Head, Kept, Lease, Mark},
     position::{Block, Position},
+    retries::GivenUp,
 };
 use crate::{groups::GroupError, rt, wire};
 
 /// Takes an [`Order`], and returns whether it took effect.
 pub(super) const ORDER: &str = "outbox.order";
+/// Takes the name of an outbox and a [`Failure`]. Only a state with an `otherwise` has this command.
+pub(super) const FAILURE: &str = "outbox.failure";
 /// Takes a [`LinkId`], and returns a receipt.
 pub(super) const RECEIPT: &str = "outbox.receipt";
 /// Takes nothing, and returns a [`Listing`].
@@ -77,7 +80,7 @@ pub(super) enum Change {
     Confirm(String),
     /// Drops the messages that the receiver has applied.
     Drop(Position),
-    /// Removes messages whose effects have run, or that are skipped without their receiver.
+    /// Removes messages whose effects have run without a `then`, or that an operator skips.
     Remove(Vec<Position>),
     /// Stores outputs whose `then` cannot run, and the panic that is the cause.
     Keep(Vec<Kept>, Option<Block>),
@@ -85,6 +88,17 @@ pub(super) enum Change {
     Retry(u64),
     /// Notes the history of the key to which a lane delivers first.
     Offer { charter: u128, is_blank: bool },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename = "OutboxFailure")]
+pub(super) enum Failure {
+    /// Stores the number of failed calls for each message.
+    Counted(Vec<(Position, u32)>),
+    /// Passes messages to `otherwise`.
+    GivenUp(Vec<(Position, GivenUp)>),
+    /// Blocks the outbox, because `otherwise` has panicked at this message.
+    Panicked(Position, Block),
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

@@ -49,11 +49,12 @@
 //! ```
 
 // `state` has the fields, and decides everything without I/O. `message` has the commands and queries that a group gains, and
-// `control` applies them. `fields` finds the fields in a state, and `hooks` ties them to the group. `tasks` run on the leader.
+// `control` and `failure` apply them. `fields` finds the fields in a state, and `hooks` ties them to the group. `tasks` run on the leader.
 // `declare` is the only generic code besides the fields, and the macros call it.
 mod control;
 #[doc(hidden)]
 pub mod declare;
+mod failure;
 mod fields;
 mod hooks;
 mod message;
@@ -74,7 +75,8 @@ pub use state::{
     lanes::KeyedOutbox,
     position::{EffectKey, OutboxMark},
     queue::Outbox,
-    seen::Seen,
+    retries::{GivenUp, Try},
+    seen::{Compared, Seen},
 };
 
 pub(crate) use undelivered::{Undelivered, undelivered};

@@ -1,6 +1,9 @@
 //! Moves the messages of a solo group step by step, with the commands that the leader's tasks send.
 
-use std::{any::Any, sync::Arc};
+use std::{
+    any::{Any, TypeId},
+    sync::{Arc, Mutex},
+};
 
 use futures::FutureExt as _;
 
@@ -8,16 +11,18 @@ use super::{
     declare::{Value, output_schema},
     fields::{Address, Effect, OutboxField, Receiver, Target},
     hooks::Hooks,
-    message::{Change, Done, ORDER, Order, pair_outputs, then_arguments},
+    message::{Change, Done, FAILURE, Failure, ORDER, Order, pair_outputs, then_arguments},
     state::{
         inbox::Envelope,
         lanes::{lane_name, split_lane},
-        ledger::Kept,
+        ledger::{Kept, Mark},
         position::Position,
         queue::{Outbox, Queue},
+        retries::{Failures, Try},
     },
 };
 use crate::{
+    compact::VecMap,
     groups::{
         GroupError, Resources, append,
         layer::Caller,
@@ -25,8 +30,20 @@ use crate::{
         solo::{SoloGroup, SoloGroups},
     },
     id::keyed::group_name,
-    rt,
+    rt::{self, lock},
 };
+
+const TAKEN: &str = "another call has removed the message";
+
+/// The messages of one call of an effect.
+pub(crate) type Job = Vec<Mark>;
+
+/// The outputs of one call of an effect, or its error.
+pub(crate) type Call = Result<Vec<Done>, String>;
+
+/// The failures of effects without a limit, by the stamps of their messages. On a node, only the leader knows them.
+#[derive(Default)]
+pub(crate) struct Uncommitted(Mutex<VecMap<u128, Failures>>);
 
 /// An outbox of a solo group, or one of its lanes.
 pub(crate) struct SoloOutbox {
@@ -131,22 +148,113 @@ impl SoloOutbox {
         self.change(Change::Drop(position)).map(|()| datum)
     }
 
-    /// Calls the effect once, for the oldest messages.
-    pub(crate) async fn run_effect(&self, resources: &Resources) -> Result<Vec<Done>, String> {
-        let effect = self.effect()?;
-        if let Some((_, name)) = effect.needs.iter().find(|(id, _)| !resources.has(*id)) {
-            return Err(format!(
+    /// The queued messages, in the batches of the effect.
+    pub(crate) fn jobs(&self) -> Result<Vec<Job>, String> {
+        let marks = self.read(|queue| Vec::from(queue.ledger().marks.clone()));
+        Ok(marks.chunks(self.effect()?.batch).map(Vec::from).collect())
+    }
+
+    /// Whether later messages pass a message whose effect has failed.
+    pub(crate) fn is_concurrent(&self) -> bool {
+        self.effect().is_ok_and(|effect| effect.concurrency > 1)
+    }
+
+    pub(crate) fn check_resources(&self, resources: &Resources) -> Result<(), String> {
+        let is_missing = |id: TypeId| id != TypeId::of::<Try>() && !resources.has(id);
+        match self.effect()?.needs.iter().find(|(id, _)| is_missing(*id)) {
+            Some((_, name)) => Err(format!(
                 "its effect needs a `{name}`: call `resource`, or skip the effect with `complete`"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Calls the effect once for a job, unless a declared back-off lasts at the time `now`.
+    pub(crate) async fn run_effect(
+        &self,
+        job: &[Mark],
+        mut resources: Resources,
+        uncommitted: &Uncommitted,
+        now: u64,
+    ) -> Result<Call, String> {
+        let retries = self.effect()?.retries;
+        let failures = |mark: &Mark| self.failures(mark, uncommitted);
+        let rests = job
+            .iter()
+            .map(|mark| retries.rest_of_pause(mark.sent, failures(mark), now));
+        let rest = rests.max().unwrap_or_default();
+        if retries.has_backoff() && !rest.is_zero() {
+            return Err(format!(
+                "its effect is in a back-off for {rest:?} more: call `advance`"
             ));
         }
-        let (positions, running) = self.read(|queue| {
-            let marks = queue.ledger().marks.iter().take(effect.batch);
-            let (indices, positions): (Vec<_>, Vec<_>) =
-                marks.map(|it| it.position).enumerate().unzip();
-            let caller = self.sender.group.caller();
-            let running = (effect.start)(queue, &indices, resources.clone(), caller);
-            (positions, running)
+        let failed = job.iter().map(|mark| failures(mark).count).max();
+        resources.insert(Try(failed.unwrap_or(0).saturating_add(1)));
+        Ok(self.attempt(job, &resources).await)
+    }
+
+    /// Counts a failed call.
+    pub(crate) fn count_failure(
+        &self,
+        job: &[Mark],
+        uncommitted: &Uncommitted,
+        now: u64,
+    ) -> Result<(), String> {
+        let next = |mark: &Mark| self.failures(mark, uncommitted).count.saturating_add(1);
+        let counts = Vec::from_iter(job.iter().map(|mark| (mark.position, next(mark))));
+        if self.effect()?.retries.has_limit() {
+            return self.report(&Failure::Counted(counts));
+        }
+        for (position, count) in counts {
+            lock(&uncommitted.0).insert(position.stamp, Failures { count, last: now });
+        }
+        Ok(())
+    }
+
+    /// Passes the messages of a job that have reached a limit to `otherwise`, and takes them out of the job.
+    pub(crate) fn give_up(&self, job: &mut Vec<Mark>) -> Result<(), String> {
+        let retries = self.effect()?.retries;
+        let mut ended = Vec::new();
+        job.retain(|mark| {
+            let failures = self.read(|queue| queue.ledger().failures(mark.position));
+            let verdict = retries.verdict(mark.sent, failures);
+            ended.extend(verdict.map(|why| (mark.position, why)));
+            verdict.is_none()
         });
+        match ended.is_empty() {
+            true => Ok(()),
+            false => self.report(&Failure::GivenUp(ended)),
+        }
+    }
+
+    /// Gives the oldest message of an effect up, as an operator does.
+    pub(crate) fn skip(&self) -> Result<(), String> {
+        self.effect()?;
+        self.change(Change::Remove(vec![self.oldest()?]))
+    }
+
+    fn failures(&self, mark: &Mark, uncommitted: &Uncommitted) -> Failures {
+        let known = lock(&uncommitted.0).get(&mark.position.stamp).copied();
+        known.unwrap_or_else(|| self.read(|queue| queue.ledger().failures(mark.position)))
+    }
+
+    fn report(&self, failure: &Failure) -> Result<(), String> {
+        let arguments = (self.stored_name(), failure);
+        applied(self.sender.group.call(number(FAILURE), &arguments))
+    }
+
+    async fn attempt(&self, job: &[Mark], resources: &Resources) -> Call {
+        let effect = self.effect()?;
+        let (positions, running) = self.read(|queue| {
+            let found = job
+                .iter()
+                .filter_map(|mark| Some((queue.ledger().find(mark.position)?, mark.position)));
+            let (indices, positions): (Vec<_>, Vec<_>) = found.unzip();
+            let caller = self.sender.group.caller();
+            let start = || (effect.start)(queue, &indices, resources.clone(), caller);
+            (positions, (!indices.is_empty()).then(start))
+        });
+        let running = running.ok_or(TAKEN)?;
         // An effect that does not wait needs no runtime.
         let outputs = match tokio::runtime::Handle::try_current() {
             Ok(_) => rt::timeout(effect.timeout, running)
@@ -263,7 +371,5 @@ fn applied<T>(command: impl Future<Output = Result<T, GroupError>>) -> Result<T,
 }
 
 fn removed(is_removed: bool) -> Result<(), String> {
-    is_removed
-        .then_some(())
-        .ok_or_else(|| "another call has removed the message".into())
+    is_removed.then_some(()).ok_or_else(|| TAKEN.into())
 }

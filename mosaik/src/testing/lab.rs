@@ -17,6 +17,7 @@ use crate::{
     },
     id::{PeerId, keyed::group_name},
     key::{KeyedGroup, key_text},
+    outbox::solo::Uncommitted,
     rt::lock,
 };
 
@@ -34,6 +35,7 @@ pub struct Lab {
     pub(super) groups: SoloGroups,
     stores: Mutex<VecMap<String, Store>>,
     pub(super) resources: Mutex<Resources>,
+    pub(super) failures: Uncommitted,
     /// The encoded datums with the names of their topics.
     pub(super) datums: Mutex<Vec<(&'static str, Vec<u8>)>>,
 }
@@ -67,6 +69,7 @@ impl Lab {
             }),
             stores: Mutex::default(),
             resources: Mutex::default(),
+            failures: Uncommitted::default(),
             datums: Mutex::default(),
         }
     }

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     groups::{Group, decode_all, solo::LEADER},
-    outbox::solo::SoloOutbox,
+    outbox::solo::{Job, SoloOutbox},
     rt::lock,
     topics::DurableTopic,
 };
@@ -73,9 +73,12 @@ impl Lab {
 
     /// Calls the effects of all outboxes with `run`, one at a time, and applies each `then`. Returns the number of messages.
     ///
+    /// Each message gets one try. If that try reaches the outbox's `tries` or `give_up_after`, `otherwise` gets the message.
+    ///
     /// # Errors
     /// If an effect fails or lacks a resource, or its `then` panics, the message stays. The next call repeats the effect with the
-    /// same key. The other outboxes continue, within the limits of [`deliver`](Self::deliver).
+    /// same key, but a declared back-off must first pass on the [lab's clock](Self::advance). With a `concurrency` above 1, the
+    /// later messages continue after a failed effect. The other outboxes continue too, within the limits of [`deliver`](Self::deliver).
     ///
     /// # Panics
     /// In a tokio runtime without timers. Inside a runtime, each effect is limited to its `timeout`.
@@ -97,6 +100,16 @@ impl Lab {
         let outbox = self.outbox(group, outbox);
         self.as_leader(|| outbox.complete(&output))
             .map_err(|why| stuck(&outbox, why))
+    }
+
+    /// Gives up the oldest message of an outbox with an effect, as `mosaik outbox skip` does. `otherwise` gets the message.
+    ///
+    /// # Errors
+    /// Fails if there is no message, or if `otherwise` panics.
+    #[track_caller]
+    pub fn skip<M>(&self, group: &Group<M>, outbox: &str) -> Result<(), LabError> {
+        let outbox = self.outbox(group, outbox);
+        outbox.skip().map_err(|why| stuck(&outbox, why))
     }
 
     /// Empties the links, or else the outboxes with effects.
@@ -127,20 +140,51 @@ impl Lab {
 
     /// Passes on the messages that an outbox holds now, and returns their number.
     async fn pass_backlog(&self, outbox: &SoloOutbox) -> Result<usize, String> {
-        let (backlog, mut count) = (outbox.backlog(), 0);
+        let backlog = outbox.backlog();
         if outbox.is_link() {
             return (0..backlog)
                 .try_for_each(|_| self.deliver_oldest(outbox))
                 .map(|()| backlog);
         }
-        let resources = lock(&self.resources).clone();
-        while count < backlog {
-            for done in outbox.run_effect(&resources).await? {
-                self.as_leader(|| outbox.finish(done))?;
-                count += 1;
+        outbox.check_resources(&lock(&self.resources))?;
+        let mut first_failure = None;
+        for job in outbox.jobs()? {
+            match self.try_job(outbox, job).await? {
+                Some(why) if outbox.is_concurrent() => first_failure = first_failure.or(Some(why)),
+                Some(why) => return Err(why),
+                None => {}
             }
         }
-        Ok(count)
+        first_failure.map_or(Ok(backlog), Err)
+    }
+
+    /// Gives a job one try. Returns why its messages stay, or fails if a method of the state panics.
+    async fn try_job(&self, outbox: &SoloOutbox, mut job: Job) -> Result<Option<String>, String> {
+        // An earlier `otherwise` may have panicked.
+        self.as_leader(|| outbox.give_up(&mut job))?;
+        if job.is_empty() {
+            return Ok(None);
+        }
+        let resources = lock(&self.resources).clone();
+        let now = self.groups.inputs().now;
+        let why = match outbox
+            .run_effect(&job, resources, &self.failures, now)
+            .await
+        {
+            Ok(Ok(outputs)) => {
+                for done in outputs {
+                    self.as_leader(|| outbox.finish(done))?;
+                }
+                return Ok(None);
+            }
+            Ok(Err(why)) => why,
+            Err(back_off) => return Ok(Some(back_off)),
+        };
+        self.as_leader(|| {
+            outbox.count_failure(&job, &self.failures, now)?;
+            outbox.give_up(&mut job)
+        })?;
+        Ok((!job.is_empty()).then_some(why))
     }
 
     fn deliver_oldest(&self, outbox: &SoloOutbox) -> Result<(), String> {

@@ -70,6 +70,8 @@ pub(crate) struct GroupInner {
     pub(crate) task_records: Mutex<TaskRecords>,
     /// The number of open steps of all leader tasks.
     pub(crate) leader_steps: watch::Sender<usize>,
+    /// The task of a layer holds a read guard while it calls another system. A retirement takes the write guard.
+    pub(crate) outside_calls: tokio::sync::RwLock<()>,
     /// Whether the leader tasks must outlast the jobs of a node that stops. It is set before the first task starts.
     pub(crate) serves_jobs: AtomicBool,
     pub(crate) alarm: Arc<AlarmState>,
@@ -228,6 +230,7 @@ impl GroupInner {
             queries: Tally::default(),
             task_records: Mutex::default(),
             leader_steps: watch::Sender::default(),
+            outside_calls: tokio::sync::RwLock::default(),
             serves_jobs: AtomicBool::new(false),
             alarm: Arc::default(),
             reporters: Mutex::default(),

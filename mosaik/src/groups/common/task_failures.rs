@@ -1,6 +1,6 @@
 //! The turns and the recent failures of a member's leader tasks and lock tasks.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use crate::{
     compact::VecMap,
@@ -16,6 +16,8 @@ const TOLERATED: u32 = 3;
 pub(crate) struct TaskRecords {
     /// The tasks that have failed lately, by the ids of their supervisors.
     pub(crate) failing: VecMap<u64, TaskFailures>,
+    /// The ids of the tasks that run, but have lately failed at all their work on this node.
+    pub(crate) unfit: BTreeSet<u64>,
     pub(crate) turns: u64,
     pub(crate) failures: u64,
     /// The number of tasks whose futures exist.
@@ -29,7 +31,9 @@ pub(crate) struct TaskRecords {
 impl TaskRecords {
     /// Whether another member should lead.
     pub(crate) fn is_unfit(&self) -> bool {
-        self.has_stopped || self.failing.values().any(|it| moves_lead(it.blamed))
+        self.has_stopped
+            || !self.unfit.is_empty()
+            || self.failing.values().any(|it| moves_lead(it.blamed))
     }
 }
 

@@ -1,6 +1,7 @@
 //! The state of one run of a task, and the handles by which the task talks to its supervisor.
 
 use std::{
+    convert::Infallible,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -40,6 +41,8 @@ struct Run {
     /// The number of open steps of all tasks that a shutdown cancels together.
     joint_steps: watch::Sender<usize>,
     is_excused: AtomicBool,
+    /// See [`TaskControl::set_unfit`]. `None` until the task has judged its node.
+    is_unfit: watch::Sender<Option<bool>>,
     /// The longest limit of any watchdog.
     patience: Mutex<Duration>,
     /// The limit of a watchdog that has expired.
@@ -119,6 +122,7 @@ impl TaskControl {
             steps: watch::Sender::new(0),
             joint_steps,
             is_excused: AtomicBool::new(false),
+            is_unfit: watch::Sender::new(None),
             patience: Mutex::default(),
             hung: watch::Sender::new(None),
         }))
@@ -132,6 +136,25 @@ impl TaskControl {
     /// Makes this run the [current](Self::current) run of `future`.
     pub(super) async fn scope<T>(self, future: BoxFuture<'_, T>) -> T {
         CURRENT.scope(self, future).await
+    }
+
+    /// Says whether the task keeps failing at its work, although it runs. The lead then moves to a voter without such a mark.
+    pub(crate) fn set_unfit(&self, is_unfit: bool) {
+        let replace = |known: &mut Option<bool>| known.replace(is_unfit) != Some(is_unfit);
+        self.0.is_unfit.send_if_modified(replace);
+    }
+
+    /// Calls `note` with each new value of [`set_unfit`](Self::set_unfit), until it is cancelled.
+    pub(super) async fn follow_fitness(&self, note: impl Fn(bool)) -> Infallible {
+        let mut changes = self.0.is_unfit.subscribe();
+        loop {
+            let is_unfit = *changes.borrow_and_update();
+            if let Some(is_unfit) = is_unfit {
+                note(is_unfit);
+            }
+            // `self` owns the sender, so the channel stays open.
+            let _ = changes.changed().await;
+        }
     }
 
     /// Cancels the task.

@@ -184,6 +184,7 @@ impl Supervisor {
                 () = overdue => true,
             };
         self.forget_failures();
+        mark(&shared, id, false);
         self.finish(is_overdue).await;
     }
 
@@ -244,12 +245,13 @@ impl Supervisor {
 
     async fn next_turn(&mut self) -> Result<Turn, GroupError> {
         let (mut next, mut memory) = ((self.task.next_turn)(), self.memory);
-        if self.failures > 0 {
+        if self.failures > 0 || self.is_marked() {
             if let Ok(turn) = rt::timeout(memory.step(), &mut next).await {
                 return turn;
             }
             self.memory = memory;
             self.forget_failures();
+            mark(&self.shared, self.id, false);
         }
         next.await
     }
@@ -290,8 +292,10 @@ impl Supervisor {
             in_step.store(control.has_step(), Relaxed);
             control.finish_joint_steps().await;
         };
+        let shared = self.shared.clone();
         let error = tokio::select! {
             biased;
+            never = control.follow_fitness(|is_unfit| mark(&shared, id, is_unfit)) => match never {},
             () = turn.lost => {
                 if in_step.load(Relaxed) {
                     error!(group = self.shared.name(), "{} has lost its turn while the shutdown waited for its step", self.task.name);
@@ -332,7 +336,9 @@ impl Supervisor {
             outcome = self.outcome() => outcome?,
             () = steady => {}
         }
-        self.memory.reset();
+        if !self.is_marked() {
+            self.memory.reset();
+        }
         self.forget_failures();
         self.outcome().await
     }
@@ -466,6 +472,10 @@ impl Supervisor {
         record(&self.shared, |it| drop(it.failing.remove(&self.id)));
     }
 
+    fn is_marked(&self) -> bool {
+        lock(&self.shared.task_records).unfit.contains(&self.id)
+    }
+
     fn leads(&self) -> bool {
         self.task.pass_lead.is_some()
     }
@@ -498,6 +508,16 @@ fn record(shared: &GroupInner, edit: impl FnOnce(&mut TaskRecords)) {
     let mut records = lock(&shared.task_records);
     edit(&mut records);
     shared.wish(|it| it.is_failing = records.is_unfit());
+}
+
+/// Records whether a task has found its node unfit. Once all voters are unfit, the lead stays where it is.
+fn mark(shared: &GroupInner, id: u64, is_unfit: bool) {
+    record(shared, |records| {
+        match is_unfit {
+            true => records.unfit.insert(id),
+            false => records.unfit.remove(&id),
+        };
+    });
 }
 
 /// Updates the retry of a task, if the task has failed.

@@ -1,4 +1,4 @@
-//! The typed commands that wrap a user's methods: a delivery, a `then`, and a command with `once`.
+//! The typed commands that wrap a user's methods: a delivery and a `then`.
 //!
 //! Each has a schema of its own. So translation applies to it, as does the check that all voters know a command.
 
@@ -9,17 +9,17 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     groups::{
         Application, Ctx, DeclaredGroup, Interface, Unknown,
-        layer::{Decoded, LayerCommand, Right, Setting, SettingId, Settings},
+        layer::{Decoded, LayerCommand, Right},
     },
     outbox::{
         fields::Fields,
-        hooks::{Command, Demand},
+        hooks::Command,
         message::naming_panics,
         state::{
             inbox::{Envelope, Receipt},
             position::Position,
             queue::{Outbox, Queue as _},
-            seen::{Seen, Window},
+            retries::GivenUp,
         },
     },
 };
@@ -76,6 +76,24 @@ impl<M, T, O, F: Fn(&mut M, T, O) + Send + Sync + 'static> Then<M, T, O, ()> for
 impl<M, T, O, F: Fn(&mut M, &Ctx, T, O) + Send + Sync + 'static> Then<M, T, O, Ctx> for F {
     fn call(&self, state: &mut M, ctx: &Ctx, message: T, output: O) {
         self(state, ctx, message, output);
+    }
+}
+
+/// A method that `otherwise` can name.
+#[diagnostic::on_unimplemented(
+    message = "this method cannot be the `otherwise` of this outbox",
+    label = "wrong signature",
+    note = "it takes `&mut self`, optionally `&Ctx`, the message and a `mosaik::outbox::GivenUp`, and returns nothing"
+)]
+pub trait OtherwiseMethod<M, T, Form>: Send + Sync + 'static {
+    /// Calls the method.
+    fn give_up(&self, state: &mut M, ctx: &Ctx, message: T, why: GivenUp);
+}
+
+#[diagnostic::do_not_recommend]
+impl<M, T, Form, F: Then<M, T, GivenUp, Form>> OtherwiseMethod<M, T, Form> for F {
+    fn give_up(&self, state: &mut M, ctx: &Ctx, message: T, why: GivenUp) {
+        self.call(state, ctx, message, why);
     }
 }
 
@@ -155,72 +173,5 @@ impl<M: 'static, T: Value, O: Value, Form: 'static> Command for Finish<M, T, O, 
             reply.put(&true)
         });
         Ok((run, rest))
-    }
-}
-
-/// Runs a command with the arguments `A`, unless a table has the answer for its key.
-pub(super) struct Once<M, A, K, V> {
-    pub(super) setting: Setting,
-    pub(super) id: SettingId,
-    pub(super) table: usize,
-    pub(super) warning: std::sync::Once,
-    pub(super) key: fn(&A) -> K,
-    pub(super) run: fn(&mut M, &Ctx, A) -> V,
-}
-
-impl<M, A, K, V> Once<M, A, K, V> {
-    /// `None` until the switch that brings `once`.
-    fn window(&self, fields: &Fields, settings: Option<&Settings>, now: u64) -> Option<Window> {
-        settings?.get(self.id)?;
-        fields.tables[self.table].window(settings, now)
-    }
-}
-
-impl<M: 'static, A: Value, K: Ord + Clone + 'static, V: Value> Command for Once<M, A, K, V> {
-    fn declare(&self, interface: &mut Interface) {
-        interface.setting(&self.setting);
-    }
-
-    fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
-        let (arguments, rest) = Unknown::arguments::<A>(arguments)?;
-        let run: LayerCommand = Box::new(move |state, ctx, reply| {
-            let Some(window) = self.window(fields, ctx.settings(), ctx.now_millis()) else {
-                self.warning.call_once(|| {
-                    tracing::warn!(
-                        once = self.setting.names[0],
-                        "a command runs without its `once` until the switch"
-                    )
-                });
-                return reply.put(&(self.run)(cast_mut(state), ctx, arguments));
-            };
-            let (key, table) = ((self.key)(&arguments), &fields.tables[self.table]);
-            if let Some(first) = cast::<Seen<K, V>>(table.of(state)).recall(&key, window) {
-                return reply.put(first);
-            }
-            let answer = (self.run)(cast_mut(state), ctx, arguments);
-            reply.put(&answer)?;
-            cast_mut::<Seen<K, V>>((table.get_mut)(state)).insert(key, answer, window.now);
-            Ok(())
-        });
-        Ok((run, rest))
-    }
-
-    fn demand(
-        &self,
-        fields: &Fields,
-        state: &dyn Any,
-        settings: &Settings,
-        arguments: &[u8],
-        now: u64,
-    ) -> Demand {
-        let window = self.window(fields, Some(settings), now);
-        let (Some(window), Ok((arguments, _))) = (window, Unknown::arguments(arguments)) else {
-            return Demand::Messages;
-        };
-        let table = cast::<Seen<K, V>>(fields.tables[self.table].of(state));
-        match table.recall(&(self.key)(&arguments), window) {
-            Some(_) => Demand::Nothing,
-            None => Demand::Key(self.table),
-        }
     }
 }

@@ -10,9 +10,13 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 
 use super::{
-    commands::{Deliver, Finish, HasInbox, Once, Receives, Remembers, Then, Value, cast, cast_mut},
+    commands::{
+        Deliver, Finish, HasInbox, OtherwiseMethod, Receives, Remembers, Then, Value, cast,
+        cast_mut,
+    },
     destination::locate,
     effect::{Pace, Run},
+    once::{Comparing, Memo, Once, Plain},
 };
 use crate::{
     compact::VecMap,
@@ -23,15 +27,16 @@ use crate::{
     },
     key::KeyedGroup,
     outbox::{
-        fields::{Address, Delivery, Field, Fields, OutboxField, Receiver, Target},
+        failure::FailureCommand,
+        fields::{Address, Delivery, Field, Fields, Otherwise, OutboxField, Receiver, Target},
         hooks::{Command, Hooks, Orders},
-        message::ORDER,
+        message::{FAILURE, ORDER},
         state::{
             binding::Label,
             inbox::Inbox,
             lanes::{KeyedOutbox, Lanes},
             queue::{Outbox, Queue},
-            seen::{Seen, Table},
+            seen::{Compared, Seen, Table},
         },
     },
 };
@@ -151,6 +156,7 @@ impl<M: 'static> Declaration<M> {
             lanes: Some(field.erased::<dyn Lanes>("outbox", Vec::new(), |it| it, |it| it)),
             limit: MAX_IN_LANES,
             target: Target::Group(receiver::<R, T, COMMAND>()),
+            otherwise: None,
         });
     }
 
@@ -183,11 +189,13 @@ impl<M: 'static> Declaration<M> {
         run: Run<T, O>,
         name: &'static str,
         then: impl Then<M, T, O, Form>,
-    ) {
+    ) -> Added<'_, M, T> {
+        let get_mut = field.get_mut;
         let then = Box::new(then);
         self.add(name, Finish { name, then });
         let effect = run.erased(pace, Some(number(name)));
         self.outbox(field, limit, Target::Effect(effect));
+        Added { all: self, get_mut }
     }
 
     /// Adds `#[inbox]`.
@@ -228,11 +236,47 @@ impl<M: 'static> Declaration<M> {
     ) where
         M: Remembers<Seen<K, V>, FIELD>,
     {
+        self.add_once(name, text, FIELD, key, run, Plain);
+    }
+
+    /// Adds `#[command(once = …, compare = …, mismatch = …)]`. `text` has the expressions of the key and of `compare`.
+    pub fn compared_once<A, K, C, V, const FIELD: u64>(
+        &mut self,
+        name: &str,
+        text: &str,
+        key: fn(&A) -> K,
+        run: fn(&mut M, &Ctx, A) -> V,
+        compare: fn(&A) -> C,
+        mismatch: fn() -> V,
+    ) where
+        A: Value,
+        K: Ord + Clone + 'static,
+        C: PartialEq + 'static,
+        V: Value,
+        M: Remembers<Seen<K, Compared<C, V>>, FIELD>,
+    {
+        let comparing = Comparing {
+            command: number(name),
+            compare,
+            mismatch,
+        };
+        self.add_once(name, text, FIELD, key, run, comparing);
+    }
+
+    fn add_once<A: Value, K: Ord + Clone + 'static, V: Value>(
+        &mut self,
+        name: &str,
+        text: &str,
+        field: u64,
+        key: fn(&A) -> K,
+        run: fn(&mut M, &Ctx, A) -> V,
+        memo: impl Memo<A, V>,
+    ) {
         let table = self
             .fields
             .tables
             .iter()
-            .position(|it| number(it.label.name) == FIELD);
+            .position(|it| number(it.label.name) == field);
         let table = table.expect("the state has each table that it remembers");
         let names = self.fields.tables[table].setting.names.iter();
         let names = names
@@ -252,6 +296,7 @@ impl<M: 'static> Declaration<M> {
                 table,
                 key,
                 run,
+                memo,
             },
         );
     }
@@ -267,6 +312,7 @@ impl<M: 'static> Declaration<M> {
             lanes: None,
             limit,
             target,
+            otherwise: None,
         });
     }
 
@@ -283,6 +329,37 @@ impl<M: 'static> Declaration<M> {
 impl<M> fmt::Debug for Declaration<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Declaration").finish_non_exhaustive()
+    }
+}
+
+/// The outbox that was added last.
+#[derive(Debug)]
+pub struct Added<'a, M, T> {
+    all: &'a mut Declaration<M>,
+    get_mut: fn(&mut M) -> &mut Outbox<T>,
+}
+
+impl<M: 'static, T: Value> Added<'_, M, T> {
+    /// Adds `otherwise = …`.
+    pub fn otherwise<Form>(self, method: impl OtherwiseMethod<M, T, Form>) {
+        let Self { all, get_mut } = self;
+        all.add(FAILURE, FailureCommand);
+        let outbox = all.fields.outboxes.last_mut();
+        let outbox = outbox.expect("an outbox has just been added");
+        let setting = Setting {
+            kind: "otherwise".into(),
+            ..outbox.field.setting.clone()
+        };
+        outbox.otherwise = Some(Otherwise {
+            id: setting.id(),
+            setting,
+            call: Box::new(move |state, ctx, at, why| {
+                let state = cast_mut::<M>(state);
+                if let Some(message) = get_mut(state).take(at) {
+                    method.give_up(state, ctx, message, why);
+                }
+            }),
+        });
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{
     groups::{Resources, append},
     outbox::{
         fields::{self, Needs},
-        state::{ledger::Kept, position::EffectKey, queue::Outbox},
+        state::{ledger::Kept, position::EffectKey, queue::Outbox, retries::Retries},
     },
     schema::{Dropped, FullSchema, Schema, Transcoder},
     wire,
@@ -77,6 +77,8 @@ pub struct Pace {
     pub concurrency: usize,
     /// The time for one call, in milliseconds.
     pub timeout: u64,
+    /// The limits and the back-off.
+    pub retries: Retries,
 }
 
 type Start<T, O> = dyn Fn(Vec<(EffectKey, T)>, Resources) -> BoxFuture<'static, Result<Vec<O>, String>>
@@ -132,6 +134,7 @@ impl<T: Value + Clone, O: Value> Run<T, O> {
             batch: pace.batch,
             concurrency: pace.concurrency,
             timeout: Duration::from_millis(pace.timeout),
+            retries: pace.retries,
             start: Box::new(move |queue, indices, resources, own| {
                 let (marks, outbox) = (&queue.ledger().marks, cast::<Outbox<T>>(queue));
                 let copy = |&at: &usize| (marks[at].position.stamp.into(), outbox.get(at).clone());

@@ -6,8 +6,10 @@ mod commands;
 mod declaration;
 pub(super) mod destination;
 mod effect;
+mod once;
 
-pub use commands::{HasInbox, Receives, Remembers, Then};
-pub use declaration::{Access, Declaration};
+pub use super::state::retries::Retries;
+pub use commands::{HasInbox, OtherwiseMethod, Receives, Remembers, Then};
+pub use declaration::{Access, Added, Declaration};
 pub use effect::{Effect, Pace, Run};
 pub(super) use {commands::Value, effect::schema as output_schema};

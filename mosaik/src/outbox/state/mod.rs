@@ -6,6 +6,7 @@ pub(super) mod lanes;
 pub(super) mod ledger;
 pub(super) mod position;
 pub(super) mod queue;
+pub(super) mod retries;
 pub(super) mod seen;
 #[cfg(test)]
 mod tests;

@@ -92,6 +92,40 @@ impl<K, V> Default for Seen<K, V> {
     }
 }
 
+/// The first answer for a key, with the call that has caused it. A command with `compare` needs a table `Seen<K, Compared<C, V>>`.
+///
+/// `C` is the type of the compared expression, and `V` is the command's return type.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compared<C, V> {
+    /// The number of the command, and its compared value.
+    pub(crate) call: Option<(u64, C)>,
+    pub(crate) answer: V,
+}
+
+impl<C, V> Compared<C, V> {
+    /// An answer that any call with its key gets. Use it with [`Seen::map`] to convert a table that has compared nothing.
+    pub fn for_any_call(answer: V) -> Self {
+        Self { call: None, answer }
+    }
+
+    /// The first answer.
+    pub fn answer(&self) -> &V {
+        &self.answer
+    }
+
+    /// Converts the compared value and the answer, for the `From` of a `previous` type.
+    pub fn map<D, W>(
+        self,
+        compared: impl FnOnce(C) -> D,
+        answer: impl FnOnce(V) -> W,
+    ) -> Compared<D, W> {
+        Compared {
+            call: self.call.map(|(command, value)| (command, compared(value))),
+            answer: answer(self.answer),
+        }
+    }
+}
+
 /// The limits of a table at one time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {

@@ -1,36 +1,43 @@
 //! Runs the effects of an outbox, and commits their outputs.
 //!
-//! A *job* is one call of the effect with all its retries. A job keeps its slot until its messages are removed. So with one slot, a
-//! new leader repeats at most the last job, and the outside world sees the messages in order.
+//! A *job* is one call of the effect with all its retries. A call keeps its slot until its messages are removed. If there is only one slot,
+//! the job also keeps it during a back-off. A new leader then repeats at most the last job, and the outside world sees the messages in order.
 
-use std::{collections::BTreeSet, sync::Mutex};
+use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
-use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
-use tracing::warn;
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::turn::{OwnOutbox, RETRY, Trouble};
+use super::{
+    setbacks::Setbacks,
+    turn::{OwnOutbox, RETRY, Trouble},
+};
 use crate::{
-    compact::VecMap,
-    groups::{GroupError, turns::caught},
+    groups::{GroupError, number, turns::caught},
     outbox::{
         fields::{Effect, Then},
-        message::{Change, Done, culprit, pair_outputs, then_arguments},
+        message::{Change, Done, FAILURE, Failure, culprit, pair_outputs, then_arguments},
         state::{
-            ledger::{Kept, Ledger},
+            ledger::{Kept, Ledger, Mark},
             position::{Block, Position},
             queue::Queue,
+            retries::{Failures, GivenUp, Try},
         },
     },
     rt::{self, lock},
 };
 
+/// The most messages in a back-off, beyond those that the slots could hold. This also limits the calls to a system that is down.
+const MAX_RESTING: usize = 1024;
+/// The interval at which a long back-off checks whether an operator has skipped its messages.
+const SKIP_CHECK: Duration = Duration::from_secs(1);
 const OVERSIZED: &str = "deploy an effect with a smaller output, which then runs again";
 
 pub(super) struct Effects<'a> {
     outbox: &'a OwnOutbox<'a>,
     effect: &'static Effect,
-    /// The trouble of each job that has failed, by its first number.
-    failing: Mutex<VecMap<u64, Trouble>>,
+    slots: Semaphore,
+    setbacks: Mutex<Setbacks>,
 }
 
 impl<'a> Effects<'a> {
@@ -38,27 +45,53 @@ impl<'a> Effects<'a> {
         Self {
             outbox,
             effect,
-            failing: Mutex::default(),
+            slots: Semaphore::new(effect.concurrency.min(Semaphore::MAX_PERMITS)),
+            setbacks: Mutex::default(),
         }
     }
 
     pub(super) async fn run(&self) {
-        let (mut jobs, mut taken) = (FuturesUnordered::new(), BTreeSet::new());
+        let in_slots = self.effect.concurrency.saturating_mul(self.effect.batch);
+        let mut jobs = FuturesUnordered::<BoxFuture<'_, Vec<Position>>>::new();
+        let mut taken = BTreeSet::new();
         loop {
-            let has_slot = jobs.len() < self.effect.concurrency;
-            let (job, is_done) = tokio::select! {
+            let has_room = taken.len() < in_slots.saturating_add(MAX_RESTING);
+            let (job, slot) = tokio::select! {
                 biased;
-                Some(job) = jobs.next() => (job, true),
-                job = self.outbox.until(|it| self.next_job(it.ledger(), &taken)), if has_slot => (job, false),
+                Some(job) = jobs.next() => (job, None),
+                (job, slot) = self.next_start(&taken), if has_room => (job, Some(slot)),
             };
-            if is_done {
-                self.post(job[0].number, None);
-                job.iter().for_each(|it| _ = taken.remove(&it.number));
-            } else {
-                taken.extend(job.iter().map(|it| it.number));
-                jobs.push(self.work(job).boxed());
+            match slot {
+                Some(slot) => {
+                    taken.extend(job.iter().map(|position| position.number));
+                    jobs.push(self.work(job, slot).boxed());
+                }
+                None => {
+                    lock(&self.setbacks).clear(self.outbox, job[0].number);
+                    for position in job {
+                        taken.remove(&position.number);
+                    }
+                }
             }
         }
+    }
+
+    /// Waits for a new job and its slot. New jobs and retries get the slots in the order in which they have asked.
+    async fn next_start(&self, taken: &BTreeSet<u64>) -> (Vec<Position>, SemaphorePermit<'_>) {
+        let next = |queue: &dyn Queue| self.next_job(queue.ledger(), taken);
+        loop {
+            self.outbox.until(next).await;
+            let slot = self.slot().await;
+            // A batch may have grown meanwhile.
+            if let Some(job) = self.outbox.read(next).await {
+                return (job, slot);
+            }
+        }
+    }
+
+    async fn slot(&self) -> SemaphorePermit<'_> {
+        let slot = self.slots.acquire().await;
+        slot.expect("the semaphore is never closed")
     }
 
     /// The oldest messages that no job has. Either all of them have a stored output, or none.
@@ -80,42 +113,172 @@ impl<'a> Effects<'a> {
         )
     }
 
-    async fn work(&self, job: Vec<Position>) -> Vec<Position> {
-        let (first, mut retry) = (job[0].number, RETRY);
-        for failures in 1_u64.. {
-            // A shutdown waits for the step, so a deployment repeats no effect.
-            let Some(step) = self.outbox.turn.control.step() else {
-                return std::future::pending().await;
-            };
-            let (what, error) = match rt::timeout(self.effect.timeout, self.attempt(&job)).await {
-                Ok(Ok(done)) => {
-                    self.commit(first, done).await;
-                    break;
+    async fn work<'s>(
+        &'s self,
+        job: Vec<Position>,
+        mut slot: SemaphorePermit<'s>,
+    ) -> Vec<Position> {
+        let first = job[0].number;
+        // The failed calls of this turn. Without a limit, the group stores none.
+        let mut failed = 0;
+        loop {
+            let left = self
+                .outbox
+                .read(|queue| standings(queue.ledger(), &job))
+                .await;
+            if left.is_empty() {
+                return job;
+            }
+            if self.give_up(first, &left).await {
+                continue;
+            }
+            let pause = self.pause(&left, failed);
+            if !pause.is_zero() {
+                if failed == 0 {
+                    let why =
+                        format!("the effect of message {first} has failed on an earlier leader");
+                    lock(&self.setbacks).post(self.outbox, first, Trouble::Down(why));
                 }
-                Ok(Err(error)) => ("fails".into(), error),
-                Err(elapsed) => (
-                    format!("exceeds its `timeout` of {:?}", self.effect.timeout),
-                    elapsed.to_string(),
-                ),
+                slot = self.back_off(&job, pause, slot).await;
+            }
+            let stored = left.iter().map(|(_, failures)| failures.count).max();
+            let number = Try(stored.unwrap_or(0).max(failed).saturating_add(1));
+            if self.call(&job, number, &left).await {
+                return job;
+            }
+            failed = number.0;
+        }
+    }
+
+    /// The pause before the next call for these messages.
+    fn pause(&self, messages: &[Standing], failed: u32) -> Duration {
+        let retries = &self.effect.retries;
+        let now = rt::unix_millis();
+        let pauses = messages.iter().map(|&(mark, stored)| match failed {
+            0 => retries.rest_of_pause(mark.sent, stored, now),
+            count => retries.pause(mark.sent, Failures { count, ..stored }),
+        });
+        let pause = pauses.max().unwrap_or_default();
+        // The jobs that have failed together must not all return together.
+        pause + rt::jitter(pause / 8)
+    }
+
+    /// Waits for the end of a pause, and returns a slot for the next call.
+    async fn back_off<'s>(
+        &'s self,
+        job: &[Position],
+        pause: Duration,
+        slot: SemaphorePermit<'s>,
+    ) -> SemaphorePermit<'s> {
+        let kept = (self.effect.concurrency == 1).then_some(slot);
+        let skipped = async {
+            loop {
+                rt::sleep(SKIP_CHECK).await;
+                let has_ended = |queue: &dyn Queue| standings(queue.ledger(), job).is_empty();
+                if self.outbox.read(has_ended).await {
+                    return;
+                }
+            }
+        };
+        // Either end of the wait leads to the next call, which finds the messages that are left.
+        let _ = rt::timeout(pause, skipped).await;
+        match kept {
+            Some(slot) => slot,
+            None => self.slot().await,
+        }
+    }
+
+    /// Calls the effect once, and commits the result. Returns whether the job is done.
+    async fn call(&self, job: &[Position], number: Try, messages: &[Standing]) -> bool {
+        let turn = self.outbox.turn;
+        let first = job[0].number;
+        // A drain and a shutdown wait for these guards, so neither repeats an effect.
+        let _outside = turn.group.joined().shared.outside_calls.read().await;
+        let Some(_step) = turn.control.step() else {
+            return std::future::pending().await;
+        };
+        let timeout = self.effect.timeout;
+        let (what, error) = match rt::timeout(timeout, self.attempt(job, number)).await {
+            Ok(Ok(done)) => {
+                if !done.is_empty() {
+                    lock(&self.setbacks).on_success(self.outbox);
+                }
+                self.commit(first, done).await;
+                return true;
+            }
+            Ok(Err(error)) => ("fails".into(), error),
+            Err(elapsed) => (
+                format!("exceeds its `timeout` of {timeout:?}"),
+                elapsed.to_string(),
+            ),
+        };
+        let trouble = Trouble::Down(format!("the effect of message {first} {what}"));
+        self.fail(first, number.0.into(), trouble, &error);
+        lock(&self.setbacks).on_failure(self.outbox);
+        if self.has_limit() {
+            let counts = messages
+                .iter()
+                .map(|(mark, stored)| (mark.position, stored.count.saturating_add(1)));
+            self.report(first, Failure::Counted(counts.collect())).await;
+        }
+        false
+    }
+
+    /// Passes the messages that have reached a limit to `otherwise`. Returns whether there were any.
+    async fn give_up(&self, first: u64, messages: &[Standing]) -> bool {
+        let verdict = |&(mark, stored): &Standing| -> Option<(Position, GivenUp)> {
+            Some((
+                mark.position,
+                self.effect.retries.verdict(mark.sent, stored)?,
+            ))
+        };
+        let ended = Vec::from_iter(messages.iter().filter_map(verdict));
+        if ended.is_empty() || !self.has_limit() {
+            return false;
+        }
+        self.report(first, Failure::GivenUp(ended)).await;
+        true
+    }
+
+    /// Whether the outbox has a limit, and the group has switched to its `otherwise`.
+    fn has_limit(&self) -> bool {
+        let turn = self.outbox.turn;
+        let selection = turn.group.joined().shared.program().schemas().get();
+        let field = &turn.fields.outboxes[self.outbox.at];
+        self.effect.retries.has_limit() && field.otherwise(selection.settings.as_deref()).is_some()
+    }
+
+    /// Retries until the group has applied a failure. A panic in `otherwise` blocks the outbox.
+    async fn report(&self, first: u64, mut failure: Failure) {
+        let mut retry = RETRY;
+        for failures in 1_u64.. {
+            let arguments = (&self.outbox.name, &failure);
+            let group = &self.outbox.turn.group;
+            let Err(error) = group.call::<_, ()>(number(FAILURE), &arguments).await else {
+                return;
             };
-            drop(step);
-            self.fail(
-                first,
-                failures,
-                Trouble::Down(format!("the effect of message {first} {what}")),
-                &error,
-            );
+            if let Failure::GivenUp(messages) = &failure
+                && let Some(block) = culprit(&error, messages[0].0.number)
+                && let Some((position, _)) =
+                    messages.iter().find(|(at, _)| at.number == block.number)
+            {
+                failure = Failure::Panicked(*position, block);
+                continue;
+            }
+            let why = format!("the group does not take the failure of message {first}");
+            self.fail(first, failures, Trouble::Down(why), &error.to_string());
             rt::sleep(retry.delay()).await;
         }
-        job
     }
 
     /// Returns the outputs for the messages of a job that no operator has skipped.
-    async fn attempt(&self, job: &[Position]) -> Result<Vec<Done>, String> {
+    async fn attempt(&self, job: &[Position], number: Try) -> Result<Vec<Done>, String> {
         let turn = self.outbox.turn;
         let _running = turn
             .attempts
             .begin((self.outbox.at, job[0].number), self.effect.timeout);
+        let mut resources = turn.resources.clone();
+        resources.insert(number);
         let start = |queue: &dyn Queue| {
             let ledger = queue.ledger();
             let left = job.iter().filter(|_| ledger.head.block.is_none());
@@ -130,12 +293,9 @@ impl<'a> Effects<'a> {
                         .collect()
                 }
                 .boxed(),
-                None => (self.effect.start)(
-                    queue,
-                    &indices,
-                    turn.resources.clone(),
-                    turn.group.caller(),
-                ),
+                None => {
+                    (self.effect.start)(queue, &indices, resources.clone(), turn.group.caller())
+                }
             };
             (positions, outputs)
         };
@@ -218,25 +378,24 @@ impl<'a> Effects<'a> {
         }
     }
 
-    /// The error can hold the application's data, so only the log has it.
     fn fail(&self, job: u64, failures: u64, trouble: Trouble, error: &str) {
-        if failures.is_power_of_two() || failures.is_multiple_of(64) {
-            warn!(
-                group = self.outbox.turn.group.name(),
-                outbox = self.outbox.name,
-                failures,
-                error,
-                "the outbox {}",
-                trouble.text()
-            );
-        }
-        self.post(job, Some(trouble));
+        let mut setbacks = lock(&self.setbacks);
+        setbacks.log(self.outbox, failures, &trouble, error);
+        setbacks.post(self.outbox, job, trouble);
     }
+}
 
-    fn post(&self, job: u64, trouble: Option<Trouble>) {
-        let mut failing = lock(&self.failing);
-        failing.remove(&job);
-        failing.extend(trouble.map(|it| (job, it)));
-        self.outbox.post(failing.values().next().cloned());
+/// A queued message with its committed failures.
+type Standing = (Mark, Failures);
+
+/// The messages of a job that are still queued. A blocked outbox ends all jobs.
+fn standings(ledger: &Ledger, job: &[Position]) -> Vec<Standing> {
+    if ledger.head.block.is_some() {
+        return Vec::new();
     }
+    let queued = job.iter().filter_map(|position| ledger.find(*position));
+    let marks = queued.map(|at| ledger.marks[at]);
+    marks
+        .map(|mark| (mark, ledger.failures(mark.position)))
+        .collect()
 }

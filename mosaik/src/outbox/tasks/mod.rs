@@ -8,5 +8,6 @@ mod lanes;
 mod link;
 pub(super) mod plan;
 mod report;
+mod setbacks;
 mod turn;
 mod upkeep;

@@ -14,7 +14,10 @@ use super::{
 };
 use crate::{
     groups::{layer::LayerTask, turns::Hold},
-    outbox::fields::{Fields, Target},
+    outbox::{
+        fields::{Fields, Target},
+        state::retries::Try,
+    },
 };
 
 pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
@@ -29,9 +32,8 @@ pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
             needs: match outbox.map(|it| &it.target) {
                 Some(Target::Effect(effect)) => {
                     let needs = effect.needs.iter().copied();
-                    needs
-                        .filter(|(id, _)| *id != TypeId::of::<Hold>())
-                        .collect()
+                    let provided = [TypeId::of::<Hold>(), TypeId::of::<Try>()];
+                    needs.filter(|(id, _)| !provided.contains(id)).collect()
                 }
                 _ => Vec::new(),
             },

@@ -1,5 +1,6 @@
 //! Groups and stores without a node, in `mosaik::testing`.
 
+mod failures;
 mod groups;
 mod outboxes;
 mod revisions;

@@ -247,6 +247,37 @@ fn concurrent_effects_are_bounded_and_pass_slow_ones() {
 }
 
 #[test]
+fn failing_effects_hold_no_slots() {
+    check(1, async |payer, outside| {
+        outside.set(&[1, 2, 3, 4].map(|it| (it, Outage::Fails)));
+        payer.queue("parallel", 1..=6).await;
+        payer.until_paid(&[5, 6]).await;
+    });
+}
+
+#[test]
+fn drain_lets_the_running_effect_finish() {
+    check(3, async |payer, outside| {
+        outside.set(&[(1, Outage::Hangs)]);
+        payer.queue("parallel", [1]).await;
+        payer.until_calls(outside, 1).await;
+        let leader = payer.leader().await;
+        let network = leader.seat.network;
+        let drained = leader
+            .host
+            .run(Box::pin(async move { network.drain().await }));
+        let finished = async {
+            payer.pass(5).await;
+            outside.set(&[]);
+        };
+        futures::join!(drained, finished).0.unwrap().unwrap();
+        payer.queue("parallel", [2]).await;
+        payer.until_paid(&[1, 2]).await;
+        assert_eq!(outside.calls().concat(), [1, 2]);
+    });
+}
+
+#[test]
 fn hanging_effect_times_out_and_can_be_skipped() {
     check(1, async |payer, outside| {
         outside.set(&[(1, Outage::Hangs)]);
@@ -268,9 +299,8 @@ fn hanging_effect_times_out_and_can_be_skipped() {
 
 #[test]
 #[ignore = "long"]
-fn failing_effect_backs_off_and_moves_no_lead() {
+fn effect_that_fails_everywhere_leaves_the_lead_at_rest() {
     check(3, async |payer, outside| {
-        let term = payer.status().await.term;
         outside.set(&[
             (1, Outage::Fails),
             (2, Outage::Panics),
@@ -280,11 +310,16 @@ fn failing_effect_backs_off_and_moves_no_lead() {
         for (message, outbox) in (1..).zip(outboxes) {
             payer.queue(outbox, [message]).await;
         }
+        // Each voter has had its turn by then.
+        payer.pass(45).await;
+        let term = payer.status().await.term;
+        let calls = outside.calls().len();
+        payer.pass(60).await;
         for outbox in outboxes {
             let cause = payer.until_fault(&format!("`{outbox}` is down")).await;
             assert!(!cause.contains("closed today"), "{cause}");
         }
-        assert!((15..45).contains(&outside.calls().len()));
+        assert!((15..45).contains(&(outside.calls().len() - calls)));
         for count in 1..=3 {
             outside.outages.lock().unwrap().pop_first();
             payer.until_paid(&[1, 2, 3][..count]).await;

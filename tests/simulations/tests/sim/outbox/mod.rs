@@ -6,6 +6,7 @@ mod deployments;
 mod effects;
 mod keys;
 mod lanes;
+mod limits;
 mod links;
 mod removals;
 mod restores;

@@ -1,0 +1,168 @@
+//! The command that wraps a method with `once`.
+
+use std::any::Any;
+
+use super::commands::{Value, cast, cast_mut};
+use crate::{
+    groups::{
+        Ctx, Interface, Reply, Unencodable, Unknown,
+        layer::{Decoded, LayerCommand, Setting, SettingId, Settings},
+    },
+    outbox::{
+        fields::Fields,
+        hooks::{Command, Demand},
+        state::seen::{Compared, Seen, Window},
+    },
+};
+
+/// Runs a command with the arguments `A`, unless a table has the answer for its key.
+pub(super) struct Once<M, A, K, V, R> {
+    pub(super) setting: Setting,
+    pub(super) id: SettingId,
+    pub(super) table: usize,
+    pub(super) warning: std::sync::Once,
+    pub(super) key: fn(&A) -> K,
+    pub(super) run: fn(&mut M, &Ctx, A) -> V,
+    pub(super) memo: R,
+}
+
+/// The form in which a table keeps a call with the arguments `A` and the answer `V`.
+pub(super) trait Memo<A, V>: Send + Sync + 'static {
+    /// The part of a call that a repetition must share.
+    type Call;
+    type Entry: 'static;
+
+    fn call(&self, arguments: &A) -> Self::Call;
+
+    fn entry(&self, call: Self::Call, answer: V) -> Self::Entry;
+
+    /// Answers a call whose key has the entry `first`.
+    fn repeat(
+        &self,
+        first: &Self::Entry,
+        call: Self::Call,
+        reply: &mut Reply,
+    ) -> Result<(), Unencodable>;
+}
+
+/// Any call with a known key gets the first answer.
+pub(super) struct Plain;
+
+impl<A, V: Value> Memo<A, V> for Plain {
+    type Call = ();
+    type Entry = V;
+
+    fn call(&self, _: &A) {}
+
+    fn entry(&self, (): (), answer: V) -> V {
+        answer
+    }
+
+    fn repeat(&self, first: &V, (): (), reply: &mut Reply) -> Result<(), Unencodable> {
+        reply.put(first)
+    }
+}
+
+/// Another call with a known key gets the answer `mismatch`.
+///
+/// The table keeps the compared value itself. A digest would differ between two versions of its type, and between two equal hash maps.
+pub(super) struct Comparing<A, C, V> {
+    pub(super) command: u64,
+    pub(super) compare: fn(&A) -> C,
+    pub(super) mismatch: fn() -> V,
+}
+
+impl<A: 'static, C: PartialEq + 'static, V: Value> Memo<A, V> for Comparing<A, C, V> {
+    type Call = (u64, C);
+    type Entry = Compared<C, V>;
+
+    fn call(&self, arguments: &A) -> Self::Call {
+        (self.command, (self.compare)(arguments))
+    }
+
+    fn entry(&self, call: Self::Call, answer: V) -> Self::Entry {
+        Compared {
+            call: Some(call),
+            answer,
+        }
+    }
+
+    fn repeat(
+        &self,
+        first: &Self::Entry,
+        call: Self::Call,
+        reply: &mut Reply,
+    ) -> Result<(), Unencodable> {
+        match first.call.as_ref().is_none_or(|known| *known == call) {
+            true => reply.put(&first.answer),
+            false => reply.put(&(self.mismatch)()),
+        }
+    }
+}
+
+impl<M, A, K, V, R> Once<M, A, K, V, R> {
+    /// `None` until the switch that brings `once`.
+    fn window(&self, fields: &Fields, settings: Option<&Settings>, now: u64) -> Option<Window> {
+        settings?.get(self.id)?;
+        fields.tables[self.table].window(settings, now)
+    }
+}
+
+impl<M, A, K, V, R> Command for Once<M, A, K, V, R>
+where
+    M: 'static,
+    A: Value,
+    K: Ord + Clone + 'static,
+    V: Value,
+    R: Memo<A, V>,
+{
+    fn declare(&self, interface: &mut Interface) {
+        interface.setting(&self.setting);
+    }
+
+    fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
+        let (arguments, rest) = Unknown::arguments::<A>(arguments)?;
+        let run: LayerCommand = Box::new(move |state, ctx, reply| {
+            let Some(window) = self.window(fields, ctx.settings(), ctx.now_millis()) else {
+                self.warning.call_once(|| {
+                    tracing::warn!(
+                        once = self.setting.names[0],
+                        "a command runs without its `once` until the switch"
+                    )
+                });
+                return reply.put(&(self.run)(cast_mut(state), ctx, arguments));
+            };
+            let table = &fields.tables[self.table];
+            let key = (self.key)(&arguments);
+            let call = self.memo.call(&arguments);
+            if let Some(first) = cast::<Seen<K, R::Entry>>(table.of(state)).recall(&key, window) {
+                return self.memo.repeat(first, call, reply);
+            }
+            let answer = (self.run)(cast_mut(state), ctx, arguments);
+            reply.put(&answer)?;
+            let seen = cast_mut::<Seen<K, R::Entry>>((table.get_mut)(state));
+            seen.insert(key, self.memo.entry(call, answer), window.now);
+            Ok(())
+        });
+        Ok((run, rest))
+    }
+
+    fn demand(
+        &self,
+        fields: &Fields,
+        state: &dyn Any,
+        settings: &Settings,
+        arguments: &[u8],
+        now: u64,
+    ) -> Demand {
+        let window = self.window(fields, Some(settings), now);
+        let (Some(window), Ok((arguments, _))) = (window, Unknown::arguments(arguments)) else {
+            return Demand::Messages;
+        };
+        let table = cast::<Seen<K, R::Entry>>(fields.tables[self.table].of(state));
+        match table.recall(&(self.key)(&arguments), window) {
+            Some(_) => Demand::Nothing,
+            None => Demand::Key(self.table),
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Reports the failures of an outbox's effects, and lets another member lead if this node fails at all of them.
+
+use std::time::Duration;
+
+use tracing::warn;
+
+use super::turn::{OwnOutbox, Trouble};
+use crate::{
+    compact::VecMap,
+    rt::{self, Instant},
+};
+
+/// After this many failures without a success, and after this time, the node may be the cause.
+const TOLERATED: u32 = 3;
+const TOLERATED_FOR: Duration = Duration::from_secs(5);
+/// While more jobs than this fail, the log gets one line in each `LOG_PAUSE`.
+const FEW_JOBS: usize = 8;
+const LOG_PAUSE: Duration = Duration::from_secs(1);
+
+/// The failures of one outbox in one turn.
+#[derive(Default)]
+pub(super) struct Setbacks {
+    /// The trouble of each job that has failed, by its first number.
+    troubles: VecMap<u64, Trouble>,
+    /// The number of failed calls since the last success, and the time of the first.
+    streak: Option<(u32, Instant)>,
+    logged: Option<Instant>,
+}
+
+impl Setbacks {
+    pub(super) fn on_success(&mut self, outbox: &OwnOutbox<'_>) {
+        self.streak = None;
+        outbox.turn.control.set_unfit(false);
+    }
+
+    pub(super) fn on_failure(&mut self, outbox: &OwnOutbox<'_>) {
+        let (count, since) = self.streak.get_or_insert((0, rt::now()));
+        *count = count.saturating_add(1);
+        if *count >= TOLERATED && since.elapsed() >= TOLERATED_FOR {
+            outbox.turn.control.set_unfit(true);
+        }
+    }
+
+    /// The error can hold the application's data, so only the log has it.
+    pub(super) fn log(
+        &mut self,
+        outbox: &OwnOutbox<'_>,
+        failures: u64,
+        trouble: &Trouble,
+        error: &str,
+    ) {
+        let is_due = failures.is_power_of_two() || failures.is_multiple_of(64);
+        let is_recent = self.logged.is_some_and(|at| at.elapsed() < LOG_PAUSE);
+        if !is_due || (is_recent && self.troubles.len() > FEW_JOBS) {
+            return;
+        }
+        self.logged = Some(rt::now());
+        warn!(
+            group = outbox.turn.group.name(),
+            outbox = outbox.name,
+            failures,
+            error,
+            "the outbox {}",
+            trouble.text()
+        );
+    }
+
+    /// Records a job's trouble. The outbox shows the trouble of its oldest job.
+    pub(super) fn post(&mut self, outbox: &OwnOutbox<'_>, job: u64, trouble: Trouble) {
+        self.troubles.insert(job, trouble);
+        outbox.post(self.troubles.values().next().cloned());
+    }
+
+    pub(super) fn clear(&mut self, outbox: &OwnOutbox<'_>, job: u64) {
+        self.troubles.remove(&job);
+        outbox.post(self.troubles.values().next().cloned());
+    }
+}
