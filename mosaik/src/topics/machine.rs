@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use super::state::{
     append::Append,
-    consumer::{Claim, Commit},
+    consumer::{Claim, Commit, Renew},
     log::{Command, Log},
     order::Order,
     upkeep::Upkeep,
@@ -37,10 +37,11 @@ struct Entry {
     decode: fn(&[u8]) -> Decoded<'_>,
 }
 
-const COMMANDS: [Entry; 5] = [
+const COMMANDS: [Entry; 6] = [
     entry::<Append>(),
     entry::<Claim>(),
     entry::<Commit>(),
+    entry::<Renew>(),
     entry::<Upkeep>(),
     entry::<Order>(),
 ];

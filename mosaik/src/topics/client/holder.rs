@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, sync::Mutex};
 
-use tokio::sync::RwLock;
 use tracing::warn;
 
 use super::{
@@ -10,15 +9,15 @@ use super::{
     reader::Reader,
 };
 use crate::{
+    groups::GroupError,
     rt::{self, lock},
     topics::{
         error::{CommitError, ReadError},
-        message::{Page, Request, Start},
+        message::{Page, Start},
         state::{
-            consumer::{Claim, Commit, IfNew, Role},
+            consumer::{Commit, Renew, Role},
             position::TopicPosition,
         },
-        summary::Summary,
     },
 };
 
@@ -31,8 +30,6 @@ pub(crate) struct Holder {
     is_exact: bool,
     /// The end of the latest page, which the application may have yet to see.
     furthest: Mutex<TopicPosition>,
-    /// Excludes other commits while the claim is renewed.
-    renewal: RwLock<()>,
 }
 
 impl Holder {
@@ -43,7 +40,6 @@ impl Holder {
             number: rt::random_u64(),
             is_exact,
             furthest: Mutex::default(),
-            renewal: RwLock::default(),
         }
     }
 
@@ -58,7 +54,10 @@ impl Holder {
     }
 
     async fn claim(&self, reader: &mut Reader) -> Result<(), ReadError> {
-        let stored = reader.claim(&self.name, self.role()).await?.position;
+        let role = Role::Consumer {
+            holder: self.number,
+        };
+        let stored = reader.claim(&self.name, role).await?.position;
         reader.read.holder = Some((self.name.clone(), self.number));
         if self.is_exact {
             return Ok(());
@@ -80,80 +79,42 @@ impl Holder {
             holder: self.number,
             position,
         };
-        let store = || call(&self.access.caller, &commit);
-        let shared = self.renewal.read().await;
-        if store().await.map_err(unavailable)? {
+        let is_stored = call(&self.access.caller, &commit).await;
+        if is_stored.map_err(unavailable)? {
             return Ok(());
         }
-        drop(shared);
-        let _alone = self.renewal.write().await;
-        Box::pin(self.renew()).await?;
-        store()
-            .await
-            .map_err(unavailable)?
-            .then_some(())
-            .ok_or(CommitError::Replaced)
+        Box::pin(self.renew(commit)).await
     }
 
-    /// Claims the name in the present charter, if this handle still holds it and has read only datums of the present history.
+    /// Commits in the present charter, if this handle still holds the name.
     ///
     /// A claim ends with its charter, because a recovery can undo datums and give their offsets to others.
-    async fn renew(&self) -> Result<(), CommitError> {
-        let caller = &self.access.caller;
-        let stored = self.stored_position().await;
+    async fn renew(&self, commit: Commit) -> Result<(), CommitError> {
+        let charter = self.confirm_history().await?;
+        match call(&self.access.caller, &Renew { charter, commit }).await {
+            Ok(true) => Ok(()),
+            // A voter with mosaik 0.1.3 lacks the command, so the claim stays ended.
+            Ok(false) | Err(GroupError::Unsupported(_)) => Err(CommitError::Replaced),
+            Err(error) => Err(unavailable(error)),
+        }
+    }
+
+    /// Returns the present charter, if it has each datum that this handle has read.
+    async fn confirm_history(&self) -> Result<[u8; 16], CommitError> {
         let furthest = *lock(&self.furthest);
         let mut reader = Reader::new(self.access.clone(), Start::After(furthest));
+        // A handle that was merely replaced must send no `Renew`, which would prevent a rollback.
         reader.read.holder = Some((self.name.clone(), self.number));
         reader.read.keys = Some(BTreeSet::new());
-        let page = rt::timeout(caller.timeout, reader.next()).await;
+        let page = rt::timeout(self.access.caller.timeout, reader.next()).await;
         match page.map_err(unavailable)? {
             // The member has checked the holder first, and `recv` reports the gap.
-            Ok(_) | Err(ReadError::Dropped { .. }) => {}
+            Ok(_) | Err(ReadError::Dropped { .. }) => Ok(reader.read.charter.unwrap_or_default()),
             // A lost segment proves nothing about the datums before it.
             Err(ReadError::Replaced | ReadError::OtherHistory | ReadError::Lost { .. }) => {
-                return Err(CommitError::Replaced);
+                Err(CommitError::Replaced)
             }
-            Err(error) => return Err(unavailable(error)),
-        }
-        let stored = stored?;
-        if self.claim_again(self.number).await? == stored {
-            return Ok(());
-        }
-        // A `seek` has come between the check and the claim. No commit of this handle may undo it.
-        self.claim_again(rt::random_u64()).await?;
-        Err(CommitError::Replaced)
-    }
-
-    async fn stored_position(&self) -> Result<Option<TopicPosition>, CommitError> {
-        let leader = self.access.group().leader();
-        let leader = leader.ok_or_else(|| unavailable("no leader is known"))?;
-        let mut host = self.access.dial(leader).await.map_err(unavailable)?;
-        let summary: Summary = host.ask(&Request::Summary).await.map_err(unavailable)?;
-        let own = summary
-            .consumers
-            .iter()
-            .find(|(name, _)| *name == self.name);
-        Ok(own.map(|(_, position)| *position))
-    }
-
-    /// Gives an existing name to a holder, and returns the name's position.
-    async fn claim_again(&self, holder: u64) -> Result<Option<TopicPosition>, CommitError> {
-        let claim = Claim {
-            name: self.name.clone(),
-            role: Role::Consumer { holder },
-            if_new: IfNew::Decline,
-        };
-        let claimed = call(&self.access.caller, &claim)
-            .await
-            .map_err(unavailable)?;
-        Ok(claimed
-            .map_err(unavailable)?
-            .map(|claimed| claimed.position))
-    }
-
-    fn role(&self) -> Role {
-        Role::Consumer {
-            holder: self.number,
+            Err(error) => Err(unavailable(error)),
         }
     }
 }

@@ -148,3 +148,30 @@ impl Command for Commit {
         true
     }
 }
+
+/// Moves a claim from an earlier charter to the present charter, and commits. A seek or a later holder has ended that claim.
+///
+/// mosaik 0.1.3 lacks this command, and cannot hold a log that has it. So only a consumer that has outlived a recovery sends it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Renew {
+    /// The charter that has each datum that the consumer has read.
+    pub(crate) charter: [u8; 16],
+    pub(crate) commit: Commit,
+}
+
+impl Command for Renew {
+    const NAME: &'static str = "topic.renew";
+    /// Whether the caller holds the name.
+    type Output = bool;
+
+    fn apply(self, log: &mut Log, ctx: &Ctx) -> bool {
+        if let Some(named) = log.consumers.get_mut(&self.commit.name)
+            && let Some((holder, charter)) = &mut named.holder
+            && *holder == self.commit.holder
+            && self.charter == ctx.charter_id()
+        {
+            *charter = self.charter;
+        }
+        self.commit.apply(log, ctx)
+    }
+}

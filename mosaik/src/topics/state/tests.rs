@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::{
     append::{Append, Appended, Declined},
     block::{Layout, Record},
-    consumer::{Claim, Commit, IfNew, Role},
+    consumer::{Claim, Commit, IfNew, Renew, Role},
     limits::Limits,
     log::{Command, Log},
     once::OnceKeys,
@@ -90,6 +90,33 @@ fn commit(log: &mut Log, holder: u64, position: TopicPosition) -> bool {
             position,
         },
     )
+}
+
+#[test]
+fn renewal_needs_the_holder_and_the_confirmed_charter() {
+    const PRESENT: [u8; 16] = [8; 16];
+    for (holder, charter, is_moved, expected) in [
+        (1, PRESENT, false, true),
+        (1, PRESENT, true, false),
+        (2, PRESENT, false, false),
+        (1, [9; 16], false, false),
+    ] {
+        let mut log = two_segments();
+        claim(&mut log, Role::Consumer { holder: 1 });
+        if is_moved {
+            let seek = Order::Seek("a".into(), log.start);
+            apply(&mut log, seek).unwrap();
+        }
+        let before = log.clone();
+        let commit = Commit {
+            name: "a".into(),
+            holder,
+            position: log.end,
+        };
+        let is_stored = Renew { charter, commit }.apply(&mut log, &Ctx::example_of(PRESENT));
+        assert_eq!(is_stored, expected);
+        assert_eq!(log == before, !expected);
+    }
 }
 
 #[test]
