@@ -8,8 +8,8 @@ use crate::{
     discovery::Entry,
     id::Sentence,
     status::{
-        Alert, Code, Consumer, Kind, Obstacle, Problem, Role, Share, Stall, Status, Subject,
-        TopicFiles, TopicReader, TopicStatus, split_feed, suggest, suggestion::Suggestion,
+        Alert, Code, Consumer, Kind, Obstacle, Problem, QueueAbsence, Role, Share, Stall, Status,
+        Subject, TopicFiles, TopicReader, TopicStatus, split_feed, suggest, suggestion::Suggestion,
     },
 };
 
@@ -45,12 +45,14 @@ pub(super) fn judge(
             continue;
         };
         of_files(&subject, &topic.files, &mut found);
-        let refused = std::mem::take(&mut topic.refused_queues);
+        let absent = std::mem::take(&mut topic.absent_queues);
         if group.role != Role::Leader {
             continue;
         }
         of_topic(&subject, topic, entries, &mut found);
-        found.extend(refused.iter().map(|name| of_refused_queue(&subject, name)));
+        for (name, absence) in absent {
+            found.push(of_absent_queue(&subject, &name, absence));
+        }
         let slowest = topic
             .readers
             .first()
@@ -377,12 +379,19 @@ fn of_stall(subject: &Subject, reader: &TopicReader, stall: Stall) -> Option<Pro
     Some(problem.raising(Alert::ReaderStalled))
 }
 
-fn of_refused_queue(subject: &Subject, name: &str) -> Problem {
+fn of_absent_queue(subject: &Subject, name: &str, absence: QueueAbsence) -> Problem {
     let forget = suggest("topic forget --share=NAME {}", &[subject.topic()]);
-    let cause = format!(
-        "the declared queue `{name}` does not exist, because the topic has too many shares"
-    );
-    let remedy = format!("remove another share with {forget}");
+    let (why, remedy) = match absence {
+        QueueAbsence::NoRoom => (
+            "the topic has too many shares",
+            format!("remove another share with {forget}"),
+        ),
+        QueueAbsence::Removed => (
+            "an operator has removed it",
+            "remove it from `queues`, or start a worker, which creates it again and by default repeats all retained jobs".into(),
+        ),
+    };
+    let cause = format!("the declared queue `{name}` does not exist, because {why}");
     subject
         .fault(Code::NoWorker, cause, &remedy)
         .raising(Alert::ShareStuck)

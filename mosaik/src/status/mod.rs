@@ -30,5 +30,5 @@ pub use node::{
 pub use outbox::{OutboxFlow, OutboxStatus};
 pub(crate) use stall::{STALL_AFTER, Stall};
 pub(crate) use suggestion::suggest;
-pub(crate) use topic::{Attendance, split_feed};
+pub(crate) use topic::{Attendance, QueueAbsence, split_feed};
 pub use topic::{TopicFiles, TopicReader, TopicStatus};

@@ -50,9 +50,16 @@ pub struct TopicStatus {
     pub readers: Vec<TopicReader>,
     /// This member's files.
     pub files: TopicFiles,
-    /// The declared queues for which the topic has no room, until `insight` has made problems of them.
+    /// The declared queues that do not exist, until `insight` has made problems of them.
     #[serde(skip)]
-    pub(crate) refused_queues: Vec<String>,
+    pub(crate) absent_queues: Vec<(String, QueueAbsence)>,
+}
+
+/// Why a declared queue does not exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum QueueAbsence {
+    NoRoom,
+    Removed,
 }
 
 /// A named consumer or a share of a durable topic.

@@ -50,8 +50,6 @@ pub(crate) enum Request {
     Heartbeat(Heartbeat),
     /// Makes dead letters of a share's unreadable jobs: those with these offsets, or all. Returns `Result<u64, String>`.
     Bury(String, Option<Vec<u64>>),
-    /// Returns whether the member's program declares this queue.
-    Declares(String),
     /// Returns the name of each share with postponed jobs, their number, and the shortest remaining delay.
     Postponed,
 }

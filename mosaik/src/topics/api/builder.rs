@@ -105,7 +105,7 @@ impl<T: DurableTopic> TopicBuilder<T> {
 
     /// Replaces the declared queues, which exist from the topic's first datum on. Only a member's value counts.
     ///
-    /// Each new leader creates the queues that the topic lacks, beginning with the oldest datum. Only an operator removes a queue.
+    /// The leader creates each queue once, beginning with the oldest datum. If an operator removes a queue, only a worker creates it again.
     pub fn queues(mut self, names: impl IntoIterator<Item: Into<String>>) -> Self {
         self.queues.names = names.into_iter().map(Into::into).collect();
         self

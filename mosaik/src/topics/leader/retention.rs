@@ -8,7 +8,7 @@ use crate::{
     rt,
     topics::{
         client::access::insist,
-        member::keeper::Keeper,
+        member::{declared::has_existed, keeper::Keeper},
         state::{
             consumer::{Claim, DEFAULT_TRIES, IfNew, MAX_SHARES, Role},
             limits::Limits,
@@ -71,7 +71,9 @@ async fn create_queues(
 ) -> anyhow::Result<Vec<String>> {
     let mut refused = Vec::new();
     for name in names {
-        if keeper.look(|log| log.shares.contains_key(name)).await {
+        // A queue that an operator has removed would repeat its finished jobs.
+        let is_known = |log: &Log| log.shares.contains_key(name) || has_existed(keeper, log, name);
+        if keeper.look(is_known).await {
             continue;
         }
         let claim = Claim {

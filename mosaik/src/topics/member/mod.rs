@@ -3,11 +3,12 @@
 //! `keeper` has the state that all tasks share, and `files` does the I/O. `chores` writes, deletes and rereads files, and `repair`
 //! fetches those that are missing. `serve` answers requests, with `pages` and `seek` for readers. `report` makes the status, with `progress`.
 //! `appraisal` advises a deletion, and `check` decodes the datums that were made from JSON.
-//! On the leader, `queues` answers workers, and `payloads` reads their jobs.
+//! `declared` records the declared queues. On the leader, `queues` answers workers, and `payloads` reads their jobs.
 
 mod appraisal;
 pub(super) mod check;
 pub(super) mod chores;
+pub(super) mod declared;
 mod files;
 pub(super) mod keeper;
 mod pages;

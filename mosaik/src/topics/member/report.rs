@@ -1,10 +1,10 @@
 //! Describes a member's replica and files for the node's status.
 
-use super::keeper::Keeper;
+use super::{declared::has_existed, keeper::Keeper};
 use crate::{
     compact::Order as _,
     rt,
-    status::{Attendance, Stall, TopicFiles, TopicReader, TopicStatus},
+    status::{Attendance, QueueAbsence, Stall, TopicFiles, TopicReader, TopicStatus},
     topics::{
         proto::dispatcher::{MAX_JOBS, QueueReport},
         state::{
@@ -76,17 +76,24 @@ fn describe(log: &Log, keeper: &Keeper) -> TopicStatus {
         },
         consumers: log.consumers.len() as u64,
         readers: readers(log, keeper),
-        refused_queues: refused_queues(log, keeper),
+        absent_queues: absent_queues(log, keeper),
         ..TopicStatus::default()
     }
 }
 
-fn refused_queues(log: &Log, keeper: &Keeper) -> Vec<String> {
+fn absent_queues(log: &Log, keeper: &Keeper) -> Vec<(String, QueueAbsence)> {
+    let absence = |name: &str| {
+        if log.shares.contains_key(name) {
+            None
+        } else if has_existed(keeper, log, name) {
+            Some(QueueAbsence::Removed)
+        } else {
+            (log.shares.len() >= MAX_SHARES).then_some(QueueAbsence::NoRoom)
+        }
+    };
     let names = keeper.queue_options.names.iter();
-    let is_full = log.shares.len() >= MAX_SHARES;
     names
-        .filter(|name| is_full && !log.shares.contains_key(*name))
-        .cloned()
+        .filter_map(|name| absence(name).map(|cause| (name.clone(), cause)))
         .collect()
 }
 

@@ -128,7 +128,6 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
             encode(keeper.queues.bell(&share, turn, worker).await)
         }
         Request::Bury(share, offsets) => encode(Box::pin(bury(keeper, &share, offsets)).await),
-        Request::Declares(share) => encode(Ok(keeper.queue_options.names.contains(&share))),
         Request::Postponed => {
             let time = keeper.access.reach.groups.time_of(keeper.group.id());
             let now = time.unwrap_or_else(rt::unix_millis);

@@ -88,25 +88,6 @@ impl Connection {
             .collect())
     }
 
-    /// Fails if a running member declares the queue. A member that is absent, or runs mosaik 0.1.3, has no say.
-    pub(super) async fn check_undeclared(&self, share: &str) -> Result<(), OperatorError> {
-        // A node that has just started knows no hosts before this answer.
-        self.summary().await?;
-        let request = Request::Declares(share.into());
-        let hosts = self.0.hosts();
-        let asked: Vec<_> = hosts
-            .iter()
-            .map(|peer| self.ask::<bool>(*peer, &request))
-            .collect();
-        if join_all(asked).await.contains(&Ok(true)) {
-            return Err(OperatorError::Refused(format!(
-                "the share `{share}` is declared, so it would return and repeat all retained jobs: \
-                 first remove it from `queues`, and deploy all storing nodes"
-            )));
-        }
-        Ok(())
-    }
-
     async fn leader(&self) -> Result<PeerId, OperatorError> {
         let patience = self.0.reach.patience();
         let mut retry = RETRY;

@@ -132,14 +132,12 @@ impl Operator {
         self.change(topic, Order::ForgetConsumer(name.into())).await
     }
 
-    /// Removes a share with its open jobs and dead letters.
+    /// Removes a share with its open jobs and dead letters. Only a new worker creates it again, even if it is declared in `queues`.
     ///
     /// # Errors
-    /// Fails if the topic has no such share, or a running member declares it in `queues`.
+    /// Fails if the topic has no such share.
     pub async fn forget_share(&self, topic: &str, name: &str) -> Result<(), OperatorError> {
-        let topic = self.open(topic);
-        topic.check_undeclared(name).await?;
-        topic.order(Order::ForgetShare(name.into())).await.map(drop)
+        self.change(topic, Order::ForgetShare(name.into())).await
     }
 
     /// Returns the position of the last datum before a place.

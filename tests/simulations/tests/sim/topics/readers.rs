@@ -5,7 +5,7 @@ use std::time::Duration;
 use mosaik::{
     insight::{Alert, Severity},
     streams::Job,
-    topics::{CommitError, ReadError, TopicMember},
+    topics::{CommitError, ReadError, TopicMember, operator::Place},
 };
 
 use super::store::{GROUP, Item, PLAIN, Store, TOPIC, item, member, receive, soon, with_store};
@@ -42,6 +42,12 @@ impl Store<TopicMember> {
             .filter(|it| (it.severity, it.alert) == (Severity::Fault, Alert::ReaderStalled))
             .map(|it| it.cause)
             .collect()
+    }
+
+    async fn check_no_queue(&self) {
+        self.pass(2).await;
+        let shares = self.orders().get(TOPIC).await.unwrap().shares;
+        assert!(shares.is_empty(), "{shares:?}");
     }
 
     /// Checks all stalls after this time.
@@ -303,14 +309,49 @@ fn declared_queue_keeps_jobs_for_its_first_worker() {
 }
 
 #[test]
-fn declared_queue_is_not_forgotten() {
-    with_store(1, DECLARING, async |store| {
+fn forgotten_queue_stays_away_despite_its_declaration() {
+    const CAUSE: &str = "queue `mail` does not exist, because an operator has removed it";
+    for program in [PLAIN, DECLARING] {
+        with_store(1, DECLARING, async |store| {
+            store.send(1..=1).await;
+            let mut worker = store.reader().share("mail").build();
+            worker.recv().await.unwrap().ack();
+            worker.drain().await;
+            store.deploy(program).await;
+            store.orders().forget_share(TOPIC, "mail").await.unwrap();
+            let export = store.export().await;
+            store.deploy(DECLARING).await;
+            store.check_no_queue().await;
+            store.import(&export, true).await;
+            store.check_no_queue().await;
+            store.until_fault(CAUSE).await;
+
+            let mut worker = store.reader().share("mail").latest().build();
+            worker.when().online().await;
+            store.send(2..=2).await;
+            assert_eq!(worker.recv().await.unwrap().ack().number, 2);
+            store.until_healthy().await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn queue_that_only_a_follower_declares_stays_forgotten() {
+    with_store(3, PLAIN, async |store| {
         store.send(1..=1).await;
-        let refusal = store.orders().forget_share(TOPIC, "mail").await;
-        check_words(refusal.unwrap_err(), "remove it from `queues`");
-        store.crash().await;
-        store.start(PLAIN).await;
+        let mut worker = store.reader().share("mail").build();
+        worker.recv().await.unwrap().ack();
+        worker.drain().await;
+        let leader = store.leader().await.host.peer();
+        let follower = store.hosts.iter().find(|host| host.peer() != leader);
+        store.replace(follower.unwrap(), DECLARING).await;
+        store.pass(2).await;
+        follower.unwrap().crash().await;
         store.orders().forget_share(TOPIC, "mail").await.unwrap();
+        store.start(DECLARING).await;
+        store.deploy(DECLARING).await;
+        store.check_no_queue().await;
     });
 }
 
@@ -398,4 +439,62 @@ fn recovery_fails_only_commits_of_undone_readers() {
             .check_stalls(15, &["`ahead` has a position of another history"])
             .await;
     });
+}
+
+/// Each round begins the first commit after the recovery a millisecond later, so that the rival meets each of its steps.
+#[test]
+#[ignore = "long"]
+fn commit_after_recovery_undoes_no_seek_and_no_successor() {
+    const ROUNDS: u64 = 40;
+    for is_seek in [true, false] {
+        with_store(3, PLAIN, async |store| {
+            let last = store.send(1..=2).await;
+            let named = |round| store.reader().name(format!("audit {round}")).build();
+            let mut consumers = Vec::from_iter((0..ROUNDS).map(named));
+            for consumer in &mut consumers {
+                receive(consumer, 1..=2).await;
+            }
+            store.pass(1).await;
+            for host in &store.hosts[..2] {
+                host.crash().await;
+            }
+            store.pass(10).await;
+            let groups = store.desk.groups();
+            let recovery = groups.recover_at(GROUP, store.hosts[2].peer(), None);
+            recovery.await.unwrap();
+            store.send(3..=3).await;
+
+            let orders = store.orders();
+            let after = |millis| store.world.sleep(Duration::from_millis(millis));
+            let mut accepted = 0;
+            for (round, consumer) in (0..).zip(&consumers) {
+                let name = format!("audit {round}");
+                let commit = async {
+                    after(round).await;
+                    consumer.commit(last).await
+                };
+                let rival = async {
+                    after(ROUNDS / 2).await;
+                    if is_seek {
+                        orders.seek(TOPIC, &name, Place::Oldest).await.unwrap();
+                        return None;
+                    }
+                    let successor = named(round);
+                    successor.when().online().await;
+                    Some(successor)
+                };
+                let (committed, successor) = tokio::join!(biased; commit, rival);
+                accepted += u64::from(committed.is_ok());
+                let again = consumer.commit(last).await;
+                assert_eq!(again, Err(CommitError::Replaced), "round {round}");
+                if let Some(mut successor) = successor {
+                    let (_, position) = successor.recv().await.unwrap();
+                    assert_eq!(successor.commit(position).await, Ok(()), "round {round}");
+                } else {
+                    receive(&mut named(round), [1]).await;
+                }
+            }
+            assert!((1..ROUNDS).contains(&accepted), "{accepted}");
+        });
+    }
 }

@@ -1,0 +1,60 @@
+//! Records the declared queues that have existed, so that a queue that an operator has removed does not return by itself.
+//!
+//! Such a queue would repeat all retained jobs. Any version can remove a share without a trace, so the record is made beforehand.
+//! As with the [notes](crate::topics::state::notes), the state can gain no field. So a record is a link in the inbox, from the topic
+//! to itself. That link has no messages, and backups pass over it.
+
+use tracing::debug;
+
+use super::keeper::{Keeper, RECHECK};
+use crate::{
+    outbox::{Envelope, LinkId},
+    rt,
+    topics::{
+        client::access::call,
+        state::{
+            append::{Append, check_pace},
+            log::Log,
+        },
+    },
+};
+
+/// Runs on each member, because the leader's program may lack the declaration.
+pub(crate) async fn keep_recording(keeper: &Keeper) {
+    let names = keeper.queue_options.names.iter();
+    let queues = Vec::from_iter(names.map(|name| (name, link_of(keeper, name))));
+    if queues.is_empty() {
+        return;
+    }
+    // A restore can remove a record, so the search never ends.
+    let unrecorded = |log: &Log| {
+        let (_, link) = queues.iter().find(|(name, link)| {
+            log.shares.contains_key(*name) && !log.inbox.links.contains_key(link)
+        })?;
+        check_pace(log, false).is_ok().then(|| link.clone())
+    };
+    loop {
+        let envelope = Envelope {
+            link: keeper.until(unrecorded).await,
+            ..Envelope::default()
+        };
+        let record = Append {
+            delivery: Some((envelope, Vec::new())),
+            ..Append::default()
+        };
+        let result = call(&keeper.access.caller, &record).await;
+        if !matches!(result, Ok(Ok(_))) {
+            debug!(?result, "a declared queue is not recorded yet");
+            rt::sleep(RECHECK).await;
+        }
+    }
+}
+
+/// Whether a declared queue has existed. If the topic lacks that queue, an operator has removed it.
+pub(crate) fn has_existed(keeper: &Keeper, log: &Log, name: &str) -> bool {
+    log.inbox.links.contains_key(&link_of(keeper, name))
+}
+
+fn link_of(keeper: &Keeper, name: &str) -> LinkId {
+    (keeper.group.name().into(), name.into())
+}
