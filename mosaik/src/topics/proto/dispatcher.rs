@@ -171,13 +171,29 @@ impl Dispatcher {
         }
     }
 
+    /// Adds a worker to the register. No job is delivered until that worker has greeted, or is removed.
+    pub(crate) fn register(&mut self, id: u64) {
+        if id != RELAY && !self.seats.contains_key(&id) {
+            self.seats.insert(id, Seat::default());
+            self.batch().joined.push(id);
+        }
+    }
+
+    /// The workers that may have jobs.
+    pub(crate) fn holders(&self) -> Vec<u64> {
+        let seats = self.seats.iter();
+        seats
+            .filter(|(_, seat)| seat.presence == Presence::Awaited || !seat.held.is_empty())
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
     /// Handles a report. Returns the number of the batch that its answer must wait for.
     pub(crate) fn receive(&mut self, share: &Share, report: Report) -> u64 {
         let id = report.worker;
         let is_new = report.greeting.as_ref().is_some_and(|it| it.is_new);
-        if is_new && id != RELAY && !self.seats.contains_key(&id) {
-            self.seats.insert(id, Seat::default());
-            self.batch().joined.push(id);
+        if is_new {
+            self.register(id);
         }
         let Some(seat) = self.seats.get_mut(&id) else {
             return 0;

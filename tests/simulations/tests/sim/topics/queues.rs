@@ -7,6 +7,7 @@ use mosaik::{
     streams::Job,
     topics::{TopicMember, operator::Operator},
 };
+use mosaik_tests::build_on;
 
 use super::{
     reading::Costed,
@@ -187,6 +188,30 @@ fn each_worker_gets_a_large_job() {
             held.push((worker, job));
         }
     });
+}
+
+#[test]
+fn lease_outlasts_a_restore_and_a_removed_share() {
+    for is_restore in [true, false] {
+        with_store(1, PLAIN, async |store| {
+            store.send(1..=1).await;
+            let export = store.export().await;
+            let far = store.world.host("far");
+            let node = build_on(&far, far.builder("outboxes", &store.world.hosts())).await;
+            let mut unaware = Item::consumer_builder(&node).share(SHARE).build();
+            let stale = unaware.recv().await.unwrap();
+            store.world.cut(&far, &store.hosts[0]);
+            if is_restore {
+                store.import(&export, true).await;
+            } else {
+                store.orders().forget_share(TOPIC, SHARE).await.unwrap();
+            }
+            let mut worker = store.reader().share(SHARE).build();
+            let job = worker.recv().await.unwrap();
+            assert!(!Job::control(&stale).still_working());
+            assert!(Job::control(&job).still_working());
+        });
+    }
 }
 
 #[test]
