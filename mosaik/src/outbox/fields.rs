@@ -140,7 +140,17 @@ pub(super) enum Target {
     Effect(Effect),
 }
 
-pub(crate) type Delivery = BoxFuture<'static, Result<Receipt, GroupError>>;
+/// Why a batch has no receipt.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DeliveryError {
+    #[error(transparent)]
+    Failed(GroupError),
+    /// The receiver has answered that it cannot take the batch, for this cause.
+    #[error("{0}")]
+    Declined(String),
+}
+
+pub(crate) type Delivery = BoxFuture<'static, Result<Receipt, DeliveryError>>;
 /// Takes the name of the receiver, or of the group of one of its keys.
 pub(crate) type Connect = Box<dyn FnOnce(String) -> Caller + Send>;
 

@@ -83,7 +83,7 @@ pub(crate) use undelivered::{Undelivered, undelivered};
 
 // Durable topics receive from outboxes.
 pub(crate) use {
-    fields::{Address, Delivery, Receiver},
+    fields::{Address, Delivery, DeliveryError, Receiver},
     state::{
         inbox::{Envelope, LinkId, Receipt},
         queue::Queue,

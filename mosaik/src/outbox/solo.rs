@@ -24,7 +24,7 @@ use super::{
 use crate::{
     compact::VecMap,
     groups::{
-        GroupError, Resources, append,
+        Resources, append,
         layer::Caller,
         number,
         solo::{SoloGroup, SoloGroups},
@@ -365,7 +365,7 @@ fn fields(group: &SoloGroup) -> &'static [OutboxField] {
         .unwrap_or_default()
 }
 
-fn applied<T>(command: impl Future<Output = Result<T, GroupError>>) -> Result<T, String> {
+fn applied<T, E: ToString>(command: impl Future<Output = Result<T, E>>) -> Result<T, String> {
     let result = command.now_or_never().expect("a solo group never waits");
     result.map_err(|error| error.to_string())
 }

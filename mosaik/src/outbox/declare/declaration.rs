@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
 
 use super::{
     commands::{
@@ -28,7 +28,10 @@ use crate::{
     key::KeyedGroup,
     outbox::{
         failure::FailureCommand,
-        fields::{Address, Delivery, Field, Fields, Otherwise, OutboxField, Receiver, Target},
+        fields::{
+            Address, Delivery, DeliveryError, Field, Fields, Otherwise, OutboxField, Receiver,
+            Target,
+        },
         hooks::{Command, Hooks, Orders},
         message::{FAILURE, ORDER},
         state::{
@@ -377,5 +380,6 @@ fn receiver<R: Receives<T, COMMAND>, T: Value, const COMMAND: u64>() -> Receiver
 }
 
 fn submit(caller: Caller, command: Result<Bytes, GroupError>) -> Delivery {
-    async move { caller.run(1, command?, decode_all).await }.boxed()
+    let receipt = async move { caller.run(1, command?, decode_all).await };
+    receipt.map_err(DeliveryError::Failed).boxed()
 }

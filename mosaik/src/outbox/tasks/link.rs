@@ -17,7 +17,7 @@ use crate::{
     },
     id::{GroupId, keyed::group_name},
     outbox::{
-        fields::Receiver,
+        fields::{DeliveryError, Receiver},
         message::{Change, ORDER, Order, RECEIPT, culprit},
         presence::is_absent,
         state::{
@@ -55,6 +55,7 @@ pub(super) struct Link<'a> {
 /// Why a round has ended early.
 enum Stop {
     Failed(GroupError),
+    Declined(String),
     Troubled(Trouble),
 }
 
@@ -100,25 +101,25 @@ impl Link<'_> {
                 () = held(true) => Ok(()),
                 ended = self.round(retry).boxed() => ended,
             };
-            match ended {
-                Ok(()) => {}
+            let trouble = match ended {
+                Ok(()) => continue,
                 Err(Stop::Troubled(trouble)) => {
                     outbox.post(Some(trouble));
                     rt::sleep(POLL).await;
+                    continue;
                 }
-                Err(Stop::Failed(error)) => {
-                    outbox.post(Some(match error {
-                        GroupError::TooLarge { .. } => Trouble::Stuck {
-                            why: format!("its next message is too large: {error}"),
-                            remedy: OVERSIZED,
-                        },
-                        _ => Trouble::Down(self.cause(&error)),
-                    }));
-                    self.client.caller().back_off(retry.delay()).await;
-                    if !self.client.is_online() {
-                        return;
-                    }
-                }
+                Err(Stop::Declined(why)) => Trouble::Declined(why),
+                Err(Stop::Failed(error @ GroupError::TooLarge { .. })) => Trouble::Stuck {
+                    why: format!("its next message is too large: {error}"),
+                    remedy: OVERSIZED,
+                },
+                Err(Stop::Failed(error)) if lasts(&error) => Trouble::Declined(self.cause(&error)),
+                Err(Stop::Failed(error)) => Trouble::Down(self.cause(&error)),
+            };
+            outbox.post(Some(trouble));
+            self.client.caller().back_off(retry.delay()).await;
+            if !self.client.is_online() {
+                return;
             }
         }
     }
@@ -260,7 +261,7 @@ impl Link<'_> {
     }
 
     /// Delivers as many messages as the receiver can apply. Returns `None` if the outbox is held, or has moved on.
-    async fn deliver(&self, after: Position) -> Result<Option<Receipt>, GroupError> {
+    async fn deliver(&self, after: Position) -> Result<Option<Receipt>, Stop> {
         let mut most = MAX_BATCH;
         let mut block: Option<Block> = None;
         loop {
@@ -282,13 +283,17 @@ impl Link<'_> {
                 return Ok(None);
             };
             let answer = match sent.await {
-                Err(GroupError::Timeout(pending)) if self.client.is_online() => {
+                Ok(receipt) => Ok(receipt),
+                Err(DeliveryError::Declined(why)) => return Err(Stop::Declined(why)),
+                Err(DeliveryError::Failed(GroupError::Timeout(pending)))
+                    if self.client.is_online() =>
+                {
                     // On a slow link, a new attempt would never arrive either.
                     self.outbox
                         .post(Some(Trouble::Down("the receiver is slow to answer".into())));
                     pending.outcome().await
                 }
-                answer => answer,
+                Err(DeliveryError::Failed(error)) => Err(error),
             };
             let error = match answer {
                 Ok(receipt) => return Ok(Some(receipt)),
@@ -375,6 +380,19 @@ impl Link<'_> {
         charter.is_some_and(|own| {
             peer_table.is_in_memory(group, own) && held.all(|it| it == *own.as_bytes())
         })
+    }
+}
+
+/// Whether an error has a cause that neither an election nor a restart ends.
+fn lasts(error: &GroupError) -> bool {
+    match error {
+        GroupError::Unavailable(_) => !error.is_transient(),
+        GroupError::Refused(_)
+        | GroupError::Unsupported(_)
+        | GroupError::Encoding(_)
+        | GroupError::Panicked { .. }
+        | GroupError::QueryPanicked(_) => true,
+        _ => false,
     }
 }
 

@@ -10,7 +10,7 @@ use crate::{
     status::{Alert, Code, Kind, OutboxFlow, OutboxStatus, Problem, STALL_AFTER, Subject, suggest},
 };
 
-/// A failing outbox is a fault once its oldest message has this age, in milliseconds. An election takes less.
+/// A failure that may pass is a fault once the oldest message has this age, in milliseconds. An election takes less.
 const FAILING: u64 = 10_000;
 /// Any other outbox is a problem once its oldest message has this age, in milliseconds.
 const SLOW: u64 = STALL_AFTER.as_millis() as u64;
@@ -243,7 +243,12 @@ fn problem(
             Code::OutboxStuck,
             format!("{remedy}; {show} has the message's number, and {skip} gives it up"),
         ),
-        _ if age < FAILING && age > 0 || outbox.backlog == 0 => return None,
+        _ if outbox.backlog == 0 => return None,
+        Some(Trouble::Down(_)) if (1..FAILING).contains(&age) => return None,
+        Some(Trouble::Declined(_)) => (
+            Code::OutboxDown,
+            "mend or update the receiver; the delivery then continues by itself".into(),
+        ),
         Some(Trouble::Absent) => (
             Code::OutboxDown,
             format!("create the key, or start its hosts; {skip_all} gives the messages up"),

@@ -33,7 +33,10 @@ pub(super) type Troubles = BTreeMap<(usize, Option<String>), Trouble>;
 /// Why the messages of an outbox do not move. The texts hold no data of the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Trouble {
+    /// The next attempt may succeed, as after an election.
     Down(String),
+    /// The receiver takes no message until it is changed.
+    Declined(String),
     /// No node has the key of a lane.
     Absent,
     /// No retry helps.
@@ -51,7 +54,9 @@ pub(super) enum Trouble {
 impl Trouble {
     pub(super) fn flow(&self) -> OutboxFlow {
         match self {
-            Self::Down(_) | Self::Absent | Self::Stuck { .. } => OutboxFlow::Down,
+            Self::Down(_) | Self::Declined(_) | Self::Absent | Self::Stuck { .. } => {
+                OutboxFlow::Down
+            }
             Self::Refused(_) => OutboxFlow::Refused,
             Self::Waiting(_) => OutboxFlow::Waiting,
             Self::Blocked(_) => OutboxFlow::Blocked,
@@ -61,7 +66,9 @@ impl Trouble {
     /// Completes a sentence about the outbox.
     pub(super) fn text(&self) -> String {
         match self {
-            Self::Down(why) | Self::Stuck { why, .. } => format!("is down: {why}"),
+            Self::Down(why) | Self::Declined(why) | Self::Stuck { why, .. } => {
+                format!("is down: {why}")
+            }
             Self::Absent => format!("is down: {ABSENT}"),
             Self::Refused(groups) => format!(
                 "is refused, because the outboxes of `{}` are full",

@@ -8,13 +8,14 @@ use super::builder::{DurableTopic, codec_of, group_builder, options_of};
 use crate::{
     groups::{GroupError, Unavailable, layer::Caller},
     outbox::{
-        Address, Delivery, Envelope, Outbox, Queue, Receipt, Receiver,
+        Address, Delivery, DeliveryError, Envelope, Outbox, Queue, Receipt, Receiver,
         declare::{Access, Declaration},
     },
     rt,
     streams::Key,
     topics::{
         client::{codec::Codec, writer::Writer},
+        error::AppendError,
         state::{
             append::Append,
             block::{MAX_DATUM, Record},
@@ -85,7 +86,7 @@ fn deliver<T: DurableTopic>(
         .and_then(encode)
     {
         Ok((codec, batch)) => append(Writer::new(caller, codec), batch).boxed(),
-        Err(error) => ready(Err(error)).boxed(),
+        Err(error) => ready(Err(DeliveryError::Failed(error))).boxed(),
     }
 }
 
@@ -110,16 +111,20 @@ fn datum<T: DurableTopic>(
 }
 
 /// The link shows each error as its cause, and asks for the topic's position before it tries again.
-async fn append(writer: Writer, batch: Append) -> Result<Receipt, GroupError> {
+async fn append(writer: Writer, batch: Append) -> Result<Receipt, DeliveryError> {
     let mut appended = pin!(writer.append(batch));
     loop {
         let why = match rt::timeout(CHECK, &mut appended).await {
             Ok(Ok(appended)) => return Ok(appended.receipt),
+            Ok(Err(error @ (AppendError::Full(_) | AppendError::Refused(_)))) => {
+                return Err(DeliveryError::Declined(error.to_string()));
+            }
             Ok(Err(error)) => Some(error.to_string()),
             Err(_) => writer.outage(),
         };
         if let Some(why) = why {
-            return Err(GroupError::Unavailable(Unavailable::NoProgress(why)));
+            let error = GroupError::Unavailable(Unavailable::NoProgress(why));
+            return Err(DeliveryError::Failed(error));
         }
     }
 }

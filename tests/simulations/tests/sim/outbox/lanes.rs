@@ -293,9 +293,11 @@ fn dead_or_full_key_delays_only_its_own_lane() {
 fn messages_for_absent_keys_wait_or_are_skipped() {
     fair(1, 1, async |fair| {
         fair.ship(1..10, POISON - 3..POISON).await;
-        fair.site
-            .until_fault("`stall/2` is down: the key is unknown")
-            .await;
+        fair.site.pass(2).await;
+        check_words(
+            faults(&fair.site.network().await).concat(),
+            "`stall/2` is down: the key is unknown",
+        );
         fair.site.until_fault("3 more lane(s)").await;
         assert_eq!(faults(&fair.site.network().await).len(), 6);
         let rows = fair.site.status().await.outboxes;

@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use mosaik::{GroupError, insight::OutboxFlow};
 
 use super::{
-    banks::{LIMIT, Misuse, POISON, V1, durable, pair, v1},
+    banks::{LIMIT, Misuse, POISON, V0, V1, durable, pair, v1},
     site::{Hosted, SIMULATION, check_words, faults, require},
 };
 
@@ -176,6 +176,40 @@ fn receiver_away_for_two_hours_gets_all_messages() {
 }
 
 #[test]
+fn receiver_without_inbox_is_a_fault_at_once() {
+    pair([1, 1], [V1, V0], async |a, _| {
+        a.pay([1]).await;
+        a.pass(2).await;
+        check_words(faults(&a.network().await).concat(), "has no inbox");
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn new_leader_of_the_receiver_is_no_fault() {
+    pair([1, 3], [V1; 2], async |a, b| {
+        let sender = a.network().await;
+        let changes = async {
+            b.deploy(V1).await;
+            b.leader().await.host.crash().await;
+            b.pass(12).await;
+        };
+        let payments = async {
+            for cents in 0.. {
+                a.pay([cents]).await;
+                a.world.sleep(Duration::from_millis(200)).await;
+                assert_eq!(faults(&sender), [""; 0]);
+            }
+        };
+        tokio::select! {
+            biased;
+            () = changes => {}
+            () = payments => {}
+        }
+    });
+}
+
+#[test]
 #[ignore = "long"]
 fn cycle_of_two_full_outboxes_drains() {
     pair([1, 1], [V1; 2], async |a, b| {
@@ -211,7 +245,9 @@ fn full_receiver_refuses_until_its_own_link_works() {
         y.pay(0..LIMIT).await;
         y.until_fault("is down").await;
         x.pay([1]).await;
-        x.until_fault("the outboxes of `y` are full").await;
+        x.pass(2).await;
+        let causes = faults(&x.network().await).concat();
+        check_words(causes, "the outboxes of `y` are full");
         y.until_received([]).await;
         let z = found("z").await;
         z.until_received(0..LIMIT).await;

@@ -7,7 +7,7 @@ use mosaik::{
 };
 
 use super::store::{Item, PLAIN, item, receive, soon, with_store};
-use crate::outbox::site::{Program, Seat};
+use crate::outbox::site::{Program, Seat, check_words, faults};
 
 #[mosaik::group(name = "checkout")]
 #[derive(Default)]
@@ -94,6 +94,19 @@ fn backlog_beyond_the_topic_size_arrives_whole() {
             let position = receive(&mut reader, [number]).await;
             reader.commit(position).await.unwrap();
         }
+    });
+}
+
+#[test]
+fn full_topic_is_a_fault_of_its_outbox_at_once() {
+    with_store(1, TILL, async |store| {
+        let reader = store.reader().name("audit").build();
+        reader.when().online().await;
+        store.fill(1).await;
+        store.handle().await.sell(1).await.unwrap();
+        store.pass(2).await;
+        let causes = faults(&store.network().await).concat();
+        check_words(causes, "is down: the topic is full");
     });
 }
 
