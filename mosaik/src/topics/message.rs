@@ -52,6 +52,8 @@ pub(crate) enum Request {
     Bury(String, Option<Vec<u64>>),
     /// Returns the name of each share with postponed jobs, their number, and the shortest remaining delay.
     Postponed,
+    /// Returns whether an operator keeps a rollback possible, with `group upgrade --hold`.
+    IsHeld,
 }
 
 /// Tells the leader that a named consumer runs.

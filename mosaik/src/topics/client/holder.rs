@@ -13,7 +13,7 @@ use crate::{
     rt::{self, lock},
     topics::{
         error::{CommitError, ReadError},
-        message::{Page, Start},
+        message::{Page, Request, Start},
         state::{
             consumer::{Commit, Renew, Role},
             position::TopicPosition,
@@ -90,7 +90,10 @@ impl Holder {
     ///
     /// A claim ends with its charter, because a recovery can undo datums and give their offsets to others.
     async fn renew(&self, commit: Commit) -> Result<(), CommitError> {
-        let charter = self.confirm_history().await?;
+        let charter = self.confirm_history(commit.position).await?;
+        if self.must_stay_released().await? {
+            return Err(CommitError::Replaced);
+        }
         match call(&self.access.caller, &Renew { charter, commit }).await {
             Ok(true) => Ok(()),
             // A voter with mosaik 0.1.3 lacks the command, so the claim stays ended.
@@ -99,8 +102,19 @@ impl Holder {
         }
     }
 
-    /// Returns the present charter, if it has each datum that this handle has read.
-    async fn confirm_history(&self) -> Result<[u8; 16], CommitError> {
+    /// Whether the log must stay readable for mosaik 0.1.3, because of a hold or because the leader runs that version.
+    async fn must_stay_released(&self) -> Result<bool, CommitError> {
+        let leader = self.access.group().leader();
+        let leader = leader.ok_or_else(|| unavailable("no leader is known"))?;
+        let mut host = self.access.dial(leader).await.map_err(unavailable)?;
+        match host.ask(&Request::IsHeld).await {
+            Err(failure) if failure.is_unknown_request() => Ok(true),
+            answer => answer.map_err(unavailable),
+        }
+    }
+
+    /// Returns the present charter, if it has the datum at `position`, and each datum that this handle has read.
+    async fn confirm_history(&self, position: TopicPosition) -> Result<[u8; 16], CommitError> {
         let furthest = *lock(&self.furthest);
         let mut reader = Reader::new(self.access.clone(), Start::After(furthest));
         // A handle that was merely replaced must send no `Renew`, which would prevent a rollback.
@@ -108,6 +122,7 @@ impl Holder {
         reader.read.keys = Some(BTreeSet::new());
         let page = rt::timeout(self.access.caller.timeout, reader.next()).await;
         match page.map_err(unavailable)? {
+            Ok(page) if position.offset > page.end => Err(CommitError::Replaced),
             // The member has checked the holder first, and `recv` reports the gap.
             Ok(_) | Err(ReadError::Dropped { .. }) => Ok(reader.read.charter.unwrap_or_default()),
             // A lost segment proves nothing about the datums before it.

@@ -133,6 +133,10 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
             let now = time.unwrap_or_else(rt::unix_millis);
             encode(current(keeper, |log| postponed(log, now)).await)
         }
+        Request::IsHeld => {
+            let schemas = keeper.group.joined().shared.program().schemas();
+            encode(Ok(schemas.get().state.is_held))
+        }
         Request::Holdings => encode(Ok(&*keeper.holdings.borrow())),
     }
 }
