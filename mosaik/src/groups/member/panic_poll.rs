@@ -26,7 +26,7 @@ use crate::{
         },
         storage::GroupLog,
     },
-    id::MemberId,
+    id::{MemberId, PeerId},
     rt::{self, join_all, lock},
     transport::{CloseCode, Halves, Link, LinkError, within},
     wire,
@@ -339,25 +339,28 @@ impl PanicPoll {
     }
 
     fn reply(&self, question: &Question, answer: Answer) -> Reply {
-        let reaches_unaware = self.reaches_unaware();
+        let unaware = self.find_unaware();
         self.recorder().panics(|panics| Reply {
             answer,
             build: Some(self.build),
-            reads_digests: reaches_unaware && panics.is_open(question.place),
+            reads_from: unaware.filter(|_| panics.is_open(question.place)),
             others: panics.runs.at(question.place.index),
             stopped: panics.runs.stopped_before(question.place.index),
         })
     }
 
-    /// Whether this member trades digests with a connected member before 0.1.4.
-    fn reaches_unaware(&self) -> bool {
+    /// A connected member before 0.1.4 with which this member trades digests.
+    fn find_unaware(&self) -> Option<PeerId> {
         let is_unaware = |member: &MemberId| {
             let session = (self.session)(member);
             session.is_some_and(|(_, conn)| !conn.knows_panics())
                 && self.comparison.is_compared_with(member)
         };
-        let membership = self.comparison.membership();
-        membership.is_some_and(|all| all.members().iter().any(is_unaware))
+        let members = self.comparison.membership()?.members();
+        members
+            .into_iter()
+            .find(is_unaware)
+            .map(|member| member.peer)
     }
 
     /// Waits until the records are on disk.

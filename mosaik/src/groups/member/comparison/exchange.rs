@@ -115,8 +115,7 @@ impl Comparison {
             let Some(peer) = peers.get_mut(&from) else {
                 return;
             };
-            peer.is_mute = report.is_err();
-            peer.has_refused = peer.is_mute && report != Err(LinkError::TIMED_OUT);
+            peer.error = report.as_ref().err().cloned();
             peer.is_earlier = false;
             let held = peer.report.as_ref().map(|(stamp, _)| *stamp);
             let is_new = |((start, count), _): &(Stamp, Report)| {

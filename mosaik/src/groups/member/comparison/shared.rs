@@ -18,6 +18,7 @@ use crate::{
     },
     id::{MemberId, PeerId},
     rt::{self, lock, watch},
+    transport::LinkError,
 };
 
 /// The comparison of one running replica.
@@ -42,10 +43,8 @@ pub(super) type Stamp = (u64, u64);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
     pub(super) report: Option<(Stamp, Report)>,
-    /// Whether the last exchange has failed.
-    pub(super) is_mute: bool,
-    /// Whether the peer has ended that exchange. Such a peer runs no replica, or a version before 0.1.2.
-    pub(super) has_refused: bool,
+    /// The failure of the last exchange. A peer refuses if it runs no replica, or a version before 0.1.2.
+    pub(super) error: Option<LinkError>,
     /// Whether the report is from before the comparison on request.
     pub(super) is_earlier: bool,
 }

@@ -128,7 +128,7 @@ impl Comparison {
         let mut all = vec![(self.me.peer, Some(&own))];
         for (member, peer) in peers.iter().take(MAX_MEMBERS) {
             let report = peer.report.as_ref().map_or(&empty, |(_, report)| report);
-            all.push((member.peer, (!peer.is_mute).then_some(report)));
+            all.push((member.peer, peer.error.is_none().then_some(report)));
         }
         let reports = || all.iter().filter_map(|(_, report)| *report);
         let has_states = reports().all(|report| report.stability != Stability::Unstable);

@@ -7,6 +7,7 @@ use crate::{
     groups::proto::panics::{Answer, Panics},
     id::MemberId,
     rt,
+    transport::LinkError,
 };
 
 impl Comparison {
@@ -53,7 +54,11 @@ impl Comparison {
             if answer != Answer::Behind {
                 return answer;
             }
-            if peer.has_refused || !self.is_compared_with(&member) {
+            // A peer that is too busy to answer may still serve calls.
+            let has_refused = peer
+                .error
+                .is_some_and(|error| error != LinkError::TIMED_OUT);
+            if has_refused || !self.is_compared_with(&member) {
                 return Answer::Abstains;
             }
             let is_decided = |panics: &Panics| infer(panics) != Answer::Behind;

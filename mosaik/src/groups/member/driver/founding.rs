@@ -101,11 +101,10 @@ impl Founding {
         status.namesake = host.running().and_then(|running| {
             let own = running.charter().charter_id;
             let mut holders = refused_holders(host, base, &status.refusals).into_iter();
-            let other = holders.find(|holder| holder.charter.is_some_and(|id| id != own))?;
-            match other.why {
-                Closed::Refused(why) => Some((other.peer, why)),
-                Closed::Sick(_) => None,
-            }
+            holders.find_map(|holder| match (holder.charter, holder.why) {
+                (Some(id), Closed::Refused(why)) if id != own => Some((holder.peer, why)),
+                _ => None,
+            })
         });
         if let (Phase::Founding(text), Some(holder)) = (&mut status.phase, &self.holder) {
             let peer = holder.peer.short();

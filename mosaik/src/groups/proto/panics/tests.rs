@@ -23,7 +23,7 @@ fn reply(answer: Answer, build: Build) -> Reply {
     Reply {
         answer,
         build: Some(build),
-        reads_digests: false,
+        reads_from: None,
         others: Vec::new(),
         stopped: Vec::new(),
     }
@@ -121,7 +121,7 @@ fn verdict_needs_the_digests_of_an_unaware_member() {
     let overruled = Some(Verdict::Overrule(vec![member(2)]));
     let plain = || reply(Panicked, NEW);
     let reader = || Reply {
-        reads_digests: true,
+        reads_from: Some(member(2).peer),
         ..plain()
     };
     let unaware = Reply::inferred;

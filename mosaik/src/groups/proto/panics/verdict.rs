@@ -34,8 +34,8 @@ pub(crate) struct Reply {
     pub(crate) answer: Answer,
     /// `None` for a version before 0.1.4, which keeps no records.
     pub(crate) build: Option<Build>,
-    /// Whether the member's own first round still reads the digests of such a version.
-    pub(crate) reads_digests: bool,
+    /// A peer with such a version whose digests the member's own first round still reads.
+    pub(crate) reads_from: Option<PeerId>,
     /// The runs that may have answered the entry.
     pub(crate) others: Vec<Run>,
     /// The runs that have stopped in order before the entry.
@@ -48,7 +48,7 @@ impl Reply {
         Self {
             answer,
             build: None,
-            reads_digests: false,
+            reads_from: None,
             others: Vec::new(),
             stopped: Vec::new(),
         }
@@ -95,7 +95,7 @@ impl Round<'_> {
         if self.has(Answer::Past) && self.unheard().next().is_some() {
             return Some(self.overrule(Answer::Past));
         }
-        if self.awaited().is_some() || self.late_unaware().is_some() || self.awaits_reader() {
+        if self.awaited().is_some() || self.late_unaware().is_some() {
             return None;
         }
         if self.is_majority(|answer| answer == Answer::Stored) {
@@ -143,6 +143,7 @@ impl Round<'_> {
     pub(crate) fn late_unaware(&self) -> Option<PeerId> {
         let late = self.unaware().find(|(_, answer)| *answer == Answer::Behind);
         late.map(|(member, _)| member.peer)
+            .or(self.read_by_others())
     }
 
     /// Whether the digests of a member before 0.1.4 show the same panic.
@@ -150,10 +151,12 @@ impl Round<'_> {
         self.unaware().any(|(_, answer)| answer == Answer::Panicked)
     }
 
-    /// Whether only other members reach a member before 0.1.4. A reader waits for no other reader, so no cycle forms.
-    fn awaits_reader(&self) -> bool {
-        let reads = |reply: &Reply| reply.reads_digests;
-        !self.replies.get(&self.me).is_some_and(reads) && self.replies.values().any(reads)
+    /// A member before 0.1.4 that only other members reach. A reader waits for no other reader, so no cycle forms.
+    fn read_by_others(&self) -> Option<PeerId> {
+        if self.replies.get(&self.me)?.reads_from.is_some() {
+            return None;
+        }
+        self.replies.values().find_map(|reply| reply.reads_from)
     }
 
     /// The answers of the members before 0.1.4.
