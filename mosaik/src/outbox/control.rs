@@ -2,6 +2,8 @@
 
 use std::any::Any;
 
+use tracing::warn;
+
 use super::{
     failure::give_up,
     fields::{Fields, OutboxField},
@@ -39,6 +41,13 @@ pub(super) fn apply(fields: &Fields, state: &mut dyn Any, ctx: &Ctx, order: Orde
                     has_any |= give_up(outbox, otherwise, state, ctx, skipped);
                 }
                 return has_any;
+            }
+            if matches!(what, Change::Remove(_)) && outbox.is_some_and(|it| it.otherwise.is_some())
+            {
+                warn!(
+                    outbox = name,
+                    "messages are removed without their `otherwise`, which applies only from the switch"
+                );
             }
             let Some(key) = key else {
                 let queue = outbox.and_then(|it| it.field.open(state, settings));

@@ -22,6 +22,7 @@ use crate::{
             error::{GroupError, RecoverError, Refusal, Unavailable, Unsupported},
             event,
             hooks::{Locator, Placer, Reporter, Responder},
+            outside_calls::OutsideCalls,
             seat::Seat,
             status::{GroupStatus, Incomplete, Phase},
             task_failures::TaskRecords,
@@ -70,8 +71,7 @@ pub(crate) struct GroupInner {
     pub(crate) task_records: Mutex<TaskRecords>,
     /// The number of open steps of all leader tasks.
     pub(crate) leader_steps: watch::Sender<usize>,
-    /// The task of a layer holds a read guard while it calls another system. A retirement takes the write guard.
-    pub(crate) outside_calls: tokio::sync::RwLock<()>,
+    pub(crate) outside_calls: OutsideCalls,
     /// Whether the leader tasks must outlast the jobs of a node that stops. It is set before the first task starts.
     pub(crate) serves_jobs: AtomicBool,
     pub(crate) alarm: Arc<AlarmState>,
@@ -230,7 +230,7 @@ impl GroupInner {
             queries: Tally::default(),
             task_records: Mutex::default(),
             leader_steps: watch::Sender::default(),
-            outside_calls: tokio::sync::RwLock::default(),
+            outside_calls: OutsideCalls::default(),
             serves_jobs: AtomicBool::new(false),
             alarm: Arc::default(),
             reporters: Mutex::default(),

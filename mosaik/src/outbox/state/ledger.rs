@@ -110,6 +110,12 @@ impl Ledger {
             .filter(|kept| kept.schema != FAILURES)
     }
 
+    /// Whether the queued message with this number has a stored output.
+    pub(crate) fn has_output(&self, number: u64) -> bool {
+        let mark = self.marks.get(self.count_before(number));
+        mark.is_some_and(|mark| self.output(mark.position).is_some())
+    }
+
     /// The committed failures of a message's effect.
     pub(crate) fn failures(&self, position: Position) -> Failures {
         let kept = self

@@ -113,6 +113,11 @@ impl<C, V> Compared<C, V> {
         &self.answer
     }
 
+    /// Takes the first answer. Each entry names its command, so a renamed command needs [`for_any_call`](Self::for_any_call).
+    pub fn into_answer(self) -> V {
+        self.answer
+    }
+
     /// Converts the compared value and the answer, for the `From` of a `previous` type.
     pub fn map<D, W>(
         self,

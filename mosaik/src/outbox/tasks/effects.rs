@@ -7,13 +7,14 @@ use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tracing::warn;
 
 use super::{
     setbacks::Setbacks,
     turn::{OwnOutbox, RETRY, Trouble},
 };
 use crate::{
-    groups::{GroupError, number, turns::caught},
+    groups::{GroupError, Groups, number, turns::caught},
     outbox::{
         fields::{Effect, Then},
         message::{Change, Done, FAILURE, Failure, culprit, pair_outputs, then_arguments},
@@ -24,13 +25,15 @@ use crate::{
             retries::{Failures, GivenUp, Try},
         },
     },
-    rt::{self, lock},
+    rt::{self, lock, watch},
 };
 
 /// The most messages in a back-off, beyond those that the slots could hold. This also limits the calls to a system that is down.
 const MAX_RESTING: usize = 1024;
 /// The interval at which a long back-off checks whether an operator has skipped its messages.
 const SKIP_CHECK: Duration = Duration::from_secs(1);
+/// How long no call begins while the lead may move.
+const HAND_OVER: Duration = Duration::from_secs(1);
 const OVERSIZED: &str = "deploy an effect with a smaller output, which then runs again";
 
 pub(super) struct Effects<'a> {
@@ -38,6 +41,8 @@ pub(super) struct Effects<'a> {
     effect: &'static Effect,
     slots: Semaphore,
     setbacks: Mutex<Setbacks>,
+    /// Whether the failures since the last success may be this node's fault.
+    is_suspect: watch::Sender<bool>,
 }
 
 impl<'a> Effects<'a> {
@@ -47,10 +52,40 @@ impl<'a> Effects<'a> {
             effect,
             slots: Semaphore::new(effect.concurrency.min(Semaphore::MAX_PERMITS)),
             setbacks: Mutex::default(),
+            is_suspect: watch::Sender::new(false),
         }
     }
 
     pub(super) async fn run(&self) {
+        futures::join!(self.run_jobs(), self.yield_lead());
+    }
+
+    /// Lets another voter lead whenever this node becomes suspect.
+    async fn yield_lead(&self) {
+        let turn = self.outbox.turn;
+        let mut changes = self.is_suspect.subscribe();
+        loop {
+            // `self` owns the sender, so the channel stays open.
+            drop(changes.wait_for(|is_suspect| *is_suspect).await);
+            let hand_over = async {
+                // A call that was still running may have succeeded.
+                if *self.is_suspect.borrow() {
+                    warn!(
+                        group = turn.group.name(),
+                        outbox = self.outbox.name,
+                        "all effects of an outbox fail on this node, which therefore avoids the lead"
+                    );
+                    turn.control.set_unfit(true);
+                    rt::sleep(HAND_OVER).await;
+                }
+            };
+            let calls = &turn.group.joined().shared.outside_calls;
+            calls.pause_for(turn.group.name(), hand_over).await;
+            drop(changes.wait_for(|is_suspect| !*is_suspect).await);
+        }
+    }
+
+    async fn run_jobs(&self) {
         let in_slots = self.effect.concurrency.saturating_mul(self.effect.batch);
         let mut jobs = FuturesUnordered::<BoxFuture<'_, Vec<Position>>>::new();
         let mut taken = BTreeSet::new();
@@ -121,6 +156,7 @@ impl<'a> Effects<'a> {
         let first = job[0].number;
         // The failed calls of this turn. Without a limit, the group stores none.
         let mut failed = 0;
+        let mut first_failure = None;
         loop {
             let left = self
                 .outbox
@@ -147,18 +183,36 @@ impl<'a> Effects<'a> {
                 return job;
             }
             failed = number.0;
+            let since = *first_failure.get_or_insert_with(rt::now);
+            let is_suspect = lock(&self.setbacks).on_failure(since);
+            if is_suspect && self.has_other_voters() {
+                self.is_suspect.send_if_changed(true);
+            }
         }
+    }
+
+    fn has_other_voters(&self) -> bool {
+        let members = self.outbox.turn.group.members();
+        members.iter().filter(|member| member.voter).count() > 1
     }
 
     /// The pause before the next call for these messages.
     fn pause(&self, messages: &[Standing], failed: u32) -> Duration {
         let retries = &self.effect.retries;
-        let now = rt::unix_millis();
+        let group = &self.outbox.turn.group;
+        let now = || {
+            let time = Groups::of_member(group).and_then(|groups| groups.time_of(group.id()));
+            time.unwrap_or_else(rt::unix_millis)
+        };
         let pauses = messages.iter().map(|&(mark, stored)| match failed {
-            0 => retries.rest_of_pause(mark.sent, stored, now),
+            0 if stored.count == 0 => Duration::ZERO,
+            0 => retries.rest_of_pause(mark.sent, stored, now()),
             count => retries.pause(mark.sent, Failures { count, ..stored }),
         });
         let pause = pauses.max().unwrap_or_default();
+        if pause.is_zero() {
+            return pause;
+        }
         // The jobs that have failed together must not all return together.
         pause + rt::jitter(pause / 8)
     }
@@ -192,8 +246,8 @@ impl<'a> Effects<'a> {
     async fn call(&self, job: &[Position], number: Try, messages: &[Standing]) -> bool {
         let turn = self.outbox.turn;
         let first = job[0].number;
-        // A drain and a shutdown wait for these guards, so neither repeats an effect.
-        let _outside = turn.group.joined().shared.outside_calls.read().await;
+        // An orderly hand-over and a shutdown wait for these guards, so neither repeats an effect.
+        let _outside = turn.group.joined().shared.outside_calls.begin().await;
         let Some(_step) = turn.control.step() else {
             return std::future::pending().await;
         };
@@ -201,7 +255,9 @@ impl<'a> Effects<'a> {
         let (what, error) = match rt::timeout(timeout, self.attempt(job, number)).await {
             Ok(Ok(done)) => {
                 if !done.is_empty() {
-                    lock(&self.setbacks).on_success(self.outbox);
+                    lock(&self.setbacks).on_success();
+                    self.is_suspect.send_if_changed(false);
+                    turn.control.set_unfit(false);
                 }
                 self.commit(first, done).await;
                 return true;
@@ -214,7 +270,6 @@ impl<'a> Effects<'a> {
         };
         let trouble = Trouble::Down(format!("the effect of message {first} {what}"));
         self.fail(first, number.0.into(), trouble, &error);
-        lock(&self.setbacks).on_failure(self.outbox);
         if self.has_limit() {
             let counts = messages
                 .iter()

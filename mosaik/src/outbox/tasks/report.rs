@@ -44,7 +44,13 @@ impl Report {
         for (at, outbox) in fields.outboxes.iter().enumerate() {
             let queue = outbox.field.of(state);
             let head = &queue.ledger().head;
-            let blocked = head.block.as_ref().map(|it| Trouble::Blocked(it.number));
+            let blocked = head.block.as_ref().map(|block| {
+                // A panic in `then` leaves the effect's output.
+                match queue.ledger().has_output(block.number) {
+                    true => Trouble::Blocked(block.number),
+                    false => Trouble::CannotGiveUp(block.number),
+                }
+            });
             let overdue = turn.attempts.is_overdue(at).then(blocking_effect);
             let trouble = blocked
                 .as_ref()
@@ -238,6 +244,10 @@ fn problem(
             format!(
                 "{show} prints the message; correct the program on all nodes and run {retry}, or run {skip}"
             ),
+        ),
+        Some(Trouble::CannotGiveUp(_)) => (
+            Code::OutboxBlocked,
+            format!("{show} prints the message; correct `otherwise` on all nodes, and run {retry}"),
         ),
         Some(Trouble::Stuck { remedy, .. }) => (
             Code::OutboxStuck,

@@ -1,4 +1,4 @@
-//! Reports the failures of an outbox's effects, and lets another member lead if this node fails at all of them.
+//! Reports the failures of an outbox's effects, and judges whether this node may be their cause.
 
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ use crate::{
 /// After this many failures without a success, and after this time, the node may be the cause.
 const TOLERATED: u32 = 3;
 const TOLERATED_FOR: Duration = Duration::from_secs(5);
+/// How long a success excuses the jobs that had failed before it.
+const EXCUSED_FOR: Duration = Duration::from_secs(60);
 /// While more jobs than this fail, the log gets one line in each `LOG_PAUSE`.
 const FEW_JOBS: usize = 8;
 const LOG_PAUSE: Duration = Duration::from_secs(1);
@@ -22,23 +24,30 @@ const LOG_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Setbacks {
     /// The trouble of each job that has failed, by its first number.
     troubles: VecMap<u64, Trouble>,
+    succeeded: Option<Instant>,
     /// The number of failed calls since the last success, and the time of the first.
     streak: Option<(u32, Instant)>,
     logged: Option<Instant>,
 }
 
 impl Setbacks {
-    pub(super) fn on_success(&mut self, outbox: &OwnOutbox<'_>) {
+    pub(super) fn on_success(&mut self) {
+        self.succeeded = Some(rt::now());
         self.streak = None;
-        outbox.turn.control.set_unfit(false);
     }
 
-    pub(super) fn on_failure(&mut self, outbox: &OwnOutbox<'_>) {
+    /// Records a failure of a job that has first failed at the time `first`. Returns whether the node may be the cause.
+    pub(super) fn on_failure(&mut self, first: Instant) -> bool {
+        // If other messages have lately passed this job, its own message is the cause.
+        if self
+            .succeeded
+            .is_some_and(|at| at > first && at.elapsed() < EXCUSED_FOR)
+        {
+            return false;
+        }
         let (count, since) = self.streak.get_or_insert((0, rt::now()));
         *count = count.saturating_add(1);
-        if *count >= TOLERATED && since.elapsed() >= TOLERATED_FOR {
-            outbox.turn.control.set_unfit(true);
-        }
+        *count >= TOLERATED && since.elapsed() >= TOLERATED_FOR
     }
 
     /// The error can hold the application's data, so only the log has it.

@@ -49,6 +49,8 @@ pub(super) enum Trouble {
     Waiting(String),
     /// The number of the message.
     Blocked(u64),
+    /// Like `Blocked`, for a panic in `otherwise`. A skip would call that method again.
+    CannotGiveUp(u64),
 }
 
 impl Trouble {
@@ -59,7 +61,7 @@ impl Trouble {
             }
             Self::Refused(_) => OutboxFlow::Refused,
             Self::Waiting(_) => OutboxFlow::Waiting,
-            Self::Blocked(_) => OutboxFlow::Blocked,
+            Self::Blocked(_) | Self::CannotGiveUp(_) => OutboxFlow::Blocked,
         }
     }
 
@@ -75,7 +77,7 @@ impl Trouble {
                 groups.join("`, `")
             ),
             Self::Waiting(why) => format!("waits: {why}"),
-            Self::Blocked(number) => {
+            Self::Blocked(number) | Self::CannotGiveUp(number) => {
                 format!("is blocked, because message {number} has caused a panic")
             }
         }

@@ -6,11 +6,10 @@
 //! 2. The member's driver makes it an observer.
 //! 3. The leader confirms the removal, because it may have promoted the writer again before step 2.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use tokio::sync::RwLockWriteGuard;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::{
     lead,
@@ -36,12 +35,8 @@ use crate::{
         proto::membership::Goal,
     },
     id::GroupId,
-    rt,
     status::suggest,
 };
-
-/// How long a retirement waits for running effects. With the attempts that follow, it ends before its operator gives up.
-const LAST_CALLS: Duration = Duration::from_secs(20);
 
 /// Executes the order of an operator that has proved the key of the member's group.
 pub(in crate::groups::admin) fn execute<'a>(
@@ -135,14 +130,15 @@ async fn evict(
 
 /// Like `retire`, but a placed group does not wait for a new host.
 pub(super) async fn give_up(peer_table: &PeerTable, name: &str, is_trial: bool) -> Answer {
+    let retired = Box::pin(keep_trying(peer_table, name, is_trial));
     let member = peer_table.local_member(&GroupId::from_name(name));
-    let shared = member
-        .filter(|_| !is_trial)
-        .map(|member| member.shared().clone());
-    let _pause = match &shared {
-        Some(shared) => pause_outside_calls(shared).await,
-        None => None,
-    };
+    match member.map(|member| member.shared().clone()) {
+        Some(shared) if !is_trial => shared.outside_calls.pause_for(name, retired).await,
+        _ => retired.await,
+    }
+}
+
+async fn keep_trying(peer_table: &PeerTable, name: &str, is_trial: bool) -> Answer {
     let mut retirement = Retirement {
         peer_table,
         group: GroupId::from_name(name),
@@ -160,18 +156,6 @@ pub(super) async fn give_up(peer_table: &PeerTable, name: &str, is_trial: bool) 
             return answer;
         }
     }
-}
-
-/// Lets the running effects finish, which the next leader would repeat. No effect begins until the guard is dropped.
-async fn pause_outside_calls(shared: &GroupInner) -> Option<RwLockWriteGuard<'_, ()>> {
-    let paused = rt::timeout(LAST_CALLS, shared.outside_calls.write()).await;
-    if paused.is_err() {
-        warn!(
-            group = shared.name(),
-            "an effect has not finished within {LAST_CALLS:?}, so the next leader may repeat it"
-        );
-    }
-    paused.ok()
 }
 
 struct Retirement<'a> {
