@@ -326,7 +326,7 @@ fn forgotten_queue_stays_away_despite_its_declaration() {
             store.check_no_queue().await;
             store.until_fault(CAUSE).await;
 
-            let mut worker = store.reader().share("mail").latest().build();
+            let mut worker = store.reader().latest().share("mail").build();
             worker.when().online().await;
             store.send(2..=2).await;
             assert_eq!(worker.recv().await.unwrap().ack().number, 2);
