@@ -55,7 +55,6 @@ pub(super) struct Link<'a> {
 /// Why a round has ended early.
 enum Stop {
     Failed(GroupError),
-    Declined(String),
     Troubled(Trouble),
 }
 
@@ -108,7 +107,6 @@ impl Link<'_> {
                     rt::sleep(POLL).await;
                     continue;
                 }
-                Err(Stop::Declined(why)) => Trouble::Declined(why),
                 Err(Stop::Failed(error @ GroupError::TooLarge { .. })) => Trouble::Stuck {
                     why: format!("its next message is too large: {error}"),
                     remedy: OVERSIZED,
@@ -284,7 +282,9 @@ impl Link<'_> {
             };
             let answer = match sent.await {
                 Ok(receipt) => Ok(receipt),
-                Err(DeliveryError::Declined(why)) => return Err(Stop::Declined(why)),
+                Err(DeliveryError::Declined(why)) => {
+                    return Err(Stop::Troubled(Trouble::Declined(why)));
+                }
                 Err(DeliveryError::Failed(GroupError::Timeout(pending)))
                     if self.client.is_online() =>
                 {
