@@ -111,7 +111,7 @@ impl Founding {
             *text = match &holder.why {
                 Closed::Refused(why) => format!("the group exists on {peer}, but {why}"),
                 Closed::Sick(why) => format!(
-                    "the group exists on {peer}, whose member does not run ({why}); mend that node, or stop it to start afresh"
+                    "the group exists on {peer}, whose member does not run ({why}); mend that node. If it stays away for a minute, this node founds an empty group"
                 ),
             };
             if holder.expires.is_some() {

@@ -68,7 +68,7 @@ async fn pay(
     Ok(())
 }
 
-pub(super) trait Payouts: Clone + Send + 'static {
+pub(crate) trait Payouts: Clone + Send + 'static {
     async fn queue(&self, message: u64);
     fn ends(&self) -> Option<Ends>;
 }

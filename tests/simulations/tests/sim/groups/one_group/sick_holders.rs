@@ -136,7 +136,7 @@ fn empty_writer_founds_once_the_sick_holder_has_gone() {
         writers.group(0).execute(5).await.unwrap();
         writers.trouble_first(Trouble::FullDisk).await;
         writers.start([1]).await;
-        let is_waiting = || writers.says(1, "stop it to start afresh");
+        let is_waiting = || writers.says(1, "mend that node");
         writers.until_within(secs(30), "a wait", is_waiting).await;
         writers.kill([0]).await;
         writers.online(90).await;
