@@ -17,4 +17,4 @@ pub(crate) mod lead;
 pub(crate) mod listing;
 mod read;
 pub(crate) mod solo;
-mod transfer;
+pub(super) mod transfer;

@@ -19,7 +19,7 @@ use crate::{
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Moves the lead to the next ready voter in the order of ids, so that repeated moves reach each voter.
-pub(super) async fn to_next_voter(shared: Arc<GroupInner>) {
+pub(crate) async fn to_next_voter(shared: Arc<GroupInner>) {
     let membership = shared.status().borrow().membership.clone();
     let voters = membership
         .iter()

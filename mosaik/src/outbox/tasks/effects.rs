@@ -14,7 +14,10 @@ use super::{
     turn::{OwnOutbox, RETRY, Trouble},
 };
 use crate::{
-    groups::{GroupError, Groups, number, turns::caught},
+    groups::{
+        GroupError, Groups, number,
+        turns::{caught, to_next_voter},
+    },
     outbox::{
         fields::{Effect, Then},
         message::{Change, Done, FAILURE, Failure, culprit, pair_outputs, then_arguments},
@@ -77,6 +80,10 @@ impl<'a> Effects<'a> {
                     );
                     turn.control.set_unfit(true);
                     rt::sleep(HAND_OVER).await;
+                    // The other voters avoid the lead too. If this node has worked since they failed, their cause has gone.
+                    if lock(&self.setbacks).has_succeeded() {
+                        to_next_voter(turn.group.joined().shared.clone()).await;
+                    }
                 }
             };
             let calls = &turn.group.joined().shared.outside_calls;

@@ -31,6 +31,10 @@ pub(super) struct Setbacks {
 }
 
 impl Setbacks {
+    pub(super) fn has_succeeded(&self) -> bool {
+        self.succeeded.is_some()
+    }
+
     pub(super) fn on_success(&mut self) {
         self.succeeded = Some(rt::now());
         self.streak = None;

@@ -248,6 +248,27 @@ fn effect_moves_to_the_only_sound_node() {
     }
 }
 
+#[test]
+#[ignore = "long"]
+fn lead_still_moves_after_a_hopeless_message() {
+    check(3, endless::PROGRAM, async |site, bank| {
+        site.handle().await.queue(HOPELESS).await;
+        // Each voter has failed by then.
+        site.pass(40).await;
+        site.operator()
+            .await
+            .skip("payouts", "due", 1)
+            .await
+            .unwrap();
+        site.handle().await.queue(1).await;
+        site.until_ends(&[(1, None)]).await;
+        let leader = site.leader().await.host.peer();
+        bank.cut_off.lock().unwrap().insert(leader);
+        site.handle().await.queue(2).await;
+        site.until_ends(&[(1, None), (2, None)]).await;
+    });
+}
+
 /// The handle of either release.
 #[derive(Clone)]
 enum Either {
