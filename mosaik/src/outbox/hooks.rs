@@ -5,7 +5,7 @@ use std::{any::Any, iter::repeat};
 use super::{
     control,
     fields::{Fields, OutboxField},
-    message::{LIST, Listing, ORDER, Order, Page, READ, RECEIPT, Read},
+    message::{DECLARES, LIST, Listing, ORDER, Order, Page, READ, RECEIPT, Read},
     state::{
         inbox::{LinkId, Receipt},
         position::Position,
@@ -105,6 +105,13 @@ impl Layer for Hooks {
         interface.query::<(LinkId, Position), bool>(REACHED);
         interface.query::<(), Listing>(LIST);
         interface.query::<(Read,), Page>(READ);
+        if fields
+            .outboxes
+            .iter()
+            .any(|outbox| outbox.otherwise.is_some())
+        {
+            interface.query::<(String,), Option<Vec<String>>>(DECLARES);
+        }
     }
 
     fn decode<'a>(&'static self, bytes: &'a [u8]) -> Option<Decoded<'a>> {
@@ -130,6 +137,12 @@ impl Layer for Hooks {
             })
         } else if asked == const { number(LIST) } {
             Ok(reply.put(&control::list(fields, state)))
+        } else if asked == const { number(DECLARES) } {
+            Unknown::all_arguments(arguments).map(|name: String| {
+                let outbox = fields.named(state, &name);
+                let otherwise = outbox.and_then(|outbox| outbox.otherwise.as_ref());
+                reply.put(&otherwise.map(|otherwise| &otherwise.setting.names))
+            })
         } else if asked == const { number(READ) } {
             Unknown::all_arguments(arguments)
                 .map(|it| reply.put(&control::read(fields, state, &it)))

@@ -18,12 +18,17 @@ use crate::{groups::GroupError, rt, wire};
 pub(super) const ORDER: &str = "outbox.order";
 /// Takes the name of an outbox and a [`Failure`]. Only a state with an `otherwise` has this command.
 pub(super) const FAILURE: &str = "outbox.failure";
+/// Takes the name of an outbox. If the member's program declares `otherwise` for it, returns the names of that setting.
+pub(super) const DECLARES: &str = "outbox.otherwise";
 /// Takes a [`LinkId`], and returns a receipt.
 pub(super) const RECEIPT: &str = "outbox.receipt";
 /// Takes nothing, and returns a [`Listing`].
 pub(super) const LIST: &str = "outbox.list";
 /// Takes a [`Read`], and returns a [`Page`].
 pub(super) const READ: &str = "outbox.read";
+
+/// The kind of the setting that brings an `otherwise`.
+pub(super) const OTHERWISE: &str = "otherwise";
 
 /// The receiver that the queries name for an outbox with lanes. That entry has the holds, and the lanes have entries of their own.
 pub(super) const TO_KEYS: &str = "(keys)";

@@ -33,7 +33,7 @@ use crate::{
             Target,
         },
         hooks::{Command, Hooks, Orders},
-        message::{FAILURE, ORDER},
+        message::{FAILURE, ORDER, OTHERWISE},
         state::{
             binding::Label,
             inbox::Inbox,
@@ -350,7 +350,7 @@ impl<M: 'static, T: Value> Added<'_, M, T> {
         let outbox = all.fields.outboxes.last_mut();
         let outbox = outbox.expect("an outbox has just been added");
         let setting = Setting {
-            kind: "otherwise".into(),
+            kind: OTHERWISE.into(),
             ..outbox.field.setting.clone()
         };
         outbox.otherwise = Some(Otherwise {

@@ -4,9 +4,9 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::view::OperatorError;
 use crate::{
-    groups::{DynamicClient, GroupError, GroupSchema, decode_all, number},
+    groups::{DynamicClient, GroupError, GroupSchema, Refusal, decode_all, number},
     operator::Reach,
-    outbox::message::{LIST, Listing, ORDER, Order},
+    outbox::message::{DECLARES, LIST, Listing, ORDER, OTHERWISE, Order},
     wire,
 };
 
@@ -47,6 +47,8 @@ pub(super) struct Connection {
     pub(super) group: String,
     client: DynamicClient,
     pub(super) fields: FieldKinds,
+    /// The names of the outboxes whose `otherwise` is in effect.
+    with_otherwise: Vec<String>,
 }
 
 impl Connection {
@@ -54,7 +56,11 @@ impl Connection {
         let connected = DynamicClient::connect(reach.groups, group, reach.options).await;
         let (client, schema) = connected.map_err(failed(group))?;
         let fields = FieldKinds::of(&schema);
+        let settings = schema.settings();
+        let methods = settings.iter().filter(|setting| setting.kind == OTHERWISE);
+        let with_otherwise = methods.flat_map(|setting| setting.names.clone()).collect();
         Ok(Self {
+            with_otherwise,
             group: group.into(),
             client: client.with_types(schema).map_err(failed(group))?,
             fields,
@@ -66,6 +72,18 @@ impl Connection {
             true => self.ask(LIST, &()).await,
             false => Ok(Listing::default()),
         }
+    }
+
+    /// Whether the program declares an `otherwise` for an outbox, and the group had not switched to it when this connection was opened.
+    pub(super) async fn awaits_otherwise(&self, outbox: &str) -> Result<bool, OperatorError> {
+        let names: Option<Vec<String>> = match self.ask(DECLARES, &outbox).await {
+            Err(OperatorError::Group {
+                error: GroupError::Unsupported(_) | GroupError::Refused(Refusal::Machine),
+                ..
+            }) => None,
+            answer => answer?,
+        };
+        Ok(names.is_some_and(|names| names.iter().all(|name| !self.with_otherwise.contains(name))))
     }
 
     pub(super) async fn ask<T: DeserializeOwned>(

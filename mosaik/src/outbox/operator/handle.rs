@@ -30,6 +30,7 @@ use crate::{
         },
     },
     rt::lock,
+    status::suggest,
 };
 
 /// The number of receivers that are asked at a time.
@@ -148,7 +149,7 @@ impl Operator {
     }
 
     /// Gives a message up for good. On a link, that must be the next message for the receiver. An effect that is running may still
-    /// succeed, but its `then` does not run.
+    /// succeed, but its `then` does not run. The outbox's `otherwise` gets the message.
     pub async fn skip(&self, group: &str, outbox: &str, number: u64) -> Result<()> {
         let (view, at) = self.find(group, outbox).await?;
         // Messages that were skipped without the receiver leave a gap.
@@ -160,6 +161,7 @@ impl Operator {
             }
             None => Err(unfit(&view, &format!("holds no message {number}"))),
             Some(it) if view.is_effect => {
+                self.check_otherwise(group, outbox).await?;
                 self.order(group, Order::Outbox(view.name, Change::Remove(vec![it])))
                     .await
             }
@@ -190,6 +192,9 @@ impl Operator {
             return Err(OperatorError::Unfit(format!(
                 "the outbox `{lane}` holds no message {last}"
             )));
+        }
+        if view.is_effect {
+            self.check_otherwise(group, lane).await?;
         }
         loop {
             let (_, page) = self.read(group, marks(lane, 0, u32::MAX)).await?;
@@ -254,6 +259,17 @@ impl Operator {
         let connection = Arc::new(Box::pin(opening).await?);
         lock(&self.connections).insert(group.into(), connection.clone());
         Ok(connection)
+    }
+
+    /// Fails if a skipped message would miss the `otherwise` that the program declares.
+    async fn check_otherwise(&self, group: &str, outbox: &str) -> Result<()> {
+        if !self.connect(group).await?.awaits_otherwise(outbox).await? {
+            return Ok(());
+        }
+        let upgrade = suggest("group upgrade {}", &[group]);
+        Err(OperatorError::Unfit(format!(
+            "the outbox `{outbox}` gets its `otherwise` only at the switch: finish the deployment, run {upgrade}, and skip again"
+        )))
     }
 
     /// Whether this is a lane, and no live node has its key.

@@ -14,7 +14,7 @@ use mosaik::{
 };
 use tokio::time::Instant;
 
-use super::site::{Hosted, Program, SIMULATION, require};
+use super::site::{Hosted, Program, SIMULATION, check_words, require};
 
 thread_local! {
     /// Whether `otherwise` panics. A world runs on one thread.
@@ -304,17 +304,15 @@ fn new_limit_takes_effect_at_the_switch() {
         site.deploy(new).await;
         let before = bank.tries(HOPELESS).len();
         site.until_tries(bank, HOPELESS, before + 3).await;
-        // The older members would apply no method, and they may still return.
-        site.operator()
-            .await
-            .skip("payouts", "due", 2)
-            .await
-            .unwrap();
+        let early = site.operator().await.skip("payouts", "due", 2).await;
+        check_words(early.unwrap_err(), "only at the switch");
         site.deploy(old).await;
         site.deploy(new).await;
         assert_eq!(site.switch().await, Ok(1));
-        site.pass(120).await;
-        site.until_ends(&[(1, None), (HOPELESS + 1, Some(GivenUp::TooManyTries))])
-            .await;
+        let operator = site.operator().await;
+        operator.skip("payouts", "due", 2).await.unwrap();
+        let skipped = (HOPELESS, Some(GivenUp::Skipped));
+        let given_up = (HOPELESS + 1, Some(GivenUp::TooManyTries));
+        site.until_ends(&[(1, None), skipped, given_up]).await;
     });
 }
