@@ -195,14 +195,14 @@ fn lease_outlasts_a_restore_and_a_removed_share() {
     for is_restore in [true, false] {
         with_store(1, PLAIN, async |store| {
             store.send(1..=1).await;
-            let export = store.export().await;
+            let backup = store.back_up().await;
             let far = store.world.host("far");
             let node = build_on(&far, far.builder("outboxes", &store.world.hosts())).await;
             let mut unaware = Item::consumer_builder(&node).share(SHARE).build();
             let stale = unaware.recv().await.unwrap();
             store.world.cut(&far, &store.hosts[0]);
             if is_restore {
-                store.import(&export, true).await;
+                store.restore(&backup).await;
             } else {
                 store.orders().forget_share(TOPIC, SHARE).await.unwrap();
             }

@@ -319,10 +319,10 @@ fn forgotten_queue_stays_away_despite_its_declaration() {
             worker.drain().await;
             store.deploy(program).await;
             store.orders().forget_share(TOPIC, "mail").await.unwrap();
-            let export = store.export().await;
+            let backup = store.back_up().await;
             store.deploy(DECLARING).await;
             store.check_no_queue().await;
-            store.import(&export, true).await;
+            store.restore(&backup).await;
             store.check_no_queue().await;
             store.until_fault(CAUSE).await;
 

@@ -14,6 +14,7 @@ use mosaik::{
         TopicMember, TopicPosition, operator::Operator,
     },
 };
+use tempfile::TempDir;
 
 use crate::outbox::site::{Hosted, Program, SIMULATION, Seat, desk, require};
 
@@ -125,6 +126,30 @@ impl<H: Clone + Send + 'static> Store<H> {
 
     pub(super) fn orders(&self) -> Operator {
         Operator::new(self.desk.groups())
+    }
+
+    /// Saves the topic with `mosaik backup`.
+    pub(super) async fn back_up(&self) -> TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        self.command(&format!("backup {}/copy", dir.path().display()))
+            .await;
+        dir
+    }
+
+    /// Replaces the topic with the result of [`Self::back_up`].
+    pub(super) async fn restore(&self, backup: &TempDir) {
+        let dir = backup.path().display();
+        self.command(&format!("restore {dir}/copy --replace --no-save"))
+            .await;
+    }
+
+    async fn command(&self, line: &str) {
+        let address = self.desk.local().ticket();
+        let line = format!("{line} --network outboxes --offline --bootstrap {address}");
+        let args = Vec::from_iter(line.split(' '));
+        mosaik::cli::simulate(&self.world.host("operator"), &args)
+            .await
+            .unwrap();
     }
 }
 
