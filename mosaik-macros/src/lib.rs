@@ -157,6 +157,8 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `upgrade_after = "…"` | `"10m"` | how long all members must run newer types before the group switches to them |
 /// | `ignore_stored_types`, or `ignore_stored_types = true` | `false` | opens stored data whose types do not fit; set it for one start only |
 /// | `per = Type` | none | makes one group for each key of this type, and the functions `keyed` and `key_of`; see `mosaik::keyed`; not for stores |
+/// | `retain_exports = "…"` | `"30d"` | how long a host keeps the export of a deleted key; only with `per` |
+/// | `retain_exports_bytes = "…"` | `"1GiB"` | the room for those exports on each host; only with `per` |
 /// | `event = Type` | none | the type that commands pass to `Ctx::emit`, and that `follow` returns; not for stores |
 /// | `previous = Type` | none | the deployed state, which runs until the switch converts it with `From`; not for stores |
 /// | `revision = 1..=2`, or `revision = 2` | `1` | the revisions of behaviour that the commands can run; see `Ctx::revision`; not for stores |

@@ -166,3 +166,33 @@ pub(crate) fn duration(literal: &LitStr) -> syn::Result<u64> {
         )),
     }
 }
+
+/// Parses a size such as `"50GiB"` into bytes.
+pub(crate) fn size(input: ParseStream<'_>) -> syn::Result<u64> {
+    const FORM: &str =
+        "write a number and a unit of `KiB`, `MiB`, `GiB` or `TiB` in quotes, like `\"50GiB\"`";
+    let literal: LitStr = input
+        .parse()
+        .map_err(|it| syn::Error::new(it.span(), FORM))?;
+    let text = literal.value();
+    let in_unit = |(unit, shift): (&str, u32)| {
+        Some(
+            text.strip_suffix(unit)?
+                .trim_end()
+                .parse::<u64>()
+                .ok()?
+                .saturating_mul(1 << shift),
+        )
+    };
+    match [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40)]
+        .into_iter()
+        .find_map(in_unit)
+    {
+        Some(bytes) if (64 << 10..=1 << 40).contains(&bytes) => Ok(bytes),
+        Some(_) => Err(syn::Error::new(
+            literal.span(),
+            "this must be between 64 KiB and 1 TiB",
+        )),
+        None => Err(syn::Error::new(literal.span(), FORM)),
+    }
+}

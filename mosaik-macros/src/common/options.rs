@@ -15,7 +15,7 @@ use crate::{
     path::Runtime,
 };
 
-pub(crate) const VALID: [&str; 32] = [
+pub(crate) const VALID: [&str; 34] = [
     "name",
     "per",
     "join",
@@ -45,10 +45,15 @@ pub(crate) const VALID: [&str; 32] = [
     "revision",
     "upgrade_after",
     "ignore_stored_types",
+    "retain_exports",
+    "retain_exports_bytes",
     "strict",
     "derive",
     "crate",
 ];
+
+/// Options that need `per`.
+const OF_KEYS: [&str; 2] = ["retain_exports", "retain_exports_bytes"];
 
 /// Options that may be given more than once.
 const REPEATED: [&str; 3] = ["ticket", "member_ticket", "withdraw_ticket"];
@@ -119,6 +124,7 @@ pub(crate) fn parse(args: TokenStream, without: &[&str]) -> (Options, Vec<syn::E
         ..Names::default()
     };
     let mut conflicts = Vec::new();
+    let mut only_with_keys = Vec::new();
     let mut errors = arguments::parse(args, names, |key, meta| {
         options.set(key, meta)?;
         conflicts.extend(conflict_with_keys(key).map(|why| {
@@ -127,11 +133,16 @@ pub(crate) fn parse(args: TokenStream, without: &[&str]) -> (Options, Vec<syn::E
                 format!("a keyed group cannot have `{key}`: {why}"),
             )
         }));
+        if OF_KEYS.contains(&key) {
+            let text = format!("only a keyed group has `{key}`: add `per`, or remove this option");
+            only_with_keys.push(syn::Error::new_spanned(&meta.path, text));
+        }
         Ok(())
     });
-    if options.per.is_some() {
-        errors.extend(conflicts);
-    }
+    errors.extend(match options.per {
+        Some(_) => conflicts,
+        None => only_with_keys,
+    });
     (options, errors)
 }
 
@@ -204,6 +215,11 @@ impl Options {
             "command_timeout" => ("command_timeout", Setting::Duration(duration(meta)?)),
             "quiesce_after" => ("quiesce_after", Setting::Duration(duration(meta)?)),
             "upgrade_after" => ("upgrade_after", Setting::Duration(duration(meta)?)),
+            "retain_exports" => ("retain_exports", Setting::Duration(duration(meta)?)),
+            "retain_exports_bytes" => (
+                "retain_exports_bytes",
+                Setting::Count(literal::size(value(meta)?)?),
+            ),
             "heartbeat" => ("heartbeat", Setting::MaybeDuration(duration(meta)?)),
             "recover_after" => ("recover_after", Setting::MaybeDuration(duration(meta)?)),
             "recover" => ("recover_after", Setting::MaybeDuration(recover(meta)?)),

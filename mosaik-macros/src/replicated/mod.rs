@@ -32,7 +32,16 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
     };
     let (mut options, mut errors) = options::parse(
         args,
-        &["derive", "previous", "revision", "event", "strict", "per"],
+        &[
+            "derive",
+            "previous",
+            "revision",
+            "event",
+            "strict",
+            "per",
+            "retain_exports",
+            "retain_exports_bytes",
+        ],
     );
     errors.extend(options.joining.check(declared.is_generic()));
     let lifetimes = declared.lifetimes(BORROWS);

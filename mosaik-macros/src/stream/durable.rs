@@ -2,7 +2,7 @@
 
 use proc_macro2::{Ident, TokenStream};
 use quote::quote;
-use syn::{LitStr, Token, meta::ParseNestedMeta};
+use syn::{Token, meta::ParseNestedMeta};
 
 use crate::{
     common::{
@@ -61,7 +61,7 @@ impl Durable {
     pub(super) fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
         let millis = || literal::duration(&literal::time(value(meta)?)?);
         match (key, LIMITS.iter().position(|it| *it == key)) {
-            ("retain_bytes", Some(at)) => self.limits[at] = Some(size(meta)?),
+            ("retain_bytes", Some(at)) => self.limits[at] = Some(literal::size(value(meta)?)?),
             (_, Some(at)) => self.limits[at] = Some(millis()?),
             ("queues", _) => self.queues = queues(meta)?,
             ("bury_unreadable_after", _) => self.bury_unreadable_after = Some(millis()?),
@@ -197,34 +197,4 @@ fn queues(meta: &ParseNestedMeta<'_>) -> syn::Result<Vec<Name>> {
     syn::bracketed!(list in input);
     let names = list.parse_terminated(|name| Name::parse(name, MAX_QUEUE_NAME), Token![,])?;
     Ok(names.into_iter().collect())
-}
-
-/// Parses a size such as `"50GiB"` into bytes.
-fn size(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
-    const FORM: &str =
-        "write a number and a unit of `KiB`, `MiB`, `GiB` or `TiB` in quotes, like `\"50GiB\"`";
-    let literal: LitStr = value(meta)?
-        .parse()
-        .map_err(|it| syn::Error::new(it.span(), FORM))?;
-    let text = literal.value();
-    let in_unit = |(unit, shift): (&str, u32)| {
-        Some(
-            text.strip_suffix(unit)?
-                .trim_end()
-                .parse::<u64>()
-                .ok()?
-                .saturating_mul(1 << shift),
-        )
-    };
-    match [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40)]
-        .into_iter()
-        .find_map(in_unit)
-    {
-        Some(bytes) if (64 << 10..=1 << 40).contains(&bytes) => Ok(bytes),
-        Some(_) => Err(syn::Error::new(
-            literal.span(),
-            "this must be between 64 KiB and 1 TiB",
-        )),
-        None => Err(syn::Error::new(literal.span(), FORM)),
-    }
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
@@ -27,7 +27,7 @@ use crate::{
     id::{GroupId, PeerId, keyed},
     operator::Reach,
     outbox::Undelivered,
-    rt::{self, Instant, lock},
+    rt::{self, Backoff, Instant, lock},
     wire,
 };
 
@@ -35,6 +35,10 @@ use crate::{
 pub(super) const SILENCE: Duration = Duration::from_secs(2);
 /// The most surveys that a node has in flight for one keyed group.
 const MAX_SURVEYS: usize = 16;
+/// The pause after a refusal, which has cost the directory a log entry.
+const AFTER_REFUSAL: Duration = Duration::from_millis(500);
+/// The pause between two reads of the directory while an operation is in flight.
+pub(super) const POLL: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 
 pub(super) struct Access {
     pub(super) reach: Reach,
@@ -65,6 +69,18 @@ pub(super) struct Answer {
     pub(super) objection: Option<String>,
     /// The messages in the key's outboxes, if they were counted. Only the key's leader counts.
     pub(super) messages: Option<Undelivered>,
+    /// Travels after the answer, where 0.1.3 does not look.
+    #[serde(skip)]
+    pub(super) remains: Remains,
+}
+
+/// The further findings of a key's leader that has counted the messages.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Remains {
+    /// Each timer method with pending timers, and their number.
+    pub(super) timers: Vec<(String, usize)>,
+    /// The encoded positions of the links of a frozen key.
+    pub(super) ends: Vec<u8>,
 }
 
 impl Access {
@@ -102,6 +118,13 @@ impl Access {
         outcome
             .map_err(KeyError::Directory)?
             .map_err(KeyError::denied)
+    }
+
+    /// Applies the changes with no other change between them. A denial does not stop the later changes.
+    pub(super) async fn change_all(&self, changes: Vec<Change>) -> Result<Vec<Outcome>, KeyError> {
+        let arguments = changes.into_iter().map(|change| (change,));
+        let outcomes = self.directory.call_many(number(CHANGE), arguments);
+        outcomes.await.map_err(KeyError::Directory)
     }
 
     pub(super) async fn step(
@@ -219,8 +242,13 @@ impl Access {
         let answer = Box::pin(asked).await.inspect_err(
             |error| tracing::debug!(?error, host = %host.short(), "a host does not answer"),
         );
-        // A later version may append fields.
-        Some(wire::decode_first(&answer.ok()?).ok()?.0)
+        let bytes = answer.ok()?;
+        let (mut answer, rest) = wire::decode_first::<Answer>(&bytes).ok()?;
+        // An earlier version sends less, and a later version may append fields.
+        if let Ok((remains, _)) = wire::decode_first(rest) {
+            answer.remains = remains;
+        }
+        Some(answer)
     }
 
     /// Tells the directory of the other directories that the hosts have named.
@@ -298,6 +326,33 @@ impl Access {
         }
         self.step(key, generation, Step::Replace(old, candidates))
             .await
+    }
+
+    /// Repeats an attempt after each transient error, for the `command_timeout`.
+    pub(super) async fn repeat<'a>(
+        &self,
+        attempt: &(dyn Fn() -> BoxFuture<'a, Result<(), KeyError>> + Sync),
+    ) -> Result<(), KeyError> {
+        let patience = self.reach.patience();
+        let mut poll = POLL;
+        loop {
+            let error = match attempt().await {
+                Err(error) if error.is_transient() => error,
+                result => return result,
+            };
+            let pause = match error {
+                KeyError::Held | KeyError::TooFewHosts { .. } => rt::jitter(AFTER_REFUSAL),
+                _ => poll.step(),
+            };
+            patience.wait_or(pause, error).await?;
+        }
+    }
+}
+
+pub(super) fn wait_if(is_pending: bool, why: &str) -> Result<(), KeyError> {
+    match is_pending {
+        true => Err(KeyError::Unconfirmed(why.into())),
+        false => Ok(()),
     }
 }
 

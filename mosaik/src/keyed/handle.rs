@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 
 use super::{
     access::Access,
+    deletion::{DeleteOptions, Deleted},
     error::KeyError,
     host::{self, Kind},
     operator::Operator,
@@ -59,6 +60,19 @@ impl<M: Application + KeyedGroup> GroupBuilder<M> {
     /// Makes this node a host of a keyed group, as the option `join` does. A host needs a data directory.
     pub fn host_keys(self) -> Keyed<M> {
         self.open_keyed(true)
+    }
+
+    /// How long a host keeps the export of a deleted key. Default 30 days.
+    pub fn retain_exports(mut self, time: Duration) -> Self {
+        self.options.retain_exports = time;
+        self
+    }
+
+    /// The bytes that a host spends on the exports of deleted keys. Default 1 GiB. See
+    /// [`Options::retain_exports_bytes`](crate::groups::Options::retain_exports_bytes).
+    pub fn retain_exports_bytes(mut self, bytes: u64) -> Self {
+        self.options.retain_exports_bytes = bytes;
+        self
     }
 
     fn open_keyed(mut self, hosts: bool) -> Keyed<M> {
@@ -126,6 +140,8 @@ impl<M: KeyedGroup> Keyed<M> {
     /// directory. Does nothing if the key has been deleted. A deletion that the directory knows only from a backup gives
     /// [`KeyError::Unknown`].
     ///
+    /// The exports [expire](crate::groups::Options::retain_exports). Pending timers never fire, and a warning in the log names them.
+    ///
     /// Stop the key's writers first, or its outboxes may never be empty. Commands wait during the last check.
     ///
     /// If the hosts have an [`operator_secret`](crate::Builder::operator_secret), this node needs it too.
@@ -134,10 +150,23 @@ impl<M: KeyedGroup> Keyed<M> {
     /// # Errors
     /// If the key has never existed, is unavailable, or has messages that it cannot deliver. See [`KeyError`].
     pub async fn delete(&self, key: M::Key) -> Result<(), KeyError> {
+        let options = DeleteOptions::default();
+        self.delete_with(key, options).await.map(drop)
+    }
+
+    /// Like [`delete`](Self::delete), by force or without an export. The result names the timers that were pending.
+    ///
+    /// # Errors
+    /// See [`KeyError`].
+    pub async fn delete_with(
+        &self,
+        key: M::Key,
+        options: DeleteOptions,
+    ) -> Result<Deleted, KeyError> {
         let key = key_text(&key).map_err(KeyError::Invalid)?;
-        self.operator().delete(&key).await?;
+        let deleted = self.operator().delete_with(&key, options).await?;
         lock(&self.0.clients).remove(&key);
-        Ok(())
+        Ok(deleted)
     }
 
     /// The operations of `mosaik keyed`.

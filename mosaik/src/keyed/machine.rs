@@ -43,7 +43,7 @@ impl Application for Directory {
         interface.guard(
             CHANGE,
             |it| Unknown::all_arguments(it).map_or(Right::Operator, right),
-            |it| action(Unknown::arguments::<Change>(it).ok()?.0),
+            first_action,
         );
         interface.query::<(String,), Found>(FIND);
         interface.query::<(), Listed>(LIST);
@@ -115,6 +115,17 @@ fn right(change: Change) -> Right {
         | Change::Forget(_)
         | Change::Adopt
         | Change::Hold { .. } => Right::Operator,
+    }
+}
+
+/// Describes the first change of a batch that is an operator's. A deletion begins with a step that only probes.
+fn first_action(mut arguments: &[u8]) -> Option<String> {
+    loop {
+        let (change, rest) = Unknown::arguments::<Change>(arguments).ok()?;
+        if let Some(action) = action(change) {
+            return Some(action);
+        }
+        (_, arguments) = Unknown::number(rest).ok()?;
     }
 }
 

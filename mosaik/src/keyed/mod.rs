@@ -32,6 +32,7 @@
 //! - Existing keys work while the directory is down.
 
 mod access;
+mod deletion;
 mod error;
 mod handle;
 mod host;
@@ -42,6 +43,7 @@ mod machine;
 mod operator;
 mod proto;
 
+pub use deletion::{DeleteOptions, Deleted};
 pub use error::KeyError;
 pub use handle::Keyed;
 pub(crate) use listing::listings;

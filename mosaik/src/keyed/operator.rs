@@ -1,34 +1,23 @@
 //! The operations on keys, without the program's types.
 
-use std::{
-    fmt,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+#[cfg(feature = "cli")]
+use std::time::Duration;
+use std::{fmt, sync::Arc};
 
 use futures::{FutureExt, future::BoxFuture};
 
 use super::{
-    access::{Access, Answer, SILENCE, has_record},
+    access::{Access, wait_if},
+    deletion::{self, DeleteOptions, Deleted},
     error::KeyError,
-    proto::{
-        directory::{Change, Entry, Generation, KeyPhase, Step},
-        duty::Stage,
-    },
+    proto::directory::{Change, Entry, Generation, KeyPhase},
 };
 use crate::{
     groups::{Groups, Options},
     id::{PeerId, keyed},
     key::check_key,
-    outbox::Undelivered,
-    rt::{self, Backoff},
     status::suggest,
 };
-
-/// The pause after a refusal, which has cost the directory a log entry.
-const AFTER_REFUSAL: Duration = Duration::from_millis(500);
-/// The pause between two reads of the directory while an operation is in flight.
-const POLL: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 
 /// Lists and changes the keys of a keyed group, as `mosaik keyed` does. Keys are given as text.
 ///
@@ -98,7 +87,20 @@ impl Operator {
     /// # Errors
     /// See [`KeyError`].
     pub async fn delete(&self, key: &str) -> Result<(), KeyError> {
-        self.remove(key, true).await
+        let options = DeleteOptions::default();
+        self.delete_with(key, options).await.map(drop)
+    }
+
+    /// See [`Keyed::delete_with`](super::Keyed::delete_with).
+    ///
+    /// # Errors
+    /// See [`KeyError`].
+    pub async fn delete_with(
+        &self,
+        key: &str,
+        options: DeleteOptions,
+    ) -> Result<Deleted, KeyError> {
+        deletion::delete(&self.0, key, options).await
     }
 
     /// Deletes a key, even if it is unavailable or its outboxes have messages.
@@ -106,7 +108,8 @@ impl Operator {
     /// # Errors
     /// [`KeyError::Unconfirmed`] while most of its hosts are away. If they are gone for good, call [`forget`](Self::forget).
     pub async fn discard(&self, key: &str) -> Result<(), KeyError> {
-        self.remove(key, false).await
+        let options = DeleteOptions::default().force();
+        self.delete_with(key, options).await.map(drop)
     }
 
     /// Frees the name of a deleted key, so that it can get a second history. Hosts of the first history that return
@@ -160,11 +163,12 @@ impl Operator {
                 from.short()
             )));
         }
-        self.repeat(&|| {
-            self.check_moved(key, (epoch, entry.generation), from, to)
-                .boxed()
-        })
-        .await
+        self.0
+            .repeat(&|| {
+                self.check_moved(key, (epoch, entry.generation), from, to)
+                    .boxed()
+            })
+            .await
     }
 
     /// Takes over the keys that hosts hold under other directories, and returns the number of those directories.
@@ -193,7 +197,8 @@ impl Operator {
         let why = format!(
             "a host still follows another directory; if two directories run, {end} ends one"
         );
-        self.repeat(&|| async { wait_if(is_pending().await, &why) }.boxed())
+        self.0
+            .repeat(&|| async { wait_if(is_pending().await, &why) }.boxed())
             .await?;
         Ok(count)
     }
@@ -256,13 +261,16 @@ impl Operator {
                 Err(error) if error.is_transient() && !matches!(error, KeyError::Directory(_)) => {}
                 known => return known,
             }
-            self.repeat(&|| self.try_found(key, needs_import).boxed())
+            self.0
+                .repeat(&|| self.try_found(key, needs_import).boxed())
                 .await?;
             // From now on, the key needs no directory.
-            self.repeat(&|| {
-                async { wait_if(!self.0.is_announced(key), "no host announces the key") }.boxed()
-            })
-            .await
+            self.0
+                .repeat(&|| {
+                    async { wait_if(!self.0.is_announced(key), "no host announces the key") }
+                        .boxed()
+                })
+                .await
         })
     }
 
@@ -291,158 +299,6 @@ impl Operator {
             }
         }
         wait_if(true, "the hosts are still founding the key")
-    }
-
-    fn remove<'a>(
-        &'a self,
-        key: &'a str,
-        keeps_messages: bool,
-    ) -> BoxFuture<'a, Result<(), KeyError>> {
-        Box::pin(async move {
-            let target = OnceLock::new();
-            self.repeat(&|| self.try_remove(key, keeps_messages, &target).boxed())
-                .await
-        })
-    }
-
-    /// `target` keeps the attempts of one call to one generation. It holds `None` if the key was gone before the call.
-    async fn try_remove(
-        &self,
-        key: &str,
-        keeps_messages: bool,
-        target: &OnceLock<Option<Generation>>,
-    ) -> Result<(), KeyError> {
-        let found = self.0.find(key).await?;
-        let Some(entry) = found.entry else {
-            let is_deleted = found.is_deleted && !found.may_return;
-            if is_deleted {
-                target.get_or_init(|| None);
-            }
-            let answers = self.0.survey(key, false).await;
-            let is_held = has_record(&answers, Stage::Founded);
-            wait_if(is_held, "a host still holds the key")?;
-            return is_deleted.then_some(()).ok_or(KeyError::Unknown);
-        };
-        let generation = Some(entry.generation);
-        if target.get().is_some_and(|it| *it != generation) {
-            return Err(KeyError::Invalid(
-                "the key has been restored or created again meanwhile, and is not deleted again"
-                    .into(),
-            ));
-        }
-        // The directory may plan an unfounded key again, and that is still the same key.
-        if entry.phase != KeyPhase::Planned {
-            target.get_or_init(|| generation);
-        }
-        let step = |step| self.0.step(key, entry.generation, step);
-        if keeps_messages && matches!(entry.phase, KeyPhase::Founded | KeyPhase::Restored) {
-            // A frozen key cannot drop the messages that it has delivered, so it must be empty before.
-            let answers = self.0.survey(key, true).await;
-            let has_outboxes = check_empty(&answers)?;
-            if has_outboxes {
-                check_present(&entry, &answers)?;
-            }
-            let id = rt::random_u64();
-            step(Step::Freeze(id)).await?;
-            let deleted = async {
-                check_empty(&self.frozen(key, id, has_outboxes).await?)?;
-                step(Step::Delete(Some(id))).await
-            };
-            if let Err(error) = deleted.await {
-                return step(Step::Thaw(id)).await.and(Err(error));
-            }
-        } else if entry.phase != KeyPhase::Deleting {
-            // A planned key may be founded, and send messages, before this step arrives.
-            step(Step::Delete(keeps_messages.then(rt::random_u64))).await?;
-            target.get_or_init(|| generation);
-        }
-        let forget = suggest("keyed forget {}", &[&self.0.name(key)]);
-        Err(KeyError::Unconfirmed(format!(
-            "most hosts have yet to erase the key; if they are gone for good, run {forget}"
-        )))
-    }
-
-    /// Returns answers with a count that the leader has made after the hosts had stored the freeze.
-    async fn frozen(&self, key: &str, id: u64, needs_all: bool) -> Result<Vec<Answer>, KeyError> {
-        // A host that is added later begins frozen.
-        let entry = self.0.find(key).await?.entry.ok_or(KeyError::Unknown)?;
-        let (began, mut pause, mut is_frozen) = (rt::now(), POLL, false);
-        loop {
-            let answers = self.0.survey(key, is_frozen).await;
-            let is_late = began.elapsed() > 2 * SILENCE;
-            if answers.iter().any(|it| it.messages.is_some()) || (is_frozen && is_late) {
-                return Ok(answers);
-            }
-            if needs_all && !is_frozen {
-                check_present(&entry, &answers)?;
-            }
-            let has_stopped =
-                |it: &Answer| match it.record.filter(|it| it.generation == entry.generation) {
-                    Some(record) => record.freeze == Some(id),
-                    None => !needs_all || !entry.hosts.contains(&it.candidate.peer),
-                };
-            if !is_frozen && answers.iter().all(has_stopped) {
-                is_frozen = true;
-                continue;
-            }
-            if is_late {
-                return Err(KeyError::Undelivered(
-                    "a host has not stopped its commands".into(),
-                ));
-            }
-            rt::sleep(pause.step()).await;
-        }
-    }
-
-    async fn repeat<'a>(
-        &self,
-        attempt: &(dyn Fn() -> BoxFuture<'a, Result<(), KeyError>> + Sync),
-    ) -> Result<(), KeyError> {
-        let patience = self.0.reach.patience();
-        let mut poll = POLL;
-        loop {
-            let error = match attempt().await {
-                Err(error) if error.is_transient() => error,
-                result => return result,
-            };
-            let pause = match error {
-                KeyError::Held | KeyError::TooFewHosts { .. } => rt::jitter(AFTER_REFUSAL),
-                _ => poll.step(),
-            };
-            patience.wait_or(pause, error).await?;
-        }
-    }
-}
-
-/// A host that misses the freeze could take the lead after the count, and accept a command that sends a message.
-fn check_present(entry: &Entry, answers: &[Answer]) -> Result<(), KeyError> {
-    let mut hosts = entry.hosts.union(&entry.leaving);
-    match hosts.find(|host| answers.iter().all(|it| it.candidate.peer != **host)) {
-        Some(host) => Err(KeyError::Undelivered(format!(
-            "its host {} does not answer, and could still add messages; bring that host back, or wait for its replacement",
-            host.short()
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Returns whether the key has outboxes.
-fn check_empty(answers: &[Answer]) -> Result<bool, KeyError> {
-    let counts = answers.iter().filter_map(|answer| answer.messages);
-    let why = match counts.max_by_key(|messages| messages.count) {
-        Some(messages) if messages.count == 0 => return Ok(messages.has_outboxes),
-        Some(Undelivered { count, .. }) => format!(
-            "{count} message(s) wait in its outboxes; if callers keep adding messages, stop those callers first"
-        ),
-        None => "it has no leader that could check its outboxes".into(),
-    };
-    Err(KeyError::Undelivered(why))
-}
-
-fn wait_if(is_pending: bool, why: &str) -> Result<(), KeyError> {
-    match is_pending {
-        true => Err(KeyError::Unconfirmed(why.into())),
-        false => Ok(()),
     }
 }
 

@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::message::{LIST, Listing};
+use super::{
+    message::{LIST, Listing},
+    state::final_ends::FinalEnds,
+};
 use crate::groups::{GroupClient, GroupError, layer::Caller, number};
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -12,15 +15,24 @@ pub(crate) struct Undelivered {
 }
 
 /// Counts the messages in all outboxes of the group behind a client. The answer is linearizable.
-pub(crate) async fn undelivered(caller: &Caller) -> Result<Undelivered, GroupError> {
+///
+/// Also returns the encoded positions of the group's links. They are final if the group takes no further command.
+pub(crate) async fn undelivered(caller: &Caller) -> Result<(Undelivered, Vec<u8>), GroupError> {
     let client = GroupClient::<()>::new(caller.clone());
-    match client.ask::<_, Listing>(number(LIST), &()).await {
-        Ok(listing) => Ok(Undelivered {
-            count: listing.outboxes.iter().map(|it| it.backlog).sum(),
-            has_outboxes: !listing.outboxes.is_empty(),
-        }),
+    let listing = match client.ask::<_, Listing>(number(LIST), &()).await {
+        Ok(listing) => listing,
         // A state without any of the fields lacks the query.
-        Err(GroupError::Unsupported(it)) if it.schema.is_none() => Ok(Undelivered::default()),
-        Err(error) => Err(error),
-    }
+        Err(GroupError::Unsupported(it)) if it.schema.is_none() => return Ok(Default::default()),
+        Err(error) => return Err(error),
+    };
+    let messages = Undelivered {
+        count: listing.outboxes.iter().map(|outbox| outbox.backlog).sum(),
+        has_outboxes: !listing.outboxes.is_empty(),
+    };
+    let links = listing.outboxes.into_iter().filter(|outbox| outbox.is_link);
+    let heads = links.map(|outbox| outbox.head);
+    let ends = caller
+        .charter()
+        .map(|charter| FinalEnds::new(*charter.as_bytes(), heads, listing.inbox).encode());
+    Ok((messages, ends.unwrap_or_default()))
 }

@@ -11,7 +11,7 @@ use crate::{
     cli::{
         args::parse_duration,
         names, node,
-        output::{print, printable},
+        output::{note, print, printable},
         peers::settled,
         secrets::GroupKey,
         signal::{End, Interrupt},
@@ -21,7 +21,7 @@ use crate::{
         PeerId,
         keyed::{group_name, split},
     },
-    keyed::{KeyError, KeyInfo, KeyPhase},
+    keyed::{DeleteOptions, KeyError, KeyInfo, KeyPhase, Operator},
     network::Network,
     status::suggest,
 };
@@ -57,6 +57,9 @@ pub(in crate::cli) enum Command {
         /// Delete also an unavailable key, and discard the messages in its outboxes
         #[arg(long)]
         force: bool,
+        /// Save no export, so that only backups keep the key's state
+        #[arg(long)]
+        no_export: bool,
     },
     /// Free the name of a deleted key, or let hosts erase a second history of a key
     #[command(after_help = EXAMPLES)]
@@ -153,8 +156,9 @@ impl Command {
                 }]);
             }
             Self::Create(_) => (operator.create(key).await, "exists"),
-            Self::Delete { force: false, .. } => (operator.delete(key).await, "deleted"),
-            Self::Delete { force: true, .. } => (operator.discard(key).await, "deleted"),
+            Self::Delete {
+                force, no_export, ..
+            } => (delete(operator, key, *force, *no_export).await, "deleted"),
             Self::Forget(_) => (operator.forget(key).await, "forgotten"),
             Self::Move { from, to, .. } => {
                 let from = watcher::resolve_member(network, &group, from).await?;
@@ -187,6 +191,27 @@ impl Command {
             | Self::Move { one, .. } => (&one.group.0, &one.group.1, &one.common),
         }
     }
+}
+
+async fn delete(
+    operator: &Operator,
+    key: &str,
+    force: bool,
+    no_export: bool,
+) -> Result<(), KeyError> {
+    let mut options = DeleteOptions::default();
+    if force {
+        options = options.force();
+    }
+    if no_export {
+        options = options.without_export();
+    }
+    for (method, count) in operator.delete_with(key, options).await?.timers {
+        note(printable(&format!(
+            "warning: {count} pending timer(s) of `{method}` will not fire"
+        )));
+    }
+    Ok(())
 }
 
 fn line(network: &Network, family: &str, info: &KeyInfo, json: bool) -> String {

@@ -1,12 +1,13 @@
 //! The operations on a node that higher layers need beside the public ones.
 
-use std::{any::Any, sync::Arc};
+use std::{any::Any, io, sync::Arc};
 
 use super::handle::Groups;
 use crate::{
     groups::{
         client::group_inner::GroupInner,
         machine::Item,
+        member::driver::{ExpiringState, expiring_states},
         supervisor::{
             erasure::Eraser,
             node::{Placement, Side},
@@ -14,7 +15,7 @@ use crate::{
         },
     },
     id::GroupId,
-    rt::lock,
+    rt::{self, lock},
 };
 
 impl Groups {
@@ -81,6 +82,25 @@ impl Groups {
     /// Erases the log and the files of a group whose member has ended.
     pub(crate) async fn erase(&self, name: &str) -> Result<(), String> {
         stored::erase(&self.inner, GroupId::from_name(name)).await
+    }
+
+    /// The exports that the deletions of a placer have left on this node.
+    pub(crate) async fn expiring_exports(&self, placer: GroupId) -> io::Result<Vec<ExpiringState>> {
+        match self.inner.config.dir.clone() {
+            Some(dir) => rt::blocking(move || expiring_states(&dir, placer)).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// The number of pending timers of each method that has any, in this node's replica.
+    pub(crate) async fn count_timers(&self, group: GroupId) -> Option<Vec<(String, usize)>> {
+        let member = self.peer_table().local_member(&group)?;
+        let replica = member.serving().borrow().clone()?;
+        let timers = rt::compute(move || replica.copy_timers()).await?;
+        let selection = member.shared().program().schemas().get();
+        let methods = selection.timers.written.iter();
+        let counts = methods.map(|method| (method.name.clone(), timers.of(&method.name).count()));
+        Some(counts.filter(|(_, count)| *count > 0).collect())
     }
 
     /// `None` if the node has no data directory.

@@ -27,7 +27,7 @@ use crate::{
 ///
 /// The founders must declare the same options. Afterwards, a deployment may edit them one node at a time. These options are
 /// local to each member: `command_timeout`, `fail_fast`, `quiesce_after`, `preference`,
-/// `upgrade_after` and `ignore_stored_types`.
+/// `upgrade_after`, `ignore_stored_types`, `retain_exports` and `retain_exports_bytes`.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Options {
@@ -132,6 +132,12 @@ pub struct Options {
     /// for one start if you know that the bytes mean the same. Also set it if mosaik 0.1.0 was the last
     /// to write the data, with this program's types. After a switch, the option has no effect.
     pub ignore_stored_types: bool,
+    /// How long a host of a [keyed group](crate::keyed) keeps the export of a deleted key. Default 30 days.
+    pub retain_exports: Duration,
+    /// The bytes that a host of a keyed group spends on the exports of its deleted keys. Default 1 GiB.
+    ///
+    /// Beyond this budget, the host removes the oldest exports. The newest export stays, whatever its size.
+    pub retain_exports_bytes: u64,
     /// Whether a setter has set `evict_after`, perhaps to its default.
     pub(crate) declares_evict_after: Uncompared,
     /// Set on a member with a seat. Members of two generations refuse each other.
@@ -175,6 +181,8 @@ impl fmt::Debug for Options {
             .field("preference", &self.preference)
             .field("upgrade_after", &self.upgrade_after)
             .field("ignore_stored_types", &self.ignore_stored_types)
+            .field("retain_exports", &self.retain_exports)
+            .field("retain_exports_bytes", &self.retain_exports_bytes)
             .finish_non_exhaustive()
     }
 }
@@ -215,6 +223,8 @@ impl Default for Options {
             preference: Preference::Neutral,
             upgrade_after: Duration::from_secs(600),
             ignore_stored_types: false,
+            retain_exports: Duration::from_secs(30 * 24 * 3600),
+            retain_exports_bytes: 1 << 30,
             declares_evict_after: Uncompared(false),
             generation: None,
             is_placed: Uncompared(false),

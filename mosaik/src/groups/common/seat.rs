@@ -37,6 +37,8 @@ pub(crate) enum Exit {
     Stop,
     /// The stopped member saves its whole log as an export.
     Save,
-    /// The member's answer to `Save`.
+    /// Like `Save`, but the host may remove the export later.
+    SaveExpiring,
+    /// The member's answer to `Save` and `SaveExpiring`.
     Saved,
 }

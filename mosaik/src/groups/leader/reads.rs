@@ -11,6 +11,7 @@ use std::{
 };
 
 use tokio::sync::{Notify, oneshot};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     groups::message::result::{ReadIndexResult, SubmitError},
@@ -24,6 +25,8 @@ const MAX_WAITING: usize = 65_536;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
     inner: Arc<Inner>,
+    /// Ends the task with the last clone, because a node outlives many of its members.
+    _task: Option<Arc<DropGuard>>,
 }
 
 #[derive(Debug, Default)]
@@ -39,10 +42,12 @@ impl Reads {
         tasks: &Tasks,
     ) -> Self {
         let inner = Arc::new(Inner::default());
+        let stop = CancellationToken::new();
         let reads = Self {
             inner: inner.clone(),
+            _task: Some(Arc::new(stop.clone().drop_guard())),
         };
-        tasks.spawn(async move {
+        let rounds = async move {
             loop {
                 inner.asked.notified().await;
                 let waiting = std::mem::take(&mut *lock(&inner.waiting));
@@ -55,6 +60,9 @@ impl Reads {
                     drop(query.send(found.clone()));
                 }
             }
+        };
+        tasks.spawn(async move {
+            stop.run_until_cancelled(rounds).await;
         });
         reads
     }

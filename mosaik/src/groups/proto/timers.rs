@@ -95,7 +95,6 @@ impl Timers {
     }
 
     /// The timers of one method with their due times, in the order of firing.
-    #[cfg(feature = "cli")]
     pub(crate) fn of(&self, method: &str) -> impl Iterator<Item = &(u64, AnyKey)> {
         self.0.get(method).into_iter().flat_map(|it| &it.order)
     }

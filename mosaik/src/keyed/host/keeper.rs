@@ -19,6 +19,7 @@ use crate::{
     keyed::proto::{
         directory::{Directory, Step},
         duty::{Duty, Record, Stage, duty},
+        notes::Export,
     },
     rt::{self, Backoff, Instant, lock},
 };
@@ -105,6 +106,17 @@ impl Keeper {
         )
     }
 
+    /// How the member stops if the duty is its erasure.
+    fn exit(&self, directory: &Directory) -> Exit {
+        let record = self.held.record;
+        match record.map(|record| directory.export_of(&self.key, record)) {
+            Some(Export::Lasting) | None => Exit::Save,
+            Some(Export::Expiring) => Exit::SaveExpiring,
+            // The caller of the deletion has asked for that.
+            Some(Export::None) => Exit::Stop,
+        }
+    }
+
     /// The duty according to this node's replica of the directory, which may be stale.
     fn local_duty(&self) -> Duty {
         let directory = &self.host.directory;
@@ -147,9 +159,9 @@ impl Keeper {
             _ => {}
         }
         let host = self.host.clone();
-        let duty = host
+        let (duty, exit) = host
             .directory
-            .read(|it| self.duty(it))
+            .read(|directory| (self.duty(directory), self.exit(directory)))
             .await
             .context("the directory cannot be read")?;
         match (duty, self.held.record) {
@@ -190,7 +202,7 @@ impl Keeper {
             (Duty::Rest, Some(record)) if self.is_abandoned() => {
                 self.erase(record, Exit::Save).await?
             }
-            (Duty::Erase, Some(record)) => self.erase(record, Exit::Save).await?,
+            (Duty::Erase, Some(record)) => self.erase(record, exit).await?,
             _ => {}
         }
         Ok(Progress::Waits)
@@ -302,6 +314,9 @@ impl Keeper {
 
     async fn erase(&mut self, record: Record, exit: Exit) -> anyhow::Result<()> {
         self.stop(record, exit).await?;
+        if exit == Exit::SaveExpiring {
+            self.host.exported.notify_one();
+        }
         let name = self.host.access.name(&self.key);
         let erased = self.host.access.reach.groups.erase(&name).await;
         erased.map_err(|why| anyhow!("its log cannot be erased: {why}"))?;

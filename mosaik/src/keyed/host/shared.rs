@@ -9,6 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use tokio::sync::Notify;
 
 use super::records::Records;
 use crate::{
@@ -25,7 +26,7 @@ use crate::{
     },
     insight::KeyHost,
     keyed::{
-        access::{Access, Answer, Question, SILENCE},
+        access::{Access, Answer, Question, Remains, SILENCE},
         proto::{
             directory::{Directory, KeyPhase},
             duty::{Record, Stage},
@@ -66,6 +67,8 @@ pub(super) struct Host {
     pub(super) keys: Mutex<VecMap<String, Held>>,
     /// Notified after each change of the directory. `false` until the stored keys are opened.
     pub(super) changes: watch::Sender<bool>,
+    /// Notified after each export that may expire.
+    pub(super) exported: Notify,
     /// The problems that belong to no task of a key.
     pub(super) problems: Mutex<Vec<Problem>>,
 }
@@ -203,14 +206,23 @@ impl Host {
     }
 
     /// Without a count, the key is not deleted. The count of a frozen key is final.
-    async fn count_messages(&self, member: &Group<()>, record: Record) -> Option<Undelivered> {
+    async fn count_messages(
+        &self,
+        member: &Group<()>,
+        record: Record,
+    ) -> Option<(Undelivered, Remains)> {
         let Reach { groups, options } = &self.access.reach;
         if record.freeze.is_some() {
             groups.flush_frozen(member.id()).await?;
         }
         let client = (self.kind.connect)(groups, member.name().into(), options.clone());
         client.shared.is_internal.store(true, Ordering::Release);
-        outbox::undelivered(&client).await.ok()
+        let (messages, ends) = outbox::undelivered(&client).await.ok()?;
+        let remains = Remains {
+            timers: groups.count_timers(member.id()).await.unwrap_or_default(),
+            ends: record.freeze.map(|_| ends).unwrap_or_default(),
+        };
+        Some((messages, remains))
     }
 
     async fn describe(&self, question: Question) -> Answer {
@@ -250,7 +262,7 @@ impl Host {
             || member
                 .as_ref()
                 .is_some_and(|it| is_evicted(it) || it.joined().shared.routes().borrow().is_err());
-        let messages = match member
+        let counted = match member
             .filter(|it| question.counts_messages && it.is_leader())
             .zip(record)
         {
@@ -260,6 +272,7 @@ impl Host {
                 .flatten(),
             None => None,
         };
+        let (messages, remains) = counted.unzip();
         Answer {
             candidate: Candidate {
                 peer: self.access.me(),
@@ -277,6 +290,7 @@ impl Host {
             others: others.into_iter().collect(),
             objection: objection.unwrap_or_default(),
             messages,
+            remains: remains.unwrap_or_default(),
         }
     }
 }
@@ -285,7 +299,10 @@ impl Responder for Host {
     fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>> {
         Box::pin(async move {
             match wire::decode_first(&request) {
-                Ok((question, _)) => wire::encode(&self.describe(question).await),
+                Ok((question, _)) => {
+                    let answer = self.describe(question).await;
+                    wire::encode(&(&answer, &answer.remains))
+                }
                 // The caller takes this host for silent.
                 Err(_) => Ok(Vec::new()),
             }

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use tracing::{debug, warn};
 
 use super::{
+    cleaner,
     keeper::Keeper,
     records::Records,
     shared::{Host, Kind},
@@ -71,6 +72,7 @@ pub(crate) fn start(access: Arc<Access>, kind: Kind, schemas: Result<Arc<Selecto
             is_new: Default::default(),
             keys: Mutex::default(),
             changes: watch::Sender::new(false),
+            exported: Default::default(),
             problems: Mutex::default(),
         }
     });
@@ -79,7 +81,12 @@ pub(crate) fn start(access: Arc<Access>, kind: Kind, schemas: Result<Arc<Selecto
         groups.singleton::<Arc<dyn KeyHost>>(|_| false, || host.clone());
         shared.tasks().spawn(async move {
             let damaged = open_stored(&host).await;
-            futures::join!(follow(&host), oversee(&host, damaged), thaw(&host));
+            futures::join!(
+                follow(&host),
+                oversee(&host, damaged),
+                thaw(&host),
+                cleaner::run(&host)
+            );
         });
     }
 }

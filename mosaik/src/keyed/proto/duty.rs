@@ -96,7 +96,14 @@ pub(crate) fn duty(directory: &Directory, me: PeerId, key: &str, record: Option<
         (None, Stage::Planned) => Duty::Rest,
         (None, Stage::Founded) if is_excluded => enter(Stage::SetAside),
         // Such a history never claims the key, because a restored directory may have forgotten the history that won.
-        (_, Stage::SetAside) if directory.rivals.contains_key(&generation) => Duty::Rest,
+        (_, Stage::SetAside)
+            if directory
+                .rivals
+                .get(&generation)
+                .is_some_and(|of| of == key) =>
+        {
+            Duty::Rest
+        }
         (_, Stage::SetAside) => Duty::Commit(Change::Rival(key.into(), generation)),
         _ => claim(),
     }

@@ -11,6 +11,8 @@
 
 pub(super) mod directory;
 pub(super) mod duty;
+pub(super) mod notes;
 pub(super) mod placement;
+pub(super) mod retention;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 //! The fields that a group's state can have. Their serde names and encodings are part of the disk format.
 
 pub(super) mod binding;
+pub(super) mod final_ends;
 pub(super) mod inbox;
 pub(super) mod lanes;
 pub(super) mod ledger;

@@ -248,15 +248,14 @@ pub(super) async fn note_left(host: &Host, keeps_vote: bool) {
 
 /// Saves the state of a key as an export, if its host asks for that. The replica must have stopped.
 pub(super) async fn save_for_host(host: &mut Host) {
-    if host
-        .shared()
-        .seat()
-        .is_none_or(|it| it.exit != Some(Exit::Save))
-    {
-        return;
-    }
+    let shared = host.shared();
+    let remover = match shared.seat().and_then(|seat| seat.exit) {
+        Some(Exit::Save) => None,
+        Some(Exit::SaveExpiring) => shared.placer().map(|placer| placer.group),
+        Some(Exit::Stop | Exit::Saved) | None => return,
+    };
     let saved = match host.log_charter() {
-        Some(charter_id) => Box::pin(super::memory::export(host, charter_id)).await,
+        Some(charter_id) => Box::pin(super::memory::export(host, charter_id, remover)).await,
         None => Ok(true),
     };
     match saved {

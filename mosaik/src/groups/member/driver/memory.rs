@@ -40,7 +40,7 @@ use crate::{
         raft::{MachineStatus, RaftMachine},
         storage::OpenError,
     },
-    id::MemberId,
+    id::{GroupId, MemberId},
     rt::{self, Instant},
     status::suggest,
 };
@@ -183,7 +183,7 @@ impl Memory {
             let next = self.successor(host, ours);
             // The log ties this writer to its types, so members with another base cannot announce their charter.
             if next.is_some() || (self.pinned_until <= rt::now() && has_readable_stranger) {
-                if next != Some(ours) && !Box::pin(export(host, ours)).await? {
+                if next != Some(ours) && !Box::pin(export(host, ours, None)).await? {
                     // The damage may spare most of the data, which no other node need have.
                     host.parts().keep_log().await?;
                 }
@@ -374,8 +374,12 @@ async fn final_state(host: &mut Host, charter_id: CharterId) -> Result<MachineSt
 }
 
 /// Saves the state of a dormant log as an export file. If the disk fails, the log must stay.
-/// Returns `false` if the state is damaged.
-pub(super) async fn export(host: &mut Host, charter_id: CharterId) -> Result<bool, DriverExit> {
+/// Returns `false` if the state is damaged. `remover` is the placer whose host may remove the file later.
+pub(super) async fn export(
+    host: &mut Host,
+    charter_id: CharterId,
+    remover: Option<GroupId>,
+) -> Result<bool, DriverExit> {
     if !file::holds_values(host.log()).await? {
         return Ok(true);
     }
@@ -394,7 +398,10 @@ pub(super) async fn export(host: &mut Host, charter_id: CharterId) -> Result<boo
     }
     match image {
         Ok(Some(image)) => {
-            let saved = host.parts().save_state(charter_id, image).await;
+            let saved = host
+                .parts()
+                .save_state_for(charter_id, image, remover)
+                .await;
             let path = saved.map_err(|error| {
                 DriverExit::storage(format!(
                     "the state of charter {charter_id} cannot be saved: {error}"

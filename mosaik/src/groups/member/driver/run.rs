@@ -650,7 +650,7 @@ impl Driver {
             if let Some(charter_id) = self.host.log_charter().filter(|_| {
                 (is_spare && self.host.remembers()) || self.host.shared().seat().is_some()
             }) {
-                let is_saved = Box::pin(memory::export(&mut self.host, charter_id)).await?;
+                let is_saved = Box::pin(memory::export(&mut self.host, charter_id, None)).await?;
                 if !is_saved && self.host.shared().seat().is_some() {
                     // An operator that has disconnected finds the cause in the status.
                     let _ = operator.send(Err(CharterError::Unsaved));

@@ -1,7 +1,7 @@
 //! Saves a member's state as an export file, before the member replaces that state.
 //!
 //! The state may be the last copy of some commands. The files are in `exports`, beside the log, and
-//! only an operator removes them.
+//! only an operator removes them. The exception is a file whose name has the mark of a placer's deletion.
 
 use std::{
     io,
@@ -19,6 +19,7 @@ use crate::{
         },
         storage::kept,
     },
+    id::GroupId,
     rt::{
         self,
         fs::{self, Dir, File},
@@ -58,6 +59,16 @@ impl DriverParts {
         charter_id: CharterId,
         image: Image,
     ) -> impl Future<Output = io::Result<Option<PathBuf>>> + Send + use<> {
+        self.save_state_for(charter_id, image, None)
+    }
+
+    /// Like `save_state`. With a `remover`, the file is among the [`expiring_states`] of that placer.
+    pub(super) fn save_state_for(
+        &self,
+        charter_id: CharterId,
+        image: Image,
+        remover: Option<GroupId>,
+    ) -> impl Future<Output = io::Result<Option<PathBuf>>> + Send + use<> {
         // The directory of the snapshots is beside the log.
         let dir = self.dir.as_ref().map(|dir| dir.with_file_name(EXPORTS));
         let mut header = ExportHeader {
@@ -77,7 +88,7 @@ impl DriverParts {
             let parts = image.read().await?;
             let folder = rt::retry_blocking(create).await?;
             header.length = parts.len();
-            let path = dir.join(file_name(&header));
+            let path = dir.join(file_name(&header, remover));
             let partial = path.with_added_extension("new");
             let written = write(&partial, &header, parts).await;
             rt::blocking(move || {
@@ -94,9 +105,48 @@ impl DriverParts {
 }
 
 /// The random part keeps a file from replacing an earlier file of the same version.
-fn file_name(header: &ExportHeader) -> String {
+fn file_name(header: &ExportHeader, remover: Option<GroupId>) -> String {
     let name = safe_name(&header.group);
-    format!("{name}.{}.{:016x}.export", header.version, rt::random_u64())
+    let stem = format!("{name}.{}.{:016x}", header.version, rt::random_u64());
+    match remover {
+        Some(placer) => format!("{stem}{}{}.export", mark(placer), rt::unix_millis()),
+        None => format!("{stem}.export"),
+    }
+}
+
+/// Precedes the time in the name of a file that may expire. No safe name has a dot, so no other file has this mark.
+fn mark(placer: GroupId) -> String {
+    format!(".deleted-{}-", placer.short())
+}
+
+/// An export that a placer's host may remove.
+#[derive(Debug)]
+pub(crate) struct ExpiringState {
+    pub(crate) path: PathBuf,
+    /// In milliseconds since 1970.
+    pub(crate) written: u64,
+    pub(crate) bytes: u64,
+}
+
+/// The files below the log directory `dir` that the deletions of a placer have left.
+pub(crate) fn expiring_states(dir: &Path, placer: GroupId) -> io::Result<Vec<ExpiringState>> {
+    let mark = mark(placer);
+    let written = |path: &Path| {
+        let stem = path.file_name()?.to_str()?.strip_suffix(".export")?;
+        stem.rsplit_once(&mark)?.1.parse::<u64>().ok()
+    };
+    let mut states = Vec::new();
+    for path in fs::list_prefixed(&dir.join(EXPORTS), "")? {
+        if let Some(written) = written(&path) {
+            let bytes = File::open_read_only(&path)?.len()?;
+            states.push(ExpiringState {
+                path,
+                written,
+                bytes,
+            });
+        }
+    }
+    Ok(states)
 }
 
 fn safe_name(group: &str) -> String {

@@ -7,5 +7,6 @@ mod edits;
 mod engines;
 mod founding;
 mod hosts;
+mod leftovers;
 mod life;
 mod shortage;

@@ -1,0 +1,123 @@
+//! The facts that a directory keeps beside its keys.
+//!
+//! With a further field, the directory would refuse the hosts and the backups of 0.1.3. So each note is an entry of
+//! [`Directory::rivals`], with a text that no key can have. Members of 0.1.3 store these entries alike, and ignore them.
+//!
+//! The note of a deletion is stored under the deleted generation. It counts only once that generation has a tombstone.
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    directory::{Change, Directory, Generation},
+    duty::{Record, Stage},
+};
+use crate::{compact::Order as _, wire};
+
+/// Begins each note, and follows its key. No key has a control character.
+const MARK: char = '\0';
+/// The most bytes of positions that one deletion records: 1 MiB.
+const MAX_ENDS: usize = 1 << 20;
+/// Beyond this size of all notes, the oldest deletions lose their positions: 16 MiB.
+const MAX_NOTES: usize = 16 << 20;
+
+/// The record of one deletion. A later version may append fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Deletion {
+    /// In milliseconds since 1970.
+    pub(crate) time: u64,
+    /// Whether the key was deleted without a look at its state.
+    pub(crate) is_forced: bool,
+    pub(crate) has_export: bool,
+    /// The final positions of the key's links, in the encoding of the outboxes. Empty if they are unknown.
+    pub(crate) ends: Vec<u8>,
+}
+
+/// The export that a host saves before it erases a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Export {
+    /// Only an operator removes the file.
+    Lasting,
+    Expiring,
+    None,
+}
+
+impl Deletion {
+    /// The change that stores this note. The step that deletes a generation removes its earlier notes.
+    pub(crate) fn noted(mut self, key: &str, generation: Generation) -> Change {
+        if self.ends.len() > MAX_ENDS {
+            self.ends.clear();
+        }
+        let bytes = wire::encode(&self).expect("postcard can encode numbers and bytes");
+        let mut text = format!("{MARK}{key}{MARK}");
+        text.extend(bytes.into_iter().map(char::from));
+        Change::Rival(text, generation)
+    }
+
+    fn decode(text: &str) -> Option<Self> {
+        let bytes = text.chars().map(|letter| u8::try_from(letter).ok());
+        let bytes: Vec<u8> = bytes.collect::<Option<_>>()?;
+        Some(wire::decode_first(&bytes).ok()?.0)
+    }
+}
+
+impl Directory {
+    /// The export of a key whose duty is its erasure.
+    pub(crate) fn export_of(&self, key: &str, record: Record) -> Export {
+        let note = self.deletion_note(record.generation);
+        match note.and_then(|(_, text)| Deletion::decode(text)) {
+            // A second history may have acknowledged commands that nobody meant to delete.
+            _ if record.stage == Stage::SetAside => Export::Lasting,
+            None => Export::Lasting,
+            Some(deletion) if !deletion.has_export => Export::None,
+            // The key may have been given up as lost, and restored from a backup that lacks this host's latest commands.
+            Some(deletion) if deletion.is_forced && !self.deleted.contains_key(key) => {
+                Export::Lasting
+            }
+            Some(_) => Export::Expiring,
+        }
+    }
+
+    /// If the notes are too large, returns the changes that drop the oldest positions.
+    pub(crate) fn trimming(&self) -> Vec<Change> {
+        self.trimming_to(MAX_NOTES)
+    }
+
+    fn trimming_to(&self, limit: usize) -> Vec<Change> {
+        let mut size: usize = self.rivals.values().map(String::len).sum();
+        if size <= limit {
+            return Vec::new();
+        }
+        let notes = self.deletion_notes();
+        let mut deletions: Vec<_> = notes
+            .filter_map(|(generation, key, text)| Some((generation, key, Deletion::decode(text)?)))
+            .filter(|(.., deletion)| !deletion.ends.is_empty())
+            .collect();
+        deletions.order_by_key(|(.., deletion)| deletion.time);
+        let mut changes = Vec::new();
+        for (generation, key, mut deletion) in deletions {
+            if size <= limit {
+                break;
+            }
+            size = size.saturating_sub(std::mem::take(&mut deletion.ends).len());
+            changes.push(deletion.noted(key, generation));
+        }
+        changes
+    }
+
+    /// The generation, the key and the encoded note of each deletion.
+    fn deletion_notes(&self) -> impl Iterator<Item = (Generation, &str, &str)> {
+        self.rivals.keys().filter_map(|generation| {
+            let (key, text) = self.deletion_note(*generation)?;
+            Some((*generation, key, text))
+        })
+    }
+
+    fn deletion_note(&self, generation: Generation) -> Option<(&str, &str)> {
+        let note = self.rivals.get(&generation)?.strip_prefix(MARK)?;
+        note.split_once(MARK)
+            .filter(|_| self.tombstones.contains(&generation))
+    }
+}
+
+#[cfg(test)]
+mod tests;
