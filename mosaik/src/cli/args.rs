@@ -232,7 +232,7 @@ pub(super) enum Command {
     /// Inspect durable topics, and manage their limits, consumers, dead letters and files
     #[command(subcommand, after_help = topic::EXAMPLES)]
     Topic(topic::Command),
-    /// List, create, delete and move the keys of a keyed group
+    /// List, create, delete, move and balance the keys of a keyed group
     #[command(subcommand, after_help = keyed::EXAMPLES)]
     Keyed(keyed::Command),
     /// Print the script that completes this command in a shell

@@ -40,6 +40,9 @@ const AFTER_REFUSAL: Duration = Duration::from_millis(500);
 /// The pause between two reads of the directory while an operation is in flight.
 pub(super) const POLL: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 
+/// Asks a host whether the balancing is on. These bytes are no [`Question`], so 0.1.3 gives an empty answer.
+pub(super) const IS_BALANCING: [u8; 2] = [0, 3];
+
 pub(super) struct Access {
     pub(super) reach: Reach,
     pub(super) family: String,
@@ -200,10 +203,7 @@ impl Access {
     pub(super) async fn survey(&self, key: &str, counts_messages: bool) -> Vec<Answer> {
         let queued = rt::now();
         let _turn = self.surveys.acquire().await;
-        let peers = self.reach.groups.peer_table();
-        let id = self.directory.id();
-        let mut hosts: Vec<_> = peers.catalog().participants(id).collect();
-        hosts.extend(peers.local_member(&id).map(|_| self.me()));
+        let mut hosts = self.hosts();
         lock(&self.silent).retain(|host, _| hosts.contains(host));
         hosts.retain(|host| lock(&self.silent).get(host).is_none_or(|at| *at <= queued));
         let question = Question {
@@ -233,8 +233,28 @@ impl Access {
         answers
     }
 
-    async fn ask(&self, host: PeerId, question: &Question) -> Option<Answer> {
-        let question = Bytes::from(wire::encode(question).ok()?);
+    fn hosts(&self) -> Vec<PeerId> {
+        let peers = self.reach.groups.peer_table();
+        let id = self.directory.id();
+        let mut hosts: Vec<_> = peers.catalog().participants(id).collect();
+        hosts.extend(peers.local_member(&id).map(|_| self.me()));
+        hosts
+    }
+
+    /// Has a host read linearizably whether the balancing is on. Returns `None` if no host can.
+    pub(super) async fn is_balancing(&self) -> Option<bool> {
+        for host in self.hosts() {
+            let asked = self.request(host, Bytes::from_static(&IS_BALANCING));
+            if let Ok(Some(answer)) = rt::timeout(SILENCE, asked).await
+                && let Ok(is_on) = wire::decode(&answer)
+            {
+                return Some(is_on);
+            }
+        }
+        None
+    }
+
+    async fn request(&self, host: PeerId, question: Bytes) -> Option<Bytes> {
         let asked = async {
             let mut line = self.reach.line(self.directory.id(), host).await?;
             line.ask(question).await
@@ -242,7 +262,12 @@ impl Access {
         let answer = Box::pin(asked).await.inspect_err(
             |error| tracing::debug!(?error, host = %host.short(), "a host does not answer"),
         );
-        let bytes = answer.ok()?;
+        answer.ok()
+    }
+
+    async fn ask(&self, host: PeerId, question: &Question) -> Option<Answer> {
+        let question = Bytes::from(wire::encode(question).ok()?);
+        let bytes = self.request(host, question).await?;
         let (mut answer, rest) = wire::decode_first::<Answer>(&bytes).ok()?;
         // An earlier version sends less, and a later version may append fields.
         if let Ok((remains, _)) = wire::decode_first(rest) {

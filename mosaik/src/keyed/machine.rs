@@ -3,7 +3,10 @@
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 
-use super::proto::directory::{Change, Denial, Directory, Entry, Outcome, Step};
+use super::proto::{
+    directory::{Change, Denial, Directory, Entry, Outcome, Step},
+    notes::set_balancing,
+};
 use crate::{
     declare::SchemaSource,
     groups::{
@@ -138,6 +141,8 @@ fn action(change: Change) -> Option<String> {
         Change::Step(key, _, Step::Delete(_)) => ("delete", key),
         Change::Forget(key) => ("forget", key),
         Change::Adopt => return Some("adopt keys".into()),
+        _ if change == set_balancing(false) => return Some("pause the balancing".into()),
+        _ if change == set_balancing(true) => return Some("resume the balancing".into()),
         _ => return None,
     };
     Some(format!("{verb} the key `{key}`"))

@@ -10,7 +10,10 @@ use super::{
     access::{Access, wait_if},
     deletion::{self, DeleteOptions, Deleted},
     error::KeyError,
-    proto::directory::{Change, Entry, Generation, KeyPhase},
+    proto::{
+        directory::{Change, Entry, Generation, KeyPhase},
+        notes,
+    },
 };
 use crate::{
     groups::{Groups, Options},
@@ -132,7 +135,9 @@ impl Operator {
 
     /// Moves a key from one host to the host `to`, or else to the best other host. Returns once `from` is no member.
     ///
-    /// A majority of the key's voters confirms that. A silent member can delay the confirmation by 5 s.
+    /// The balancing may move the key again, unless it is [paused](Self::set_balancing).
+    ///
+    /// A majority of the key's voters confirms the removal. A silent member can delay the confirmation by 5 s.
     ///
     /// # Errors
     /// If no host can take the key, or `to` fails during the move. A deletion of the key or a restore of the directory also
@@ -169,6 +174,31 @@ impl Operator {
                     .boxed()
             })
             .await
+    }
+
+    /// Pauses or resumes the moves that even out zones and counts. A move that has been chosen still ends.
+    ///
+    /// The directory stores the choice, so it outlasts restarts. Absent and drained hosts are replaced in any case.
+    ///
+    /// # Errors
+    /// If the directory is down, or this node lacks the operator's secret.
+    pub async fn set_balancing(&self, is_on: bool) -> Result<(), KeyError> {
+        self.0.change(notes::set_balancing(is_on)).await.map(drop)
+    }
+
+    /// Whether the balancing is not paused.
+    ///
+    /// # Errors
+    /// If the directory is down, or all hosts run a version before 0.1.4.
+    pub async fn is_balancing(&self) -> Result<bool, KeyError> {
+        let access = &self.0;
+        // The answer shows that this node has found the hosts.
+        if let Err(error @ KeyError::Directory(_)) = access.find("").await {
+            return Err(error);
+        }
+        let why = "no host of version 0.1.4 or later has answered";
+        let is_on = access.is_balancing().await;
+        is_on.ok_or_else(|| KeyError::Unconfirmed(why.into()))
     }
 
     /// Takes over the keys that hosts hold under other directories, and returns the number of those directories.

@@ -31,6 +31,7 @@ Examples:
   mosaik keyed list market                   the keys, with their hosts
   mosaik keyed create market/7               found a key, unless it exists
   mosaik keyed move market/7 --from engine-2 move it to the best other host
+  mosaik keyed balance market --pause        stop the moves that even out zones and counts
   mosaik keyed delete market/7               erase it, once its outboxes are empty
   mosaik keyed forget market/7               let the deleted key be created again
   mosaik keyed adopt market                  take over the hosts' keys, after the directory was lost
@@ -75,6 +76,18 @@ pub(in crate::cli) enum Command {
         /// Name or id of the new host; by default the best by zone and load
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
+    },
+    /// Say whether keys move by themselves to even out zones and counts, or change that
+    #[command(after_help = EXAMPLES)]
+    Balance {
+        #[command(flatten)]
+        all: All,
+        /// Start no further move; absent and drained hosts are still replaced
+        #[arg(long)]
+        pause: bool,
+        /// End the pause
+        #[arg(long, conflicts_with = "pause")]
+        resume: bool,
     },
     /// Take over the keys that hosts hold under another directory; start all hosts first
     #[command(after_help = EXAMPLES)]
@@ -155,6 +168,17 @@ impl Command {
                     false => format!("{}: directories adopted: {count}", printable(name)),
                 }]);
             }
+            Self::Balance { pause, resume, .. } => {
+                let is_on = match *pause || *resume {
+                    true => operator.set_balancing(*resume).await.map(|()| *resume)?,
+                    false => operator.is_balancing().await?,
+                };
+                let state = if is_on { "on" } else { "paused" };
+                return Ok(vec![match common.json {
+                    true => json!({ "group": name, "balancing": is_on }).to_string(),
+                    false => format!("{}: the balancing is {state}", printable(name)),
+                }]);
+            }
             Self::Create(_) => (operator.create(key).await, "exists"),
             Self::Delete {
                 force, no_export, ..
@@ -184,7 +208,9 @@ impl Command {
     /// The keyed group, the key if the command has one, and the options.
     fn target(&self) -> (&str, &str, &Common) {
         match self {
-            Self::List(all) | Self::Adopt(all) => (&all.group, "", &all.common),
+            Self::List(all) | Self::Adopt(all) | Self::Balance { all, .. } => {
+                (&all.group, "", &all.common)
+            }
             Self::Create(one)
             | Self::Forget(one)
             | Self::Delete { one, .. }

@@ -1,5 +1,6 @@
 //! A node that hosts keys. Each key has a task, which carries out its [duties](super::proto::duty).
 
+mod balancer;
 mod cleaner;
 mod keeper;
 mod records;

@@ -26,7 +26,7 @@ use crate::{
     },
     insight::KeyHost,
     keyed::{
-        access::{Access, Answer, Question, Remains, SILENCE},
+        access::{Access, Answer, IS_BALANCING, Question, Remains, SILENCE},
         proto::{
             directory::{Directory, KeyPhase},
             duty::{Record, Stage},
@@ -298,6 +298,10 @@ impl Host {
 impl Responder for Host {
     fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>> {
         Box::pin(async move {
+            if request[..] == IS_BALANCING {
+                let is_on = self.directory.read(Directory::is_balancing).await;
+                return is_on.map_or(Ok(Vec::new()), |is_on| wire::encode(&is_on));
+            }
             match wire::decode_first(&request) {
                 Ok((question, _)) => {
                     let answer = self.describe(question).await;

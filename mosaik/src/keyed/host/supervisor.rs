@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tracing::{debug, warn};
 
 use super::{
-    cleaner,
+    balancer, cleaner,
     keeper::Keeper,
     records::Records,
     shared::{Host, Kind},
@@ -85,7 +85,8 @@ pub(crate) fn start(access: Arc<Access>, kind: Kind, schemas: Result<Arc<Selecto
                 follow(&host),
                 oversee(&host, damaged),
                 thaw(&host),
-                cleaner::run(&host)
+                cleaner::run(&host),
+                balancer::run(&host)
             );
         });
     }

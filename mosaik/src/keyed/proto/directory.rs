@@ -183,6 +183,11 @@ impl Directory {
         }
     }
 
+    /// Whether a backup has held the keys at the last change. The hold may have lapsed since.
+    pub(crate) fn is_held(&self) -> bool {
+        !self.holds.is_empty()
+    }
+
     /// Fails while keys may exist that this directory does not list.
     pub(crate) fn check_whole(&self) -> Result<(), Denial> {
         self.others
@@ -213,7 +218,7 @@ impl Directory {
             return Err(Denial::Deleted);
         } else if !is_free || plan.seen != (self.epoch, entry.map(|it| it.generation)) {
             return Err(Denial::Stale);
-        } else if !self.holds.is_empty() {
+        } else if self.is_held() {
             return Err(Denial::Held);
         } else if entry.is_none()
             && (self.entries.len() >= MAX_KEYS || self.tombstones.len() >= MAX_TOMBSTONES)
@@ -245,7 +250,7 @@ impl Directory {
             .clone();
         match (step, entry.phase) {
             (Step::Founded, KeyPhase::Founded) | (Step::Delete(_), KeyPhase::Deleting) => {}
-            (Step::Founded | Step::Freeze(_) | Step::Delete(_), _) if !self.holds.is_empty() => {
+            (Step::Founded | Step::Freeze(_) | Step::Delete(_), _) if self.is_held() => {
                 return Err(Denial::Held);
             }
             (Step::Founded, KeyPhase::Planned) => entry.phase = KeyPhase::Founded,

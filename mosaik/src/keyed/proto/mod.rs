@@ -9,6 +9,7 @@
 //! A charter needs all planned hosts, and a host that has served never gets a permit again. So at most one charter of a
 //! generation serves, and the directory need not know charters.
 
+pub(super) mod balance;
 pub(super) mod directory;
 pub(super) mod duty;
 pub(super) mod notes;

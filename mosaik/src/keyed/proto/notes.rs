@@ -15,6 +15,10 @@ use crate::{compact::Order as _, wire};
 
 /// Begins each note, and follows its key. No key has a control character.
 const MARK: char = '\0';
+/// The place of the note on the balancing. Generations are random, so none has this value.
+const BALANCING: Generation = 0;
+const PAUSED: &str = "\0paused";
+const RESUMED: &str = "\0";
 /// The most bytes of positions that one deletion records: 1 MiB.
 const MAX_ENDS: usize = 1 << 20;
 /// Beyond this size of all notes, the oldest deletions lose their positions: 16 MiB.
@@ -60,7 +64,19 @@ impl Deletion {
     }
 }
 
+/// The change that pauses or resumes the balancing.
+pub(crate) fn set_balancing(is_on: bool) -> Change {
+    let text = if is_on { RESUMED } else { PAUSED };
+    Change::Rival(text.into(), BALANCING)
+}
+
 impl Directory {
+    pub(crate) fn is_balancing(&self) -> bool {
+        self.rivals
+            .get(&BALANCING)
+            .is_none_or(|text| text != PAUSED)
+    }
+
     /// The export of a key whose duty is its erasure.
     pub(crate) fn export_of(&self, key: &str, record: Record) -> Export {
         let note = self.deletion_note(record.generation);

@@ -347,7 +347,9 @@ async fn commands_take_one_key_or_all() {
         check("group verify tenant", 0, "all 3 group(s)"),
         site.check("group wait tenant", 1, "cannot list the keys")
     );
-    check("keyed delete tenant/b", 0, "deleted").await;
+    check("keyed balance tenant --pause", 0, "is paused").await;
+    check("keyed balance tenant --json", 0, r#""balancing":false"#).await;
+    check("keyed delete tenant/b --no-export", 0, "deleted").await;
     let (listed, _) = tokio::join!(
         check("keyed list tenant --json", 0, "tenant/a"),
         check("keyed create tenant/b", 1, "has been deleted")

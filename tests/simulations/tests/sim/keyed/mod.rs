@@ -1,5 +1,6 @@
 //! A group for each key: its life, its hosts and its directory, under faults.
 
+mod balancing;
 mod campaign;
 mod deployment;
 mod directory;
