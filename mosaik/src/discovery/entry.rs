@@ -194,6 +194,11 @@ impl Entry {
         self.offer(&offer::disk_name(charter)).is_some()
     }
 
+    /// Identifies the last import into a charter that the peer holds. Versions before 0.1.4 announce none.
+    pub(crate) fn import_of(&self, charter: [u8; 16]) -> Option<u64> {
+        offer::number(self.offer(&offer::import_name(charter))?)
+    }
+
     /// The kind of a group that the peer takes part in.
     pub(crate) fn kind_of(&self, name: &str) -> Option<GroupKind> {
         let id = GroupId::from_name(name);

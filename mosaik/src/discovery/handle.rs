@@ -369,18 +369,21 @@ impl Discovery {
         })
     }
 
-    /// Replaces the groups in the local entry. A new group that does not fit is [left out](Self::left_out).
+    /// Replaces the groups in the local entry, and the offers that describe them. A new group that does not fit is
+    /// [left out](Self::left_out).
     pub(crate) fn set_groups(
         &self,
         groups: Vec<(GroupInfo, GroupKind)>,
-        on_disk: &[[u8; 16]],
+        details: &[Offer<'_>],
     ) -> Result<(), EntryError> {
         let id_of = |group: &GroupInfo| GroupId::from_name(&group.name);
         let listed: VecSet<_> = groups.iter().map(|(group, _)| id_of(group)).collect();
         self.edit(|body| {
             body.consumes.retain(|old| !offer::describes_group(old));
-            for charter in on_disk {
-                Offer::OnDisk(*charter).encode(&mut body.produces, &mut body.consumes);
+            for detail in details {
+                detail
+                    .clone()
+                    .encode(&mut body.produces, &mut body.consumes);
             }
             for (group, kind) in &groups {
                 if *kind != GroupKind::implied(&group.name, &|id| listed.contains(&id)) {

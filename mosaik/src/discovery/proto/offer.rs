@@ -21,6 +21,7 @@ const NAME: &str = "mosaik/fence/ name/";
 pub(crate) const COMMAND: &str = "mosaik/fence/ command";
 pub(crate) const KIND: &str = "mosaik/fence/ kind/";
 const DISK: &str = "mosaik/fence/ disk/";
+const IMPORT: &str = "mosaik/fence/ import/";
 /// A name has up to 256 bytes, and travels in the place of fingerprints.
 const NAME_PARTS: usize = 8;
 /// The byte after the instance of a service.
@@ -53,6 +54,8 @@ pub(crate) enum Offer<'a> {
     Kind(GroupId, GroupKind),
     /// A charter that was founded in memory, and whose members have got disks.
     OnDisk([u8; 16]),
+    /// A charter whose state was imported, and a number that identifies the last import.
+    Imported([u8; 16], u64),
 }
 
 /// A node's part in the wait for a restore. The numbers travel in entries.
@@ -104,6 +107,7 @@ impl Offer<'_> {
             }
             Self::Kind(group, kind) => (format!("{KIND}{group}"), Some(padded(&[kind as u64]))),
             Self::OnDisk(charter) => (disk_name(charter), None),
+            Self::Imported(charter, import) => (import_name(charter), Some(padded(&[import]))),
             Self::Command => (COMMAND.into(), None),
             Self::OpenJobs(topic) => (jobs_name(&topic.name), topic.fingerprint),
         };
@@ -170,6 +174,10 @@ pub(crate) fn disk_name(charter: [u8; 16]) -> String {
     format!("{DISK}{:x}", u128::from_be_bytes(charter))
 }
 
+pub(crate) fn import_name(charter: [u8; 16]) -> String {
+    format!("{IMPORT}{:x}", u128::from_be_bytes(charter))
+}
+
 pub(crate) fn jobs_name(topic: &str) -> String {
     format!("{JOBS}{topic}")
 }
@@ -191,7 +199,9 @@ pub(crate) fn is_foreign(topic: &TopicInfo) -> bool {
 
 /// Whether a consumed topic adds a detail to one of the listed groups.
 pub(crate) fn describes_group(topic: &TopicInfo) -> bool {
-    topic.name.starts_with(KIND) || topic.name.starts_with(DISK)
+    [KIND, DISK, IMPORT]
+        .iter()
+        .any(|prefix| topic.name.starts_with(prefix))
 }
 
 /// Whether a consumed topic only describes the node, so that the node works without it.

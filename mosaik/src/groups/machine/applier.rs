@@ -879,7 +879,7 @@ impl Applier {
     }
 
     /// Identifies the last import in a cursor.
-    fn import_tag(&self) -> u64 {
+    pub(crate) fn import_tag(&self) -> u64 {
         self.state.imports.done().map_or(0, fencing::import_tag)
     }
 

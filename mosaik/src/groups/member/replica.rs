@@ -278,6 +278,11 @@ impl Replica {
         self.applied.watch().borrow().commands
     }
 
+    /// Identifies the last import, and is 0 if there was none.
+    pub(crate) fn import(&self) -> u64 {
+        self.applied.watch().borrow().import
+    }
+
     /// Raft, if it runs.
     pub(crate) fn node(&self) -> Option<&Node> {
         self.raft.as_ref().map(|raft| &raft.node)

@@ -71,6 +71,8 @@ pub(crate) struct Progress {
     pub(crate) open_sessions: usize,
     /// The least epoch of fencing tokens, which the last import has set.
     pub(crate) floor: u64,
+    /// Identifies the last import, and is 0 if there was none.
+    pub(crate) import: u64,
     /// Which commands were ever applied.
     pub(crate) used: Arc<UsedCommands>,
     /// The index of the last attempt to switch the schema.
@@ -101,6 +103,7 @@ impl Progress {
     pub(crate) fn differs_in_facts(&self, other: &Self) -> bool {
         self.is_established() != other.is_established()
             || self.commands != other.commands
+            || self.import != other.import
             || self.timer_panics.0 != other.timer_panics.0
             || self.membership != other.membership
             || !(Arc::ptr_eq(&self.used, &other.used) || self.used == other.used)
@@ -221,6 +224,7 @@ impl Applied {
                 progress.timer_panics.clone_from(applier.timer_panics());
             }
             progress.floor = applier.floor();
+            progress.import = applier.import_tag();
             progress.uptime = applier.uptime();
             progress.open_sessions = applier.open_sessions();
             let before = std::mem::replace(&mut progress.applied, applier.last());

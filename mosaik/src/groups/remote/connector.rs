@@ -220,6 +220,19 @@ impl ConnectorState {
         Some(hosts)
     }
 
+    /// Tells the pin which holders of other charters have an imported state.
+    fn follow_imports(&mut self, holders: &[(PeerId, CharterId)], catalog: &Catalog) {
+        let Some(pinned) = &mut self.pinned else {
+            return;
+        };
+        for &(peer, charter) in holders {
+            let import = || catalog.get(&peer)?.import_of(*charter.as_bytes());
+            if charter != pinned.charter() && import().is_some() {
+                pinned.on_import(peer, charter);
+            }
+        }
+    }
+
     /// Updates the candidate members from the charters that the other nodes and the local node
     /// hold.
     fn list(
@@ -356,6 +369,7 @@ impl Connector {
                 .and_then(|own| Some(own.borrow_and_update().as_ref()?.charter_id()));
             let own = own.map(|charter| (connector.shared.peer(), charter));
             let holders = connector.holders(&catalog.borrow_and_update());
+            known.follow_imports(&holders, &catalog.borrow());
             let is_in_memory = |it| connector.peer_table.is_in_memory(connector.shared.id(), it);
             known.list(holders, own, is_in_memory);
             known.retry_renewed(&catalog.borrow());

@@ -52,6 +52,14 @@ impl PinnedCharter {
         self.holders.extend(hosts.iter().copied());
     }
 
+    /// Records that a node holds an imported state. An operator has restored the group into a younger charter, so that
+    /// charter is a successor, although it may have only new nodes.
+    pub(crate) fn on_import(&mut self, holder: PeerId, charter: CharterId) {
+        if charter > self.charter {
+            self.holders.insert(holder);
+        }
+    }
+
     /// Returns the charters that may serve the client, given the charter that each node holds.
     ///
     /// While any node holds the pinned charter, no other charter qualifies. Otherwise, the charters
@@ -99,6 +107,23 @@ mod tests {
         assert_eq!(pinned.on_leader_lost(later), until);
         pinned.on_leader();
         assert_eq!(pinned.on_leader_lost(later), later + KEEPS_CHARTER);
+    }
+
+    #[test]
+    fn only_younger_restored_charter_succeeds_an_unheld_one() {
+        let ours = on_disk(5);
+        for (other, is_ours_held, expected) in [
+            (on_disk(9), false, true),
+            (on_disk(9), true, false),
+            (on_disk(1), false, false),
+        ] {
+            let mut pinned = PinnedCharter::new(ours);
+            let mut held = vec![(peer(1), other)];
+            held.extend(is_ours_held.then_some((peer(2), ours)));
+            pinned.on_import(peer(1), other);
+            let eligible = pinned.eligible(&held, &VecSet::new());
+            assert_eq!(eligible.contains(&other), expected, "{held:?}");
+        }
     }
 
     #[test]

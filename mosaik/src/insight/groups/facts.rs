@@ -69,6 +69,8 @@ pub(super) struct HostFacts {
     pub(super) directory: GroupId,
     /// Whether the directory's member had caught up before `waits` was read.
     pub(super) is_current: bool,
+    /// Whether the host has yet to open the members of its stored keys.
+    pub(super) is_opening: bool,
     /// Whether the host has been ready.
     pub(super) has_started: bool,
     /// Why a starting host is not ready, whatever its members do.
@@ -85,7 +87,8 @@ impl HostFacts {
         let family = host.family_of(directory)?;
         let has_started = lock(keys).started.contains(family);
         let is_current = directory.status().borrow().works();
-        let waits = if host.is_starting() {
+        let is_opening = host.is_starting();
+        let waits = if is_opening {
             Some("it has not opened its keys yet".into())
         } else if is_current && !has_started {
             host.awaited_key()
@@ -97,6 +100,7 @@ impl HostFacts {
             family: family.into(),
             directory: directory.id(),
             is_current,
+            is_opening,
             has_started,
             waits,
             problems: host.problems(),

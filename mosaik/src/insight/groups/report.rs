@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
-use super::facts::AllGroups;
+use super::facts::{AllGroups, HostFacts};
 use crate::{
     compact::VecMap,
     discovery::check_name,
@@ -98,7 +98,7 @@ impl AllGroups {
                 report.spared.extend(failed.into_iter().cloned());
             }
         }
-        report.add_unjoined(&self.node);
+        report.add_unjoined(&self.node, &self.hosts);
         report
     }
 
@@ -214,7 +214,7 @@ impl Report {
     }
 
     /// Adds the groups that have a log on this node's disk, which no running member continues.
-    fn add_unjoined(&mut self, node: &NodeFacts) {
+    fn add_unjoined(&mut self, node: &NodeFacts, hosts: &[HostFacts]) {
         let logs = match node.unjoined.clone() {
             Unjoined::Listed(logs) => logs,
             Unjoined::Unknown { failure, .. } => {
@@ -232,6 +232,7 @@ impl Report {
             let name = log.name.as_deref().unwrap_or("NAME");
             // A key goes only with its keyed group.
             let name = match keyed::split(name) {
+                Some((family, _)) if hosts.iter().any(|host| host.is_opening && host.family == family) => return None,
                 Some((family, _)) if logs.contains_key(&GroupId::from_name(&keyed::directory_name(family))) => family,
                 _ => name,
             };

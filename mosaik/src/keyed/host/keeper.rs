@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::OptionFuture;
-use tracing::{Instrument, info, info_span, warn};
+use tracing::{Instrument, Span, debug, info, info_span, warn};
 
 use super::{
     shared::{Held, Host, is_evicted},
@@ -44,8 +44,29 @@ pub(super) struct Keeper {
 impl Keeper {
     /// The member of a stored key is open when this returns.
     pub(super) fn start(host: &Arc<Host>, key: String, record: Option<Record>) {
-        let span = info_span!("key", name = host.access.name(&key));
-        let mut keeper = Self {
+        let mut keeper = Self::new(host, key, record);
+        keeper.follow_record();
+        let span = keeper.span();
+        host.directory.tasks().spawn(keeper.run().instrument(span));
+    }
+
+    /// Erases a key that the directory lists without this host. The member opens only if the key's leader does not confirm that.
+    pub(super) fn start_replaced(host: &Arc<Host>, key: String, record: Record) {
+        let mut keeper = Self::new(host, key, Some(record));
+        keeper.publish();
+        let span = keeper.span();
+        let task = async move {
+            if let Err(error) = Box::pin(keeper.erase_unopened()).await {
+                debug!("the key is opened before it is erased: {error:#}");
+            }
+            keeper.follow_record();
+            keeper.run().await;
+        };
+        host.directory.tasks().spawn(task.instrument(span));
+    }
+
+    fn new(host: &Arc<Host>, key: String, record: Option<Record>) -> Self {
+        Self {
             host: host.clone(),
             key,
             held: Held {
@@ -55,9 +76,11 @@ impl Keeper {
             steward: Steward::default(),
             failing_since: None,
             is_saved: false,
-        };
-        keeper.follow_record();
-        host.directory.tasks().spawn(keeper.run().instrument(span));
+        }
+    }
+
+    fn span(&self) -> Span {
+        info_span!("key", name = self.host.access.name(&self.key))
     }
 
     async fn run(mut self) {
@@ -317,6 +340,41 @@ impl Keeper {
         if exit == Exit::SaveExpiring {
             self.host.exported.notify_one();
         }
+        self.remove_data().await
+    }
+
+    async fn erase_unopened(&mut self) -> anyhow::Result<()> {
+        let access = self.host.access.clone();
+        let groups = &access.reach.groups;
+        let name = access.name(&self.key);
+        let eraser = groups.eraser().context("the node has no data directory")?;
+        let log = eraser.describe(&name, false).await?;
+        let log = log.context("it has no log")?;
+        ensure!(log.copy.is_none(), "its log is contradicted");
+        let own_charter = log.charter.map(|charter| *charter.as_bytes());
+        let own_end = log.last.map(|last| last.index);
+        let began = rt::now();
+        let mut pause = RETRY;
+        loop {
+            // The catalog may still lack the key's hosts.
+            if let Ok(report) = groups.report(&name).await
+                && let Some(leader) = report.best()
+                && report.confirms_removal(access.me())
+            {
+                ensure!(
+                    leader.charter == own_charter && leader.version >= own_end,
+                    "its log may have commands that the leader lacks"
+                );
+                // No export is needed: the same history continues with a quorum, and without this node.
+                return self.remove_data().await;
+            }
+            ensure!(began.elapsed() < PATIENCE, "no leader confirms the removal");
+            rt::sleep(pause.delay()).await;
+        }
+    }
+
+    /// No member may run.
+    async fn remove_data(&mut self) -> anyhow::Result<()> {
         let name = self.host.access.name(&self.key);
         let erased = self.host.access.reach.groups.erase(&name).await;
         erased.map_err(|why| anyhow!("its log cannot be erased: {why}"))?;

@@ -1,6 +1,7 @@
 //! Starts the task of each key. On the directory's leader, also looks after the keys that have no leader of their own.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
@@ -25,7 +26,10 @@ use crate::{
     keyed::{
         access::Access,
         error::KeyError,
-        proto::directory::{Directory, Entry, Generation, KeyPhase, Step},
+        proto::{
+            directory::{Directory, Entry, Generation, KeyPhase, Step},
+            duty::{Record, is_replaced},
+        },
     },
     operator::Reach,
     rt::{self, Instant, fs, lock, watch},
@@ -35,6 +39,8 @@ use crate::{
 const TICK: Duration = Duration::from_secs(1);
 /// After this time, a key that no host announces is a problem. If it is planned and lacks a founder, it gets a new generation.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// How long a starting host waits for the directory before it opens its keys.
+const FIRST_READ: Duration = Duration::from_secs(3);
 /// A freeze ends after this time, or at most twice this time.
 const FROZEN: Duration = Duration::from_secs(8);
 /// After this time, a planned key gets a new generation although all its founders answer.
@@ -98,10 +104,10 @@ async fn open_stored(host: &Arc<Host>) -> Vec<std::path::PathBuf> {
         match host.records.load().await {
             Ok(loaded) => {
                 host.is_new.get_or_init(|| loaded.is_empty());
-                let started = loaded
-                    .into_iter()
-                    .map(|it| it.map(|(key, record)| Keeper::start(host, key, Some(record))));
-                return started.filter_map(Result::err).collect();
+                let damaged = loaded.iter().filter_map(|record| record.clone().err());
+                let damaged = damaged.collect();
+                start_keepers(host, loaded.into_iter().flatten().collect()).await;
+                return damaged;
             }
             Err(error) => {
                 warn!(%error, "the records of the keys cannot be read");
@@ -112,6 +118,36 @@ async fn open_stored(host: &Arc<Host>) -> Vec<std::path::PathBuf> {
                 )];
                 rt::sleep(PATIENCE).await;
             }
+        }
+    }
+}
+
+/// A member of a replaced host would make the key's leader admit it, and remove it again. With many keys, that stalls them all.
+/// So the host asks the directory first. Without an answer it opens all members, because keys must work without the directory.
+async fn start_keepers(host: &Arc<Host>, records: Vec<(String, Record)>) {
+    // A key with fewer than three hosts has no quorum that could replace an absent host.
+    let (doubtful, certain): (Vec<_>, Vec<_>) = records
+        .into_iter()
+        .partition(|(_, record)| record.terms.founders > 2);
+    for (key, record) in certain {
+        Keeper::start(host, key, Some(record));
+    }
+    if doubtful.is_empty() {
+        return;
+    }
+    let me = host.access.me();
+    let read = host.directory.read(|directory| {
+        let replaced = doubtful
+            .iter()
+            .filter(|(key, record)| is_replaced(directory, me, key, *record));
+        BTreeSet::from_iter(replaced.map(|(key, _)| key.clone()))
+    });
+    let answer = rt::timeout(FIRST_READ, read).await;
+    let replaced = answer.ok().and_then(Result::ok).unwrap_or_default();
+    for (key, record) in doubtful {
+        match replaced.contains(&key) {
+            true => Keeper::start_replaced(host, key, record),
+            false => Keeper::start(host, key, Some(record)),
         }
     }
 }

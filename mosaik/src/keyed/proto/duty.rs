@@ -109,6 +109,11 @@ pub(crate) fn duty(directory: &Directory, me: PeerId, key: &str, record: Option<
     }
 }
 
+/// Whether the directory lists a founded key without this host, which has a copy of that key.
+pub(crate) fn is_replaced(directory: &Directory, me: PeerId, key: &str, record: Record) -> bool {
+    matches!(duty(directory, me, key, Some(record)), Duty::Serve(entry) if !entry.lists(me))
+}
+
 fn without_record(directory: DirectoryId, me: PeerId, key: &str, entry: &Entry) -> Duty {
     let (generation, terms) = (entry.generation, entry.terms);
     if entry.leaving.contains(&me) {

@@ -72,6 +72,7 @@ pub(super) struct Host {
     /// The last charter under which this member was online.
     served: Option<CharterId>,
     announced: Option<CharterId>,
+    announced_import: u64,
     /// The number of rebuilds since the replica last made progress, and the applied index at that
     /// time.
     rebuilds: (u32, Option<u64>),
@@ -281,6 +282,7 @@ impl Host {
             forgotten: None,
             served: None,
             announced: None,
+            announced_import: 0,
             rebuilds: (0, None),
             all_rebuilds: 0,
         };
@@ -374,6 +376,9 @@ impl Host {
         }
         let claim = running.claim(self.member.me(), &machine);
         self.announce(claim);
+        if std::mem::replace(&mut self.announced_import, machine.import) != machine.import {
+            self.parts.peer_table.announce();
+        }
         if let Some(running) = &self.running {
             running.route(&self.member, &machine, &self.parts.tasks);
         }

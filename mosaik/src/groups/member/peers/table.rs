@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    discovery::{Catalog, Discovery, EntryError, GroupInfo},
+    discovery::{Catalog, Discovery, EntryError, GroupInfo, Offer},
     groups::{
         common::keys::GroupKeys,
         leader::peer_clocks::{self, Clocks},
@@ -513,7 +513,7 @@ impl PeerTable {
     fn announce_now(&self) {
         let local_members = self.local_members();
         let mut groups = Vec::new();
-        let mut on_disk = Vec::new();
+        let mut details = Vec::new();
         for local_member in &local_members {
             let info = GroupInfo {
                 name: local_member.shared().name().into(),
@@ -523,7 +523,13 @@ impl PeerTable {
             let has_got_disk = |it: &[u8; 16]| {
                 CharterId::from_bytes(*it).began_in_memory() && local_member.has_disk()
             };
-            on_disk.extend(info.charter.filter(has_got_disk));
+            details.extend(info.charter.filter(has_got_disk).map(Offer::OnDisk));
+            let replica = local_member.serving().borrow().clone();
+            if let Some((charter, replica)) = info.charter.zip(replica)
+                && replica.import() != 0
+            {
+                details.push(Offer::Imported(charter, replica.import()));
+            }
             groups.push((info, local_member.kind()));
         }
         let state = self.state();
@@ -538,7 +544,7 @@ impl PeerTable {
             groups.push((info, sickness.kind));
         }
         drop(state);
-        match self.inner.mesh.discovery.set_groups(groups, &on_disk) {
+        match self.inner.mesh.discovery.set_groups(groups, &details) {
             Ok(()) | Err(EntryError::ShutDown) => {}
             Err(error) => warn!(%error, "groups cannot be announced"),
         }

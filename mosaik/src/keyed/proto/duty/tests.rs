@@ -149,3 +149,15 @@ fn leaving_host_is_placed_again_only_as_the_last_resort() {
         assert!(directory.entries[KEY].hosts.iter().eq(&hosts.map(peer)));
     }
 }
+
+#[test]
+fn host_is_replaced_only_once_it_has_left() {
+    let replace = Step::Replace(Some(peer(0)), vec![candidate(3)]);
+    let steps = [Step::Founded, replace, Step::Left(peer(0))];
+    for (count, generation, expected) in [(1, 1, false), (2, 1, false), (3, 1, true), (3, 2, false)]
+    {
+        let held = record(generation, Stage::Founded);
+        let found = is_replaced(&after(&steps[..count]), peer(0), KEY, held);
+        assert_eq!(found, expected, "{count} {generation}");
+    }
+}

@@ -10,4 +10,5 @@ mod founding;
 mod hosts;
 mod leftovers;
 mod life;
+mod returning;
 mod shortage;
