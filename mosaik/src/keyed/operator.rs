@@ -118,7 +118,8 @@ impl Operator {
     /// Frees the name of a deleted key, so that it can get a second history. Hosts of the first history that return
     /// can serve it until they reach the directory.
     ///
-    /// A lane that has delivered to the first history waits for `mosaik outbox resume`.
+    /// After an orderly deletion, the links of the second history start clean. After a forced deletion, the links that the first
+    /// history has used wait for `mosaik outbox resume`.
     ///
     /// For a key that exists, lets hosts erase the other histories that they have set aside. Their exports stay.
     ///

@@ -19,7 +19,7 @@ use super::state::{
     seen::{Table, Window},
 };
 use crate::groups::{
-    Ctx, GroupError, Groups, Resources,
+    Ctx, GroupError, Groups, Options, Resources,
     layer::{Caller, Setting, SettingId, Settings},
 };
 
@@ -157,8 +157,8 @@ pub(crate) type Connect = Box<dyn FnOnce(String) -> Caller + Send>;
 /// The `to` of an outbox.
 pub(crate) struct Receiver {
     pub(crate) address: Address,
-    /// Takes the sender's name, and returns the receiver's name.
-    pub(crate) locate: fn(&Groups, &Resources, &str) -> (String, Connect),
+    /// Takes the sender's name, and returns the receiver's name and the options of its clients.
+    pub(crate) locate: fn(&Groups, &Resources, &str) -> (String, Options, Connect),
     /// Encodes the messages at these indices.
     pub(crate) deliver: fn(Caller, &Envelope, &dyn Queue, Range<usize>) -> Delivery,
 }

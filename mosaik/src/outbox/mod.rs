@@ -57,6 +57,7 @@ pub mod declare;
 mod failure;
 mod fields;
 mod hooks;
+mod inquiry;
 mod message;
 #[cfg_attr(
     not(feature = "cli"),
@@ -79,7 +80,12 @@ pub use state::{
     seen::{Compared, Seen},
 };
 
-pub(crate) use undelivered::{Undelivered, undelivered};
+// The hosts of keyed groups answer for their keys.
+pub(crate) use {
+    inquiry::{Inquiry, Positions},
+    state::final_ends::FinalLink,
+    undelivered::{Undelivered, undelivered},
+};
 
 // Durable topics receive from outboxes.
 pub(crate) use {

@@ -21,6 +21,7 @@ mod kernel;
 mod lend;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod machine;
+mod pace;
 mod panics;
 mod patience;
 mod pool;
@@ -54,6 +55,7 @@ pub(crate) use kernel::{host_name, kernel_boot_id, load_kernel_boot_id};
 pub(crate) use lend::lend;
 #[cfg(any(test, feature = "sim"))]
 use machine::Machine;
+pub(crate) use pace::Pace;
 pub(crate) use panics::{caught, panic_text};
 pub(crate) use patience::{PATIENCE, Patience};
 pub(crate) use pool::block_in_place;

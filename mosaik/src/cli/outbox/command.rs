@@ -13,11 +13,11 @@ use crate::{
         operator,
         peers::settled,
         signal::{End, Interrupt},
-        watcher::Watcher,
+        watcher::{self, Watcher},
     },
-    id::GroupId,
+    id::{GroupId, keyed::group_name},
     network::Network,
-    outbox::operator::Operator,
+    outbox::operator::{Operator, split_lane},
     status::text::escaped_lines,
 };
 
@@ -150,7 +150,10 @@ impl Command {
                 number,
                 through,
             } => one.mender(operator).skip(*number, *through).await,
-            Self::Resume { one, first } => one.mender(operator).resume(*first).await,
+            Self::Resume { one, first } => {
+                one.find_receiver(network, operator).await?;
+                one.mender(operator).resume(*first).await
+            }
         }
     }
 
@@ -166,6 +169,25 @@ impl Command {
 }
 
 impl One {
+    /// The receiver of an unused outbox may have messages from an earlier history of the sender.
+    async fn find_receiver(&self, network: &Network, operator: &Operator) -> anyhow::Result<()> {
+        let view = operator.get(&self.group, &self.outbox).await?;
+        if view.is_effect || view.to.is_some() {
+            return Ok(());
+        }
+        let (name, key) = split_lane(&self.outbox);
+        let survey = watcher::survey(network).await;
+        let reports = survey.groups();
+        let reported = reports.get(self.group.as_str());
+        let mut outboxes = reported.into_iter().flat_map(|group| &group.outboxes);
+        let status = outboxes.find(|status| status.name == name);
+        if let Some(to) = status.and_then(|status| status.to.as_ref()) {
+            let to = key.map_or_else(|| to.clone(), |key| group_name(to, key));
+            operator.assume_receiver(&self.group, &self.outbox, to);
+        }
+        Ok(())
+    }
+
     fn mender<'a>(&'a self, operator: &'a Operator) -> Mender<'a> {
         Mender {
             operator,

@@ -6,7 +6,7 @@ use super::handle::Groups;
 use crate::{
     groups::{
         client::group_inner::GroupInner,
-        machine::Item,
+        machine::{Item, QueryError},
         member::driver::{ExpiringState, expiring_states},
         supervisor::{
             erasure::Eraser,
@@ -101,6 +101,19 @@ impl Groups {
         let methods = selection.timers.written.iter();
         let counts = methods.map(|method| (method.name.clone(), timers.of(&method.name).count()));
         Some(counts.filter(|(_, count)| *count > 0).collect())
+    }
+
+    /// Answers a query from this node's replica, which may lag, without waking the group. The answer to an unknown query is empty.
+    ///
+    /// Returns `None` while the member is not online.
+    pub(crate) fn glance(&self, group: GroupId, query: &[u8]) -> Option<Vec<u8>> {
+        let member = self.peer_table().local_member(&group)?;
+        let is_online = member.shared().status().borrow().online;
+        let replica = member.serving().borrow().clone().filter(|_| is_online)?;
+        match replica.query(query) {
+            Err(QueryError::Unknown(_)) => Some(Vec::new()),
+            answer => answer.ok(),
+        }
     }
 
     /// `None` if the node has no data directory.

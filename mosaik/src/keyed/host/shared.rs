@@ -34,7 +34,7 @@ use crate::{
         },
     },
     operator::Reach,
-    outbox::{self, Undelivered},
+    outbox::{self, FinalLink, Inquiry, Positions, Undelivered},
     rt::{self, lock, watch},
     status::{self, Alert, Code, Problem, Severity, Subject, line_name, suggest},
     wire::{self, EncodeError},
@@ -225,10 +225,35 @@ impl Host {
         Some((messages, remains))
     }
 
-    async fn describe(&self, question: Question) -> Answer {
-        let key = &question.key;
+    async fn until_open(&self) {
         // `self` owns the sender, so the channel stays open.
         drop(self.changes.subscribe().wait_for(|is_open| *is_open).await);
+    }
+
+    async fn answer_sender(&self, inquiry: Inquiry) -> Result<Vec<u8>, EncodeError> {
+        match inquiry {
+            Inquiry::Positions(outbox) => {
+                self.until_open().await;
+                let founded = |(key, held): (&String, &Held)| {
+                    held.record.filter(|it| it.stage == Stage::Founded)?;
+                    Some((key.clone(), held.member.as_ref()?.id()))
+                };
+                let keys = lock(&self.keys).iter().filter_map(founded).collect();
+                wire::encode(&Positions::read(&self.access.reach.groups, &outbox, keys))
+            }
+            Inquiry::Deletions { key, link } => {
+                let read = self.directory.read(|directory| directory.final_ends(&key));
+                let links = read.await.ok().map(|all| {
+                    Vec::from_iter(all.iter().filter_map(|ends| FinalLink::read(ends, &link)))
+                });
+                wire::encode(&links)
+            }
+        }
+    }
+
+    async fn describe(&self, question: Question) -> Answer {
+        let key = &question.key;
+        self.until_open().await;
         let groups = &self.access.reach.groups;
         let objection = match self.held(key).record {
             Some(_) => Ok(None),
@@ -301,6 +326,9 @@ impl Responder for Host {
             if request[..] == IS_BALANCING {
                 let is_on = self.directory.read(Directory::is_balancing).await;
                 return is_on.map_or(Ok(Vec::new()), |is_on| wire::encode(&is_on));
+            }
+            if let Some(inquiry) = Inquiry::decode(&request) {
+                return self.answer_sender(inquiry).await;
             }
             match wire::decode_first(&request) {
                 Ok((question, _)) => {

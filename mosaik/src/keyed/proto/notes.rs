@@ -93,6 +93,14 @@ impl Directory {
         }
     }
 
+    /// The final positions of each orderly deletion of a key, as far as they are known.
+    pub(crate) fn final_ends(&self, key: &str) -> Vec<Vec<u8>> {
+        let notes = self.deletion_notes().filter(|(_, of, _)| *of == key);
+        let deletions = notes.filter_map(|(.., text)| Deletion::decode(text));
+        let ends = deletions.map(|deletion| deletion.ends);
+        ends.filter(|ends| !ends.is_empty()).collect()
+    }
+
     /// If the notes are too large, returns the changes that drop the oldest positions.
     pub(crate) fn trimming(&self) -> Vec<Change> {
         self.trimming_to(MAX_NOTES)

@@ -3,7 +3,7 @@
 use std::{any::TypeId, fmt};
 
 use crate::{
-    groups::{Application, DeclaredGroup, GroupBuilder, Groups, Resources},
+    groups::{Application, DeclaredGroup, GroupBuilder, Groups, Options, Resources},
     id::keyed::directory_name,
     outbox::fields::Connect,
 };
@@ -35,7 +35,7 @@ pub(super) fn locate<R: Application + DeclaredGroup>(
     groups: &Groups,
     resources: &Resources,
     sender: &str,
-) -> (String, Connect) {
+) -> (String, Options, Connect) {
     let mut builder = groups.declared::<R>();
     let joined = match R::IS_KEYED {
         true => directory_name(&builder.name),
@@ -49,6 +49,7 @@ pub(super) fn locate<R: Application + DeclaredGroup>(
     }
     (
         builder.name.clone(),
+        builder.options.clone(),
         Box::new(|name| builder.named(name).connect().caller()),
     )
 }

@@ -23,7 +23,7 @@ use crate::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
         presence::{ABSENT, is_absent},
         state::{
-            inbox::Receipt,
+            inbox::{LinkId, Receipt},
             lanes::split_lane,
             ledger::{Head, Mark},
             position::{Block, Position},
@@ -44,6 +44,8 @@ type Result<T> = std::result::Result<T, OperatorError>;
 pub struct Operator {
     pub(super) settings: Settings,
     connections: Mutex<VecMap<String, Arc<Connection>>>,
+    /// The receivers of outboxes that have stored none.
+    assumed: Mutex<VecMap<LinkId, String>>,
     /// The tasks that keep holds, and the pins of topics.
     pub(crate) keepers: TaskTracker,
 }
@@ -54,6 +56,7 @@ impl Operator {
         Self {
             settings: Settings::new(groups),
             connections: Mutex::default(),
+            assumed: Mutex::default(),
             keepers: TaskTracker::new(),
         }
     }
@@ -246,6 +249,11 @@ impl Operator {
         Ok(())
     }
 
+    /// Names the receiver of an outbox or a lane. Before the first message, only the sender's leader knows that group.
+    pub(crate) fn assume_receiver(&self, group: &str, outbox: &str, to: String) {
+        lock(&self.assumed).insert((group.into(), outbox.into()), to);
+    }
+
     pub(crate) async fn is_restoring(&self, group: &str) -> Result<bool> {
         let listing = self.connect(group).await?.list().await?;
         Ok(listing.outboxes.iter().any(|it| it.head.is_restoring))
@@ -306,7 +314,12 @@ impl Operator {
 
     /// Returns the view and the receiver's position.
     async fn examine(&self, group: &str, listed: Listed) -> Result<(OutboxView, Position)> {
-        let head = listed.head;
+        let mut head = listed.head;
+        if head.receiver.is_empty()
+            && let Some(to) = lock(&self.assumed).get(&(group.to_owned(), head.name.clone()))
+        {
+            head.receiver.clone_from(to);
+        }
         let mut view = OutboxView {
             is_effect: !listed.is_link,
             to: Some(head.receiver.clone())

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     inbox::{LinkId, Progress},
-    ledger::Head,
+    ledger::{Head, Ledger},
     position::Position,
 };
 use crate::wire;
@@ -20,6 +20,15 @@ pub(crate) struct FinalEnds {
     sent: Vec<(String, Position)>,
     /// The last applied message of each link in the inbox. The history has applied no later message.
     applied: Vec<(LinkId, Position)>,
+}
+
+/// The part of a [`FinalEnds`] that concerns one link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FinalLink {
+    charter: u128,
+    /// Set if the deleted history has delivered over an outbox of the link's name.
+    sent: Option<Position>,
+    applied: Position,
 }
 
 impl FinalEnds {
@@ -41,5 +50,115 @@ impl FinalEnds {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         wire::encode(self).expect("postcard can encode names and numbers")
+    }
+}
+
+impl FinalLink {
+    /// Reads one link from an encoded [`FinalEnds`].
+    pub(crate) fn read(encoded: &[u8], link: &LinkId) -> Option<Self> {
+        let (ends, _) = wire::decode_first::<FinalEnds>(encoded).ok()?;
+        let sent = ends.sent.iter().find(|(outbox, _)| *outbox == link.1);
+        let applied = ends.applied.iter().find(|(id, _)| id == link);
+        Some(Self {
+            charter: ends.charter,
+            sent: sent.map(|(_, position)| *position),
+            applied: applied.map(|(_, position)| *position).unwrap_or_default(),
+        })
+    }
+}
+
+/// Whether a sender has begun empty, and has yet to learn of any delivery. Only such a sender can succeed a deleted history.
+pub(crate) fn is_fresh(head: &Head) -> bool {
+    head.dropped.number == 0 && !head.is_imported && head.former.is_none()
+}
+
+/// Whether a receiver is exactly where a deleted history of the sender has left it. It has then applied no later message.
+pub(crate) fn has_left_at(of_sender: &[FinalLink], receiver: Position) -> bool {
+    of_sender.iter().any(|end| end.sent == Some(receiver))
+}
+
+/// The position after which a lane continues with a key that was created again. No history of that key has applied a later message.
+///
+/// A lane stores a history's charter before it delivers, so only that history can have applied queued messages.
+/// A younger history can have got a position from a backup, or from an operator.
+pub(crate) fn continuation(of_receiver: &[FinalLink], ledger: &Ledger) -> Option<Position> {
+    let offered_to = ledger.head.offered_to?;
+    let ends = of_receiver.iter().filter(|end| {
+        end.charter == offered_to || (end.charter > offered_to && end.applied.number > 0)
+    });
+    let last = ends.max_by_key(|end| end.charter)?;
+    ledger.applied(last.applied).map(|_| last.applied)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outbox::state::ledger::Mark;
+
+    fn position(number: u64) -> Position {
+        Position {
+            number,
+            stamp: number.into(),
+        }
+    }
+
+    fn link(outbox: &str) -> LinkId {
+        ("sender".into(), outbox.into())
+    }
+
+    #[test]
+    fn link_is_read_from_the_record_of_its_key() {
+        let head = Head {
+            name: "wires/2".into(),
+            dropped: position(4),
+            ..Head::default()
+        };
+        let progress = Progress {
+            position: position(7),
+            ..Progress::default()
+        };
+        let inbox = vec![(link("orders/1"), progress)];
+        let encoded = FinalEnds::new([1; 16], [head].into_iter(), inbox).encode();
+        let read = |outbox| FinalLink::read(&encoded, &link(outbox)).unwrap();
+        assert_eq!(read("orders/1").applied, position(7));
+        assert_eq!(read("wires/2").applied, position(0));
+        assert!(has_left_at(&[read("wires/2")], position(4)));
+        assert!(!has_left_at(&[read("wires/2")], position(3)));
+        assert!(!has_left_at(&[read("orders/1")], position(4)));
+        assert_eq!(FinalLink::read(&[], &link("orders/1")), None);
+    }
+
+    #[test]
+    fn lane_continues_only_after_the_history_that_it_has_served() {
+        for (dropped, ends, expected) in [
+            (2, vec![], None),
+            (2, vec![(5, 2)], Some(2)),
+            (2, vec![(4, 2), (5, 3)], Some(3)),
+            (0, vec![(5, 0)], Some(0)),
+            // The served history was deleted by force, and may have applied more.
+            (2, vec![(4, 2)], None),
+            (0, vec![(6, 0)], None),
+            // A younger history has come and gone without a delivery.
+            (2, vec![(5, 2), (6, 0)], Some(2)),
+            // The key was restored before its deletion.
+            (2, vec![(6, 2)], Some(2)),
+            (2, vec![(5, 2), (6, 1)], None),
+            (2, vec![(5, 9)], None),
+        ] {
+            let mut ledger = Ledger::default();
+            ledger.head.offered_to = Some(5);
+            ledger.head.dropped = position(dropped);
+            ledger.marks.extend((dropped + 1..=4).map(|number| Mark {
+                position: position(number),
+                sent: 0,
+            }));
+            let ends = Vec::from_iter(ends.into_iter().map(|(charter, number)| FinalLink {
+                charter,
+                sent: None,
+                applied: position(number),
+            }));
+            let found = continuation(&ends, &ledger);
+            assert_eq!(found, expected.map(position), "{dropped} {ends:?}");
+        }
     }
 }

@@ -6,21 +6,27 @@
 use std::{convert::Infallible, ops::Range, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use futures::FutureExt as _;
-use tracing::warn;
+use tracing::{debug, info, warn};
 
-use super::turn::{OwnOutbox, RETRY, Trouble};
+use super::{
+    histories::Histories,
+    turn::{OwnOutbox, RETRY, Trouble},
+};
 use crate::{
     groups::{
-        GroupClient, GroupError, Groups, Unavailable,
+        GroupClient, GroupError, Groups, Refusal, Unavailable,
         layer::{CharterId, GLANCE, REACHED},
         number,
     },
     id::{GroupId, keyed::group_name},
+    operator::Reach,
     outbox::{
         fields::{DeliveryError, Receiver},
+        inquiry::final_links,
         message::{Change, ORDER, Order, RECEIPT, culprit},
         presence::is_absent,
         state::{
+            final_ends::{continuation, has_left_at, is_fresh},
             inbox::{Envelope, LinkId, Receipt},
             ledger::Ledger,
             position::{Block, Position},
@@ -41,13 +47,18 @@ const DROP_DELAY: Duration = Duration::from_millis(50);
 const POLL: Duration = Duration::from_millis(500);
 /// The interval at which an idle link asks, because an import can replace the receiver's state unnoticed.
 const IDLE_POLL: Duration = Duration::from_secs(1);
+/// The pause while a link without messages cannot reach its receiver.
+const IDLE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const NO_DIRECTORY: &str =
+    "its key was created again, and the directory of that key does not answer";
 const OVERSIZED: &str = "send such data in parts";
 const UNCONFIRMED: &str = "no majority of the receiver's voters confirms the delivered messages";
 
 pub(super) struct Link<'a> {
     outbox: &'a OwnOutbox<'a>,
     receiver: &'static Receiver,
-    groups: &'a Groups,
+    /// Has the options of the receiver's clients.
+    reach: Reach,
     client: GroupClient<()>,
     id: LinkId,
 }
@@ -64,28 +75,91 @@ impl From<GroupError> for Stop {
     }
 }
 
-impl Link<'_> {
+impl<'a> Link<'a> {
     /// Returns only if the node has stopped.
-    pub(super) async fn run(outbox: &OwnOutbox<'_>, receiver: &'static Receiver) {
-        let (turn, mut retry) = (outbox.turn, RETRY);
-        while let Some(groups) = &Groups::of_member(&turn.group) {
-            let (mut to, connect) = (receiver.locate)(groups, &turn.resources, turn.group.name());
-            if let Some(key) = outbox.key() {
-                to = group_name(&to, key);
-                until_present(outbox, groups, &to).await;
+    pub(super) async fn run(outbox: &'a OwnOutbox<'a>, receiver: &'static Receiver) {
+        let mut retry = RETRY;
+        while let Some(groups) = Groups::of_member(&outbox.turn.group) {
+            if outbox.key().is_some() {
+                until_present(outbox, &groups, &receiver_name(outbox, receiver, &groups)).await;
             }
-            let caller = connect(to);
-            caller.shared.is_internal.store(true, Relaxed);
-            let id = (turn.group.name().into(), outbox.name.clone());
-            let link = Link {
-                outbox,
-                receiver,
-                groups,
-                client: GroupClient::new(caller),
-                id,
-            };
-            link.rounds(&mut retry).await;
+            Self::open(outbox, receiver, groups)
+                .rounds(&mut retry)
+                .await;
         }
+    }
+
+    /// Returns once the ends of a link without messages fit, or its receiver is away. The caller cancels this at the next message.
+    pub(super) async fn until_fit(outbox: &'a OwnOutbox<'a>, receiver: &'static Receiver) {
+        let mut poll = RETRY;
+        let mut retry = IDLE_RETRY;
+        while let Some(groups) = Groups::of_member(&outbox.turn.group) {
+            outbox.until_released().await;
+            if is_absent(&groups, &receiver_name(outbox, receiver, &groups)) {
+                return;
+            }
+            let histories = Histories::of(&groups);
+            let comparison = async { Self::open(outbox, receiver, groups).compare().await };
+            let pause = match histories.pace.run(comparison.boxed()).await {
+                Ok(()) => return outbox.post(None),
+                Err(Stop::Troubled(trouble)) => {
+                    outbox.post(Some(trouble));
+                    poll.delay().max(POLL)
+                }
+                Err(stop) => {
+                    if let Stop::Failed(error) = stop {
+                        debug!(%error, "the ends of a link are not compared yet");
+                    }
+                    retry.delay()
+                }
+            };
+            rt::sleep(pause).await;
+        }
+    }
+
+    fn open(outbox: &'a OwnOutbox<'a>, receiver: &'static Receiver, groups: Groups) -> Self {
+        let turn = outbox.turn;
+        let (_, options, connect) = (receiver.locate)(&groups, &turn.resources, turn.group.name());
+        let caller = connect(receiver_name(outbox, receiver, &groups));
+        caller.shared.is_internal.store(true, Relaxed);
+        Self {
+            outbox,
+            receiver,
+            reach: Reach { groups, options },
+            client: GroupClient::new(caller),
+            id: (turn.group.name().into(), outbox.name.clone()),
+        }
+    }
+
+    /// Compares the ends of a link without messages. Only a misfit causes a command.
+    async fn compare(&self) -> Result<(), Stop> {
+        let receipt: Receipt = match self.client.ask(number(RECEIPT), &self.id).await {
+            // A receiver without an inbox has no position.
+            Err(GroupError::Unsupported(_)) => return Ok(()),
+            answer => answer?,
+        };
+        let from = receipt.progress.position;
+        let (head, is_stored) = self.outbox.head().await;
+        if from == head.dropped && head.former.is_none() {
+            return Ok(());
+        }
+        let own = self.outbox.turn.group.caller();
+        // A deposed leader sees an old state.
+        own.read().await?;
+        if self.follow_deleted_receiver(&receipt).await? || self.follow_deleted_sender(from).await?
+        {
+            return Ok(());
+        }
+        let sender_is_new =
+            is_fresh(&head) && self.is_sole_volatile(own.shared.id(), own.charter());
+        // The next message resumes such a link.
+        if sender_is_new || (head.former.is_none() && self.is_new_volatile(&receipt)) {
+            return Ok(());
+        }
+        if is_stored {
+            self.address().await?;
+        }
+        Err(Stop::Troubled(Trouble::Waiting(head.misfit(from))))
     }
 
     /// Returns if the link needs a new client. A client stays with one charter, and a refused client has ended.
@@ -150,7 +224,7 @@ impl Link<'_> {
         let receipt: Receipt = self.client.ask(number(RECEIPT), &self.id).await?;
         let mut status = self.client.caller().shared.status().subscribe();
         let leader = status.borrow().leader;
-        if self.offer(&receipt).await? {
+        if self.follow_deleted_receiver(&receipt).await? || self.offer(&receipt).await? {
             return Ok(());
         }
         let applied = watch::Sender::new(receipt.progress.position);
@@ -191,23 +265,102 @@ impl Link<'_> {
     /// Until its first drop, a lane would also fit a key that was deleted and created again. So the lane stores the key's charter
     /// before it delivers. Returns whether the lane has changed.
     async fn offer(&self, receipt: &Receipt) -> Result<bool, GroupError> {
-        let head = self.outbox.read(|it| it.ledger().head.clone()).await;
-        if self.outbox.key().is_none() || (head.dropped.number > 0 && !receipt.is_blank) {
+        if self.outbox.key().is_none() {
             return Ok(false);
         }
-        let charter = self
-            .client
-            .caller()
-            .charter()
-            .ok_or(GroupError::Unavailable(Unavailable::NoMember))?;
-        let (charter, is_blank) = (u128::from_be_bytes(*charter.as_bytes()), receipt.is_blank);
-        let is_new = head.offered_to != Some(charter);
+        let charter = self.receiver_charter()?;
+        let is_blank = receipt.is_blank;
+        let is_new = self.outbox.read(|it| it.ledger().head.offered_to).await != Some(charter);
         if is_new {
             self.outbox
                 .change(Change::Offer { charter, is_blank })
                 .await?;
         }
         Ok(is_new)
+    }
+
+    fn receiver_charter(&self) -> Result<u128, GroupError> {
+        let charter = self.client.caller().charter();
+        let charter = charter.ok_or(GroupError::Unavailable(Unavailable::NoMember))?;
+        Ok(u128::from_be_bytes(*charter.as_bytes()))
+    }
+
+    /// Continues a lane whose key was deleted in order, and has been created again. Returns whether that was the case.
+    ///
+    /// Each step can be repeated. The lane stores the new charter last, because that ends the search for the former history.
+    async fn follow_deleted_receiver(&self, receipt: &Receipt) -> Result<bool, Stop> {
+        if self.outbox.key().is_none() || !receipt.is_blank {
+            return Ok(false);
+        }
+        let charter = self.receiver_charter()?;
+        let (head, _) = self.outbox.head().await;
+        if head.former.is_some() || head.offered_to.is_none_or(|earlier| earlier == charter) {
+            return Ok(false);
+        }
+        let ends = final_links(&self.reach, self.client.name(), &self.id).await;
+        let ends = ends.ok_or_else(|| Stop::Troubled(Trouble::Down(NO_DIRECTORY.into())))?;
+        let find = |queue: &dyn Queue| continuation(&ends, queue.ledger());
+        let Some(last) = self.outbox.read(find).await else {
+            return Ok(false);
+        };
+        // The deleted history has applied these messages, so the new history must not get them.
+        if last != head.dropped && !self.outbox.change(Change::Drop(last)).await? {
+            return Err(GroupError::Busy.into());
+        }
+        if last.number > 0 && !self.relocate(Position::default(), last).await? {
+            return Err(Stop::Troubled(Trouble::Waiting(
+                head.misfit(Position::default()),
+            )));
+        }
+        let is_blank = false;
+        self.outbox
+            .change(Change::Offer { charter, is_blank })
+            .await?;
+        info!(
+            group = self.id.0,
+            outbox = self.id.1,
+            "a lane continues with a key that was created again"
+        );
+        Ok(true)
+    }
+
+    /// Starts the link of a key again, if the receiver is where an orderly deletion of that key has left it.
+    /// Returns whether that was the case.
+    async fn follow_deleted_sender(&self, from: Position) -> Result<bool, Stop> {
+        let own = self.outbox.turn.group.joined();
+        let (head, _) = self.outbox.head().await;
+        if own.shared.seat().is_none() || !is_fresh(&head) {
+            return Ok(false);
+        }
+        let reach = Reach {
+            groups: self.reach.groups.clone(),
+            options: (*own.options).clone(),
+        };
+        // Without the directory, the link waits, and asks again.
+        let ends = final_links(&reach, &self.id.0, &self.id).await;
+        if !has_left_at(&ends.unwrap_or_default(), from) {
+            return Ok(false);
+        }
+        // The receiver has all messages of the deleted history, and none of this history.
+        let has_moved = self.relocate(from, Position::default()).await?;
+        if has_moved {
+            info!(
+                group = self.id.0,
+                outbox = self.id.1,
+                "the link of a key that was created again starts clean"
+            );
+        }
+        Ok(has_moved)
+    }
+
+    /// Moves the receiver's position. Returns `false` if the receiver has moved on, or takes that order only from an operator.
+    async fn relocate(&self, from: Position, to: Position) -> Result<bool, GroupError> {
+        let link = self.id.clone();
+        let order = Order::Relocate { link, from, to };
+        match self.client.call(number(ORDER), &order).await {
+            Err(GroupError::Refused(Refusal::Operator { .. })) => Ok(false),
+            answer => answer,
+        }
     }
 
     async fn keep_delivering(
@@ -349,10 +502,11 @@ impl Link<'_> {
         let (None, head, is_unheard) = self.outbox.read(view).await else {
             return Ok(());
         };
+        if self.follow_deleted_sender(from).await? {
+            return Ok(());
+        }
         let sender_is_new = is_unheard && self.is_sole_volatile(own.shared.id(), own.charter());
-        let receiver_is_new = receipt.is_blank
-            && self.is_sole_volatile(self.client.id(), self.client.caller().charter());
-        if !sender_is_new && !receiver_is_new {
+        if !sender_is_new && !self.is_new_volatile(receipt) {
             return Err(Stop::Troubled(Trouble::Waiting(head.misfit(from))));
         }
         let order = Order::Relocate {
@@ -372,9 +526,14 @@ impl Link<'_> {
         Ok(())
     }
 
+    /// Whether the receiver is a volatile group that has begun empty.
+    fn is_new_volatile(&self, receipt: &Receipt) -> bool {
+        receipt.is_blank && self.is_sole_volatile(self.client.id(), self.client.caller().charter())
+    }
+
     /// Whether a charter has its log in memory, and no known node holds a rival.
     fn is_sole_volatile(&self, group: GroupId, charter: Option<CharterId>) -> bool {
-        let peer_table = self.groups.peer_table();
+        let peer_table = self.reach.groups.peer_table();
         let catalog = peer_table.catalog();
         let mut held = catalog.charters(group);
         charter.is_some_and(|own| {
@@ -445,6 +604,15 @@ fn is_unheard(ledger: &Ledger, receipt: &Receipt) -> bool {
     let oldest = ledger.marks.front().map(|mark| mark.position);
     let first = oldest.filter(|oldest| oldest.number == 1 && !ledger.head.is_imported);
     first.is_some_and(|first| !receipt.progress.origins.contains(&first.stamp))
+}
+
+fn receiver_name(outbox: &OwnOutbox<'_>, receiver: &Receiver, groups: &Groups) -> String {
+    let turn = outbox.turn;
+    let (name, ..) = (receiver.locate)(groups, &turn.resources, turn.group.name());
+    match outbox.key() {
+        Some(key) => group_name(&name, key),
+        None => name,
+    }
 }
 
 /// Waits for the key of a lane. A short wait is no trouble, because the news of a new key takes a moment.

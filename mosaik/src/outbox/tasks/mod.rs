@@ -3,7 +3,9 @@
 //! The tasks retry by themselves and never fail, so the outage of a receiver or of an effect moves no lead.
 
 mod attempts;
+mod audit;
 mod effects;
+mod histories;
 mod lanes;
 mod link;
 pub(super) mod plan;

@@ -61,13 +61,11 @@ async fn run(turn: Turn, at: usize) {
     turn.control.excuse_failure();
     match turn.fields.outboxes.get(at).map(|it| &it.target) {
         Some(Target::Group(receiver)) => {
-            let outbox = &turn.outbox(at).await;
-            if turn.fields.outboxes[at].lanes.is_some() {
-                lanes::to_keys(outbox, receiver).await;
-            } else if turn.group.joined().shared.seat().is_some() {
-                lanes::from_key(outbox, receiver).await;
+            let has_lanes = turn.fields.outboxes[at].lanes.is_some();
+            if has_lanes || turn.group.joined().shared.seat().is_some() {
+                lanes::run(&turn, at, receiver).await;
             } else {
-                Link::run(outbox, receiver).await;
+                Link::run(&turn.outbox(at).await, receiver).await;
             }
         }
         Some(Target::Effect(effect)) => Effects::new(&turn.outbox(at).await, effect).run().await,

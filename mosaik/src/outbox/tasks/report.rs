@@ -65,7 +65,8 @@ impl Report {
                 .busy_lanes(state)
                 .map(|(key, it)| (key, it, troubles.get(&(at, Some(key.into())))));
             let lanes = Vec::from_iter(lanes);
-            report.fold(&subject, &mut status, &lanes, now);
+            let all = [lanes.clone(), waiting_at_rest(troubles, at, &lanes, queue)].concat();
+            report.fold(&subject, &mut status, &all, now);
             // The hold of a backup ends by itself.
             if is_full && status.backlog > 0 {
                 refusal.extend(head.is_restoring.then(|| subject.name.clone()));
@@ -173,6 +174,25 @@ impl Report {
             && self.new_refusal.is_none()
             && self.outboxes.iter().all(|it| it.backlog == 0)
     }
+}
+
+/// The lanes that wait without a message. The state may lack such a lane, so the empty `trunk` stands for each.
+fn waiting_at_rest<'a>(
+    troubles: &'a Troubles,
+    at: usize,
+    busy: &[Lane<'_>],
+    trunk: &'a dyn Queue,
+) -> Vec<Lane<'a>> {
+    let mut lanes = Vec::new();
+    for ((outbox, key), trouble) in troubles {
+        if let (Some(key), Trouble::Waiting(_)) = (key, trouble)
+            && *outbox == at
+            && busy.iter().all(|(other, ..)| other != key)
+        {
+            lanes.push((key.as_str(), trunk, Some(trouble)));
+        }
+    }
+    lanes
 }
 
 fn blocking_effect() -> Trouble {

@@ -13,6 +13,7 @@ use crate::{
         presence::ABSENT,
         state::{
             lanes::{lane_name, split_lane},
+            ledger::Head,
             queue::Queue,
         },
     },
@@ -130,6 +131,21 @@ impl Turn {
         outbox.name = outbox.until(name).await;
         outbox
     }
+
+    /// Returns an outbox without a stored name under its declared name, unless a renamed outbox has that name.
+    pub(super) async fn unused_outbox(&self, at: usize) -> Option<OwnOutbox<'_>> {
+        let free_name = |state: &dyn Any| {
+            let name = self.fields.outboxes[at].name(state);
+            let is_free = self.fields.named(state, name).is_none();
+            Some(is_free.then(|| name.to_owned()))
+        };
+        let name = self.until(free_name).await?;
+        Some(OwnOutbox {
+            turn: self,
+            at,
+            name,
+        })
+    }
 }
 
 /// The outbox of a task, or one of its lanes.
@@ -159,6 +175,26 @@ impl OwnOutbox<'_> {
             (queue.is_some_and(|it| !it.ledger().marks.is_empty()) == is_busy).then_some(())
         };
         self.turn.until(check).await;
+    }
+
+    /// Waits until no backup and no restore holds the outbox. Its lanes have the same holds.
+    pub(super) async fn until_released(&self) {
+        let field = &self.turn.fields.outboxes[self.at].field;
+        let check = |state: &dyn Any| (!field.of(state).ledger().head.is_held()).then_some(());
+        self.turn.until(check).await;
+    }
+
+    /// Returns the head, and whether the state has this link. An unused outbox has none, and a lane begins with its first message.
+    pub(super) async fn head(&self) -> (Head, bool) {
+        let field = &self.turn.fields.outboxes[self.at];
+        let find = |state: &dyn Any| {
+            let trunk = &field.field.of(state).ledger().head;
+            Some(match field.queue(state, self.key()) {
+                Some(queue) => (queue.ledger().head.clone(), !trunk.name.is_empty()),
+                None => (trunk.of_new_lane(), false),
+            })
+        };
+        self.turn.until(find).await
     }
 
     pub(super) async fn until<T>(&self, mut find: impl FnMut(&dyn Queue) -> Option<T>) -> T {
@@ -191,6 +227,11 @@ impl OwnOutbox<'_> {
             }
             *now != before
         });
+    }
+
+    pub(super) fn waits(&self) -> bool {
+        let board = self.turn.board.borrow();
+        matches!(board.get(&self.place()), Some(Trouble::Waiting(_)))
     }
 
     fn place(&self) -> (usize, Option<String>) {

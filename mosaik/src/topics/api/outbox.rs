@@ -44,6 +44,7 @@ pub fn publish_outbox<M: 'static, T: DurableTopic>(
             let builder = group_builder(groups, T::declaration().name, options_of::<T>(groups));
             (
                 builder.name.clone(),
+                builder.options.clone(),
                 Box::new(|_| builder.connect().caller()),
             )
         },

@@ -92,6 +92,8 @@ struct Inner {
     restore_mode: Arc<RestoreMode>,
     /// Notified when the local catalog entry needs an update.
     announces: Notify,
+    /// Notified after each update of the local catalog entry.
+    announced: watch::Sender<()>,
     /// Notified when a peer's tickets are accepted.
     admissions: Arc<Notify>,
 }
@@ -143,6 +145,7 @@ impl PeerTable {
             ),
             operator_secret,
             announces: Notify::new(),
+            announced: watch::Sender::new(()),
             admissions: Arc::default(),
         };
         let peer_table = Self {
@@ -491,6 +494,11 @@ impl PeerTable {
         self.inner.mesh.discovery.snapshots()
     }
 
+    /// Subscribes to the updates of the groups in this node's own entry, which the catalog omits.
+    pub(crate) fn announcements(&self) -> watch::Receiver<()> {
+        self.inner.announced.subscribe()
+    }
+
     /// Whether every discovery source has completed its first lookup or timed out.
     pub(crate) fn has_looked_up(&self) -> bool {
         self.inner.mesh.discovery.has_looked()
@@ -506,6 +514,7 @@ impl PeerTable {
         loop {
             self.inner.announces.notified().await;
             self.announce_now();
+            self.inner.announced.send_replace(());
             rt::sleep(ANNOUNCE_PACE).await;
         }
     }

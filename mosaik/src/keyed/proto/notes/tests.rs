@@ -109,5 +109,7 @@ fn oldest_positions_go_beyond_the_limit() {
     let notes = directory.deletion_notes();
     let sizes = notes.map(|(.., text)| Deletion::decode(text).unwrap().ends.len());
     assert_eq!(Vec::from_iter(sizes), [256, 0, 256]);
+    assert_eq!(directory.final_ends(KEY), vec![Vec::from_iter(0..=255); 2]);
+    assert!(directory.final_ends("8").is_empty());
     assert_eq!(directory.tombstones.len(), 3);
 }

@@ -12,3 +12,4 @@ mod leftovers;
 mod life;
 mod returning;
 mod shortage;
+mod tenants;

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 use mosaik::{
     Builder, Ctx, Network, ProgramSchemas,
     insight::OutboxFlow,
-    keyed::Keyed,
+    keyed::{DeleteOptions, Keyed},
     outbox::{EffectKey, Inbox, KeyedOutbox, Outbox, operator::Condition},
     sim::{Host, World},
 };
@@ -190,6 +190,20 @@ impl Fair {
 
     async fn ship(&self, keys: Range<u32>, items: Range<u64>) {
         self.hall.ship(keys, items).await.unwrap();
+    }
+
+    /// Deletes key 0 after it has applied item 0, creates it again, and ships item 1.
+    async fn recreate_before_drop(&self, options: DeleteOptions) {
+        let sender = self.site.leader().await.host;
+        self.ship(0..1, 0..1).await;
+        // The sender crashes before it drops the applied message.
+        while self.stalls.get(0).look().await.unwrap().0.is_empty() {}
+        sender.crash().await;
+        self.stalls.delete_with(0, options).await.unwrap();
+        self.stalls.operator().forget("0").await.unwrap();
+        self.stalls.create(0).await.unwrap();
+        self.site.start(hall).await;
+        self.ship(0..1, 1..2).await;
     }
 
     /// Waits for an answer, and checks that it lasts for one more question.
@@ -453,16 +467,18 @@ fn key_with_outboxes_is_deleted_only_with_all_hosts() {
 #[ignore = "long"]
 fn recreated_key_gets_no_message_of_deleted_key() {
     fair(1, 1, async |fair| {
-        let sender = fair.site.leader().await.host;
-        fair.ship(0..1, 0..1).await;
-        // The sender crashes before it drops the applied message.
-        while fair.stalls.get(0).look().await.unwrap().0.is_empty() {}
-        sender.crash().await;
-        fair.stalls.delete(0).await.unwrap();
-        fair.stalls.operator().forget("0").await.unwrap();
-        fair.stalls.create(0).await.unwrap();
-        fair.site.start(hall).await;
-        fair.ship(0..1, 1..2).await;
+        fair.recreate_before_drop(DeleteOptions::default()).await;
+        fair.until_items(0, [1]).await;
+        fair.site.until_healthy().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn lane_to_key_that_was_deleted_by_force_waits() {
+    fair(1, 1, async |fair| {
+        fair.recreate_before_drop(DeleteOptions::default().force())
+            .await;
         fair.site.until_fault("its receiver has changed").await;
         let operator = fair.site.operator().await;
         let condition = operator.get("hall", "goods/0").await.unwrap().condition;

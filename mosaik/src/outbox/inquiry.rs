@@ -1,0 +1,127 @@
+//! The questions that a sender puts to the hosts of a keyed group, beside any log.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::state::{
+    final_ends::FinalLink,
+    inbox::{LinkId, Receipt},
+    lanes::lane_name,
+    position::Position,
+};
+use crate::{
+    groups::{Groups, layer::GLANCE, number},
+    id::{
+        GroupId, PeerId,
+        keyed::{directory_name, split},
+    },
+    operator::Reach,
+    rt, wire,
+};
+
+/// Precedes an inquiry. No other question to a host begins so, and 0.1.3 gives an empty answer.
+const PREFIX: [u8; 2] = [0, 2];
+/// A host that is silent for this time is asked again later.
+const SILENCE: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Inquiry {
+    /// Asks for the [`Positions`] of the lanes of an outbox.
+    Positions(LinkId),
+    /// Asks for the [`FinalLink`] of each orderly deletion of a key. The answer is `None` while the directory is down.
+    Deletions { key: String, link: LinkId },
+}
+
+/// The position of one outbox in each key of a host. A replica may lag, so a position that does not fit is only a suspicion.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Positions {
+    pub(super) of_keys: Vec<(String, Position)>,
+    /// Whether a key is missing, because its member is not online.
+    pub(super) has_gaps: bool,
+}
+
+impl Inquiry {
+    pub(crate) fn decode(request: &[u8]) -> Option<Self> {
+        Some(wire::decode_first(request.strip_prefix(&PREFIX)?).ok()?.0)
+    }
+
+    /// Returns `None` if the host is silent. A host that does not know the question gives the default.
+    async fn put<T: DeserializeOwned>(
+        &self,
+        reach: &Reach,
+        directory: GroupId,
+        host: PeerId,
+        default: T,
+    ) -> Option<T> {
+        let request = Bytes::from(wire::encode(&(PREFIX, self)).ok()?);
+        let asked = async { reach.line(directory, host).await?.ask(request).await };
+        let answer = rt::timeout(SILENCE, Box::pin(asked)).await.ok()?.ok()?;
+        match answer.is_empty() {
+            true => Some(default),
+            false => Some(wire::decode_first(&answer).ok()?.0),
+        }
+    }
+}
+
+impl Positions {
+    /// Reads the replicas of this node, each given by its key and its group.
+    pub(crate) fn read(groups: &Groups, outbox: &LinkId, keys: Vec<(String, GroupId)>) -> Self {
+        let mut positions = Self::default();
+        for (key, group) in keys {
+            let lane = (&outbox.0, lane_name(&outbox.1, &key));
+            let query = wire::encode(&(number(GLANCE).to_le_bytes(), lane)).ok();
+            match query.and_then(|query| groups.glance(group, &query)) {
+                Some(answer) => {
+                    // A key without an inbox has no position.
+                    let receipt = wire::decode::<Receipt>(&answer).ok();
+                    let found = receipt.map(|receipt| (key, receipt.progress.position));
+                    positions.of_keys.extend(found);
+                }
+                None => positions.has_gaps = true,
+            }
+        }
+        positions
+    }
+
+    /// Returns `None` if the host is silent.
+    pub(super) async fn ask(
+        reach: &Reach,
+        directory: GroupId,
+        host: PeerId,
+        outbox: LinkId,
+    ) -> Option<Self> {
+        let inquiry = Inquiry::Positions(outbox);
+        inquiry.put(reach, directory, host, Self::default()).await
+    }
+}
+
+/// The ends of a link at the orderly deletions of the key `group`. Returns `None` if that key's directory does not answer.
+pub(super) async fn final_links(
+    reach: &Reach,
+    group: &str,
+    link: &LinkId,
+) -> Option<Vec<FinalLink>> {
+    let (family, key) = split(group)?;
+    let directory = GroupId::from_name(&directory_name(family));
+    let inquiry = Inquiry::Deletions {
+        key: key.into(),
+        link: link.clone(),
+    };
+    let peers = reach.groups.peer_table();
+    let mut hosts = Vec::from_iter(peers.local_member(&directory).map(|_| peers.mesh().me));
+    let catalog = reach.catalog();
+    let is_older = |host: &PeerId| catalog.get(host).is_some_and(|it| it.is_before_0_1_4());
+    hosts.extend(catalog.participants(directory));
+    // Hosts of an earlier version know no deletions.
+    if !hosts.is_empty() && hosts.iter().all(is_older) {
+        return Some(Vec::new());
+    }
+    for host in hosts {
+        if let Some(Some(links)) = inquiry.put(reach, directory, host, None).await {
+            return Some(links);
+        }
+    }
+    None
+}

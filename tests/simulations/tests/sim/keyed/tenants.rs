@@ -1,0 +1,265 @@
+//! The links of keys that are created again or restored, and the backup of linked keys.
+
+use std::time::Duration;
+
+use mosaik::{
+    Ctx,
+    keyed::{DeleteOptions, Keyed},
+    outbox::{Inbox, KeyedOutbox, Outbox},
+    sim::World,
+};
+use mosaik_tests::Simulation;
+
+use super::engines::{Engines, Program, builder};
+use crate::outbox::site::{check_words, export, import, require};
+
+#[mosaik::group(name = "renter", per = u32)]
+#[derive(Default)]
+struct Renter {
+    received: u64,
+    #[inbox]
+    inbox: Inbox,
+    #[outbox(to = Self::credit)]
+    wires: KeyedOutbox<u32, u64>,
+    #[outbox(to = Landlord::book)]
+    fees: Outbox<u64>,
+}
+
+#[mosaik::group]
+impl Renter {
+    #[command]
+    fn pay(&mut self, ctx: &Ctx, to: u32) {
+        self.wires.send_to(ctx, to, 1);
+        self.fees.send(ctx, 1);
+    }
+
+    #[command(inbox)]
+    fn credit(&mut self, cents: u64) {
+        self.received += cents;
+    }
+
+    /// The received cents, and the backlog.
+    #[query]
+    fn books(&self) -> (u64, usize) {
+        (self.received, self.wires.len() + self.fees.len())
+    }
+}
+
+#[mosaik::group(name = "landlord of renters")]
+#[derive(Default)]
+struct Landlord {
+    fees: u64,
+    #[inbox]
+    inbox: Inbox,
+}
+
+#[mosaik::group]
+impl Landlord {
+    #[command(inbox)]
+    fn book(&mut self, fee: u64) {
+        self.fees += fee;
+    }
+
+    #[query]
+    fn fees(&self) -> u64 {
+        self.fees
+    }
+}
+
+const LANDLORD: &str = "landlord of renters";
+/// Longer than a link keeps its client.
+const REST: Duration = Duration::from_secs(12);
+
+const ALONE: Program = |node| {
+    let renters = Renter::group_builder(node).host_keys();
+    Box::new((renters, Landlord::group_builder(node).join()))
+};
+
+const ONE_OF_THREE: Program = |node| {
+    let renters = Renter::group_builder(node).founders(3).host_keys();
+    Box::new((renters, Landlord::group_builder(node).founders(3).join()))
+};
+
+struct House {
+    engines: Engines,
+    renters: Keyed<Renter>,
+    dir: tempfile::TempDir,
+}
+
+impl House {
+    async fn found(world: &World, hosts: usize, keys: u32) -> Self {
+        let program = if hosts == 1 { ALONE } else { ONE_OF_THREE };
+        let hosts = world.make_hosts(hosts);
+        let engines = Engines::none(world).await;
+        for host in &hosts {
+            engines.run(host, builder(world, host), program).await;
+        }
+        let renters = Renter::keyed(&engines.desk);
+        for key in 0..keys {
+            renters.create(key).await.unwrap();
+        }
+        Self {
+            engines,
+            renters,
+            dir: tempfile::tempdir().unwrap(),
+        }
+    }
+
+    /// Returns once the payment has arrived.
+    async fn pay(&self, from: u32, to: u32) {
+        let renter = self.renters.get(from);
+        renter.pay(to).await.unwrap();
+        let is_empty = async || require(renter.books().await.unwrap().1 == 0, "a backlog");
+        self.engines.until_ok("the payment", is_empty).await;
+    }
+
+    async fn received(&self, key: u32) -> u64 {
+        self.renters.get(key).books().await.unwrap().0
+    }
+
+    async fn recreate(&self, key: u32, options: DeleteOptions) {
+        self.renters.delete_with(key, options).await.unwrap();
+        let operator = self.renters.operator();
+        operator.forget(&key.to_string()).await.unwrap();
+        self.renters.create(key).await.unwrap();
+    }
+
+    async fn command(&self, args: &[&str]) -> anyhow::Result<()> {
+        let address = self.engines.desk.local().ticket().to_string();
+        let joining = ["--network", "keyed", "--offline", "--bootstrap", &address];
+        let joining = if args[0] == "verify" {
+            &[][..]
+        } else {
+            &joining
+        };
+        let host = self.engines.world.host("operator");
+        mosaik::cli::simulate(&host, &[args, joining].concat()).await
+    }
+
+    /// Makes a backup, and verifies it.
+    async fn back_up(&self, name: &str) -> anyhow::Result<()> {
+        let path = self.dir.path().join(name).display().to_string();
+        self.command(&["backup", &path]).await.unwrap();
+        self.command(&["verify", &path]).await
+    }
+
+    async fn resume(&self, group: &str, outbox: &str, first: &str) {
+        let args = ["outbox", "resume", group, outbox, first];
+        self.command(&args).await.unwrap();
+    }
+
+    /// Waits until the faults are exactly those of these waiting links.
+    async fn until_waiting(&self, links: &[&str]) {
+        let check = async || {
+            let faults = self.engines.faults();
+            let is_named = |link: &&str| faults.iter().any(|fault| fault.contains(link));
+            let is_exact = faults.len() == links.len() && links.iter().all(is_named);
+            require(is_exact, faults)
+        };
+        self.engines.until_ok("the waiting links", check).await;
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn key_that_was_deleted_in_order_starts_clean() {
+    Simulation::DEFAULT.run(async |world| {
+        let house = House::found(world, 1, 2).await;
+        house.pay(0, 1).await;
+        house.pay(1, 0).await;
+        world.sleep(REST).await;
+        // The second history comes and goes at once.
+        for _ in 0..2 {
+            house.recreate(0, DeleteOptions::default()).await;
+        }
+        world.sleep(Duration::from_secs(1)).await;
+        house.back_up("clean").await.unwrap();
+        house.pay(0, 1).await;
+        house.pay(1, 0).await;
+        // These messages are sent before any comparison.
+        house.recreate(1, DeleteOptions::default()).await;
+        futures::join!(house.pay(1, 0), house.pay(0, 1));
+        assert_eq!([house.received(0).await, house.received(1).await], [2, 1]);
+        let landlord = Landlord::connect(&house.engines.desk);
+        assert_eq!(landlord.fees().await.unwrap(), 6);
+        house.until_waiting(&[]).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn links_of_key_that_was_deleted_by_force_wait_and_can_be_resumed() {
+    Simulation::DEFAULT.run(async |world| {
+        let house = House::found(world, 1, 2).await;
+        house.pay(0, 1).await;
+        house.pay(1, 0).await;
+        world.sleep(REST).await;
+        house.recreate(0, DeleteOptions::default().force()).await;
+        house
+            .until_waiting(&["`wires/1`", "`wires/0`", "`fees`"])
+            .await;
+        check_words(house.back_up("before").await.unwrap_err(), "3 link(s)");
+        house.resume("renter/0", "wires/1", "1").await;
+        house.resume("renter/0", "fees", "1").await;
+        house.resume("renter/1", "wires/0", "2").await;
+        house.until_waiting(&[]).await;
+        house.back_up("after").await.unwrap();
+        house.pay(0, 1).await;
+        assert_eq!(house.received(1).await, 2);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn resting_links_notice_the_restore_of_one_end() {
+    for (group, links) in [
+        ("renter/1", &["`wires/1`"][..]),
+        ("renter/0", &["`wires/1`", "`fees`"]),
+        (LANDLORD, &["`fees`"]),
+    ] {
+        Simulation::DEFAULT.run(async |world| {
+            let house = House::found(world, 1, 2).await;
+            let desk = &house.engines.desk;
+            house.received(1).await;
+            Landlord::connect(desk).fees().await.unwrap();
+            let older = export(desk, group).await.unwrap();
+            house.pay(0, 1).await;
+            world.sleep(REST).await;
+            house.until_waiting(&[]).await;
+            import(desk, &older, true).await.unwrap();
+            let restored = world.elapsed();
+            house.until_waiting(links).await;
+            assert!(world.elapsed() - restored < Duration::from_secs(5));
+
+            // The finding is not stored, so a new leader must make it again.
+            let host = world.make_hosts(1);
+            house.engines.crash(&host).await;
+            let builder = builder(world, &host[0]);
+            house.engines.run(&host[0], builder, ALONE).await;
+            world.sleep(2 * REST).await;
+            house.until_waiting(links).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "heavy"]
+fn replicated_keys_start_clean_and_notice_a_restore() {
+    Simulation::DEFAULT.run_and_compare(async |world| {
+        let house = House::found(world, 3, 2).await;
+        house.pay(0, 1).await;
+        house.pay(1, 0).await;
+        house.recreate(0, DeleteOptions::default()).await;
+        world.sleep(REST).await;
+        house.back_up("clean").await.unwrap();
+        let desk = &house.engines.desk;
+        let older = export(desk, "renter/1").await.unwrap();
+        house.pay(0, 1).await;
+        world.sleep(REST).await;
+        import(desk, &older, true).await.unwrap();
+        house.until_waiting(&["`wires/1`"]).await;
+        house.resume("renter/0", "wires/1", "2").await;
+        house.until_waiting(&[]).await;
+        house
+    });
+}
