@@ -33,8 +33,17 @@ pub(super) const OTHERWISE: &str = "otherwise";
 /// The receiver that the queries name for an outbox with lanes. That entry has the holds, and the lanes have entries of their own.
 pub(super) const TO_KEYS: &str = "(keys)";
 
-/// A hold lapses after this time without a renewal.
+/// A hold lapses after this time without a renewal, unless a running command of the shell [owns](hold_id) it.
 pub(super) const LEASE: Duration = Duration::from_secs(15);
+
+/// Draws the id of a hold, whose high half names the incarnation of its owner's node.
+pub(super) fn hold_id(boot: u64) -> u64 {
+    (boot << 32) | (rt::random_u64() >> 32)
+}
+
+pub(super) fn owns_hold(boot: u64, id: u64) -> bool {
+    (boot << 32) >> 32 == id >> 32
+}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename = "OutboxOrder")]

@@ -37,7 +37,8 @@ use crate::{
     groups::Exporting,
     id::{PeerId, keyed},
     outbox::operator::{Ends, Operator},
-    rt, status,
+    rt::{self, Pace},
+    status,
     topics::backup::{Courier, is_topic},
 };
 
@@ -45,6 +46,8 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The most captures of one group. Only a delivery from before the holds makes a further capture necessary.
 const MAX_CAPTURES: usize = 8;
+/// The number of groups that are prepared or captured at a time. The other groups can stay quiesced.
+const CONCURRENT_GROUPS: usize = 8;
 
 /// The holds of `keys` end with the captures too. The groups in `plain` are only named like keys.
 pub(super) async fn save(
@@ -55,7 +58,9 @@ pub(super) async fn save(
     plain: &BTreeSet<String>,
 ) -> anyhow::Result<(Vec<Saved>, Links)> {
     let (mut members, mut links) = (VecMap::new(), Links::default());
-    let found = join_all(groups.iter().map(|group| prepare(saver, operator, group))).await;
+    let pace = Pace::new(CONCURRENT_GROUPS);
+    let preparations = groups.iter().map(|group| prepare(saver, operator, group));
+    let found = join_all(preparations.map(|step| pace.run(Box::pin(step)))).await;
     let survey = match found
         .iter()
         .flatten()
@@ -87,6 +92,7 @@ pub(super) async fn save(
             },
             operator,
             plain,
+            pace: &pace,
             groups: members.keys().copied().collect(),
             reports: survey.as_ref().map(|it| it.groups()).unwrap_or_default(),
             released: CancellationToken::new(),
@@ -175,6 +181,7 @@ struct Cut<'a> {
     operator: &'a Operator,
     groups: Vec<&'a str>,
     plain: &'a BTreeSet<String>,
+    pace: &'a Pace,
     /// Only a leader knows the receiver of an unused outbox.
     reports: BTreeMap<&'a str, &'a status::Group>,
     released: CancellationToken,
@@ -221,6 +228,7 @@ impl Cut<'_> {
                     && keyed::split(group).is_some_and(|(family, _)| whole.contains(&family))
             };
             links.outboxes = self.operator.links(&all, &is_key).await?;
+            self.operator.disconnect();
             holds.release().await?;
             try_join_all(keys.into_iter().map(Hold::release)).await?;
             let (count, millis) = (all.len(), (rt::now() - began).as_millis());
@@ -242,7 +250,7 @@ impl Cut<'_> {
         member: PeerId,
         captured: oneshot::Sender<Ends>,
     ) -> anyhow::Result<Saved> {
-        let (exporting, ends) = self.capture(group, member).await?;
+        let (exporting, ends) = self.pace.run(Box::pin(self.capture(group, member))).await?;
         // The receiver outlives this future.
         drop(captured.send(ends));
         self.bar.inc_length(exporting.header().length);
@@ -266,6 +274,9 @@ impl Cut<'_> {
                     self.saver.open(group).await?
                 }
             };
+            if !before.has_inbox {
+                return Ok((exporting, before));
+            }
             let after = self.operator.ends(group).await?;
             if before.agrees_with(&after, &self.groups) {
                 return Ok((exporting, before));

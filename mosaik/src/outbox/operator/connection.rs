@@ -1,5 +1,7 @@
 //! Calls the added command and queries of a group whose types this program lacks.
 
+use std::sync::Arc;
+
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::view::OperatorError;
@@ -7,6 +9,7 @@ use crate::{
     groups::{DynamicClient, GroupError, GroupSchema, Refusal, decode_all, number},
     operator::Reach,
     outbox::message::{DECLARES, LIST, Listing, ORDER, OTHERWISE, Order},
+    rt::Pace,
     wire,
 };
 
@@ -49,11 +52,17 @@ pub(super) struct Connection {
     pub(super) fields: FieldKinds,
     /// The names of the outboxes whose `otherwise` is in effect.
     with_otherwise: Vec<String>,
+    pace: Arc<Pace>,
 }
 
 impl Connection {
-    pub(super) async fn open(reach: Reach, group: &str) -> Result<Self, OperatorError> {
-        let connected = DynamicClient::connect(reach.groups, group, reach.options).await;
+    pub(super) async fn open(
+        reach: Reach,
+        group: &str,
+        pace: Arc<Pace>,
+    ) -> Result<Self, OperatorError> {
+        let connecting = DynamicClient::connect(reach.groups, group, reach.options);
+        let connected = pace.run(Box::pin(connecting)).await;
         let (client, schema) = connected.map_err(failed(group))?;
         let fields = FieldKinds::of(&schema);
         let settings = schema.settings();
@@ -64,6 +73,7 @@ impl Connection {
             group: group.into(),
             client: client.with_types(schema).map_err(failed(group))?,
             fields,
+            pace,
         })
     }
 
@@ -98,12 +108,14 @@ impl Connection {
             )));
         }
         let arguments = encoded(arguments);
-        self.decoded(self.client.query(Some(number(query)), &arguments).await)
+        let asking = self.client.query(Some(number(query)), &arguments);
+        self.decoded(self.pace.run(Box::pin(asking)).await)
     }
 
     pub(super) async fn order(&self, order: Order) -> Result<bool, OperatorError> {
-        let output = Box::pin(self.client.command(Some(number(ORDER)), &encoded(&order))).await;
-        self.decoded(output)
+        let arguments = encoded(&order);
+        let ordering = self.client.command(Some(number(ORDER)), &arguments);
+        self.decoded(self.pace.run(Box::pin(ordering)).await)
     }
 
     fn decoded<T: DeserializeOwned>(&self, answer: Answer) -> Result<T, OperatorError> {

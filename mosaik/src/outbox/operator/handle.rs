@@ -29,12 +29,14 @@ use crate::{
             position::{Block, Position},
         },
     },
-    rt::lock,
+    rt::{Pace, lock},
     status::suggest,
 };
 
 /// The number of receivers that are asked at a time.
 const MAX_ASKED: usize = 32;
+/// The number of calls in flight. Each call wakes a group, and the heartbeats of hundreds of awake groups overload their hosts.
+const MAX_CALLS: usize = 8;
 
 type Result<T> = std::result::Result<T, OperatorError>;
 
@@ -44,6 +46,7 @@ type Result<T> = std::result::Result<T, OperatorError>;
 pub struct Operator {
     pub(super) settings: Settings,
     connections: Mutex<VecMap<String, Arc<Connection>>>,
+    pace: Arc<Pace>,
     /// The receivers of outboxes that have stored none.
     assumed: Mutex<VecMap<LinkId, String>>,
     /// The tasks that keep holds, and the pins of topics.
@@ -56,6 +59,7 @@ impl Operator {
         Self {
             settings: Settings::new(groups),
             connections: Mutex::default(),
+            pace: Arc::new(Pace::new(MAX_CALLS)),
             assumed: Mutex::default(),
             keepers: TaskTracker::new(),
         }
@@ -263,7 +267,7 @@ impl Operator {
         if let Some(known) = lock(&self.connections).get(group) {
             return Ok(known.clone());
         }
-        let opening = Connection::open(self.settings.reach(group), group);
+        let opening = Connection::open(self.settings.reach(group), group, self.pace.clone());
         let connection = Arc::new(Box::pin(opening).await?);
         lock(&self.connections).insert(group.into(), connection.clone());
         Ok(connection)
@@ -278,6 +282,12 @@ impl Operator {
         Err(OperatorError::Unfit(format!(
             "the outbox `{outbox}` gets its `otherwise` only at the switch: finish the deployment, run {upgrade}, and skip again"
         )))
+    }
+
+    /// Lets each connection close with its last use, such as the release of its hold. Its group is then still awake.
+    pub(crate) fn disconnect(&self) {
+        let connections = std::mem::take(&mut *lock(&self.connections));
+        drop(connections);
     }
 
     /// Whether this is a lane, and no live node has its key.

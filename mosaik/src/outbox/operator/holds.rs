@@ -1,6 +1,9 @@
 //! Holds the links of several groups, so that their states can be captured one after another.
 //!
 //! A held outbox delivers nothing and drops nothing. So its receiver stays at a position that the sender still has.
+//!
+//! Renewals would keep hundreds of groups awake. So a leader keeps the hold of a command of the shell while the catalog lists
+//! that command. A program may outlive a hold that it has failed to release, so it renews its holds.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +14,8 @@ use tracing::{Span, debug, warn};
 use super::{connection::Connection, handle::Operator, view::OperatorError};
 use crate::{
     groups::GroupError,
-    outbox::message::{Holding, LEASE, Order},
+    id::GroupId,
+    outbox::message::{Holding, LEASE, Order, hold_id},
     rt::{self, Tasks},
 };
 
@@ -36,18 +40,28 @@ impl Operator {
     /// States that are exported until [`Holds::release`] fit together. After their import, call [`end_restore`](Self::end_restore).
     pub async fn hold(&self, groups: &[impl AsRef<str>]) -> Result<Holds, OperatorError> {
         let connecting = Vec::from_iter(groups.iter().map(|it| self.connect(it.as_ref())));
+        let me = self.settings.groups.peer_table().mesh().discovery.me();
         let (mut keepers, mut answers) = (Vec::new(), Vec::new());
         for connection in try_join_all(connecting).await? {
             if connection.fields.sends {
                 let ((reply, taken), (end, ended)) = (oneshot::channel(), oneshot::channel());
                 keepers.push((connection.group.clone(), end));
                 answers.push(answer(connection.group.clone(), taken));
-                Tasks::new(Span::current())
-                    .spawn(self.keepers.track_future(keep(connection, reply, ended)));
+                let renews = !me.is_command() || self.has_older_member(&connection.group);
+                let keeper = keep(connection, hold_id(me.boot()), renews, reply, ended);
+                Tasks::new(Span::current()).spawn(self.keepers.track_future(keeper));
             }
         }
         try_join_all(answers).await?;
         Ok(Holds { keepers })
+    }
+
+    /// Whether a member may lead that knows only renewals.
+    fn has_older_member(&self, group: &str) -> bool {
+        let id = GroupId::from_name(group);
+        let catalog = self.settings.groups.peer_table().catalog();
+        let mut nodes = catalog.iter();
+        nodes.any(|node| node.group(id).is_some() && node.is_before_0_1_4())
     }
 
     /// Waits for the release of the holds that were dropped.
@@ -84,8 +98,14 @@ async fn answer(
 }
 
 /// Takes, renews and releases the hold of one group. A failed attempt to take it may have taken effect, so it is released too.
-async fn keep(connection: Arc<Connection>, taken: Reply, mut ended: oneshot::Receiver<Reply>) {
-    let (id, group) = (rt::random_u64(), &connection.group);
+async fn keep(
+    connection: Arc<Connection>,
+    id: u64,
+    renews: bool,
+    taken: Reply,
+    mut ended: oneshot::Receiver<Reply>,
+) {
+    let group = &connection.group;
     let order = |holding| connection.order(Order::Holds(holding));
     let crowded = OperatorError::Unfit(format!("too many backups hold the outboxes of `{group}`"));
     let result = order(Holding::Take(id)).await;
@@ -100,7 +120,7 @@ async fn keep(connection: Arc<Connection>, taken: Reply, mut ended: oneshot::Rec
             biased;
             reply = &mut ended => break reply,
             // A renewal never brings a lost hold back, so the release finds each loss.
-            result = renewal => debug!(group, ?result, "the renewal of a hold has ended"),
+            result = renewal, if renews => debug!(group, ?result, "the renewal of a hold has ended"),
         }
     };
     let lost = OperatorError::HoldLost(group.clone());

@@ -13,7 +13,7 @@ use crate::{
     groups::{Groups, layer::Reporter},
     outbox::{
         fields::Target,
-        message::{Holding, LEASE, Order},
+        message::{Holding, LEASE, Order, owns_hold},
     },
     rt::{self, lock},
     status::{LayerStatus, OutboxStatus, Problem},
@@ -23,6 +23,8 @@ use crate::{
 const PACE: Duration = Duration::from_millis(100);
 /// The interval of the reports while time alone changes them.
 const TICK: Duration = Duration::from_secs(1);
+/// The catalog may lack a running command for this long before its holds lapse.
+const GRACE: Duration = Duration::from_secs(5);
 
 /// Returns only if the node has stopped.
 pub(super) async fn run(turn: &Turn) {
@@ -53,7 +55,11 @@ pub(super) async fn run(turn: &Turn) {
         leases.retain(|lease, _| report.leases.contains(lease));
         let mut orders = Vec::from_iter(report.new_refusal.clone().map(Order::Refuse));
         for lease in &report.leases {
-            if leases.entry(*lease).or_insert_with(rt::now).elapsed() >= LEASE {
+            let end = leases.entry(*lease).or_insert_with(|| rt::now() + LEASE);
+            if has_running_owner(&groups, lease.id) {
+                *end = (rt::now() + GRACE).max(*end);
+            }
+            if *end <= rt::now() {
                 warn!(group, "the hold of a backup lapses");
                 orders.push(Order::Holds(Holding::Lapse(*lease)));
             }
@@ -71,6 +77,12 @@ pub(super) async fn run(turn: &Turn) {
             () = rt::sleep(TICK), if !report.is_at_rest() => {}
         }
     }
+}
+
+fn has_running_owner(groups: &Groups, hold: u64) -> bool {
+    let catalog = groups.peer_table().catalog();
+    let mut nodes = catalog.iter();
+    nodes.any(|node| owns_hold(node.boot(), hold) && node.is_command())
 }
 
 /// The latest report. The end of the turn drops it from the status.

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use mosaik::{
     Ctx,
+    insight::OutboxFlow,
     keyed::{DeleteOptions, Keyed},
     outbox::{Inbox, KeyedOutbox, Outbox},
-    sim::World,
+    sim::{Conditions, World},
 };
 use mosaik_tests::Simulation;
 
-use super::engines::{Engines, Program, builder};
+use super::engines::{Engines, Program, builder, member};
 use crate::outbox::site::{check_words, export, import, require};
 
 #[mosaik::group(name = "renter", per = u32)]
@@ -136,9 +137,13 @@ impl House {
         mosaik::cli::simulate(&host, &[args, joining].concat()).await
     }
 
+    fn path(&self, backup: &str) -> String {
+        self.dir.path().join(backup).display().to_string()
+    }
+
     /// Makes a backup, and verifies it.
     async fn back_up(&self, name: &str) -> anyhow::Result<()> {
-        let path = self.dir.path().join(name).display().to_string();
+        let path = self.path(name);
         self.command(&["backup", &path]).await.unwrap();
         self.command(&["verify", &path]).await
     }
@@ -261,5 +266,88 @@ fn replicated_keys_start_clean_and_notice_a_restore() {
         house.resume("renter/0", "wires/1", "2").await;
         house.until_waiting(&[]).await;
         house
+    });
+}
+
+#[test]
+#[ignore = "heavy"]
+fn slow_backup_holds_each_key_once_and_wakes_few_at_a_time() {
+    const KEYS: u32 = 48;
+    Simulation::DEFAULT.run(async |world| {
+        let house = House::found(world, 1, KEYS).await;
+        let host = &world.make_hosts(1)[0];
+        let node = house.engines.node(host);
+        let far = Conditions {
+            latency: Duration::from_millis(550),
+            ..Conditions::default()
+        };
+        world.set_link(&world.host("operator"), host, Some(far));
+        let versions = async || {
+            let mut versions = Vec::new();
+            for key in 0..KEYS {
+                let report = node.groups().report(format!("renter/{key}")).await;
+                versions.push(report.unwrap().best().unwrap().version.unwrap());
+            }
+            versions
+        };
+        let before = versions().await;
+        let mut held_ticks = 0;
+        let mut most_at_once = 0;
+        let watch = async {
+            let mut last = before.clone();
+            loop {
+                world.sleep(Duration::from_millis(200)).await;
+                let now = versions().await;
+                let changed = now.iter().zip(&last).filter(|(new, old)| new != old);
+                most_at_once = changed.count().max(most_at_once);
+                last = now;
+                let outboxes = member(&node, "renter/0").unwrap().outboxes;
+                held_ticks += u64::from(outboxes[0].flow == OutboxFlow::Held);
+            }
+        };
+        tokio::select! {
+            biased;
+            saved = house.back_up("slow") => saved.unwrap(),
+            () = watch => {}
+        }
+        assert!(held_ticks / 5 > 16, "a hold within its lease: {held_ticks}");
+        assert!(most_at_once <= 16, "{most_at_once}");
+        // A session begins and ends, and so does the hold.
+        let entries = versions().await.into_iter().zip(before);
+        let most = entries.map(|(new, old)| new - old).max();
+        assert!(most <= Some(4), "{most:?}");
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn hold_of_killed_backup_lapses() {
+    Simulation::DEFAULT.run(async |world| {
+        let house = House::found(world, 1, 1).await;
+        let node = house.engines.node(&world.make_hosts(1)[0]);
+        let operator = world.host("operator");
+        let far = Conditions {
+            latency: Duration::from_millis(100),
+            ..Conditions::default()
+        };
+        world.set_link(&operator, &world.make_hosts(1)[0], Some(far));
+        let held = house.engines.until_ok("a hold", async || {
+            let outboxes = member(&node, "renter/0").unwrap().outboxes;
+            let flows = Vec::from_iter(outboxes.iter().map(|outbox| outbox.flow));
+            require(flows.contains(&OutboxFlow::Held), flows)
+        });
+        let args = ["backup", &house.path("killed")];
+        let mut backup = Box::pin(house.command(&args));
+        tokio::select! {
+            biased;
+            saved = &mut backup => panic!("no hold before {saved:?}"),
+            () = held => {}
+        }
+        let ((), saved) = futures::join!(operator.kill(), backup);
+        saved.unwrap_err();
+        let killed = world.elapsed();
+        house.pay(0, 0).await;
+        let waited = (world.elapsed() - killed).as_secs();
+        assert!((10..25).contains(&waited), "{waited}");
     });
 }
