@@ -27,7 +27,8 @@ impl Engines {
             let count = self.count_on(host).await?;
             require(count == expected, count)
         };
-        let wait = Wait::secs(120).every_millis(500);
+        // With zones, the directory's lead moves too, and its new leader awaits the calm again.
+        let wait = Wait::secs(400).every_millis(2000);
         wait.retry("the keys of a host", check).await;
     }
 }
@@ -59,7 +60,7 @@ fn keys_return_to_their_zone_without_a_failed_call() {
         let orders = RefCell::new(vec![0]);
         let calls = async {
             for order in 1.. {
-                world.sleep(Duration::from_secs(1)).await;
+                world.sleep(Duration::from_secs(2)).await;
                 engines.markets.get(0).submit(order).await.unwrap();
                 orders.borrow_mut().push(order);
                 if engines.count_on(&hosts[2]).await == Ok(2) {
