@@ -132,7 +132,7 @@ impl Keeper {
     /// How the member stops if the duty is its erasure.
     fn exit(&self, directory: &Directory) -> Exit {
         let record = self.held.record;
-        match record.map(|record| directory.export_of(&self.key, record)) {
+        match record.map(|record| directory.export_of(record)) {
             Some(Export::Lasting) | None => Exit::Save,
             Some(Export::Expiring) => Exit::SaveExpiring,
             // The caller of the deletion has asked for that.

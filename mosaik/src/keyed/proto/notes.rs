@@ -78,7 +78,7 @@ impl Directory {
     }
 
     /// The export of a key whose duty is its erasure.
-    pub(crate) fn export_of(&self, key: &str, record: Record) -> Export {
+    pub(crate) fn export_of(&self, record: Record) -> Export {
         let note = self.deletion_note(record.generation);
         match note.and_then(|(_, text)| Deletion::decode(text)) {
             // A second history may have acknowledged commands that nobody meant to delete.
@@ -86,9 +86,7 @@ impl Directory {
             None => Export::Lasting,
             Some(deletion) if !deletion.has_export => Export::None,
             // The key may have been given up as lost, and restored from a backup that lacks this host's latest commands.
-            Some(deletion) if deletion.is_forced && !self.deleted.contains_key(key) => {
-                Export::Lasting
-            }
+            Some(deletion) if deletion.is_forced => Export::Lasting,
             Some(_) => Export::Expiring,
         }
     }

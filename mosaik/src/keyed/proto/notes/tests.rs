@@ -62,7 +62,7 @@ fn only_export_of_noted_deletion_expires() {
         (None, Founded, false, Export::Lasting),
         (Some(note(false, true)), Founded, false, Export::Expiring),
         (Some(note(false, true)), Founded, true, Export::Expiring),
-        (Some(note(true, true)), Founded, false, Export::Expiring),
+        (Some(note(true, true)), Founded, false, Export::Lasting),
         (Some(note(true, true)), Founded, true, Export::Lasting),
         (Some(note(true, false)), Founded, true, Export::None),
         (Some(note(false, false)), SetAside, false, Export::Lasting),
@@ -73,7 +73,7 @@ fn only_export_of_noted_deletion_expires() {
         if is_back {
             found(&mut directory, 6);
         }
-        let export = directory.export_of(KEY, record(5, stage));
+        let export = directory.export_of(record(5, stage));
         assert_eq!(export, expected, "{note:?} {stage:?} {is_back}");
     }
 }
@@ -83,7 +83,7 @@ fn note_of_refused_deletion_never_counts() {
     let mut directory = Directory::default();
     found(&mut directory, 5);
     apply(&mut directory, note(false, false).noted(KEY, 5));
-    let export = |directory: &Directory| directory.export_of(KEY, record(5, Stage::Founded));
+    let export = |directory: &Directory| directory.export_of(record(5, Stage::Founded));
     assert_eq!(export(&directory), Export::Lasting);
     delete(&mut directory, 5, None);
     assert_eq!(export(&directory), Export::Lasting);
