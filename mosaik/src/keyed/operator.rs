@@ -182,7 +182,7 @@ impl Operator {
     /// The directory stores the choice, so it outlasts restarts. Absent and drained hosts are replaced in any case.
     ///
     /// # Errors
-    /// If the directory is down, or this node lacks the operator's secret.
+    /// If the directory is down, or this node is no host and lacks the operator's secret.
     pub async fn set_balancing(&self, is_on: bool) -> Result<(), KeyError> {
         self.0.change(notes::set_balancing(is_on)).await.map(drop)
     }

@@ -11,7 +11,7 @@ use crate::{
     keyed::{
         error::KeyError,
         proto::{
-            balance::{Move, may_move, next_move},
+            balance::{may_move, next_move},
             directory::{Change, Directory, Entry},
         },
     },
@@ -86,7 +86,14 @@ async fn round(host: &Host) -> Result<Round, KeyError> {
         let Some((entry, next)) = host.directory.look(choose) else {
             break;
         };
-        if !is_welcome(host, &next).await {
+        let answers = access.survey(&next.key, false).await;
+        let target = answers
+            .iter()
+            .find(|answer| answer.candidate.peer == next.to.peer);
+        if target.is_some_and(|answer| answer.record.is_some()) {
+            // An earlier copy is in the way of only this key.
+            skipped.insert(next.key);
+        } else if !target.is_some_and(|answer| answer.candidate.is_willing) {
             hosts
                 .iter_mut()
                 .filter(|host| host.peer == next.to.peer)
@@ -114,14 +121,6 @@ async fn round(host: &Host) -> Result<Round, KeyError> {
         }
     }
     Ok(Round::Done)
-}
-
-/// Whether the target would take the key, and has no earlier copy of it.
-async fn is_welcome(host: &Host, next: &Move) -> bool {
-    let answers = host.access.survey(&next.key, false).await;
-    let mut answers = answers.iter();
-    let target = answers.find(|answer| answer.candidate.peer == next.to.peer);
-    target.is_some_and(|answer| answer.candidate.is_willing && answer.record.is_none())
 }
 
 /// Whether each host of a key is an online voter of the only charter.
