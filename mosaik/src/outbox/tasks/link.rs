@@ -49,6 +49,8 @@ const POLL: Duration = Duration::from_millis(500);
 const IDLE_POLL: Duration = Duration::from_secs(1);
 /// The pause while a link without messages cannot reach its receiver.
 const IDLE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+/// The pause while the ends of such a link do not fit. Each comparison wakes both groups.
+const IDLE_MISFIT: Backoff = Backoff::new(POLL, Duration::from_secs(30));
 const NO_DIRECTORY: &str =
     "its key was created again, and the directory of that key does not answer";
 const OVERSIZED: &str = "send such data in parts";
@@ -91,7 +93,7 @@ impl<'a> Link<'a> {
 
     /// Returns once the ends of a link without messages fit, or its receiver is away. The caller cancels this at the next message.
     pub(super) async fn until_fit(outbox: &'a OwnOutbox<'a>, receiver: &'static Receiver) {
-        let mut poll = RETRY;
+        let mut poll = IDLE_MISFIT;
         let mut retry = IDLE_RETRY;
         while let Some(groups) = Groups::of_member(&outbox.turn.group) {
             outbox.until_released().await;
@@ -104,7 +106,7 @@ impl<'a> Link<'a> {
                 Ok(()) => return outbox.post(None),
                 Err(Stop::Troubled(trouble)) => {
                     outbox.post(Some(trouble));
-                    poll.delay().max(POLL)
+                    poll.delay()
                 }
                 Err(stop) => {
                     if let Stop::Failed(error) = stop {
