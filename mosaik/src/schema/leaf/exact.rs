@@ -10,9 +10,11 @@ use super::{
     numbers::{digits, fits_f64, is_float, nearest_f32, nearest_f64, normal_form, rounded},
     strict::leniently,
     tree::{Content, Node},
-    trials::{ODD_VALUE, Trials, unknown},
+    trials::{ODD_VALUE, Outcome, Subject, Trials, unknown},
 };
-use crate::compact::Order as _;
+use crate::{compact::Order as _, schema::reader::Source};
+
+const REMEDY: &str = "use the primary names of fields, leave out defaults, or send less at once";
 
 /// Fails if the type rejects the text, ignores a field, or changes a number.
 pub(crate) fn check_exact(text: &str, rewrite: Rewrite) -> Result<(), String> {
@@ -22,10 +24,11 @@ pub(crate) fn check_exact(text: &str, rewrite: Rewrite) -> Result<(), String> {
         return Ok(());
     }
     let kept = Node::parse(&written)?;
+    let accepts = |source: &mut dyn Source<'_>| rewrite(source).is_ok();
     let mut check = Check {
         written: &written,
         rewrite,
-        trials: Trials::new(text),
+        trials: Trials::new(&given, &accepts, REMEDY),
         matched: Vec::new(),
         missing: Vec::new(),
     };
@@ -105,6 +108,7 @@ impl<'t> Check<'t> {
                     .zip(0..)
                     .collect();
                 keys.order();
+                self.trials.enter(place.path, place.given);
                 for (field, given) in entries {
                     let path = format!("{}.{field:.100}", place.path);
                     let found = keys.binary_search_by_key(&&**field, |(key, _)| *key).ok();
@@ -120,6 +124,7 @@ impl<'t> Check<'t> {
                         kept,
                     })?;
                 }
+                self.trials.leave();
             }
             Content::Word | Content::String(_) => self.scalar(place),
         }
@@ -134,13 +139,21 @@ impl<'t> Check<'t> {
         neighbours: usize,
     ) -> Result<bool, String> {
         let is_empty = matches!(value.text, "null" | "false" | "0" | "[]" | "{}" | r#""""#);
-        let similarity = (path.into(), is_empty.into(), neighbours);
-        let Some(trial) = self.trials.replace(value, ODD_VALUE, similarity)? else {
-            return Ok(false);
+        let subject = Subject::Unwritten {
+            is_empty,
+            written: neighbours,
         };
-        let again = Node::parse(&trial.text)
-            .and_then(|node| leniently(|| (self.rewrite)(&mut *node.source())));
-        Ok(again.is_ok_and(|again| is_same(&again.json, self.written) == Ok(true)))
+        let outcome = self.trials.run(path, subject, &|trials| {
+            let (text, _) = trials.replace(value, ODD_VALUE);
+            let again = Node::parse(&text)
+                .and_then(|node| leniently(|| (self.rewrite)(&mut *node.source())));
+            Outcome {
+                is_accepted: again
+                    .is_ok_and(|again| is_same(&again.json, self.written) == Ok(true)),
+                ..Outcome::default()
+            }
+        })?;
+        Ok(outcome.is_accepted)
     }
 
     fn scalar(&mut self, place: Place<'_, 't>) {

@@ -7,7 +7,7 @@ use std::{
     str::FromStr,
 };
 
-use serde::de::Error as _;
+use serde::de::{Error as _, Unexpected};
 
 use super::{
     numbers,
@@ -22,6 +22,10 @@ use crate::schema::reader::{
 const MAX_OPEN: usize = 4 * MAX_DEPTH;
 /// The longest excerpt of a value in an error, in characters.
 const MAX_EXCERPT: usize = 40;
+/// The number of newtypes around a spoiled value. Each newtype of the user's type takes off one.
+const LAYERS: usize = 8;
+/// The name of those newtypes.
+const LAYER: &str = "";
 
 thread_local! {
     /// The number of leaves that this thread is reading.
@@ -33,14 +37,26 @@ pub(crate) fn is_in_leaf() -> bool {
     WALKS.get() > 0
 }
 
-/// The part that a source takes in the check of a type without `Serialize`.
+/// The part that a source takes in the check of a given text.
 #[derive(Clone, Copy)]
 pub(super) enum Mode<'de> {
     Plain,
     /// Refuses what the type skips or rounds, and lists the addresses of the values that serde buffers.
     Wary(&'de RefCell<Vec<usize>>),
-    /// Offers the value at this address as a newtype, which even a `serde_json::Value` rejects.
-    Spoiling(usize),
+    /// Offers the value at this address as nested newtypes, which even a `String` and a `serde_json::Value` reject.
+    Spoiling {
+        address: usize,
+        layers: usize,
+    },
+}
+
+impl Mode<'_> {
+    pub(super) fn spoiling(address: usize) -> Self {
+        Self::Spoiling {
+            address,
+            layers: LAYERS,
+        }
+    }
 }
 
 impl Node<'_> {
@@ -149,7 +165,7 @@ impl<'de> Walk<'de> {
     }
 
     fn is_spoiled(&self) -> bool {
-        matches!((self.mode, self.at), (Mode::Spoiling(address), At::Value(node)) if node.address() == address)
+        matches!((self.mode, self.at), (Mode::Spoiling { address, layers: 1.. }, At::Value(node)) if node.address() == address)
     }
 
     /// Lists the current value if the type that asks for it is serde's buffer.
@@ -195,6 +211,11 @@ impl<'de> Walk<'de> {
     }
 }
 
+/// Rejects a spoiled value that serde does not buffer, so that a trial learns the name of its type.
+fn spoiled(rust_name: &str) -> ReadError {
+    ReadError::invalid_type(Unexpected::NewtypeStruct, &rust_name)
+}
+
 macro_rules! words {
     ($($read:ident -> $value:ty = $parse:ident;)+) => {$(
         fn $read(&mut self, rust_name: &'static str) -> Result<$value, ReadError> {
@@ -227,6 +248,9 @@ impl<'de> Source<'de> for Walk<'de> {
     }
 
     fn read_str(&mut self, rust_name: &'static str) -> Result<&'de str, ReadError> {
+        if self.is_spoiled() {
+            return Err(spoiled(rust_name));
+        }
         self.string().ok_or_else(|| self.misfit(rust_name))
     }
 
@@ -257,7 +281,7 @@ impl<'de> Source<'de> for Walk<'de> {
     fn form(&self) -> Form {
         let text = self.text();
         match self.content() {
-            _ if self.is_spoiled() => Form::Verbatim(""),
+            _ if self.is_spoiled() => Form::Verbatim(LAYER),
             None | Some(Content::String(_)) => Form::Str,
             Some(Content::Array(..)) => Form::Seq,
             Some(Content::Object(_)) => Form::Map,
@@ -279,8 +303,10 @@ impl<'de> Source<'de> for Walk<'de> {
             return Err(ReadError::custom(tree::too_deep()));
         }
         if self.is_spoiled() {
-            // The content of the newtype is the plain value.
-            self.mode = Mode::Plain;
+            match (*container, &mut self.mode) {
+                (Newtype(LAYER), Mode::Spoiling { layers, .. }) => *layers -= 1,
+                _ => return Err(spoiled(ty.name)),
+            }
         }
         let unread = match (*container, self.content()) {
             (Container::Option, _) if self.is_null() => return Ok(Layout::Absent),

@@ -176,7 +176,7 @@ pub(super) fn too_deep() -> String {
     format!("it nests deeper than {MAX_DEPTH} levels")
 }
 
-fn quoted(text: &str) -> String {
+pub(super) fn quoted(text: &str) -> String {
     Value::from(text).to_string()
 }
 

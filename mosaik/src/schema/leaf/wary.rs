@@ -3,72 +3,120 @@
 //! The source refuses what the type skips or rounds in its sight. For each value that serde buffers, a trial shows
 //! whether the type looks at that value, and which kind of number it expects.
 
-use std::cell::RefCell;
+use std::{borrow::Cow, cell::RefCell};
 
 use super::{
     codec::text_of,
     numbers::{fits_f32, fits_f64, normal_form, rounded},
     source::Mode,
-    strict::leniently,
-    tree::{Content, Node},
-    trials::{ODD_VALUE, Trials, unknown},
+    tree::{Content, Node, quoted},
+    trials::{ODD_VALUE, Outcome, Subject, Trials, unknown},
 };
 use crate::{
     compact::Order as _,
-    schema::reader::{ODD_TEXT, Read, Rejections},
+    schema::reader::{Read, Source},
 };
+
+const REMEDY: &str = "send less at once, or declare the consumer's type with `#[mosaik::stream]`";
+/// The type that a `serde_json::Value` expects, in its own words.
+const ANY_VALUE: &str = "any valid JSON value";
+/// The most items of a tuple in serde.
+const MAX_TUPLE: usize = 16;
+/// The most objects at one depth whose fields are tried all at once. Such trials are never shared.
+const MAX_LARGE_OBJECTS: usize = 16;
 
 /// Fails if the type rejects a datum that consists of one leaf, ignores a field, or changes a number.
 pub(crate) fn check_read_datum(bytes: &[u8], read: Read<()>) -> Result<(), String> {
     let text = text_of(bytes)?;
     let given = Node::parse(text)?;
     let buffered = RefCell::default();
-    let (result, rejections) =
-        Rejections::during(|| read(&mut *given.source_in(Mode::Wary(&buffered))));
-    result.map_err(|error| error.into_text())?;
+    read(&mut *given.source_in(Mode::Wary(&buffered))).map_err(|error| error.into_text())?;
     let mut buffered = buffered.into_inner();
     if buffered.is_empty() {
         return Ok(());
     }
     buffered.order();
+    let accepts = |source: &mut dyn Source<'_>| read(source).is_ok();
+    let trials = Trials::new(&given, &accepts, REMEDY);
     let mut check = Check {
-        read,
-        trials: Trials::new(text),
+        hidden_errors: trials.read(&given, Mode::Plain).rejections.count,
+        trials,
         buffered,
-        hides_errors: rejections.has_any,
+        large_bytes: text.len() / MAX_LARGE_OBJECTS,
     };
-    leniently(|| check.value("", &given))
+    check.item("", &given, 0)
 }
 
+type Entry<'t> = (Cow<'t, str>, Node<'t>);
+
 struct Check<'t> {
-    read: Read<()>,
     trials: Trials<'t>,
     /// The sorted addresses of the values that serde has buffered.
     buffered: Vec<usize>,
-    /// Whether the type has got over an error in the given text, as an `untagged` enum does.
-    hides_errors: bool,
+    /// The number of errors that the type gets over in the given text, as an `untagged` enum does.
+    hidden_errors: usize,
+    /// The length from which the fields of an object are tried all at once.
+    large_bytes: usize,
 }
 
-impl Check<'_> {
-    fn value(&mut self, path: &str, given: &Node<'_>) -> Result<(), String> {
+impl<'t> Check<'t> {
+    /// Checks a value without a name.
+    fn item(&mut self, path: &str, given: &'t Node<'t>, position: usize) -> Result<(), String> {
+        let is_container = matches!(given.content, Content::Array(..) | Content::Object(_));
+        if !self.is_buffered(given) || !(is_container || may_be_rounded(given)) {
+            return self.members(path, given);
+        }
+        let outcome = self.spoil(path, given, position)?;
+        self.buffered_value(path, given, &outcome)
+    }
+
+    fn field(&mut self, path: &str, given: &'t Node<'t>) -> Result<(), String> {
+        if !self.is_buffered(given) {
+            return self.members(path, given);
+        }
+        let outcome = self.spoil(path, given, 0)?;
+        // A flattened `Option` and an `untagged` enum hide the error of a field, which then adds to the count.
+        if outcome.is_accepted && outcome.rejections.count <= self.hidden_errors {
+            return Err(unknown(path));
+        }
+        self.buffered_value(path, given, &outcome)
+    }
+
+    fn buffered_value(
+        &mut self,
+        path: &str,
+        given: &'t Node<'t>,
+        outcome: &Outcome,
+    ) -> Result<(), String> {
+        // A `Value` keeps all that the buffer holds, and the source has checked the numbers of the buffer.
+        if expects_any_value(outcome) {
+            return Ok(());
+        }
+        if may_be_rounded(given) && is_rounded(given.text, &outcome.rejections.expected) {
+            return Err(rounded(given.text));
+        }
+        self.members(path, given)
+    }
+
+    fn members(&mut self, path: &str, given: &'t Node<'t>) -> Result<(), String> {
         match &given.content {
             Content::Array(items, _) => {
                 let path = format!("{path}[]");
-                for item in items {
-                    self.value(&path, item)?;
+                let may_be_tuple = items.len() <= MAX_TUPLE;
+                for (index, item) in items.iter().enumerate() {
+                    let position = if may_be_tuple { index } else { 0 };
+                    self.item(&path, item, position)?;
                 }
             }
             Content::Object(entries) => {
+                let keeps_buffered = self.keeps_buffered_fields(given, entries)?;
+                self.trials.enter(path, given);
                 for (field, value) in entries {
-                    let path = format!("{path}.{field:.100}");
-                    if self.is_buffered(value) && self.is_ignored(&path, value, entries.len())? {
-                        return Err(unknown(&path));
+                    if !(keeps_buffered && self.is_buffered(value)) {
+                        self.field(&format!("{path}.{field:.100}"), value)?;
                     }
-                    self.value(&path, value)?;
                 }
-            }
-            Content::Word if self.is_buffered(given) && self.is_rounded(path, given)? => {
-                return Err(rounded(given.text));
+                self.trials.leave();
             }
             Content::Word | Content::String(_) => {}
         }
@@ -79,52 +127,72 @@ impl Check<'_> {
         self.buffered.binary_search(&value.address()).is_ok()
     }
 
-    fn is_ignored(
-        &mut self,
-        path: &str,
-        value: &Node<'_>,
-        neighbours: usize,
-    ) -> Result<bool, String> {
-        let similarity = (path.into(), neighbours, 0);
-        let Some(trial) = self.trials.replace(value, ODD_VALUE, similarity)? else {
-            return Ok(false);
-        };
-        let Ok(changed) = Node::parse(&trial.text) else {
-            return Err(format!("`{path}` nests too deeply for a check"));
-        };
-        let innermost = trial.start + ODD_VALUE.rfind('[').unwrap_or_default();
-        let mode = Mode::Spoiling(trial.text.as_ptr().addr() + innermost);
-        let (result, rejections) =
-            Rejections::during(|| (self.read)(&mut *changed.source_in(mode)));
-        // A flattened `Option` hides the error of its field. Among other hidden errors, an error proves nothing,
-        // because it may come from a variant that is not chosen.
-        Ok(result.is_ok() && (self.hides_errors || !rejections.has_any))
+    fn spoil(&mut self, path: &str, value: &Node<'_>, position: usize) -> Result<Outcome, String> {
+        let subject = Subject::Buffered { position };
+        self.trials
+            .run(path, subject, &|trials| trials.spoil(value))
     }
 
-    fn is_rounded(&mut self, path: &str, word: &Node<'_>) -> Result<bool, String> {
-        let number = word.text;
-        if normal_form(number).is_none() || fits_f32(number) {
+    /// Whether two trials show that each buffered field of a large object ends in a `Value`, as under `flatten`.
+    fn keeps_buffered_fields(
+        &mut self,
+        object: &Node<'_>,
+        entries: &[Entry<'_>],
+    ) -> Result<bool, String> {
+        const NEW_FIELD: &str = r#"{"\u0000":"#;
+        let buffered = entries.iter().filter(|(_, value)| self.is_buffered(value));
+        if buffered.count() <= 2 || object.text.len() < self.large_bytes {
             return Ok(false);
         }
-        let similarity = (path.into(), fits_f64(number).into(), 1);
-        let odd = serde_json::Value::from(ODD_TEXT).to_string();
-        let Some(trial) = self.trials.replace(word, &odd, similarity)? else {
+        let mut other = format!("{NEW_FIELD}0");
+        for (field, value) in entries {
+            let text = match self.is_buffered(value) {
+                true => ODD_VALUE,
+                false => value.text,
+            };
+            other += &format!(",{}:{text}", quoted(field));
+        }
+        other.push('}');
+        let (text, start) = self.trials.replace(object, &other);
+        // The odd values may nest too deeply.
+        let Ok(changed) = Node::parse(&text) else {
             return Ok(false);
         };
-        let changed = Node::parse(&trial.text)?;
-        let (_, rejections) = Rejections::during(|| (self.read)(&mut *changed.source()));
-        // The variants of an `untagged` enum reject the string in their order, and the first that can takes the number.
-        for expected in &rejections.expected {
-            match expected.as_str() {
-                "f32" => return Ok(true),
-                "f64" => return Ok(!fits_f64(number)),
-                "u32" if number.parse::<u32>().is_ok() => break,
-                "i32" if number.parse::<i32>().is_ok() => break,
-                "u64" | "usize" if number.parse::<u64>().is_ok() => break,
-                "i64" | "isize" if number.parse::<i64>().is_ok() => break,
-                _ => {}
-            }
+        // A field with a narrower type than `Value` rejects its odd value.
+        self.trials.count_trial()?;
+        let plain = self.trials.read(&changed, Mode::Plain);
+        if !plain.is_accepted || plain.rejections.count > 0 {
+            return Ok(false);
         }
-        Ok(false)
+        // If a `Value` takes even the new field, the type ignores no field.
+        self.trials.count_trial()?;
+        let mode = Mode::spoiling(text.as_ptr().addr() + start + NEW_FIELD.len());
+        Ok(expects_any_value(&self.trials.read(&changed, mode)))
     }
+}
+
+fn expects_any_value(outcome: &Outcome) -> bool {
+    outcome.rejections.expected == [ANY_VALUE]
+}
+
+fn may_be_rounded(value: &Node<'_>) -> bool {
+    matches!(value.content, Content::Word)
+        && normal_form(value.text).is_some()
+        && !fits_f32(value.text)
+}
+
+/// The variants of an `untagged` enum reject the newtype in their order, and the first that can takes the number.
+fn is_rounded(number: &str, expected: &[String]) -> bool {
+    for name in expected {
+        match name.as_str() {
+            "f32" => return true,
+            "f64" => return !fits_f64(number),
+            "u32" if number.parse::<u32>().is_ok() => break,
+            "i32" if number.parse::<i32>().is_ok() => break,
+            "u64" | "usize" if number.parse::<u64>().is_ok() => break,
+            "i64" | "isize" if number.parse::<i64>().is_ok() => break,
+            _ => {}
+        }
+    }
+    false
 }

@@ -24,14 +24,11 @@ pub(crate) enum Wanted {
     Variant(&'static [&'static str]),
 }
 
-/// The string for which [`Rejections`] record the expected types.
-pub(crate) const ODD_TEXT: &str = "\0mosaik";
-
 /// The errors that a type has made. serde's buffer hides the deserializer from a field, but still makes our errors.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Rejections {
-    pub(crate) has_any: bool,
-    /// The types that were expected in place of [`ODD_TEXT`], in serde's words.
+    pub(crate) count: usize,
+    /// The types that were expected in place of a newtype, in serde's words.
     pub(crate) expected: Vec<String>,
 }
 
@@ -96,7 +93,7 @@ impl ReadError {
 
 impl From<TraceError> for ReadError {
     fn from(cause: TraceError) -> Self {
-        Rejections::note(|rejections| rejections.has_any = true);
+        Rejections::note(|rejections| rejections.count += 1);
         Self(Box::new(Failure {
             cause,
             message: None,
@@ -130,7 +127,7 @@ impl de::Error for ReadError {
 
     fn invalid_type(unexpected: Unexpected<'_>, expected: &dyn Expected) -> Self {
         let message = format!("invalid type: {unexpected}, expected {expected}");
-        if unexpected == Unexpected::Str(ODD_TEXT) {
+        if unexpected == Unexpected::NewtypeStruct {
             let expected = expected.to_string();
             Rejections::note(|rejections| rejections.expected.push(expected));
         }

@@ -1,7 +1,7 @@
 //! A node without the types uses groups, stores, services and topics through JSON.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
     num::NonZeroU32,
     sync::atomic::{AtomicU32, Ordering},
@@ -460,6 +460,31 @@ struct Scale {
     unit: Option<Unit>,
 }
 
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Amount {
+    Text(String),
+    Named(Label),
+    Number(f32),
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Label(String);
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Outline {
+    Full { a: u8, b: u8 },
+    Short { a: u8 },
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Open<T> {
+    id: u8,
+    #[serde(flatten)]
+    rest: T,
+}
+
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Gauge {
@@ -467,6 +492,11 @@ struct Gauge {
     pair: (f32, f64),
     ids: BTreeSet<u64>,
     scale: Option<Scale>,
+    amounts: Vec<Amount>,
+    outlines: Vec<Outline>,
+    hook: Option<Open<Value>>,
+    counts: Option<Open<BTreeMap<String, u8>>>,
+    nested: Vec<Open<Reading>>,
 }
 
 #[mosaik::stream(name = "gauges")]
@@ -484,8 +514,62 @@ fn consumer_with_or_without_serialize_finds_each_change() {
         let coarse = |level: f64| json!({ "type": "Coarse", "level": level });
         let fine = json!({ "type": "Fine", "level": long, "exact": 1 });
         let free = json!({ "type": "Free", "rest": { "a": [long, { "b": null }] } });
+        // In a long list, similar items share a trial.
+        let after_many = |item: Value, last: Value| {
+            let mut items = vec![item; 100];
+            items.push(last);
+            Value::from(items)
+        };
+        let plain = json!({ "type": "Fine", "level": long });
+        let wide = |keys: usize, key_len: usize, value: Value| {
+            let mut object = json!({ "id": 1 });
+            for key in 0..keys {
+                object[format!("{key:0key_len$}")] = value.clone();
+            }
+            object
+        };
+        let nested = |tag: &str| json!({ "id": 1, "type": tag, "level": long });
         let cases = [
             (readings(json!([coarse(0.1), fine, free])), None),
+            (readings(after_many(plain.clone(), coarse(0.1))), None),
+            (
+                readings(after_many(plain.clone(), coarse(long))),
+                Some("rounded"),
+            ),
+            (
+                readings(after_many(plain, json!({ "type": "Blank", "level": 1 }))),
+                Some("`readings[].level` is unknown"),
+            ),
+            (
+                readings(after_many(
+                    json!({ "type": "Aliased", "height": 1 }),
+                    json!({ "type": "Blank", "height": 1 }),
+                )),
+                Some("`readings[].height` is unknown"),
+            ),
+            (
+                json!({ "nested": after_many(nested("Fine"), nested("Coarse")) }),
+                Some("rounded"),
+            ),
+            (json!({ "amounts": ["a", 0.5] }), None),
+            (json!({ "amounts": [long] }), Some("rounded")),
+            (
+                json!({ "outlines": [{ "a": 1, "b": 2 }, { "a": 1 }] }),
+                None,
+            ),
+            (
+                json!({ "outlines": [{ "a": 1, "b": "c" }] }),
+                Some("`outlines[].b` is unknown"),
+            ),
+            (
+                json!({ "hook": wide(400, 500, json!({ "a": long })) }),
+                None,
+            ),
+            (
+                readings(json!([{ "type": "Free", "rest": wide(400, 500, json!(long)) }])),
+                None,
+            ),
+            (json!({ "counts": wide(300, 3, json!(1)) }), None),
             (json!({ "pair": [0.1, long] }), None),
             (json!({ "ids": [3, 1, 1, u64::MAX, 2] }), None),
             (json!({ "scale": { "unit": "m" } }), None),
@@ -527,10 +611,19 @@ fn consumer_with_or_without_serialize_finds_each_change() {
                 match (sent, refusal) {
                     (Ok(()), None) => {}
                     (Err(error), Some(words)) if error.to_string().contains(words) => {}
-                    (sent, _) => faults.push(format!("{topic}: {datum}: {sent:?}")),
+                    (sent, _) => {
+                        faults.push(format!("{topic}: {:.200}: {sent:?}", datum.to_string()))
+                    }
                 }
             }
         }
         assert!(faults.is_empty(), "{}", faults.join("\n"));
+
+        let large = Input::from(json!({ "counts": wide(100, 8_000, json!(1)) }));
+        let named = found(|| client.publisher("named gauges")).await;
+        let refusal = within(named.send(&large)).await.unwrap_err().to_string();
+        assert!(refusal.contains("`#[mosaik::stream]`"), "{refusal}");
+        let declared = found(|| client.publisher("gauges")).await;
+        within(declared.send(&large)).await.unwrap();
     });
 }
