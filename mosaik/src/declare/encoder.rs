@@ -113,7 +113,7 @@ impl DatumEncoder {
             self.read_back = Some(read_back);
             self.retry = rules.without_doubts().map(|rules| retry(rules, true));
             self.rules = rules;
-        } else if let Some(refusing) = rules.refusing_units() {
+        } else if let Some(refusing) = rules.limiting_units(0) {
             // A unit that no sample has shown may stand where readers expect bytes.
             self.retry = Some(retry(rules, false));
             self.rules = refusing;
@@ -251,8 +251,8 @@ impl DatumEncoder {
             return Err(self.with_remedy(error, datum));
         };
         out.truncate(start);
-        wire::write_erased(datum, &retry.rules, out)
-            .and_then(|()| verify(retry.read_back, &retry.rules, datum, &out[start..]))
+        wire::write_counting_units(datum, &retry.rules, out)
+            .and_then(|units| retry.verify(datum, &out[start..], units))
             .map_err(|error| self.with_remedy(error, datum))?;
         if retry.needs_equality && !self.is_equal(datum, &out[start..]) {
             // JSON is no remedy, because it omits the same values.
@@ -312,6 +312,24 @@ impl DatumEncoder {
         wire::write_to(datum, &self.rules, &mut out).ok()?;
         self.check_written(datum, &out.bytes).ok()?;
         Some(out.bytes)
+    }
+}
+
+impl Retry {
+    /// Checks the `bytes` of a datum that has written this number of units.
+    fn verify(&self, datum: &dyn Datum, bytes: &[u8], units: usize) -> Result<(), Unwritable> {
+        verify(self.read_back, &self.rules, datum, bytes)?;
+        // If readers take later bytes for a unit's field, their value has the same bytes, but lacks that unit.
+        if let Some(fewer) = units.checked_sub(1)
+            && let Some(stricter) = self.rules.limiting_units(fewer)
+            && verify(self.read_back, &stricter, datum, bytes).is_ok()
+        {
+            return Err(Unwritable::new(
+                "a field writes nothing for this value, and readers expect it: remove its `with`"
+                    .into(),
+            ));
+        }
+        Ok(())
     }
 }
 

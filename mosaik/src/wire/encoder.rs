@@ -63,6 +63,17 @@ pub(crate) fn write_erased(
     value.write_with(&mut Encoder::new(Tail(bytes), rules))
 }
 
+/// Like [`write_erased`], but also returns the number of units, which have no bytes.
+pub(crate) fn write_counting_units(
+    value: &dyn Encodable,
+    rules: &Rules,
+    bytes: &mut Vec<u8>,
+) -> Result<usize, Unwritable> {
+    let mut encoder = Encoder::new(Tail(bytes), rules);
+    value.write_with(&mut encoder)?;
+    Ok(encoder.checks.units)
+}
+
 /// Appends a value as plain postcard, for comparison with bytes from the released version. Never
 /// decode these bytes: they may decode to a different value.
 pub(crate) fn write_released(value: &dyn Encodable, bytes: &mut Vec<u8>) -> Result<(), Unwritable> {
@@ -168,6 +179,7 @@ impl<'a, F: Flavor> Encoder<'a, F> {
                 rules,
                 differs: false,
                 has_unit: false,
+                units: 0,
                 parts: None,
             },
         }
@@ -227,6 +239,8 @@ struct Checks<'a> {
     differs: bool,
     /// Whether a unit was written since the start of the last field that may have a `with`.
     has_unit: bool,
+    /// The number of units that were written.
+    units: usize,
     /// Collects the structure if the value is a sample.
     parts: Option<&'a mut SampleParts>,
 }
@@ -300,10 +314,11 @@ impl Checks<'_> {
 
     #[inline]
     fn unit(&mut self) -> Result<(), Unwritable> {
-        if self.rules.refuses_units() {
+        if self.rules.refuses_unit_after(self.units) {
             return Err(Unwritable::new("no sample has written a unit".into()));
         }
         self.has_unit = true;
+        self.units += 1;
         if let Some(parts) = &mut self.parts {
             parts.has_units = true;
         }

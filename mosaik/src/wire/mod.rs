@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use digest::{digest, mix};
 pub(crate) use encoder::{
-    Encodable, SampleParts, Written, write, write_compared, write_erased, write_released, write_to,
+    Encodable, SampleParts, Written, write, write_compared, write_counting_units, write_erased,
+    write_released, write_to,
 };
 pub(crate) use read_back::{ReadBack, read_back};
 pub(crate) use rules::{AdaptedFields, Field, Numbering, Rules, Tuple, Unwritable};

@@ -82,7 +82,7 @@ enum Units {
     Expected,
     /// No sample has written a unit.
     Unsampled,
-    Refused,
+    AtMost(usize),
 }
 
 /// The facts about fields with the attribute `with` or `deserialize_with`.
@@ -181,17 +181,17 @@ impl Rules {
         Self { units, ..self }
     }
 
-    /// Rules that refuse each unit, if no sample has written a unit. They suit only the sampled type itself.
-    pub(crate) fn refusing_units(&self) -> Option<Self> {
+    /// Rules that refuse more than `most` units, if no sample has written a unit. They suit only the sampled type itself.
+    pub(crate) fn limiting_units(&self, most: usize) -> Option<Self> {
         (self.units == Units::Unsampled).then(|| Self {
-            units: Units::Refused,
+            units: Units::AtMost(most),
             ..self.clone()
         })
     }
 
     #[inline]
-    pub(super) fn refuses_units(&self) -> bool {
-        matches!(self.units, Units::Refused)
+    pub(super) fn refuses_unit_after(&self, written: usize) -> bool {
+        matches!(self.units, Units::AtMost(most) if written >= most)
     }
 
     pub(crate) fn with_adapted(self, adapted: AdaptedFields) -> Self {
