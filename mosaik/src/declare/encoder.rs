@@ -19,7 +19,7 @@ use crate::{
         Effort, Read, ReadError, Reader, Schema, SchemaError, Source, Writable,
         leaf::{self, Rewrite, Text},
     },
-    wire::{self, Encodable, EncodeError, ReadBack, Rules, Unwritable},
+    wire::{self, Encodable, EncodeError, ReadBack, Rules, Unwritable, Written},
 };
 
 const USE_JSON: &str = "declare `codec = json` on both sides, or call the builder's `codec(Codec::Json)`; \
@@ -286,6 +286,10 @@ impl DatumEncoder {
 
     /// Names the codec JSON, if that codec would carry the datum.
     fn with_remedy(&self, error: Unwritable, datum: &dyn Datum) -> EncodeError {
+        // JSON omits the same values, and its readers take each for the default.
+        if self.omits_ambiguous_field(datum) {
+            return error.into();
+        }
         // A type that has only met binary formats may panic in another format.
         match rt::caught(|| self.json_of(datum)) {
             Ok(Ok(_)) => {
@@ -293,6 +297,15 @@ impl DatumEncoder {
             }
             _ => error.into(),
         }
+    }
+
+    fn omits_ambiguous_field(&self, datum: &dyn Datum) -> bool {
+        Written::new(datum).is_ok_and(|Written { parts, .. }| {
+            let mut fields = parts.fields.iter().enumerate();
+            fields.any(|(position, field)| {
+                parts.is_left_out(position) && self.rules.is_ambiguous(field)
+            })
+        })
     }
 
     /// Encodes a datum of at most `limit` bytes. Returns `None`, after little work, for a longer datum or an error.

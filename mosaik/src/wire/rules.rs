@@ -63,6 +63,8 @@ pub struct Rules {
     required: VecSet<Field>,
     /// Fields that `Serialize` may also omit if they are `Some("")`. Omitting them is an error too.
     doubtful: VecSet<Field>,
+    /// Fields that `Serialize` omits for several samples. No format can tell those values apart.
+    ambiguous: VecSet<Field>,
     adapted: AdaptedFields,
     units: Units,
     /// Whether the samples fail to prove that values round-trip under these rules.
@@ -134,6 +136,7 @@ impl Rules {
             omissible: VecSet::new(),
             required: VecSet::new(),
             doubtful: VecSet::new(),
+            ambiguous: VecSet::new(),
             adapted: AdaptedFields {
                 filled: VecSet::new(),
                 empty: VecSet::new(),
@@ -165,6 +168,15 @@ impl Rules {
 
     pub(crate) fn doubting(self, doubtful: VecSet<Field>) -> Self {
         Self { doubtful, ..self }
+    }
+
+    pub(crate) fn with_ambiguous(self, ambiguous: VecSet<Field>) -> Self {
+        Self { ambiguous, ..self }
+    }
+
+    /// Whether the field may be omitted for several values.
+    pub(crate) fn is_ambiguous(&self, field: &Field) -> bool {
+        self.ambiguous.contains(field) || self.doubtful.contains(field)
     }
 
     /// Rules that write each omitted doubtful field as `None`, if there are such fields. Only `==` can tell whether
@@ -262,6 +274,7 @@ impl Rules {
         self.omissible.extend(other.omissible);
         self.required.extend(other.required);
         self.doubtful.extend(other.doubtful);
+        self.ambiguous.extend(other.ambiguous);
         self.adapted.filled.extend(other.adapted.filled);
         self.adapted.empty.extend(other.adapted.empty);
         self.adapted.resized.extend(other.adapted.resized);
@@ -378,10 +391,17 @@ impl Rules {
         if self.omits || (self.omissible.contains(&field) && !self.is_required(&field)) {
             return Ok(!self.omits);
         }
+        let remedy = if self.ambiguous.contains(&field) {
+            "or use a predicate that matches only one value, such as `Option::is_none`"
+        } else if self.doubtful.contains(&field) {
+            "or derive `PartialEq` for a `#[mosaik::stream]` type, which can then omit `None`"
+        } else {
+            "and also a `with` that writes nothing for this value"
+        };
         let (name, _, field) = field;
         Err(Unwritable::new(format!(
             "the field `{field}` of `{name}` is left out, and readers expect it: remove `skip_serializing_if` from it, \
-             and also a `with` that writes nothing for this value"
+             {remedy}"
         )))
     }
 }

@@ -265,6 +265,8 @@ struct Lessons {
     required: VecSet<Field>,
     /// Fields that were omitted for a value that is either `None` or `Some("")`.
     doubtful: VecSet<Field>,
+    /// Fields that were omitted when their value was not encoded as a zero.
+    omitted_when_filled: VecSet<Field>,
     adapted: AdaptedFields,
     /// Whether a sample has written a unit.
     has_units: bool,
@@ -418,6 +420,10 @@ impl Lessons {
                     self.omits_empty_text = true;
                     self.doubtful.insert(*field);
                 }
+                (true, Some(_)) => {
+                    self.required.insert(*field);
+                    self.omitted_when_filled.insert(*field);
+                }
                 (false, read) if !read.is_some_and(|read| read.is_zero) => {}
                 _ => {
                     self.required.insert(*field);
@@ -441,9 +447,12 @@ impl Lessons {
         let tuples = tuples.filter(|tuple| self.is_whole(tuple, &expected));
         let omissible = self.omissible.iter().copied().collect();
         let rules = Rules::new(enums.collect(), tuples.collect(), omissible);
+        let filled = self.omitted_when_filled.iter().copied();
+        let ambiguous = filled.filter(|field| self.omissible.contains(field));
         let rules = rules
             .requiring(self.required.iter().copied())
             .doubting(self.doubtful.clone())
+            .with_ambiguous(ambiguous.collect())
             .with_adapted(self.adapted.clone())
             .with_sampled_units(self.has_units);
         if !self.are_complete {

@@ -304,6 +304,40 @@ struct Compared {
 }
 
 #[test]
+fn field_omitted_for_several_values_is_not_sent_to_json() {
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    struct Note {
+        #[serde(default, skip_serializing_if = "is_blank")]
+        text: Option<String>,
+    }
+    #[track_caller]
+    fn advises(refusal: impl ToString, remedy: &str) {
+        let refusal = refusal.to_string();
+        assert!(refusal.contains(remedy), "{refusal}");
+        assert!(!refusal.contains("JSON"), "{refusal}");
+    }
+    simulate(1, 1, async |fleet| {
+        let streams = fleet.nodes[0].streams();
+        let notes = streams.topic::<Note>("notes");
+        let producer = notes.produce();
+        let _consumer = notes.consume();
+        let text = Some(String::new());
+        advises(
+            producer.send(Note { text }).await.unwrap_err(),
+            "`Option::is_none`",
+        );
+
+        let limits = streams.topic::<Texts>("limits");
+        let producer = limits.produce();
+        let _consumer = limits.consume();
+        advises(
+            producer.send(texts(None, Some("a"))).await.unwrap_err(),
+            "`PartialEq`",
+        );
+    });
+}
+
+#[test]
 fn omitted_text_without_equality_is_refused() {
     simulate(1, 1, async |fleet| {
         let sound = texts(Some("a"), Some("b"));
