@@ -407,9 +407,9 @@ impl Source<'static> for Round<'_> {
     }
 
     fn parsed(&mut self, variant: Mark, rust_name: &'static str) {
-        // A sender can hold an empty `String` or `Vec`, even if no reader makes one. Those have destructors.
+        // A sender can hold an empty `String` or `ArrayString`, even if no reader makes one.
         if let Some(read) = &mut self.tracer.read
-            && rust_name.starts_with("core::option::Option<")
+            && is_optional_scalar(rust_name)
             && variant.is_none()
         {
             read.fold_text();
@@ -661,4 +661,14 @@ fn members_per_item(container: &Container) -> usize {
         Container::Map => 2,
         _ => 1,
     }
+}
+
+/// Whether the type is an `Option` of a primitive or of rust_decimal's `Decimal`. Those never have an empty text.
+fn is_optional_scalar(rust_name: &str) -> bool {
+    let content = rust_name.strip_prefix("core::option::Option<");
+    let Some(content) = content.and_then(|rest| rest.strip_suffix('>')) else {
+        return false;
+    };
+    let is_primitive = content.bytes().all(|letter| letter.is_ascii_alphanumeric());
+    is_primitive || content.starts_with("rust_decimal::") && content.ends_with("::Decimal")
 }

@@ -347,6 +347,55 @@ fn omitted_text_without_equality_is_refused() {
 }
 
 #[test]
+fn omitted_text_without_destructor_is_refused() {
+    /// A string of at most one letter, which has no destructor, like an `ArrayString`.
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    struct Letter(Option<char>);
+    impl Serialize for Letter {
+        fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            String::from_iter(self.0).serialize(to)
+        }
+    }
+    struct LetterVisitor;
+    impl<'de> Visitor<'de> for LetterVisitor {
+        type Value = Option<Letter>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a letter")
+        }
+
+        fn visit_none<E: de::Error>(self) -> Result<Self::Value, E> {
+            Ok(None)
+        }
+
+        fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
+            from.deserialize_str(self)
+        }
+
+        fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
+            Ok(text.chars().next().map(|letter| Letter(Some(letter))))
+        }
+    }
+    fn letter<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Letter>, D::Error> {
+        from.deserialize_option(LetterVisitor)
+    }
+    fn has_no_letter(letter: &Option<Letter>) -> bool {
+        letter.is_none_or(|letter| letter.0.is_none())
+    }
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Grade {
+        #[serde(skip_serializing_if = "has_no_letter", deserialize_with = "letter")]
+        mark: Option<Letter>,
+    }
+    simulate(1, 1, async |fleet| {
+        let grade = |letter| Grade {
+            mark: Some(Letter(letter)),
+        };
+        check(&fleet.nodes[0], "grades", grade(Some('a')), &[grade(None)]).await;
+    });
+}
+
+#[test]
 fn omitted_text_with_equality_is_sent_only_if_equal() {
     simulate(1, 1, async |fleet| {
         let node = &fleet.nodes[0];
