@@ -258,6 +258,11 @@ async fn admit(
         }
         Err(difference) => Err((CloseCode::SchemaMismatch, difference)),
     };
+    // A consumer of raw bytes may have asked without a schema first. A consumer that really misfits asks again, and
+    // is then recorded again.
+    if admitted.is_ok() && schema.as_ref().is_some_and(Schema::is_any_bytes) {
+        node.forget_misfit(peer, &topic.name);
+    }
     admitted.inspect_err(|denied| note_refusal(node, peer, &topic.name, denied))
 }
 

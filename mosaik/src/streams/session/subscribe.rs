@@ -525,7 +525,8 @@ impl Session {
                 .after_refusal(false, Filter::FENCED)
                 .unwrap_or(filter);
         }
-        let mut has_changed_filter = false;
+        let mut may_change_schema = topic.is_raw() && schema.is_none();
+        let mut may_change_filter = true;
         loop {
             let asked = self
                 .ask_for(
@@ -539,16 +540,18 @@ impl Session {
             let Err(AttemptEnd::Refused(code, reason)) = &asked else {
                 return asked;
             };
-            // The announced fingerprint does not reveal JSON with a stated version, or a closed producer.
-            if *code == CloseCode::SchemaMismatch && topic.is_raw() && schema.is_none() {
+            if may_change_schema && *code == CloseCode::SchemaMismatch {
+                // The announced fingerprint does not reveal JSON with a stated version, or a closed producer.
                 schema = Some(Schema::any_bytes());
-                continue;
+                may_change_schema = false;
+            } else if may_change_filter
+                && let Some(other) = filter.after_refusal(*code == CloseCode::Malformed, reason)
+            {
+                filter = other;
+                may_change_filter = false;
+            } else {
+                return asked;
             }
-            match filter.after_refusal(*code == CloseCode::Malformed, reason) {
-                Some(other) if !has_changed_filter => filter = other,
-                _ => return asked,
-            }
-            has_changed_filter = true;
         }
     }
 

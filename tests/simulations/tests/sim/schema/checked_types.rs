@@ -578,6 +578,8 @@ fn raw_consumer_reads_json() {
                 within(raw.when().online()).await;
                 within(producer.send(7)).await.unwrap();
                 assert_eq!(within(raw.next()).await.unwrap(), b"\x017"[..]);
+                let explained = producer.explain().to_string();
+                assert!(!explained.contains("refused"), "{explained}");
             }
         }
     });
