@@ -22,14 +22,15 @@
 //! # Ok::<(), mosaik::json::JsonError>(())
 //! ```
 //!
-//! A value means what serde_json makes of it, except that floats are read exactly. So an `untagged` enum is read as
-//! the first variant that fits, and an omitted field as its default. The sender refuses:
+//! A value means what serde_json makes of it, except that floats are read exactly. So nested `untagged` variants that
+//! serialize alike arrive as the first. An omitted field arrives as its default, so a `skip_serializing_if` that matches
+//! several values loses them. In both cases, the sender may get no error. The sender refuses:
 //!
 //! - a float that is not finite;
 //! - a `Some` that is written as `null`;
 //! - more than 127 nested arrays and objects;
 //! - a value that is not read back, or is then written differently;
-//! - an `untagged` variant that is read back as another variant.
+//! - an `untagged` variant that it sees being read back as another variant.
 //!
 //! serde hides the variant of a nested value. Variants that write the same types are told apart only in a whole
 //! datum, in a marked part, or in a field of a declared datum. That field may also be an `Option` or a `Vec`.

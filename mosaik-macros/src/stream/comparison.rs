@@ -1,8 +1,8 @@
 //! Registers the comparisons with which a sender checks what its readers get.
 
-use proc_macro2::TokenStream;
+use proc_macro2::{TokenStream, TokenTree};
 use quote::quote;
-use syn::{Attribute, Field, Item, Member};
+use syn::{Attribute, Field, Item, Member, Meta};
 
 use super::{options::Options, valid};
 use crate::common::{
@@ -80,8 +80,23 @@ fn serialized_members(declared: &Declared, options: &Options) -> Vec<Member> {
 fn is_plain(attribute: &Attribute) -> bool {
     let path = attribute.path();
     let is_known = source::is_inert(attribute) || valid::is_key(attribute);
-    is_known
-        && !path.is_ident("repr")
-        && !path.is_ident("deprecated")
-        && !serde::may_drop(attribute)
+    is_known && !is_packed(attribute) && !path.is_ident("deprecated") && !serde::may_drop(attribute)
+}
+
+/// The fields of a packed struct cannot be borrowed.
+fn is_packed(attribute: &Attribute) -> bool {
+    let Meta::List(list) = &attribute.meta else {
+        return false;
+    };
+    let mut tokens = list.tokens.clone().into_iter();
+    list.path.is_ident("repr") && tokens.any(|token| may_pack(&token))
+}
+
+fn may_pack(token: &TokenTree) -> bool {
+    match token {
+        TokenTree::Ident(word) => word == "packed",
+        // A declarative macro wraps its fragments in groups.
+        TokenTree::Group(group) => group.stream().into_iter().any(|inner| may_pack(&inner)),
+        TokenTree::Punct(_) | TokenTree::Literal(_) => false,
+    }
 }

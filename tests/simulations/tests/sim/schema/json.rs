@@ -306,6 +306,7 @@ fn datum_falls_back_or_names_codec() {
 
 #[mosaik::stream(name = "json cards")]
 #[derive(Debug, PartialEq)]
+#[repr(C)]
 struct Card {
     owner: Contact,
     deputy: Option<Contact>,
