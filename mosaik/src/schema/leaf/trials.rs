@@ -166,7 +166,7 @@ impl<'t> Trials<'t> {
             };
             let outcome = self.run_once(similarity, &|trials| trials.spoil(value))?;
             let expected = &outcome.rejections.expected;
-            if expected.iter().any(|name| is_tag(name, entries.len())) {
+            if expected.iter().any(|name| is_tag(name)) {
                 variant = self.narrow(variant, format!("{key:?}:{text}"));
             }
         }
@@ -201,14 +201,10 @@ impl<'t> Trials<'t> {
     }
 }
 
-/// Whether derived code expects this type for the tag of an object with this number of fields.
-fn is_tag(expected: &str, fields: usize) -> bool {
-    match expected {
-        "variant identifier" => true,
-        // serde's buffer has these words for all enums. The tag of `content` has only one neighbour.
-        "string or map" => fields == 2,
-        rust_name => rust_name.ends_with("::__Field"),
-    }
+/// Whether derived code may expect this type for a tag.
+fn is_tag(expected: &str) -> bool {
+    // serde's buffer says "string or map" for the tag of `content`, but also for any other enum.
+    matches!(expected, "variant identifier" | "string or map") || expected.ends_with("::__Field")
 }
 
 pub(super) fn unknown(path: &str) -> String {

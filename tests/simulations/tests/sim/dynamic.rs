@@ -524,7 +524,7 @@ fn consumer_with_or_without_serialize_finds_each_change() {
         let wide = |keys: usize, key_len: usize, value: Value| {
             let mut object = json!({ "id": 1 });
             for key in 0..keys {
-                object[format!("{key:0key_len$}")] = value.clone();
+                object[format!("{key:<key_len$}")] = value.clone();
             }
             object
         };
