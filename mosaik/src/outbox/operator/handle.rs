@@ -254,6 +254,7 @@ impl Operator {
     }
 
     /// Names the receiver of an outbox or a lane. Before the first message, only the sender's leader knows that group.
+    #[cfg(feature = "cli")]
     pub(crate) fn assume_receiver(&self, group: &str, outbox: &str, to: String) {
         lock(&self.assumed).insert((group.into(), outbox.into()), to);
     }
@@ -285,6 +286,7 @@ impl Operator {
     }
 
     /// Lets each connection close with its last use, such as the release of its hold. Its group is then still awake.
+    #[cfg(feature = "cli")]
     pub(crate) fn disconnect(&self) {
         let connections = std::mem::take(&mut *lock(&self.connections));
         drop(connections);
