@@ -19,7 +19,7 @@ pub use crate::collections::{
     DeclaredCollections, DeclaredStore, Entered, ListedStore, Replicated, Stored, builder_of_one,
     listing_of, transaction_of, views_of,
 };
-pub use crate::declare::comparison::{AnyPair, Comparison, Pair, compared};
+pub use crate::declare::comparison::{AnyPair, Comparison, ListPair, Pair, compared};
 pub use crate::declare::{
     Codec, Declared, GenericDecl, GroupDecl, Lag, Location, SchemaSource, Submission, TopicDecl,
     TopicOptions,

@@ -1,7 +1,7 @@
 //! Compares a datum with the value that its readers get, in ways that serde does not offer.
 //!
 //! Only the expansion of `#[stream]` sees the fields of a type, and whether that type has `PartialEq`. It finds out
-//! through the methods of [`Pair`], which take precedence over those of [`AnyPair`] wherever they apply.
+//! through the methods of [`Pair`], which take precedence over those of [`ListPair`] and [`AnyPair`] wherever they apply.
 
 use std::{
     any::{Any, TypeId},
@@ -40,7 +40,11 @@ pub fn compared<T: 'static>(value: &dyn Any) -> &T {
 
 /// A sent value and a read value.
 #[derive(Debug)]
-pub struct Pair<'a, T>(AnyPair<'a, T>);
+pub struct Pair<'a, T>(ListPair<'a, T>);
+
+/// The comparison of lists. Beside that of options in one type, it would add an error to each field whose type is refused.
+#[derive(Debug)]
+pub struct ListPair<'a, T>(AnyPair<'a, T>);
 
 /// The comparisons that each type has.
 #[derive(Debug)]
@@ -52,7 +56,7 @@ pub struct AnyPair<'a, T> {
 impl<'a, T> Pair<'a, T> {
     /// Pairs two values.
     pub fn new(sent: &'a T, read: &'a T) -> Self {
-        Self(AnyPair { sent, read })
+        Self(ListPair(AnyPair { sent, read }))
     }
 }
 
@@ -70,7 +74,7 @@ impl<T> Pair<'_, Option<T>> {
     }
 }
 
-impl<T> Pair<'_, Vec<T>> {
+impl<T> ListPair<'_, Vec<T>> {
     /// Compares the variants of the items.
     pub fn have_same_variants(&self) -> bool {
         have_same_variants(self.sent, self.read)
@@ -78,6 +82,14 @@ impl<T> Pair<'_, Vec<T>> {
 }
 
 impl<'a, T> Deref for Pair<'a, T> {
+    type Target = ListPair<'a, T>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl<'a, T> Deref for ListPair<'a, T> {
     type Target = AnyPair<'a, T>;
 
     fn deref(&self) -> &Self::Target {
