@@ -54,6 +54,7 @@
 mod control;
 #[doc(hidden)]
 pub mod declare;
+mod empty_link;
 mod failure;
 mod fields;
 mod hooks;
@@ -89,6 +90,7 @@ pub(crate) use {
 
 // Durable topics receive from outboxes.
 pub(crate) use {
+    empty_link::add_link,
     fields::{Address, Delivery, DeliveryError, Receiver},
     state::{
         inbox::{Envelope, LinkId, Receipt},

@@ -49,7 +49,7 @@ pub(crate) struct Receipt {
 }
 
 /// The positions of a batch of messages.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename = "InboxEnvelope")]
 pub(crate) struct Envelope {
     pub(crate) link: LinkId,

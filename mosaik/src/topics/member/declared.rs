@@ -8,15 +8,9 @@ use tracing::debug;
 
 use super::keeper::{Keeper, RECHECK};
 use crate::{
-    outbox::{Envelope, LinkId},
+    outbox::{LinkId, add_link},
     rt,
-    topics::{
-        client::access::call,
-        state::{
-            append::{Append, check_pace},
-            log::Log,
-        },
-    },
+    topics::state::log::Log,
 };
 
 /// Runs on each member, because the leader's program may lack the declaration.
@@ -31,19 +25,16 @@ pub(crate) async fn keep_recording(keeper: &Keeper) {
         let (_, link) = queues.iter().find(|(name, link)| {
             log.shares.contains_key(*name) && !log.inbox.links.contains_key(link)
         })?;
-        check_pace(log, false).is_ok().then(|| link.clone())
+        Some(link.clone())
     };
     loop {
-        let envelope = Envelope {
-            link: keeper.until(unrecorded).await,
-            ..Envelope::default()
-        };
-        let record = Append {
-            delivery: Some((envelope, Vec::new())),
-            ..Append::default()
-        };
-        let result = call(&keeper.access.caller, &record).await;
-        if !matches!(result, Ok(Ok(_))) {
+        let link = keeper.until(unrecorded).await;
+        // The record is still needed if the queue is removed meanwhile.
+        loop {
+            let result = add_link(&keeper.access.caller, link.clone()).await;
+            if matches!(result, Ok(true)) {
+                break;
+            }
             debug!(?result, "a declared queue is not recorded yet");
             rt::sleep(RECHECK).await;
         }

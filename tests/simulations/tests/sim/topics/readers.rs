@@ -336,6 +336,22 @@ fn forgotten_queue_stays_away_despite_its_declaration() {
 }
 
 #[test]
+fn queue_that_a_stalled_topic_forgets_stays_away() {
+    const WITH_QUEUE: Program<TopicMember> = |seat| member(seat).queues(["mail"]).join();
+    with_store(1, PLAIN, async |store| {
+        store.hosts[0].disk().set_capacity(Some(200 << 20));
+        check_words(store.fill(1).await.1, "of its disk are free");
+        store.deploy(WITH_QUEUE).await;
+        let mut worker = store.reader().share("mail").build();
+        worker.recv().await.unwrap().ack();
+        worker.drain().await;
+        store.orders().forget_share(TOPIC, "mail").await.unwrap();
+        store.deploy(WITH_QUEUE).await;
+        store.check_no_queue().await;
+    });
+}
+
+#[test]
 #[ignore = "long"]
 fn queue_that_only_a_follower_declares_stays_forgotten() {
     with_store(3, PLAIN, async |store| {
