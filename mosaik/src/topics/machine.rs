@@ -17,6 +17,7 @@ use crate::{
         number,
     },
     outbox::declare::{Access, Declaration},
+    rt,
 };
 
 /// The start of the name of a topic's group.
@@ -121,7 +122,9 @@ impl Application for Log {
         self.clone()
     }
 
-    fn from_image(image: Self) -> Self {
+    fn from_image(mut image: Self) -> Self {
+        // A restore replaces all registers, and a snapshot hides the commands before it.
+        image.register_lost_at = Some(rt::now());
         image
     }
 

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::relay::Relay;
 use crate::{
-    groups::Lead,
+    groups::{Lead, epoch_of_token},
     rt,
     topics::{
         client::access::insist,
@@ -16,11 +16,15 @@ use crate::{
             keeper::{Keeper, RECHECK},
             queues::{Queue, READ_TIME},
         },
-        proto::{batch::Batch, dispatcher::Dispatcher, exchange::Turn},
+        proto::{
+            batch::Batch,
+            dispatcher::Dispatcher,
+            exchange::{LEASE, Turn},
+        },
         state::{
             block::MAX_DATUM,
             log::Log,
-            notes::Notes,
+            notes::{self, Notes},
             share::{Letter, Share},
             upkeep::{Results, Upkeep},
         },
@@ -123,7 +127,9 @@ impl Feeder<'_> {
                 notes,
             )
         };
-        let (dispatcher, mut notes) = self.look(begin).await;
+        let (mut dispatcher, mut notes) = self.look(begin).await;
+        let stray_lease = self.stray_lease().await;
+        dispatcher.await_strays(stray_lease.unwrap_or_default());
         let charter = keeper.until(|_| keeper.access.charter()).await;
         let turn = Turn {
             id: rt::random_u64(),
@@ -141,11 +147,35 @@ impl Feeder<'_> {
             biased;
             ended = self.keep_committing(&queue, &mut notes) => ended?,
             Err(error) = relay.run(&queue) => return Err(error),
+            Err(error) = self.complete_register(stray_lease) => return Err(error),
             never = self.keep_feeding(&queue) => match never {},
         }
         // Workers of mosaik 0.1.3 do not repeat their results to the next leader.
         relay.collect(&queue)?;
         self.store(&queue, &mut notes).await
+    }
+
+    /// For how long a worker that is not registered may still have a lease. `None` if the register is marked as complete.
+    ///
+    /// A restore or the removal of a share replaces the register, but ends no lease.
+    async fn stray_lease(&self) -> Option<Duration> {
+        let epoch = epoch_of_token(self.lead.token());
+        if self.look(|share| notes::is_complete(share, epoch)).await {
+            return None;
+        }
+        let lost_at = self.keeper.look(|log| log.register_lost_at).await;
+        Some(lost_at.map_or(Duration::ZERO, |time| LEASE.saturating_sub(time.elapsed())))
+    }
+
+    /// Marks the register as complete, so that a later leader need not wait after its start from a snapshot.
+    async fn complete_register(&self, stray_lease: Option<Duration>) -> anyhow::Result<()> {
+        let Some(wait) = stray_lease else {
+            return Ok(());
+        };
+        rt::sleep(wait).await;
+        let mut results = Results::default();
+        notes::mark_complete(epoch_of_token(self.lead.token()), &mut results.failed);
+        self.commit(results).await
     }
 
     async fn keep_feeding(&self, queue: &Queue) -> Infallible {

@@ -22,7 +22,7 @@ use crate::{
         message::{Failure, LONG_POLL},
         proto::{
             dispatcher::{Dispatcher, MAX_BURIALS, QueueReport, RELAY},
-            exchange::{Answer, BELL_POLL, LEASE, Report, Turn},
+            exchange::{Answer, BELL_POLL, Report, Turn},
         },
         state::{
             log::Log,
@@ -43,34 +43,15 @@ const BURIAL_LULL: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Queues {
     led: Mutex<VecMap<String, Arc<Queue>>>,
-    ended: Mutex<VecMap<String, Leases>>,
-}
-
-/// The workers that may have had jobs at the end of a queue's turn.
-struct Leases {
-    term: Option<u64>,
-    until: Instant,
-    workers: Vec<u64>,
 }
 
 impl Queues {
     /// Serves a queue until the result is dropped.
     pub(crate) fn open<'a>(&'a self, queue: &'a Arc<Queue>) -> Opened<'a> {
-        let term = queue.group.joined().shared.status().borrow().term;
-        // A restore or the removal of a share replaces the register, but ends no lease.
-        // After another term, the register is right: the leader of that term may have dismissed these workers.
-        let workers = lock(&self.ended)
-            .remove(&queue.name)
-            .filter(|leases| leases.term == term && rt::now() < leases.until)
-            .map(|leases| leases.workers);
-        for worker in workers.unwrap_or_default() {
-            lock(&queue.dispatcher).register(worker);
-        }
         lock(&self.led).insert(queue.name.clone(), queue.clone());
         Opened {
             queues: self,
             queue,
-            term,
         }
     }
 
@@ -147,22 +128,12 @@ fn not_led() -> Failure {
 pub(crate) struct Opened<'a> {
     queues: &'a Queues,
     queue: &'a Arc<Queue>,
-    term: Option<u64>,
 }
 
 impl Drop for Opened<'_> {
     fn drop(&mut self) {
         lock(&self.queues.led).retain(|_, queue| !Arc::ptr_eq(queue, self.queue));
         self.queue.ended.cancel();
-        let now = rt::now();
-        let leases = Leases {
-            term: self.term,
-            until: now + LEASE,
-            workers: lock(&self.queue.dispatcher).holders(),
-        };
-        let mut ended = lock(&self.queues.ended);
-        ended.retain(|_, earlier| now < earlier.until);
-        ended.insert(self.queue.name.clone(), leases);
     }
 }
 

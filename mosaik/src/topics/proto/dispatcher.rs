@@ -79,6 +79,8 @@ pub(crate) struct Dispatcher {
     now: Millis,
     backlog: Backlog,
     seats: VecMap<u64, Seat>,
+    /// The time until which a worker that is not registered may have a lease.
+    strays_until: Millis,
     /// The stored due times of the jobs that are not known yet.
     dues: BTreeMap<u64, Millis>,
     /// The jobs that no present worker can read.
@@ -135,6 +137,11 @@ impl Dispatcher {
         dispatcher
     }
 
+    /// Delivers no job during the first `wait` of the turn, because the register may lack a worker with a lease.
+    pub(crate) fn await_strays(&mut self, wait: Duration) {
+        self.strays_until = millis(wait);
+    }
+
     pub(crate) fn set_time(&mut self, since_start: Duration) {
         self.now = millis(since_start);
     }
@@ -171,29 +178,13 @@ impl Dispatcher {
         }
     }
 
-    /// Adds a worker to the register. No job is delivered until that worker has greeted, or is removed.
-    pub(crate) fn register(&mut self, id: u64) {
-        if id != RELAY && !self.seats.contains_key(&id) {
-            self.seats.insert(id, Seat::default());
-            self.batch().joined.push(id);
-        }
-    }
-
-    /// The workers that may have jobs.
-    pub(crate) fn holders(&self) -> Vec<u64> {
-        let seats = self.seats.iter();
-        seats
-            .filter(|(_, seat)| seat.presence == Presence::Awaited || !seat.held.is_empty())
-            .map(|(id, _)| *id)
-            .collect()
-    }
-
     /// Handles a report. Returns the number of the batch that its answer must wait for.
     pub(crate) fn receive(&mut self, share: &Share, report: Report) -> u64 {
         let id = report.worker;
         let is_new = report.greeting.as_ref().is_some_and(|it| it.is_new);
-        if is_new {
-            self.register(id);
+        if is_new && id != RELAY && !self.seats.contains_key(&id) {
+            self.seats.insert(id, Seat::default());
+            self.batch().joined.push(id);
         }
         let Some(seat) = self.seats.get_mut(&id) else {
             return 0;
@@ -654,6 +645,9 @@ impl Dispatcher {
 
     /// Whether a worker may hold jobs that this leader does not know of.
     fn awaits_workers(&self) -> bool {
+        if self.now < self.strays_until {
+            return true;
+        }
         self.seats.values().any(|seat| match seat.presence {
             Presence::Awaited => true,
             // Until its removal is stored, the worker could bring its jobs to the next leader.

@@ -16,7 +16,7 @@ use super::{
     position::TopicPosition,
     share::Share,
 };
-use crate::{groups::Ctx, outbox::Inbox};
+use crate::{groups::Ctx, outbox::Inbox, rt::Instant};
 
 /// With this number of segments in the tail, a majority of the voters suffices for a release. At twice as many, producers wait.
 const PRESSING_SEGMENTS: u64 = 4;
@@ -63,6 +63,9 @@ pub(crate) struct Log {
     pub(crate) inbox: Inbox,
     /// For each link, the charter of its sender at the last delivery.
     pub(crate) senders: BTreeMap<u64, u128>,
+    /// The last time at which this replica may have lost a register of workers, whose leases last. No command reads it.
+    #[serde(skip)]
+    pub(crate) register_lost_at: Option<Instant>,
 }
 
 /// An entry of the manifest.

@@ -14,6 +14,11 @@ const WORKERS: Table = Table {
     words: 2,
 };
 const VACANT: u64 = 0;
+/// The only slot has the epoch in which `WORKERS` lists each worker with a lease. A restore begins another epoch.
+const COMPLETE_IN: Table = Table {
+    start: 5 << 61,
+    words: 2,
+};
 /// Each slot has an offset, above a time in milliseconds since 1970.
 const DUES: Table = Table {
     start: 3 << 62,
@@ -21,6 +26,20 @@ const DUES: Table = Table {
 };
 const TIME_BITS: u32 = 44;
 const MAX_TIME: u64 = (1 << TIME_BITS) - 1;
+
+pub(super) fn has_workers(share: &Share) -> bool {
+    WORKERS.read(share).any(|id| id != u128::from(VACANT))
+}
+
+/// Whether a leader of this epoch has outwaited the leases of all earlier registers.
+pub(crate) fn is_complete(share: &Share, epoch: u64) -> bool {
+    COMPLETE_IN.read(share).next() == Some(epoch.into())
+}
+
+/// Adds the words that make [`is_complete`] true.
+pub(crate) fn mark_complete(epoch: u64, words: &mut Vec<(u64, u32)>) {
+    COMPLETE_IN.write(0, epoch.into(), words);
+}
 
 /// The use of the slots. Each change adds its words to a list for `Results::failed`.
 #[derive(Debug)]

@@ -5,10 +5,11 @@ use serde::{Deserialize, Serialize};
 use super::{
     limits::Limits,
     log::{Command, Log, SegmentId},
+    notes,
     position::TopicPosition,
     share::Share,
 };
-use crate::groups::Ctx;
+use crate::{groups::Ctx, rt};
 
 /// A pin lapses after this time on the age clock, in milliseconds. That is at least 90 s after its last renewal.
 const PIN_LEASE: u64 = 120_000;
@@ -72,10 +73,13 @@ impl Command for Order {
                     .ok_or_else(|| unknown("consumer", &name))?
             }
             Self::ForgetShare(name) => {
-                _ = log
+                let share = log
                     .shares
                     .remove(&name)
-                    .ok_or_else(|| unknown("share", &name))?
+                    .ok_or_else(|| unknown("share", &name))?;
+                if notes::has_workers(&share) {
+                    log.register_lost_at = Some(rt::now());
+                }
             }
             Self::Seek(_, position)
                 if !(log.start.offset..=log.end.offset).contains(&position.offset) =>

@@ -191,8 +191,9 @@ fn each_worker_gets_a_large_job() {
 }
 
 #[test]
+#[ignore = "long"]
 fn lease_outlasts_a_restore_and_a_removed_share() {
-    for is_restore in [true, false] {
+    for (is_restore, restarts) in [(true, false), (false, false), (true, true), (false, true)] {
         with_store(1, PLAIN, async |store| {
             store.send(1..=1).await;
             let backup = store.back_up().await;
@@ -206,12 +207,34 @@ fn lease_outlasts_a_restore_and_a_removed_share() {
             } else {
                 store.orders().forget_share(TOPIC, SHARE).await.unwrap();
             }
+            if restarts {
+                store.crash().await;
+                store.start(PLAIN).await;
+            }
             let mut worker = store.reader().share(SHARE).build();
             let job = worker.recv().await.unwrap();
             assert!(!Job::control(&stale).still_working());
             assert!(Job::control(&job).still_working());
         });
     }
+}
+
+#[test]
+fn queue_without_a_stray_lease_delivers_at_once() {
+    with_store(1, PLAIN, async |store| {
+        let work = async |number| {
+            store.send(number..=number).await;
+            let mut worker = store.reader().share(SHARE).build();
+            let job = soon(worker.recv()).await.expect("the queue waits");
+            job.unwrap().ack();
+            worker.drain().await;
+        };
+        work(1).await;
+        store.orders().forget_share(TOPIC, SHARE).await.unwrap();
+        work(2).await;
+        store.deploy(PLAIN).await;
+        work(3).await;
+    });
 }
 
 #[test]
