@@ -1,6 +1,6 @@
 //! Changes one value of a text at a time, to learn what a type does with that value.
 
-use std::collections::BTreeMap;
+use std::{cell::OnceCell, collections::BTreeMap};
 
 use super::{
     source::Mode,
@@ -25,6 +25,7 @@ pub(super) struct Trials<'t> {
     /// The advice for a text that needs too many trials.
     remedy: &'static str,
     read_bytes: usize,
+    hidden_errors: OnceCell<Vec<String>>,
     /// The objects around the current value, outermost first.
     open: Vec<Object<'t>>,
     /// The number of each variant, by the number of a broader variant and the text that narrows it.
@@ -70,6 +71,7 @@ impl<'t> Trials<'t> {
             accepts,
             remedy,
             read_bytes: 0,
+            hidden_errors: OnceCell::new(),
             open: Vec::new(),
             variants: BTreeMap::new(),
             shared: BTreeMap::new(),
@@ -89,6 +91,12 @@ impl<'t> Trials<'t> {
         self.open.pop();
     }
 
+    /// The errors that the type gets over in the given text, as an `untagged` enum does for each variant that it passes.
+    pub(super) fn hidden_errors(&self) -> &[String] {
+        self.hidden_errors
+            .get_or_init(|| self.read(self.given, Mode::Plain).rejections.all)
+    }
+
     /// Runs `trial`, unless an earlier trial stands for it.
     pub(super) fn run(
         &mut self,
@@ -96,8 +104,8 @@ impl<'t> Trials<'t> {
         subject: Subject,
         trial: &dyn Fn(&Self) -> Outcome,
     ) -> Result<Outcome, String> {
-        // Variants of an `untagged` enum may have the same keys, so values share a trial only in a large text.
-        if self.read_bytes < SEPARATE_BYTES {
+        // Variants of an `untagged` enum may have the same keys. Without a hidden error, each value has the first variant.
+        if self.read_bytes < SEPARATE_BYTES || !self.hidden_errors().is_empty() {
             self.count_trial()?;
             return Ok(trial(self));
         }

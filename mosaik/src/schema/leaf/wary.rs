@@ -39,7 +39,6 @@ pub(crate) fn check_read_datum(bytes: &[u8], read: Read<()>) -> Result<(), Strin
     let accepts = |source: &mut dyn Source<'_>| read(source).is_ok();
     let trials = Trials::new(&given, &accepts, REMEDY);
     let mut check = Check {
-        hidden_errors: trials.read(&given, Mode::Plain).rejections.count,
         trials,
         buffered,
         large_bytes: text.len() / MAX_LARGE_OBJECTS,
@@ -53,8 +52,6 @@ struct Check<'t> {
     trials: Trials<'t>,
     /// The sorted addresses of the values that serde has buffered.
     buffered: Vec<usize>,
-    /// The number of errors that the type gets over in the given text, as an `untagged` enum does.
-    hidden_errors: usize,
     /// The length from which the fields of an object are tried all at once.
     large_bytes: usize,
 }
@@ -76,8 +73,12 @@ impl<'t> Check<'t> {
         }
         let outcome = self.spoil(path, given, 0)?;
         // A flattened `Option` and an `untagged` enum hide the error of a field, which then adds to the count.
-        if outcome.is_accepted && outcome.rejections.count <= self.hidden_errors {
+        if outcome.is_accepted && outcome.rejections.all.len() <= self.trials.hidden_errors().len()
+        {
             return Err(unknown(path));
+        }
+        if outcome.is_accepted && self.involves_passed_variant(&outcome) {
+            return Err(undecided(path, "dropped"));
         }
         self.buffered_value(path, given, &outcome)
     }
@@ -92,10 +93,26 @@ impl<'t> Check<'t> {
         if expects_any_value(outcome) {
             return Ok(());
         }
-        if may_be_rounded(given) && is_rounded(given.text, &outcome.rejections.expected) {
+        if !may_be_rounded(given) {
+            return self.members(path, given);
+        }
+        let expected = &outcome.rejections.expected;
+        if is_rounded(given.text, expected) {
             return Err(rounded(given.text));
         }
-        self.members(path, given)
+        // The first type that takes the number may belong to a variant that has failed elsewhere.
+        let any_rounds = expected.chunks(1).any(|name| is_rounded(given.text, name));
+        if any_rounds && self.involves_passed_variant(outcome) {
+            return Err(undecided(path, "rounded"));
+        }
+        Ok(())
+    }
+
+    /// Whether a variant that the type does not choose may have seen the spoiled value, and so has failed in another way.
+    fn involves_passed_variant(&self, outcome: &Outcome) -> bool {
+        let mut errors = outcome.rejections.all.iter();
+        let mut hidden = self.trials.hidden_errors().iter();
+        !hidden.all(|before| errors.any(|error| error == before))
     }
 
     fn members(&mut self, path: &str, given: &'t Node<'t>) -> Result<(), String> {
@@ -161,7 +178,7 @@ impl<'t> Check<'t> {
         // A field with a narrower type than `Value` rejects its odd value.
         self.trials.count_trial()?;
         let plain = self.trials.read(&changed, Mode::Plain);
-        if !plain.is_accepted || plain.rejections.count > 0 {
+        if !plain.is_accepted || !plain.rejections.all.is_empty() {
             return Ok(false);
         }
         // If a `Value` takes even the new field, the type ignores no field.
@@ -169,6 +186,16 @@ impl<'t> Check<'t> {
         let mode = Mode::spoiling(text.as_ptr().addr() + start + NEW_FIELD.len());
         Ok(expects_any_value(&self.trials.read(&changed, mode)))
     }
+}
+
+fn undecided(path: &str, fate: &str) -> String {
+    let subject = match path.trim_start_matches('.') {
+        "" => "the value".into(),
+        field => format!("`{field}`"),
+    };
+    format!(
+        "{subject} may be {fate} by an `untagged` enum: declare the consumer's type with `#[mosaik::stream]`"
+    )
 }
 
 fn expects_any_value(outcome: &Outcome) -> bool {

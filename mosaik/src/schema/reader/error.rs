@@ -27,7 +27,8 @@ pub(crate) enum Wanted {
 /// The errors that a type has made. serde's buffer hides the deserializer from a field, but still makes our errors.
 #[derive(Clone, Default)]
 pub(crate) struct Rejections {
-    pub(crate) count: usize,
+    /// The text of each error, in order.
+    pub(crate) all: Vec<String>,
     /// The types that were expected in place of a newtype, in serde's words.
     pub(crate) expected: Vec<String>,
 }
@@ -93,7 +94,7 @@ impl ReadError {
 
 impl From<TraceError> for ReadError {
     fn from(cause: TraceError) -> Self {
-        Rejections::note(|rejections| rejections.count += 1);
+        Rejections::note(|rejections| rejections.all.push(cause.to_string()));
         Self(Box::new(Failure {
             cause,
             message: None,

@@ -478,6 +478,30 @@ enum Outline {
     Short { a: u8 },
 }
 
+/// Each variant looks at `a` before it misses its other field.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Masked {
+    Whole { a: u64, whole: u8 },
+    Nested { a: Amount, nested: u8 },
+    Coarse { a: f32, coarse: u8 },
+    Bare { bare: u8 },
+}
+
+/// Both variants take the same keys.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Twin {
+    Fine {
+        id: u8,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        notes: Vec<u8>,
+    },
+    Bare {
+        id: String,
+    },
+}
+
 #[derive(Clone, Serialize, Deserialize)]
 struct Open<T> {
     id: u8,
@@ -494,6 +518,8 @@ struct Gauge {
     scale: Option<Scale>,
     amounts: Vec<Amount>,
     outlines: Vec<Outline>,
+    masked: Option<Masked>,
+    twins: Vec<Twin>,
     hook: Option<Open<Value>>,
     counts: Option<Open<BTreeMap<String, u8>>>,
     nested: Vec<Open<Reading>>,
@@ -553,6 +579,20 @@ fn consumer_with_or_without_serialize_finds_each_change() {
             ),
             (json!({ "amounts": ["a", 0.5] }), None),
             (json!({ "amounts": [long] }), Some("rounded")),
+            (json!({ "masked": { "a": 0.5, "coarse": 1 } }), None),
+            (json!({ "masked": { "a": 16_777_217, "whole": 1 } }), None),
+            (
+                json!({ "masked": { "a": 16_777_217, "coarse": 1 } }),
+                Some("rounded"),
+            ),
+            (
+                json!({ "masked": { "a": "x", "bare": 1 } }),
+                Some("`masked.a`"),
+            ),
+            (
+                json!({ "twins": after_many(json!({ "id": 1, "notes": [] }), json!({ "id": "x".repeat(2000), "notes": [] })) }),
+                Some("`twins[].notes` is unknown"),
+            ),
             (
                 json!({ "outlines": [{ "a": 1, "b": 2 }, { "a": 1 }] }),
                 None,
