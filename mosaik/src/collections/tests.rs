@@ -157,7 +157,7 @@ fn snapshot_preserves_keys_and_values() {
     let insert = |key, value| {
         let mut write = Vec::new();
         let written = wire::write(&MapWrite::Insert(key, value), &rules, &mut write);
-        written.map(|()| write)
+        written.map(|_| write)
     };
     for (key, value) in [(Side::Buy, Side::Sell), (Side::Sell, Side::Buy)] {
         let write = insert(key, value).unwrap();

@@ -19,7 +19,7 @@ use crate::{
         Effort, Read, ReadError, Reader, Schema, SchemaError, Source, Writable,
         leaf::{self, Rewrite, Text},
     },
-    wire::{self, Encodable, EncodeError, ReadBack, Rules, Unwritable, Written},
+    wire::{self, Encodable, EncodeError, ReadBack, Remarks, Rules, Sent, Unwritable, Written},
 };
 
 const USE_JSON: &str = "declare `codec = json` on both sides, or call the builder's `codec(Codec::Json)`; \
@@ -29,24 +29,18 @@ const USE_JSON: &str = "declare `codec = json` on both sides, or call the builde
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DatumEncoder {
     rules: Rules,
-    /// Verifies each datum by decoding it. Only set if tracing the type was incomplete.
+    /// Verifies a datum by decoding it. `None` for JSON, and for an encoder without a type.
     read_back: Option<ReadBack>,
-    retry: Option<Retry>,
+    /// Whether each datum is verified, because the trace of the type was incomplete.
+    is_partial: bool,
+    /// Rules for a datum that the usual rules refuse. Only `==` can show that readers get such a datum.
+    looser: Option<Rules>,
     key: Option<KeyOf>,
     is_json: bool,
     /// `None` for an encoder without a type.
     rewrite: Option<Rewrite>,
     /// Only set for a declared datum.
     comparer: Option<Comparer>,
-}
-
-/// Looser rules for a datum that the usual rules refuse. Such a datum is verified.
-#[derive(Clone, Debug)]
-struct Retry {
-    rules: Rules,
-    read_back: ReadBack,
-    /// Whether only `==` can show that readers get the datum.
-    needs_equality: bool,
 }
 
 /// A comparison, and the functions that read its second value.
@@ -99,28 +93,14 @@ impl DatumEncoder {
             {
                 return Err(error.or_with_json(USE_JSON));
             }
-            Ok(Arc::new(plain.with_rules(rules, ty.read_back)))
+            Ok(Arc::new(Self {
+                read_back: Some(ty.read_back),
+                is_partial: rules.is_partial(),
+                looser: rules.without_doubts(),
+                rules,
+                ..plain
+            }))
         })
-    }
-
-    fn with_rules(mut self, rules: Rules, read_back: ReadBack) -> Self {
-        let retry = |rules, needs_equality| Retry {
-            rules,
-            read_back,
-            needs_equality,
-        };
-        if rules.is_partial() {
-            self.read_back = Some(read_back);
-            self.retry = rules.without_doubts().map(|rules| retry(rules, true));
-            self.rules = rules;
-        } else if let Some(refusing) = rules.limiting_units(0) {
-            // A unit that no sample has shown may stand where readers expect bytes.
-            self.retry = Some(retry(rules, false));
-            self.rules = refusing;
-        } else {
-            self.rules = rules;
-        }
-        self
     }
 
     /// Like [`of`](Self::of), for the datums of a topic, whose type may have a declaration.
@@ -162,12 +142,8 @@ impl DatumEncoder {
         rewrite.map_or(Ok(()), |rewrite| leaf::check_exact_datum(bytes, rewrite))
     }
 
-    /// The rules as the samples give them, for a writer that makes no second try.
     pub(crate) fn rules(&self) -> &Rules {
-        match &self.retry {
-            Some(retry) if !retry.needs_equality => &retry.rules,
-            _ => &self.rules,
-        }
+        &self.rules
     }
 
     pub(crate) fn key_of(&self) -> Option<&KeyOf> {
@@ -210,13 +186,13 @@ impl DatumEncoder {
         datum: &T,
         out: &mut Vec<u8>,
     ) -> Result<(), EncodeError> {
-        if self.is_json || self.read_back.is_some() {
+        if self.is_json || self.is_partial {
             return self.write_verified(datum, out);
         }
         let start = out.len();
         match wire::write(datum, &self.rules, out) {
-            Ok(()) => Ok(()),
-            Err(error) => self.write_refused(error, datum, out, start),
+            Ok(remarks) if remarks.units == 0 => Ok(()),
+            written => self.finish(written, datum, out, start),
         }
     }
 
@@ -226,16 +202,40 @@ impl DatumEncoder {
             return self.write_json(datum, out);
         }
         let start = out.len();
-        wire::write_erased(datum, &self.rules, out)
-            .and_then(|()| self.check_written(datum, &out[start..]))
+        let written = wire::write_erased(datum, &self.rules, out);
+        self.finish(written, datum, out, start)
+    }
+
+    /// Verifies a datum whose encoding begins at `start`.
+    fn finish(
+        &self,
+        written: Result<Remarks, Unwritable>,
+        datum: &dyn Datum,
+        out: &mut Vec<u8>,
+        start: usize,
+    ) -> Result<(), EncodeError> {
+        written
+            .and_then(|remarks| self.verify(&self.rules, datum, &out[start..], remarks.units))
             .or_else(|error| self.write_refused(error, datum, out, start))
     }
 
-    fn check_written(&self, datum: &dyn Datum, bytes: &[u8]) -> Result<(), Unwritable> {
-        match self.read_back {
-            Some(read_back) => verify(read_back, &self.rules, datum, bytes),
-            None => Ok(()),
-        }
+    fn verify(
+        &self,
+        rules: &Rules,
+        datum: &dyn Datum,
+        bytes: &[u8],
+        units: u32,
+    ) -> Result<(), Unwritable> {
+        let Some(read_back) = self.read_back.filter(|_| self.is_partial || units > 0) else {
+            return Ok(());
+        };
+        let write = |rules: &Rules, out: &mut Vec<u8>| wire::write_erased(datum, rules, out);
+        let sent = Sent {
+            bytes,
+            units,
+            original: self.is_partial.then_some(&write),
+        };
+        read_back(sent, rules)
     }
 
     /// Tries the looser rules on a datum whose partial encoding begins at `start`.
@@ -247,14 +247,14 @@ impl DatumEncoder {
         out: &mut Vec<u8>,
         start: usize,
     ) -> Result<(), EncodeError> {
-        let Some(retry) = &self.retry else {
+        let Some(looser) = &self.looser else {
             return Err(self.with_remedy(error, datum));
         };
         out.truncate(start);
-        wire::write_counting_units(datum, &retry.rules, out)
-            .and_then(|units| retry.verify(datum, &out[start..], units))
+        wire::write_erased(datum, looser, out)
+            .and_then(|remarks| self.verify(looser, datum, &out[start..], remarks.units))
             .map_err(|error| self.with_remedy(error, datum))?;
-        if retry.needs_equality && !self.is_equal(datum, &out[start..]) {
+        if !self.is_equal(datum, &out[start..]) {
             // JSON is no remedy, because it omits the same values.
             return Err(error.into());
         }
@@ -272,7 +272,8 @@ impl DatumEncoder {
         let text = self
             .json_of(datum)
             .map_err(|why| Unwritable::new(format!("it travels as JSON: {why}")))?;
-        Ok(wire::write(&text, &self.rules, out)?)
+        wire::write(&text, &self.rules, out)?;
+        Ok(())
     }
 
     fn json_of(&self, datum: &dyn Datum) -> Result<String, String> {
@@ -322,27 +323,10 @@ impl DatumEncoder {
             bytes: Vec::with_capacity(64),
             limit,
         };
-        wire::write_to(datum, &self.rules, &mut out).ok()?;
-        self.check_written(datum, &out.bytes).ok()?;
+        let remarks = wire::write_to(datum, &self.rules, &mut out).ok()?;
+        self.verify(&self.rules, datum, &out.bytes, remarks.units)
+            .ok()?;
         Some(out.bytes)
-    }
-}
-
-impl Retry {
-    /// Checks the `bytes` of a datum that has written this number of units.
-    fn verify(&self, datum: &dyn Datum, bytes: &[u8], units: usize) -> Result<(), Unwritable> {
-        verify(self.read_back, &self.rules, datum, bytes)?;
-        // If readers take later bytes for a unit's field, their value has the same bytes, but lacks that unit.
-        if let Some(fewer) = units.checked_sub(1)
-            && let Some(stricter) = self.rules.limiting_units(fewer)
-            && verify(self.read_back, &stricter, datum, bytes).is_ok()
-        {
-            return Err(Unwritable::new(
-                "a field writes nothing for this value, and readers expect it: remove its `with`"
-                    .into(),
-            ));
-        }
-        Ok(())
     }
 }
 
@@ -358,17 +342,6 @@ impl Comparer {
             None => read.to_text(),
         }
     }
-}
-
-fn verify(
-    read_back: ReadBack,
-    rules: &Rules,
-    datum: &dyn Datum,
-    bytes: &[u8],
-) -> Result<(), Unwritable> {
-    read_back(bytes, rules, &|rules, out| {
-        wire::write_erased(datum, rules, out)
-    })
 }
 
 /// A datum whose type is erased, for either codec.
@@ -478,7 +451,7 @@ mod tests {
     #[test]
     fn traced_type_is_not_read_back() {
         let writing = DatumEncoder::of::<Side>(None).unwrap();
-        assert!(writing.read_back.is_none());
+        assert!(!writing.is_partial);
         let mut out = Vec::new();
         writing.write(&Side::Cancel, &mut out).unwrap();
         assert_eq!(wire::decode(&out), Ok(Side::Cancel));

@@ -21,20 +21,19 @@ pub(crate) fn write<T: Serialize + ?Sized>(
     value: &T,
     rules: &Rules,
     bytes: &mut Vec<u8>,
-) -> Result<(), Unwritable> {
-    value.serialize(&mut Encoder::new(Tail(bytes), rules))
+) -> Result<Remarks, Unwritable> {
+    let mut encoder = Encoder::new(Tail(bytes), rules);
+    value.serialize(&mut encoder)?;
+    Ok(encoder.checks.remarks)
 }
 
-/// Like `write`, but also returns whether plain postcard would have written different bytes.
-#[inline]
-pub(crate) fn write_compared(
-    value: &dyn Encodable,
-    rules: &Rules,
-    bytes: &mut Vec<u8>,
-) -> Result<bool, Unwritable> {
-    let mut encoder = Encoder::new(Tail(bytes), rules);
-    value.write_with(&mut encoder)?;
-    Ok(encoder.checks.differs)
+/// The facts about a written value that its bytes do not show.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Remarks {
+    /// Whether plain postcard would have written different bytes.
+    pub(crate) differs: bool,
+    /// The number of units that may stand where readers expect bytes. A value with such a unit must be read back.
+    pub(crate) units: u32,
 }
 
 /// A value whose type is erased.
@@ -59,26 +58,17 @@ pub(crate) fn write_erased(
     value: &dyn Encodable,
     rules: &Rules,
     bytes: &mut Vec<u8>,
-) -> Result<(), Unwritable> {
-    value.write_with(&mut Encoder::new(Tail(bytes), rules))
-}
-
-/// Like [`write_erased`], but also returns the number of units, which have no bytes.
-pub(crate) fn write_counting_units(
-    value: &dyn Encodable,
-    rules: &Rules,
-    bytes: &mut Vec<u8>,
-) -> Result<usize, Unwritable> {
+) -> Result<Remarks, Unwritable> {
     let mut encoder = Encoder::new(Tail(bytes), rules);
     value.write_with(&mut encoder)?;
-    Ok(encoder.checks.units)
+    Ok(encoder.checks.remarks)
 }
 
 /// Appends a value as plain postcard, for comparison with bytes from the released version. Never
 /// decode these bytes: they may decode to a different value.
 pub(crate) fn write_released(value: &dyn Encodable, bytes: &mut Vec<u8>) -> Result<(), Unwritable> {
     static NONE: Rules = Rules::none();
-    write_erased(value, &NONE, bytes)
+    write_erased(value, &NONE, bytes).map(drop)
 }
 
 /// Writes a value as postcard to `writer`, applying the rules for its type. The messages of I/O
@@ -87,11 +77,11 @@ pub(crate) fn write_to<T: Serialize + ?Sized, W: io::Write>(
     value: &T,
     rules: &Rules,
     writer: W,
-) -> Result<(), Unwritable> {
+) -> Result<Remarks, Unwritable> {
     let mut encoder = Encoder::new(WriteFlavor::new(writer), rules);
     value.serialize(&mut encoder)?;
     encoder.postcard.output.finalize()?;
-    Ok(())
+    Ok(encoder.checks.remarks)
 }
 
 /// The output of `Serialize` for a sample, for comparison with the input that the sample was
@@ -118,7 +108,6 @@ pub(crate) struct SampleParts {
     pub(crate) values: Vec<Vec<u8>>,
     /// The fields that have a `with` and no name, and whether each has written nothing.
     pub(crate) adapted: Vec<(Unnamed, bool)>,
-    pub(crate) has_units: bool,
     /// The positions of omitted fields in `fields`.
     left_out: Vec<usize>,
 }
@@ -143,7 +132,7 @@ impl Written {
 
 /// Appends to a vector. postcard's own flavors append through `Extend`, byte by byte, which costs more than the
 /// encoding.
-pub(crate) struct Tail<'a>(&'a mut Vec<u8>);
+pub(crate) struct Tail<'a>(pub(super) &'a mut Vec<u8>);
 
 impl Flavor for Tail<'_> {
     type Output = ();
@@ -177,9 +166,7 @@ impl<'a, F: Flavor> Encoder<'a, F> {
             postcard: postcard::Serializer { output },
             checks: Checks {
                 rules,
-                differs: false,
-                has_unit: false,
-                units: 0,
+                remarks: Remarks::default(),
                 parts: None,
             },
         }
@@ -219,12 +206,13 @@ impl<'a, F: Flavor> Encoder<'a, F> {
         field: Unnamed,
         value: &T,
     ) -> Result<(), Unwritable> {
-        if !may_be_adapter(size_of_val(value), type_name::<T>()) {
+        let kind = FieldKind::of(size_of_val(value), type_name::<T>());
+        if let FieldKind::Plain = kind {
             return value.serialize(self);
         }
-        self.checks.has_unit = false;
+        let units = self.checks.remarks.units;
         value.serialize(&mut *self)?;
-        if self.checks.has_unit || self.checks.parts.is_some() {
+        if self.checks.has_new_unit(kind, units) || self.checks.parts.is_some() {
             return self.checks.unnamed(field, &value);
         }
         Ok(())
@@ -235,12 +223,7 @@ impl<'a, F: Flavor> Encoder<'a, F> {
 /// instead.
 struct Checks<'a> {
     rules: &'a Rules,
-    /// Whether plain postcard would have written different bytes.
-    differs: bool,
-    /// Whether a unit was written since the start of the last field that may have a `with`.
-    has_unit: bool,
-    /// The number of units that were written.
-    units: usize,
+    remarks: Remarks,
     /// Collects the structure if the value is a sample.
     parts: Option<&'a mut SampleParts>,
 }
@@ -256,7 +239,7 @@ impl Checks<'_> {
     ) -> Result<Option<u32>, Unwritable> {
         let Some(parts) = &mut self.parts else {
             let read = self.rules.index(name, index, variant)?;
-            self.differs |= read != index;
+            self.remarks.differs |= read != index;
             return Ok(Some(read));
         };
         parts.variants.push((name, index, variant));
@@ -287,6 +270,15 @@ impl Checks<'_> {
         Ok(())
     }
 
+    /// Ends a field that began after this number of units. Returns whether the field has written a doubtful unit.
+    #[inline]
+    fn has_new_unit(&mut self, kind: FieldKind, units: u32) -> bool {
+        if let FieldKind::Constant = kind {
+            self.remarks.units = units;
+        }
+        self.remarks.units != units
+    }
+
     /// Refuses a unit in place of a field's value, as serde_with's `unwrap_or_skip` writes for `None`. No reader
     /// makes that value, so no sample shows it.
     fn field_with_unit(&self, field: Field, value: &dyn Encodable) -> Result<(), Unwritable> {
@@ -312,23 +304,10 @@ impl Checks<'_> {
         Ok(())
     }
 
-    #[inline]
-    fn unit(&mut self) -> Result<(), Unwritable> {
-        if self.rules.refuses_unit_after(self.units) {
-            return Err(Unwritable::new("no sample has written a unit".into()));
-        }
-        self.has_unit = true;
-        self.units += 1;
-        if let Some(parts) = &mut self.parts {
-            parts.has_units = true;
-        }
-        Ok(())
-    }
-
     /// Checks that an omitted field is known to be empty. Returns whether to write an empty value
     /// for it.
     fn left_out(&mut self, field: Field) -> Result<bool, Unwritable> {
-        self.differs = true;
+        self.remarks.differs = true;
         let Some(parts) = &mut self.parts else {
             return self.rules.check_omitted(field);
         };
@@ -393,12 +372,13 @@ impl<'b, 'a, F: Flavor> Serializer for &'b mut Encoder<'a, F> {
 
     #[inline]
     fn serialize_unit(self) -> Result<(), Unwritable> {
-        self.checks.unit()
+        self.checks.remarks.units = self.checks.remarks.units.saturating_add(1);
+        Ok(())
     }
 
     #[inline]
     fn serialize_unit_struct(self, _: &'static str) -> Result<(), Unwritable> {
-        self.checks.unit()
+        self.serialize_unit()
     }
 
     #[inline]
@@ -548,7 +528,30 @@ macro_rules! items {
 items! {
     SerializeSeq: serialize_element;
     SerializeTuple: serialize_element;
-    SerializeMap: serialize_key serialize_value;
+}
+
+impl<F: Flavor> SerializeMap for &mut Encoder<'_, F> {
+    type Ok = ();
+    type Error = Unwritable;
+
+    #[inline]
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Unwritable> {
+        key.serialize(&mut **self)
+    }
+
+    #[inline]
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Unwritable> {
+        // A map that serves as a set has no doubtful unit.
+        if let b"&()" = type_name::<T>().as_bytes() {
+            return Ok(());
+        }
+        value.serialize(&mut **self)
+    }
+
+    #[inline]
+    fn end(self) -> Result<(), Unwritable> {
+        Ok(())
+    }
 }
 
 /// A tuple struct or a tuple variant that is being written.
@@ -592,13 +595,30 @@ pub(crate) struct Fields<'b, 'a, F: Flavor> {
 /// The name of the type that serde derives for a field with `with`.
 const ADAPTER: &str = "__SerializeWith";
 
-/// Whether a value may be serde's adapter for `with`, which holds one reference.
+/// Decides whether a field is tested for units.
 ///
-/// The compiler evaluates this, so other fields need no test for a unit. With that test on all fields, the `send` of a
+/// The compiler evaluates this, so plain fields need no test. With that test on all fields, the `send` of a
 /// datum with 800 small fields takes 4.5 µs in place of 4.0 µs.
-#[inline]
-fn may_be_adapter(size: usize, name: &str) -> bool {
-    size == size_of::<&()>() && name.len() > ADAPTER.len()
+#[derive(Clone, Copy)]
+enum FieldKind {
+    Plain,
+    /// The type has only one value, as `()` and `PhantomData` have. The samples have shown that value.
+    Constant,
+    /// The type may be serde's adapter for `with`, which holds one reference.
+    Adapter,
+}
+
+impl FieldKind {
+    #[inline]
+    fn of(size: usize, name: &str) -> Self {
+        if size == 0 {
+            Self::Constant
+        } else if size == size_of::<&()>() && name.len() > ADAPTER.len() {
+            Self::Adapter
+        } else {
+            Self::Plain
+        }
+    }
 }
 
 macro_rules! fields {
@@ -617,12 +637,13 @@ macro_rules! fields {
                     let field = (self.name, self.variant, field);
                     self.encoder.checks.field(field, &value)?;
                 }
-                if !may_be_adapter(size_of_val(value), type_name::<T>()) {
+                let kind = FieldKind::of(size_of_val(value), type_name::<T>());
+                if let FieldKind::Plain = kind {
                     return value.serialize(&mut *self.encoder);
                 }
-                self.encoder.checks.has_unit = false;
+                let units = self.encoder.checks.remarks.units;
                 value.serialize(&mut *self.encoder)?;
-                if self.encoder.checks.has_unit {
+                if self.encoder.checks.has_new_unit(kind, units) {
                     let field = (self.name, self.variant, field);
                     return self.encoder.checks.field_with_unit(field, &value);
                 }
@@ -735,7 +756,8 @@ mod tests {
     fn released_encoding_matches_postcard() {
         fn check<T: Serialize>(value: &T, differs: bool) {
             let (mut bytes, mut released) = (Vec::new(), Vec::new());
-            assert_eq!(write_compared(value, &rules(), &mut bytes), Ok(differs));
+            let remarks = write_erased(value, &rules(), &mut bytes).unwrap();
+            assert_eq!(remarks.differs, differs);
             write_released(value, &mut released).unwrap();
             assert_eq!(released, postcard::to_stdvec(value).unwrap());
             assert_eq!(bytes != released, differs);
@@ -749,6 +771,23 @@ mod tests {
         };
         check(&client(Some(2)), false);
         check(&client(None), true);
+    }
+
+    #[test]
+    fn common_units_need_no_reading_back() {
+        #[derive(Serialize)]
+        struct Marked {
+            marker: std::marker::PhantomData<u8>,
+            result: Result<(), u8>,
+            set: BTreeMap<u8, ()>,
+        }
+        let marked = Marked {
+            marker: std::marker::PhantomData,
+            result: Ok(()),
+            set: [(1, ())].into(),
+        };
+        let remarks = write(&marked, &rules(), &mut Vec::new()).unwrap();
+        assert_eq!(remarks.units, 0);
     }
 
     #[test]

@@ -21,10 +21,9 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use digest::{digest, mix};
 pub(crate) use encoder::{
-    Encodable, SampleParts, Written, write, write_compared, write_counting_units, write_erased,
-    write_released, write_to,
+    Encodable, Remarks, SampleParts, Written, write, write_erased, write_released, write_to,
 };
-pub(crate) use read_back::{ReadBack, read_back};
+pub(crate) use read_back::{ReadBack, Sent, WriteOriginal, read_back};
 pub(crate) use rules::{AdaptedFields, Field, Numbering, Rules, Tuple, Unwritable};
 pub(crate) use window::{Window, undecodable};
 

@@ -4,15 +4,25 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     DecodeError, decode,
-    encoder::{Encodable, Written, write_compared, write_erased, write_released},
+    encoder::{Encodable, Remarks, Written, write_erased, write_released},
     rules::{Field, Rules, Unwritable},
 };
 
 /// Fails if the bytes do not decode to the value that was encoded.
-pub(crate) type ReadBack = fn(&[u8], &Rules, WriteOriginal<'_>) -> Result<(), Unwritable>;
+pub(crate) type ReadBack = fn(Sent<'_>, &Rules) -> Result<(), Unwritable>;
+
+/// A value that was written.
+#[derive(Clone, Copy)]
+pub(crate) struct Sent<'a> {
+    pub(crate) bytes: &'a [u8],
+    /// See [`Remarks::units`].
+    pub(crate) units: u32,
+    /// `None` if the samples have proved the type, so that only the units need a check.
+    pub(crate) original: Option<WriteOriginal<'a>>,
+}
 
 /// Writes the sender's value once more.
-pub(crate) type WriteOriginal<'a> = &'a dyn Fn(&Rules, &mut Vec<u8>) -> Result<(), Unwritable>;
+pub(crate) type WriteOriginal<'a> = &'a dyn Fn(&Rules, &mut Vec<u8>) -> Result<Remarks, Unwritable>;
 
 /// Number of times a value is re-encoded to detect a non-deterministic encoding.
 const TIMES: usize = 8;
@@ -22,11 +32,10 @@ const TIMES: usize = 8;
 /// # Errors
 /// Fails if readers would decode a different value, or could not decode it.
 pub(crate) fn read_back<T: Serialize + DeserializeOwned>(
-    written: &[u8],
+    sent: Sent<'_>,
     rules: &Rules,
-    original: WriteOriginal<'_>,
 ) -> Result<(), Unwritable> {
-    check(decode_boxed::<T>, written, rules, original)
+    check(decode_boxed::<T>, sent, rules)
 }
 
 type Decode<'t> = fn(&[u8]) -> Result<Box<dyn Encodable + 't>, DecodeError>;
@@ -40,22 +49,28 @@ fn decode_boxed<'t, T: Serialize + DeserializeOwned + 't>(
     }
 }
 
-fn check(
-    decode: Decode<'_>,
-    written: &[u8],
-    rules: &Rules,
-    original: WriteOriginal<'_>,
-) -> Result<(), Unwritable> {
+fn check(decode: Decode<'_>, sent: Sent<'_>, rules: &Rules) -> Result<(), Unwritable> {
+    let written = sent.bytes;
     let write_again = |read: &dyn Encodable| {
         let mut again = Vec::new();
-        write_erased(read, rules, &mut again).map(|()| again)
+        write_erased(read, rules, &mut again).map(|_| again)
     };
     let read = decode(written)
         .map_err(|error| rules.misread(&format!("readers cannot decode the value: {error}")))?;
     let mut again = Vec::new();
-    let is_corrected = write_compared(&*read, rules, &mut again)?;
+    let remarks = write_erased(&*read, rules, &mut again)?;
+    // If readers take later bytes for a unit's field, their value has the same bytes, but lacks that unit.
+    if remarks.units < sent.units {
+        return Err(Unwritable::new(
+            "a field writes nothing for this value, and readers expect it: remove its `with`"
+                .into(),
+        ));
+    }
+    let Some(original) = sent.original else {
+        return Ok(());
+    };
     if written == again || is_reordered(decode, written, &*read, &again) {
-        if is_corrected && rules.has_open_enums() {
+        if remarks.differs && rules.has_open_enums() {
             return check_variants(&*read, original);
         }
         return Ok(());
@@ -75,7 +90,7 @@ fn check(
 fn check_variants(read: &dyn Encodable, original: WriteOriginal<'_>) -> Result<(), Unwritable> {
     let write_original = || {
         let mut bytes = Vec::new();
-        original(&Rules::none(), &mut bytes).map(|()| bytes)
+        original(&Rules::none(), &mut bytes).map(|_| bytes)
     };
     let sent = write_original()?;
     let mut received = Vec::new();
@@ -147,8 +162,13 @@ mod tests {
 
     fn check<T: Serialize + DeserializeOwned>(value: &T) -> bool {
         let (mut bytes, rules) = (Vec::new(), Rules::default());
-        write(value, &rules, &mut bytes).unwrap();
-        read_back::<T>(&bytes, &rules, &|rules, out| write(value, rules, out)).is_ok()
+        let remarks = write(value, &rules, &mut bytes).unwrap();
+        let sent = Sent {
+            bytes: &bytes,
+            units: remarks.units,
+            original: Some(&|rules, out| write(value, rules, out)),
+        };
+        read_back::<T>(sent, &rules).is_ok()
     }
 
     #[test]

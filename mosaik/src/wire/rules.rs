@@ -8,7 +8,7 @@
 //! samples do not prove that the rules suffice, values are also read back: see
 //! `read_back`.
 
-use super::read_back::{ReadBack, WriteOriginal};
+use super::read_back::{ReadBack, Sent, WriteOriginal};
 use crate::compact::{VecMap, VecSet};
 
 /// A named field: (type name, variant name or `""`, field name).
@@ -66,7 +66,6 @@ pub struct Rules {
     /// Fields that `Serialize` omits for several samples. No format can tell those values apart.
     ambiguous: VecSet<Field>,
     adapted: AdaptedFields,
-    units: Units,
     /// Whether the samples fail to prove that values round-trip under these rules.
     partial: bool,
     /// Enums of types with partial rules: they may have variants that are not listed.
@@ -76,15 +75,8 @@ pub struct Rules {
     /// The round-trip checks, keyed by a number that the caller assigns to each type that needs
     /// one.
     read_back: VecMap<u64, ReadBack>,
-}
-
-/// Whether values may write a unit, which has no bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Units {
-    Expected,
-    /// No sample has written a unit.
-    Unsampled,
-    AtMost(usize),
+    /// The same checks for the other types, whose values need them only if they have written a unit.
+    unit_checks: VecMap<u64, ReadBack>,
 }
 
 /// The facts about fields with the attribute `with` or `deserialize_with`.
@@ -143,11 +135,11 @@ impl Rules {
                 resized: VecSet::new(),
                 unnamed: VecMap::new(),
             },
-            units: Units::Expected,
             partial: true,
             open: VecSet::new(),
             omits: false,
             read_back: VecMap::new(),
+            unit_checks: VecMap::new(),
         }
     }
 
@@ -183,27 +175,6 @@ impl Rules {
     /// readers then get the sender's value.
     pub(crate) fn without_doubts(&self) -> Option<Self> {
         (!self.doubtful.is_empty()).then(|| self.clone().doubting(VecSet::new()))
-    }
-
-    pub(crate) fn with_sampled_units(self, has_units: bool) -> Self {
-        let units = match has_units {
-            true => Units::Expected,
-            false => Units::Unsampled,
-        };
-        Self { units, ..self }
-    }
-
-    /// Rules that refuse more than `most` units, if no sample has written a unit. They suit only the sampled type itself.
-    pub(crate) fn limiting_units(&self, most: usize) -> Option<Self> {
-        (self.units == Units::Unsampled).then(|| Self {
-            units: Units::AtMost(most),
-            ..self.clone()
-        })
-    }
-
-    #[inline]
-    pub(super) fn refuses_unit_after(&self, written: usize) -> bool {
-        matches!(self.units, Units::AtMost(most) if written >= most)
     }
 
     pub(crate) fn with_adapted(self, adapted: AdaptedFields) -> Self {
@@ -283,33 +254,50 @@ impl Rules {
         }
         self.open.extend(other.open);
         self.read_back.extend(other.read_back);
+        self.unit_checks.extend(other.unit_checks);
         self.summarize();
     }
 
-    /// Registers a round-trip check for the type with this number.
+    /// Registers a round-trip check for the type of these rules, under this number.
     pub(crate) fn add_read_back(&mut self, number: u64, read_back: ReadBack) {
-        self.read_back.insert(number, read_back);
+        match self.partial {
+            true => self.read_back.insert(number, read_back),
+            false => self.unit_checks.insert(number, read_back),
+        };
     }
 
-    /// Whether values of any type are read back.
+    /// Whether all values of any type are read back.
     pub(crate) fn reads_back(&self) -> bool {
         !self.read_back.is_empty()
     }
 
-    /// Whether values of the type with this number are read back.
-    pub(crate) fn reads_back_type(&self, number: u64) -> bool {
-        self.read_back.contains_key(&number)
+    /// Whether a value of the type with this number is read back, after it has written this number of units.
+    pub(crate) fn reads_back_type(&self, number: u64, units: u32) -> bool {
+        self.read_back.contains_key(&number) || units > 0 && self.unit_checks.contains_key(&number)
     }
 
-    /// Runs the round-trip check on `bytes`, if one is registered for this type number.
+    /// Runs the round-trip check on `bytes`, if the value needs it.
     pub(crate) fn check_written(
         &self,
         number: u64,
         bytes: &[u8],
+        units: u32,
         original: WriteOriginal<'_>,
     ) -> Result<(), Unwritable> {
-        let read_back = self.read_back.get(&number);
-        read_back.map_or(Ok(()), |read_back| read_back(bytes, self, original))
+        let sent = |original| Sent {
+            bytes,
+            units,
+            original,
+        };
+        if let Some(read_back) = self.read_back.get(&number) {
+            return read_back(sent(Some(original)), self);
+        }
+        if units > 0
+            && let Some(read_back) = self.unit_checks.get(&number)
+        {
+            return read_back(sent(None), self);
+        }
+        Ok(())
     }
 
     /// Rebuilds the bucket tables that let most variants and tuples skip the lookup.

@@ -28,7 +28,7 @@ use crate::{
             status::GroupStatus,
         },
         leader::permit::Permit,
-        machine::{MAX_COMMANDS, StateMachine, lost_event, number},
+        machine::{MAX_COMMANDS, StateMachine, lost_event, write_checked},
         message::client::Unanswered,
         proto::founding::charter::CharterId,
         remote::Connected,
@@ -461,18 +461,8 @@ pub(crate) fn append(
     mut bytes: Vec<u8>,
     value: &dyn Encodable,
 ) -> Result<Vec<u8>, GroupError> {
-    let start = bytes.len();
-    let mut written = wire::write_erased(value, rules, &mut bytes);
-    if rules.reads_back() {
-        let number = number(value.type_name());
-        written = written.and_then(|()| {
-            rules.check_written(number, &bytes[start..], &|rules, out| {
-                wire::write_erased(value, rules, out)
-            })
-        });
-    }
-    match written {
-        Ok(()) => Ok(bytes),
+    match write_checked(value, rules, &mut bytes) {
+        Ok(_) => Ok(bytes),
         Err(error) => Err(unencodable(value.type_name(), &error)),
     }
 }
@@ -480,14 +470,15 @@ pub(crate) fn append(
 /// Appends the encoded arguments of the command or query `number` to `bytes`.
 pub(crate) fn append_arguments(
     rules: &Rules,
-    bytes: Vec<u8>,
+    mut bytes: Vec<u8>,
     number: u64,
     arguments: &dyn Encodable,
 ) -> Result<Vec<u8>, GroupError> {
     let start = bytes.len();
-    let bytes = append(rules, bytes, arguments)?;
-    let checked = rules.check_written(number, &bytes[start..], &|rules, out| {
-        wire::write_erased(arguments, rules, out)
+    let checked = write_checked(arguments, rules, &mut bytes).and_then(|remarks| {
+        rules.check_written(number, &bytes[start..], remarks.units, &|rules, out| {
+            wire::write_erased(arguments, rules, out)
+        })
     });
     checked.map_err(|error| unencodable(arguments.type_name(), &error))?;
     Ok(bytes)

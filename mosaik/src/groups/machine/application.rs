@@ -5,7 +5,8 @@ use std::{io, sync::Arc};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    Ctx, Here, Interface, Previous, StateMachine, interface::number, layer::Layer, lost_event,
+    Ctx, Here, Interface, Previous, StateMachine, interface::write_checked, layer::Layer,
+    lost_event,
 };
 use crate::{
     groups::proto::{cursor::Cursor, timers::AnyKey},
@@ -312,16 +313,7 @@ impl Reply {
     /// Writes a value. Returns whether the released version would have encoded it differently.
     #[inline]
     fn write(&mut self, value: &dyn Encodable) -> Result<bool, Unwritable> {
-        let start = self.bytes.len();
-        let differs = wire::write_compared(value, &self.rules, &mut self.bytes)?;
-        if self.rules.reads_back() {
-            let number = number(value.type_name());
-            self.rules
-                .check_written(number, &self.bytes[start..], &|rules, out| {
-                    wire::write_erased(value, rules, out)
-                })?;
-        }
-        Ok(differs)
+        Ok(write_checked(value, &self.rules, &mut self.bytes)?.differs)
     }
 
     /// Replaces the last output with the bytes that a member with the older type writes. Returns

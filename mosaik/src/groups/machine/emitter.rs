@@ -14,7 +14,7 @@ use crate::{
     groups::proto::journal::{Journal, SavedEvents, each_event},
     rt::{self, lock},
     schema::{Plan, Schema},
-    wire::{self, ReadBack, Rules, Unwritable},
+    wire::{self, ReadBack, Remarks, Rules, Sent, Unwritable, WriteOriginal},
 };
 
 /// The type that a group declares as `event`.
@@ -26,8 +26,8 @@ pub(super) struct EventType {
     /// Whether a value has a fixed length, which the encoded schema does not show.
     pub(super) has_lengths: bool,
     pub(super) rules: Rules,
-    pub(super) convert: fn(Value, &Rules, &mut Vec<u8>) -> Result<(), String>,
-    pub(super) read_back: Option<ReadBack>,
+    pub(super) convert: fn(Value, &Rules, &mut Vec<u8>) -> Result<Remarks, String>,
+    pub(super) read_back: ReadBack,
     pub(super) resolve: fn(&Schema, &Schema) -> Result<Plan, String>,
     pub(super) is_readable: fn(&Plan, &[u8]) -> bool,
 }
@@ -38,11 +38,25 @@ impl EventType {
         value: Value,
         rules: &Rules,
         bytes: &mut Vec<u8>,
-    ) -> Result<(), String> {
+    ) -> Result<Remarks, String> {
         let event = E::deserialize(value).map_err(|error| {
             format!("it cannot be converted to `{}`: {error}", type_name::<E>())
         })?;
         wire::write(&event, rules, bytes).map_err(|error| error.to_string())
+    }
+
+    /// Reads a written event back, if the samples have not proved that followers get that event.
+    fn check(&self, bytes: &[u8], units: u32, write: WriteOriginal<'_>) -> Result<(), String> {
+        let original = self.rules.is_partial().then_some(write);
+        if original.is_none() && units == 0 {
+            return Ok(());
+        }
+        let sent = Sent {
+            bytes,
+            units,
+            original,
+        };
+        (self.read_back)(sent, &self.rules).map_err(|error| error.to_string())
     }
 
     /// Whether a plan decodes an event as an `E`. A panic in the user's `Deserialize` must not stop
@@ -103,13 +117,10 @@ impl Emitter {
             })
             .unwrap_or_else(|_| Err("its conversion panicked".into())),
         };
-        let checked = write(&of.rules, &mut bytes).and_then(|()| {
-            let checked = of.read_back.map_or(Ok(()), |check| {
-                check(&bytes, &of.rules, &|rules, out| {
-                    write(rules, out).map_err(Unwritable::new)
-                })
-            });
-            checked.map_err(|error| error.to_string())
+        let checked = write(&of.rules, &mut bytes).and_then(|remarks| {
+            let again =
+                |rules: &Rules, out: &mut Vec<u8>| write(rules, out).map_err(Unwritable::new);
+            of.check(&bytes, remarks.units, &again)
         });
         if let Err(error) = checked {
             let event = type_name::<E>();
@@ -156,7 +167,7 @@ mod tests {
             has_lengths: false,
             rules,
             convert: EventType::convert::<u32>,
-            read_back: None,
+            read_back: wire::read_back::<u32>,
             resolve: Schema::resolve::<u32>,
             is_readable: EventType::is_readable::<Lucky>,
         };

@@ -790,21 +790,16 @@ pub(super) fn encoder(rules: Arc<Rules>, taken: Result<Box<dyn DynImage>, String
         let mut sink = Sink {
             write,
             error: None,
-            copy: rules.reads_back_type(number).then(Vec::new),
+            copy: rules.reads_back_type(number, 0).then(Vec::new),
         };
         let encoded = guarded(|| {
-            snapshot.write_to(&rules, &mut sink)?;
+            let units = snapshot.write_to(&rules, &mut sink)?.units;
+            let write = |rules: &Rules, out: &mut Vec<u8>| snapshot.write(rules, out);
+            if sink.copy.is_none() && rules.reads_back_type(number, units) {
+                write(&rules, sink.copy.insert(Vec::new()))?;
+            }
             let bytes = sink.copy.as_deref().unwrap_or_default();
-            rules.check_written(number, bytes, &|rules, out| {
-                snapshot.write_to(
-                    rules,
-                    &mut Sink {
-                        write: out,
-                        error: None,
-                        copy: None,
-                    },
-                )
-            })
+            rules.check_written(number, bytes, units, &write)
         });
         match encoded.map_err(|message| panicked(&message))? {
             Ok(()) => Ok(()),

@@ -25,7 +25,7 @@ use crate::{
         },
     },
     schema::{Effort, FullSchema, Schema, SchemaError, find_unordered},
-    wire::{self, Rules},
+    wire::{self, Encodable, Remarks, Rules, Unwritable},
 };
 
 /// The name of the state in errors and in stated schemas.
@@ -345,14 +345,13 @@ impl Interface {
     pub fn event<E: Serialize + DeserializeOwned + 'static>(&mut self) {
         let (schema, rules) = Schema::trace_written_with::<E>(self.effort(false));
         let schema = self.admitted("the events".into(), schema);
-        let read_back: Option<wire::ReadBack> = rules.is_partial().then_some(wire::read_back::<E>);
         self.program.events = Some(Arc::new(FullSchema::of::<E>(&schema, &rules)));
         self.event = Some(Arc::new(EventType {
             id: TypeId::of::<E>(),
             schema: schema.with_aliases().encode().into(),
             has_lengths: schema.lengths().is_some(),
             rules,
-            read_back,
+            read_back: wire::read_back::<E>,
             convert: EventType::convert::<E>,
             resolve: Schema::resolve::<E>,
             is_readable: EventType::is_readable::<E>,
@@ -474,8 +473,8 @@ impl Interface {
         Method { name, signature }
     }
 
-    /// Traces the schema of a type. If the trace is incomplete, registers a check under `name` that
-    /// decodes each written value. If `is_stated`, only a few samples are tried.
+    /// Traces the schema of a type. Registers a check under `name` that decodes each written value
+    /// that the samples do not prove. If `is_stated`, only a few samples are tried.
     fn schema(
         &mut self,
         of: &WrittenType,
@@ -484,9 +483,7 @@ impl Interface {
         what: impl FnOnce() -> String,
     ) -> Schema {
         let (schema, mut rules) = (of.trace)(self.effort(is_stated));
-        if rules.is_partial() {
-            rules.add_read_back(number(name), of.read_back);
-        }
+        rules.add_read_back(number(name), of.read_back);
         Arc::make_mut(&mut self.rules).add(rules);
         self.admitted(what(), schema)
     }
@@ -645,6 +642,23 @@ fn names_digest(store: &GroupSchema) -> [u8; 32] {
 
 fn digest(schema: &Schema) -> [u8; 32] {
     *schema.fingerprint().as_bytes()
+}
+
+/// Appends a value under the rules of an interface, and reads the value back if those rules demand it.
+#[inline]
+pub(crate) fn write_checked(
+    value: &dyn Encodable,
+    rules: &Rules,
+    bytes: &mut Vec<u8>,
+) -> Result<Remarks, Unwritable> {
+    let start = bytes.len();
+    let write = |rules: &Rules, out: &mut Vec<u8>| wire::write_erased(value, rules, out);
+    let remarks = write(rules, bytes)?;
+    if rules.reads_back() || remarks.units > 0 {
+        let number = number(value.type_name());
+        rules.check_written(number, &bytes[start..], remarks.units, &write)?;
+    }
+    Ok(remarks)
 }
 
 /// Returns the number that identifies a command or query on the wire: the 64-bit FNV-1a hash of its

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     groups::proto::{cursor::Cursor, timers::AnyKey},
-    wire::{self, DecodeError, Rules, Unwritable},
+    wire::{self, DecodeError, Remarks, Rules, Unwritable},
 };
 
 /// The functions of an application that a client needs.
@@ -177,9 +177,9 @@ pub(super) trait DynImage: Send {
 
     fn type_name(&self) -> &'static str;
 
-    fn write(&self, rules: &Rules, bytes: &mut Vec<u8>) -> Result<(), Unwritable>;
+    fn write(&self, rules: &Rules, bytes: &mut Vec<u8>) -> Result<Remarks, Unwritable>;
 
-    fn write_to(&self, rules: &Rules, sink: &mut Sink<'_>) -> Result<(), Unwritable>;
+    fn write_to(&self, rules: &Rules, sink: &mut Sink<'_>) -> Result<Remarks, Unwritable>;
 
     fn digest(&self, ignored: &[String]) -> Result<u64, Unwritable>;
 
@@ -200,11 +200,11 @@ impl<M: Application> DynImage for ImageOf<M> {
         type_name::<M::Image>()
     }
 
-    fn write(&self, rules: &Rules, bytes: &mut Vec<u8>) -> Result<(), Unwritable> {
+    fn write(&self, rules: &Rules, bytes: &mut Vec<u8>) -> Result<Remarks, Unwritable> {
         wire::write(&self.0, rules, bytes)
     }
 
-    fn write_to(&self, rules: &Rules, sink: &mut Sink<'_>) -> Result<(), Unwritable> {
+    fn write_to(&self, rules: &Rules, sink: &mut Sink<'_>) -> Result<Remarks, Unwritable> {
         wire::write_to(&self.0, rules, sink)
     }
 

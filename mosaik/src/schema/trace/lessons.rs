@@ -25,7 +25,9 @@ use crate::{
         model::{Body, Type},
         reader::{Names, TraceError, Writable},
     },
-    wire::{self, AdaptedFields, Field, Numbering, Rules, SampleParts, Tuple, Unwritable, Written},
+    wire::{
+        self, AdaptedFields, Field, Numbering, Rules, SampleParts, Sent, Tuple, Unwritable, Written,
+    },
 };
 
 /// A field as readers identify it: the name list of its type, and its index.
@@ -85,11 +87,18 @@ fn round_trip_samples(ty: Writable<'_>, rules: &Rules) -> Proof {
         let traced = rt::caught(|| {
             let run = tracer.run(ty.read, &mut |sample, _: &Read| {
                 let mut bytes = Vec::new();
-                let is_written = wire::write_erased(&**sample, rules, &mut bytes).is_ok();
-                are_written &= is_written;
                 let original =
                     |rules: &Rules, out: &mut Vec<u8>| wire::write_erased(&**sample, rules, out);
-                arrive &= !is_written || (ty.read_back)(&bytes, rules, &original).is_ok();
+                let Ok(remarks) = original(rules, &mut bytes) else {
+                    are_written = false;
+                    return;
+                };
+                let sent = Sent {
+                    bytes: &bytes,
+                    units: remarks.units,
+                    original: Some(&original),
+                };
+                arrive &= (ty.read_back)(sent, rules).is_ok();
             });
             run.is_ok()
         });
@@ -268,8 +277,6 @@ struct Lessons {
     /// Fields that were omitted when their value was not encoded as a zero.
     omitted_when_filled: VecSet<Field>,
     adapted: AdaptedFields,
-    /// Whether a sample has written a unit.
-    has_units: bool,
     /// Tuple structs and tuple variants that were written.
     tuples: VecSet<Tuple>,
     /// Variants that were written without a field, or with one that has no name.
@@ -401,7 +408,6 @@ impl Lessons {
             let is_ever_empty = self.adapted.unnamed.entry(*place).or_default();
             *is_ever_empty |= is_empty;
         }
-        self.has_units |= parts.has_units;
     }
 
     /// Records for which values fields are omitted. `fields` holds the values that were read.
@@ -453,8 +459,7 @@ impl Lessons {
             .requiring(self.required.iter().copied())
             .doubting(self.doubtful.clone())
             .with_ambiguous(ambiguous.collect())
-            .with_adapted(self.adapted.clone())
-            .with_sampled_units(self.has_units);
+            .with_adapted(self.adapted.clone());
         if !self.are_complete {
             return (traced, rules.partial());
         }

@@ -66,7 +66,7 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
     let rules = program.rules();
     let encode = |side: &Side| {
         let mut bytes = Vec::new();
-        wire::write(side, rules, &mut bytes).map(|()| bytes)
+        wire::write(side, rules, &mut bytes).map(|_| bytes)
     };
     let sides = [Side::Buy, Side::Sell, Side::Cancel];
     let mut erased = ErasedMachine::with::<Sides>(rules.clone());
@@ -256,7 +256,7 @@ fn values_after_untraceable_type_are_read_back() {
         let order = (Code("XNAS".into()), side);
         wire::write(&order, rules, &mut bytes).unwrap();
         for name in names {
-            let checked = rules.check_written(number(name), &bytes, &|rules, out| {
+            let checked = rules.check_written(number(name), &bytes, 0, &|rules, out| {
                 wire::write_erased(&order, rules, out)
             });
             assert_eq!(checked.is_ok(), is_carried, "{checked:?}");

@@ -25,11 +25,14 @@ fn written<T: Serialize + DeserializeOwned>(
     rules: &Rules,
 ) -> Result<Vec<u8>, Unwritable> {
     let mut bytes = Vec::new();
-    wire::write(value, rules, &mut bytes)?;
+    let remarks = wire::write(value, rules, &mut bytes)?;
     if rules.is_partial() {
-        wire::read_back::<T>(&bytes, rules, &|rules, out| {
-            wire::write_erased(value, rules, out)
-        })?;
+        let sent = Sent {
+            bytes: &bytes,
+            units: remarks.units,
+            original: Some(&|rules, out| wire::write_erased(value, rules, out)),
+        };
+        wire::read_back::<T>(sent, rules)?;
     }
     Ok(bytes)
 }

@@ -492,19 +492,17 @@ fn unit_that_no_sample_writes_is_read_back() {
     }
     simulate(1, 1, async |fleet| {
         let datum = |size| (Size(size), Padded(77));
-        check_stream(&fleet.nodes[0], "a", datum(Some(1)), &[datum(None)]).await;
+        check(&fleet.nodes[0], "a", datum(Some(1)), &[datum(None)]).await;
 
         // The bytes of the refused values are also those of `(Size(Some(1)), None)`.
         let pair = |size| (Size(size), Some(0_u8));
-        check_stream(&fleet.nodes[0], "b", pair(Some(1)), &[pair(None)]).await;
-        let beside_unit = |size| (pair(size), Padded(77));
-        check_stream(
-            &fleet.nodes[0],
-            "c",
-            beside_unit(Some(1)),
-            &[beside_unit(None)],
-        )
-        .await;
+        check(&fleet.nodes[0], "b", pair(Some(1)), &[pair(None)]).await;
+        let padded = |size| (pair(size), Padded(77));
+        check(&fleet.nodes[0], "c", padded(Some(1)), &[padded(None)]).await;
+        let sampled = |size| (pair(size), ());
+        check(&fleet.nodes[0], "d", sampled(Some(1)), &[sampled(None)]).await;
+        let partial = |size| (pair(size), texts(Some("a"), Some("b")));
+        check(&fleet.nodes[0], "e", partial(Some(1)), &[partial(None)]).await;
     });
 }
 
