@@ -49,8 +49,11 @@ pub(crate) fn encode_onto<T: Serialize + ?Sized>(
     value: &T,
     bytes: &mut Vec<u8>,
 ) -> Result<(), EncodeError> {
-    let before = std::mem::take(bytes);
-    *bytes = postcard::to_extend(value, before).map_err(EncodeError::Unsupported)?;
+    let encoded = postcard::serialize_with_flavor(value, encoder::Tail(bytes));
+    if let Err(error) = encoded {
+        bytes.clear();
+        return Err(EncodeError::Unsupported(error));
+    }
     Ok(())
 }
 
