@@ -96,7 +96,6 @@ pub(crate) use common::keys::check_of_key;
 pub(crate) use common::options::{Names, setters};
 pub(crate) use member::peers::{OperatorSecret, RestoreConfig, RestoreRecord, SecretMismatch};
 pub(crate) use message::peer::MAX_ZONE;
-pub(crate) use proto::fencing::epoch_of_token;
 pub(crate) use supervisor::node::{Config, Placement};
 
 pub(crate) use api::group_client::dynamic::{DynamicClient, DynamicFollower};

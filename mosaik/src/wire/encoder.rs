@@ -23,7 +23,7 @@ pub(crate) fn write<T: Serialize + ?Sized>(
     bytes: &mut Vec<u8>,
 ) -> Result<Remarks, Unwritable> {
     let mut encoder = Encoder::new(Tail(bytes), rules);
-    value.serialize(&mut encoder)?;
+    encoder.part(value)?;
     Ok(encoder.checks.remarks)
 }
 
@@ -61,6 +61,9 @@ pub(crate) fn write_erased(
 ) -> Result<Remarks, Unwritable> {
     let mut encoder = Encoder::new(Tail(bytes), rules);
     value.write_with(&mut encoder)?;
+    if size_of_val(value) == 0 {
+        encoder.checks.remarks.units = 0;
+    }
     Ok(encoder.checks.remarks)
 }
 
@@ -79,7 +82,7 @@ pub(crate) fn write_to<T: Serialize + ?Sized, W: io::Write>(
     writer: W,
 ) -> Result<Remarks, Unwritable> {
     let mut encoder = Encoder::new(WriteFlavor::new(writer), rules);
-    value.serialize(&mut encoder)?;
+    encoder.part(value)?;
     encoder.postcard.output.finalize()?;
     Ok(encoder.checks.remarks)
 }
@@ -197,6 +200,17 @@ impl<'a, F: Flavor> Encoder<'a, F> {
             return Ok(());
         }
         self.checks.tuple(tuple)
+    }
+
+    /// Writes a value that is no field. The units of a [constant](FieldKind::Constant) are not doubtful.
+    #[inline]
+    fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Unwritable> {
+        let units = self.checks.remarks.units;
+        let written = value.serialize(&mut *self);
+        if size_of_val(value) == 0 {
+            self.checks.remarks.units = units;
+        }
+        written
     }
 
     /// Writes a field of a newtype, a tuple struct or a tuple variant.
@@ -384,7 +398,7 @@ impl<'b, 'a, F: Flavor> Serializer for &'b mut Encoder<'a, F> {
     #[inline]
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Unwritable> {
         self.postcard.serialize_u8(1)?;
-        value.serialize(self)
+        self.part(value)
     }
 
     #[inline]
@@ -504,30 +518,34 @@ impl<'b, 'a, F: Flavor> Serializer for &'b mut Encoder<'a, F> {
     }
 }
 
-macro_rules! items {
-    ($($compound:ident: $($item:ident)+;)+) => {$(
-        impl<F: Flavor> $compound for &mut Encoder<'_, F> {
-            type Ok = ();
-            type Error = Unwritable;
+impl<F: Flavor> SerializeSeq for &mut Encoder<'_, F> {
+    type Ok = ();
+    type Error = Unwritable;
 
-            $(
-                #[inline]
-                fn $item<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Unwritable> {
-                    value.serialize(&mut **self)
-                }
-            )+
+    #[inline]
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Unwritable> {
+        value.serialize(&mut **self)
+    }
 
-            #[inline]
-            fn end(self) -> Result<(), Unwritable> {
-                Ok(())
-            }
-        }
-    )+};
+    #[inline]
+    fn end(self) -> Result<(), Unwritable> {
+        Ok(())
+    }
 }
 
-items! {
-    SerializeSeq: serialize_element;
-    SerializeTuple: serialize_element;
+impl<F: Flavor> SerializeTuple for &mut Encoder<'_, F> {
+    type Ok = ();
+    type Error = Unwritable;
+
+    #[inline]
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Unwritable> {
+        self.part(value)
+    }
+
+    #[inline]
+    fn end(self) -> Result<(), Unwritable> {
+        Ok(())
+    }
 }
 
 impl<F: Flavor> SerializeMap for &mut Encoder<'_, F> {
@@ -545,7 +563,7 @@ impl<F: Flavor> SerializeMap for &mut Encoder<'_, F> {
         if let b"&()" = type_name::<T>().as_bytes() {
             return Ok(());
         }
-        value.serialize(&mut **self)
+        self.part(value)
     }
 
     #[inline]
@@ -786,8 +804,11 @@ mod tests {
             result: Ok(()),
             set: [(1, ())].into(),
         };
-        let remarks = write(&marked, &rules(), &mut Vec::new()).unwrap();
-        assert_eq!(remarks.units, 0);
+        let values: [&dyn Encodable; 4] = [&marked, &(), &Some(()), &(1_u8, ())];
+        for value in values {
+            let remarks = write_erased(value, &rules(), &mut Vec::new()).unwrap();
+            assert_eq!(remarks.units, 0, "{}", value.type_name());
+        }
     }
 
     #[test]

@@ -607,9 +607,14 @@ mod tests {
 
     #[test]
     fn only_registered_types_are_read_back() {
-        let mut rules = Rules::default();
-        rules.add_read_back(1, |_, _, _| Ok(()));
-        assert!(rules.reads_back_type(1));
-        assert!(!rules.reads_back_type(2));
+        let mut rules = Rules::default().partial();
+        rules.add_read_back(1, |_, _| Ok(()));
+        assert!(rules.reads_back_type(1, 0));
+        assert!(!rules.reads_back_type(2, 1));
+
+        let mut proved = Rules::default();
+        proved.add_read_back(1, |_, _| Ok(()));
+        assert!(!proved.reads_back_type(1, 0));
+        assert!(proved.reads_back_type(1, 1));
     }
 }

@@ -64,8 +64,8 @@ pub(crate) use erased_machine::ErasedMachine;
 pub(crate) use erased_machine::{CheckError, Machine, QueryError, RestoreError};
 pub(crate) use fatal_error::FatalError;
 pub(crate) use import::{ImportId, ImportReply, MAX_IMPORT, Step};
-#[doc(hidden)]
 pub(crate) use interface::write_checked;
+#[doc(hidden)]
 pub use interface::{Interface, number};
 #[doc(hidden)]
 pub use local::Here;

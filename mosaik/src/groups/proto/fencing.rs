@@ -23,10 +23,6 @@ pub(crate) fn token(epoch: u64, term: u64) -> u64 {
     (epoch.min(MAX_EPOCH) << TERM_BITS).saturating_add(term)
 }
 
-pub(crate) fn epoch_of_token(token: u64) -> u64 {
-    token >> TERM_BITS
-}
-
 /// The first epoch whose tokens exceed all tokens of `epoch`.
 pub(crate) fn next_epoch(epoch: u64) -> u64 {
     epoch.saturating_add(GAP)

@@ -216,8 +216,8 @@ fn command_with_unsendable_answer_is_applied() {
 
 #[test]
 fn unencodable_state_reports_cause() {
-    let mut rules = Rules::default();
-    rules.add_read_back(number(type_name::<Vec<Side>>()), |_, _, _| {
+    let mut rules = Rules::default().partial();
+    rules.add_read_back(number(type_name::<Vec<Side>>()), |_, _| {
         Err(Unwritable::new("a field is left out".into()))
     });
     let erased = ErasedMachine::with::<Sides>(Arc::new(rules));

@@ -445,8 +445,8 @@ fn full_disk_delays_snapshot() {
 async fn unencodable_state_keeps_the_log_and_says_why() {
     let storage = Storage::volatile(&tasks());
     let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
-    let mut rules = Rules::default();
-    rules.add_read_back(number(type_name::<Sums>()), |_, _, _| {
+    let mut rules = Rules::default().partial();
+    rules.add_read_back(number(type_name::<Sums>()), |_, _| {
         Err(Unwritable::new("a field is left out".into()))
     });
     let member = Member::start(
