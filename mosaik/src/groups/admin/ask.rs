@@ -107,6 +107,13 @@ impl Groups {
         replica.time()
     }
 
+    /// Identifies the last import of this node's replica, and is 0 if there was none.
+    pub(crate) fn last_import(&self, group: GroupId) -> Option<u64> {
+        let member = self.peer_table().local_member(&group)?;
+        let replica = member.serving().borrow().clone()?;
+        Some(replica.import())
+    }
+
     /// This node's member of the group, if this node is `peer`.
     pub(super) fn own_member(&self, group: GroupId, peer: PeerId) -> Option<Arc<LocalMember>> {
         let member = self.peer_table().local_member(&group);

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::relay::Relay;
 use crate::{
-    groups::{Lead, epoch_of_token},
+    groups::Lead,
     rt,
     topics::{
         client::access::insist,
@@ -24,7 +24,7 @@ use crate::{
         state::{
             block::MAX_DATUM,
             log::Log,
-            notes::{self, Notes},
+            notes::{self, Notes, Origin},
             share::{Letter, Share},
             upkeep::{Results, Upkeep},
         },
@@ -128,9 +128,14 @@ impl Feeder<'_> {
             )
         };
         let (mut dispatcher, mut notes) = self.look(begin).await;
-        let stray_lease = self.stray_lease().await;
-        dispatcher.await_strays(stray_lease.unwrap_or_default());
         let charter = keeper.until(|_| keeper.access.charter()).await;
+        let groups = &keeper.access.reach.groups;
+        let import = keeper
+            .until(|_| groups.last_import(keeper.group.id()))
+            .await;
+        let origin = Origin::new(charter, import);
+        let stray_lease = self.stray_lease(origin).await;
+        dispatcher.await_strays(stray_lease.unwrap_or_default());
         let turn = Turn {
             id: rt::random_u64(),
             history: (charter, self.id),
@@ -147,7 +152,7 @@ impl Feeder<'_> {
             biased;
             ended = self.keep_committing(&queue, &mut notes) => ended?,
             Err(error) = relay.run(&queue) => return Err(error),
-            Err(error) = self.complete_register(stray_lease) => return Err(error),
+            Err(error) = self.complete_register(origin, stray_lease) => return Err(error),
             never = self.keep_feeding(&queue) => match never {},
         }
         // Workers of mosaik 0.1.3 do not repeat their results to the next leader.
@@ -158,9 +163,8 @@ impl Feeder<'_> {
     /// For how long a worker that is not registered may still have a lease. `None` if the register is marked as complete.
     ///
     /// A restore or the removal of a share replaces the register, but ends no lease.
-    async fn stray_lease(&self) -> Option<Duration> {
-        let epoch = epoch_of_token(self.lead.token());
-        if self.look(|share| notes::is_complete(share, epoch)).await {
+    async fn stray_lease(&self, origin: Origin) -> Option<Duration> {
+        if self.look(|share| notes::is_complete(share, origin)).await {
             return None;
         }
         let lost_at = self.keeper.look(|log| log.register_lost_at).await;
@@ -168,13 +172,17 @@ impl Feeder<'_> {
     }
 
     /// Marks the register as complete, so that a later leader need not wait after its start from a snapshot.
-    async fn complete_register(&self, stray_lease: Option<Duration>) -> anyhow::Result<()> {
+    async fn complete_register(
+        &self,
+        origin: Origin,
+        stray_lease: Option<Duration>,
+    ) -> anyhow::Result<()> {
         let Some(wait) = stray_lease else {
             return Ok(());
         };
         rt::sleep(wait).await;
         let mut results = Results::default();
-        notes::mark_complete(epoch_of_token(self.lead.token()), &mut results.failed);
+        notes::mark_complete(origin, &mut results.failed);
         self.commit(results).await
     }
 

@@ -30,7 +30,7 @@ pub(crate) async fn keep_recording(keeper: &Keeper) {
     loop {
         let link = keeper.until(unrecorded).await;
         // The record is still needed if the queue is removed meanwhile.
-        loop {
+        while !keeper.look(|log| log.inbox.links.contains_key(&link)).await {
             let result = add_link(&keeper.access.caller, link.clone()).await;
             if matches!(result, Ok(true)) {
                 break;

@@ -14,10 +14,10 @@ const WORKERS: Table = Table {
     words: 2,
 };
 const VACANT: u64 = 0;
-/// The only slot has the epoch in which `WORKERS` lists each worker with a lease. A restore begins another epoch.
+/// The only slot has the [`Origin`] of the state in which `WORKERS` lists each worker with a lease.
 const COMPLETE_IN: Table = Table {
     start: 5 << 61,
-    words: 2,
+    words: 4,
 };
 /// Each slot has an offset, above a time in milliseconds since 1970.
 const DUES: Table = Table {
@@ -31,14 +31,24 @@ pub(super) fn has_workers(share: &Share) -> bool {
     WORKERS.read(share).any(|id| id != u128::from(VACANT))
 }
 
-/// Whether a leader of this epoch has outwaited the leases of all earlier registers.
-pub(crate) fn is_complete(share: &Share, epoch: u64) -> bool {
-    COMPLETE_IN.read(share).next() == Some(epoch.into())
+/// The charter and the last import of a topic's state. Each restore and each recovery changes the origin.
+#[derive(Clone, Copy)]
+pub(crate) struct Origin(u128);
+
+impl Origin {
+    pub(crate) fn new(charter: [u8; 16], import: u64) -> Self {
+        Self(u128::from_be_bytes(charter) ^ u128::from(import))
+    }
+}
+
+/// Whether a leader has awaited the leases of all earlier registers since this origin.
+pub(crate) fn is_complete(share: &Share, origin: Origin) -> bool {
+    COMPLETE_IN.read(share).next() == Some(origin.0)
 }
 
 /// Adds the words that make [`is_complete`] true.
-pub(crate) fn mark_complete(epoch: u64, words: &mut Vec<(u64, u32)>) {
-    COMPLETE_IN.write(0, epoch.into(), words);
+pub(crate) fn mark_complete(origin: Origin, words: &mut Vec<(u64, u32)>) {
+    COMPLETE_IN.write(0, origin.0, words);
 }
 
 /// The use of the slots. Each change adds its words to a list for `Results::failed`.

@@ -196,6 +196,10 @@ fn lease_outlasts_a_restore_and_a_removed_share() {
     for (is_restore, restarts) in [(true, false), (false, false), (true, true), (false, true)] {
         with_store(1, PLAIN, async |store| {
             store.send(1..=1).await;
+            let mut earlier = store.reader().share(SHARE).build();
+            earlier.recv().await.unwrap().ack();
+            earlier.drain().await;
+            store.send(2..=2).await;
             let backup = store.back_up().await;
             let far = store.world.host("far");
             let node = build_on(&far, far.builder("outboxes", &store.world.hosts())).await;
