@@ -3,7 +3,7 @@
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, Weak,
+        Arc, Mutex, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -31,7 +31,10 @@ use crate::{
         leader::{alarm::AlarmState, reads::Reads},
         machine::{Program, applied_index::AppliedIndex, solo::Solo},
         message::result::{NEEDS_OPERATOR, NO_ROOM, SubmitError},
-        proto::{founding::message::Awaited, upgrade::Wait},
+        proto::{
+            founding::{charter::CharterId, message::Awaited},
+            upgrade::Wait,
+        },
         schema::Untranslatable,
     },
     id::{GroupId, PeerId},
@@ -77,6 +80,8 @@ pub(crate) struct GroupInner {
     pub(crate) alarm: Arc<AlarmState>,
     /// Whether this client works for a higher layer. The node's status and readiness leave such a client out.
     pub(crate) is_internal: AtomicBool,
+    /// Once this is set, a command fails with `SessionExpired` instead of reaching another charter.
+    pub(crate) sole_charter: OnceLock<CharterId>,
     /// Whether this client has a key, but also uses members without a key.
     pub(crate) has_optional_proof: AtomicBool,
     /// Whether this client has no handle, and so no part in any report of the node.
@@ -235,6 +240,7 @@ impl GroupInner {
             alarm: Arc::default(),
             reporters: Mutex::default(),
             is_internal: AtomicBool::new(false),
+            sole_charter: OnceLock::new(),
             has_optional_proof: AtomicBool::new(false),
             is_unused: AtomicBool::new(false),
             responder: setup.responder,

@@ -316,6 +316,10 @@ impl PendingCommand {
 
     /// Whether the item has a sequence number in a session of this charter.
     fn has_slot(&self, charter_id: CharterId) -> Result<bool, GroupError> {
+        let sole_charter = self.shared.sole_charter.get();
+        if sole_charter.is_some_and(|sole| *sole != charter_id) {
+            return Err(GroupError::SessionExpired);
+        }
         match &self.slot {
             Some(slot) if slot.charter_id() == charter_id => Ok(true),
             // A sequence number from one charter means nothing under another, so a retry is unsafe.
@@ -560,6 +564,17 @@ mod tests {
             matches!(refused, Err(GroupError::SessionExpired)),
             "{refused:?}"
         );
+    }
+
+    #[tokio::test]
+    async fn unsent_command_stays_with_the_sole_charter() {
+        let tasks = Tasks::new(tracing::Span::none());
+        let pending = placed(&tasks);
+        let sole = CharterId::from_bytes([1; 16]);
+        pending.shared.sole_charter.set(sole).unwrap();
+        assert!(pending.has_slot(sole).unwrap());
+        let other = CharterId::from_bytes([2; 16]);
+        pending.has_slot(other).unwrap_err();
     }
 
     #[tokio::test]

@@ -53,6 +53,7 @@ const IDLE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_
 const IDLE_MISFIT: Backoff = Backoff::new(POLL, Duration::from_secs(30));
 const NO_DIRECTORY: &str =
     "its key was created again, and the directory of that key does not answer";
+const NO_MEMBER: GroupError = GroupError::Unavailable(Unavailable::NoMember);
 const OVERSIZED: &str = "send such data in parts";
 const UNCONFIRMED: &str = "no majority of the receiver's voters confirms the delivered messages";
 
@@ -135,7 +136,7 @@ impl<'a> Link<'a> {
 
     /// Compares the ends of a link without messages. Only a misfit causes a command.
     async fn compare(&self) -> Result<(), Stop> {
-        let receipt: Receipt = match self.client.ask(number(RECEIPT), &self.id).await {
+        let receipt = match self.receipt().await {
             // A receiver without an inbox has no position.
             Err(GroupError::Unsupported(_)) => return Ok(()),
             answer => answer?,
@@ -192,7 +193,7 @@ impl<'a> Link<'a> {
             };
             outbox.post(Some(trouble));
             self.client.caller().back_off(retry.delay()).await;
-            if !self.client.is_online() {
+            if !self.client.is_online() || self.has_other_charter() {
                 return;
             }
         }
@@ -223,7 +224,7 @@ impl<'a> Link<'a> {
 
     async fn round(&self, retry: &mut Backoff) -> Result<(), Stop> {
         self.address().await?;
-        let receipt: Receipt = self.client.ask(number(RECEIPT), &self.id).await?;
+        let receipt = self.receipt().await?;
         let mut status = self.client.caller().shared.status().subscribe();
         let leader = status.borrow().leader;
         if self.follow_deleted_receiver(&receipt).await? || self.offer(&receipt).await? {
@@ -248,6 +249,30 @@ impl<'a> Link<'a> {
         ended
     }
 
+    /// Asks for the receiver's position. The client of a lane then sends commands only to the history that has answered.
+    async fn receipt(&self) -> Result<Receipt, GroupError> {
+        let ask = async || self.client.ask(number(RECEIPT), &self.id).await;
+        let caller = self.client.caller();
+        if self.outbox.key().is_some() && caller.shared.sole_charter.get().is_none() {
+            // This query only connects. The key may be replaced before its charter is read.
+            ask().await?;
+            let charter = caller.charter().ok_or(NO_MEMBER)?;
+            caller.shared.sole_charter.get_or_init(|| charter);
+        }
+        let receipt = ask().await?;
+        match self.has_other_charter() {
+            true => Err(NO_MEMBER),
+            false => Ok(receipt),
+        }
+    }
+
+    /// Whether the client of a lane has lost the history that has answered first.
+    fn has_other_charter(&self) -> bool {
+        let caller = self.client.caller();
+        let sole = caller.shared.sole_charter.get();
+        sole.is_some_and(|sole| caller.charter() != Some(*sole))
+    }
+
     /// Tells operators where the messages go, and which messages precede a recovery.
     async fn address(&self) -> Result<(), Stop> {
         let charter = self.outbox.turn.group.caller().charter();
@@ -267,12 +292,16 @@ impl<'a> Link<'a> {
     /// Until its first drop, a lane would also fit a key that was deleted and created again. So the lane stores the key's charter
     /// before it delivers. Returns whether the lane has changed.
     async fn offer(&self, receipt: &Receipt) -> Result<bool, GroupError> {
-        if self.outbox.key().is_none() {
+        let Some(charter) = self.key_charter() else {
             return Ok(false);
-        }
-        let charter = self.receiver_charter()?;
+        };
         let is_blank = receipt.is_blank;
-        let is_new = self.outbox.read(|it| it.ledger().head.offered_to).await != Some(charter);
+        let is_new = |queue: &dyn Queue| match queue.ledger().head.offered_to {
+            Some(earlier) => earlier != charter,
+            // A lane that does not fit delivers nothing, so it needs no charter yet.
+            None => queue.ledger().applied(receipt.progress.position).is_some(),
+        };
+        let is_new = self.outbox.read(is_new).await;
         if is_new {
             self.outbox
                 .change(Change::Offer { charter, is_blank })
@@ -281,20 +310,19 @@ impl<'a> Link<'a> {
         Ok(is_new)
     }
 
-    fn receiver_charter(&self) -> Result<u128, GroupError> {
-        let charter = self.client.caller().charter();
-        let charter = charter.ok_or(GroupError::Unavailable(Unavailable::NoMember))?;
-        Ok(u128::from_be_bytes(*charter.as_bytes()))
+    /// The history to which a lane can deliver, from its first receipt. Other links have none.
+    fn key_charter(&self) -> Option<u128> {
+        let charter = *self.client.caller().shared.sole_charter.get()?;
+        Some(u128::from_be_bytes(*charter.as_bytes()))
     }
 
     /// Continues a lane whose key was deleted in order, and has been created again. Returns whether that was the case.
     ///
     /// Each step can be repeated. The lane stores the new charter last, because that ends the search for the former history.
     async fn follow_deleted_receiver(&self, receipt: &Receipt) -> Result<bool, Stop> {
-        if self.outbox.key().is_none() || !receipt.is_blank {
+        let Some(charter) = self.key_charter().filter(|_| receipt.is_blank) else {
             return Ok(false);
-        }
-        let charter = self.receiver_charter()?;
+        };
         let (head, _) = self.outbox.head().await;
         if head.former.is_some() || head.offered_to.is_none_or(|earlier| earlier == charter) {
             return Ok(false);
@@ -420,6 +448,10 @@ impl<'a> Link<'a> {
         loop {
             let send = |queue: &dyn Queue| {
                 let ledger = queue.ledger();
+                // An emptied lane can end and begin again during a round. The next round stores the charter again.
+                if ledger.head.offered_to != self.key_charter() {
+                    return None;
+                }
                 let (indices, last) = batch(ledger, after, most, |at| queue.size_of(at))?;
                 let envelope = Envelope {
                     link: self.id.clone(),
