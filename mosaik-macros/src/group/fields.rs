@@ -22,7 +22,7 @@ use crate::{
 const LIMIT: u64 = 1_000_000;
 /// The default time for one call of an effect, in milliseconds.
 const TIMEOUT: u64 = 60_000;
-/// The options that only an effect has.
+/// The options of effects. Of these, a link to a keyed group has only `otherwise`.
 const OF_EFFECTS: [&str; 9] = [
     "then",
     "otherwise",
@@ -34,6 +34,8 @@ const OF_EFFECTS: [&str; 9] = [
     "backoff",
     "max_backoff",
 ];
+
+const NEVER_GIVES_UP: &str = "this outbox waits for its receiver, and gives no message up: only a `KeyedOutbox` or an outbox with `run` has `otherwise`";
 
 /// A field with one of the attributes.
 pub(super) struct Field {
@@ -53,6 +55,7 @@ enum Role {
         receiver: Path,
         command: Ident,
         limit: Option<u64>,
+        otherwise: Option<Path>,
     },
     Topic {
         limit: u64,
@@ -165,7 +168,7 @@ fn has_lanes(ty: &Type) -> bool {
     }
 }
 
-/// Refuses the options that a `KeyedOutbox` lacks.
+/// Refuses the options that the field's kind of outbox lacks.
 fn fitted(role: Role, ty: &Type) -> syn::Result<Role> {
     match role {
         Role::Link { limit: Some(_), .. } if has_lanes(ty) => refuse(
@@ -176,6 +179,10 @@ fn fitted(role: Role, ty: &Type) -> syn::Result<Role> {
             ty,
             "only an outbox to a keyed group has keys: make this field an `Outbox<Message>`",
         ),
+        Role::Link {
+            otherwise: Some(method),
+            ..
+        } if !has_lanes(ty) => refuse(method, NEVER_GIVES_UP),
         role => Ok(role),
     }
 }
@@ -336,7 +343,10 @@ fn outbox(whole: &Meta, args: TokenStream, state: &Ident) -> syn::Result<Role> {
     });
     errors.into_iter().next().map_or(Ok(()), Err)?;
     let limit = options.limit.unwrap_or(LIMIT);
-    match (run, of_effects.first(), to) {
+    let needs_run = of_effects
+        .iter()
+        .find(|option| !option.is_ident("otherwise"));
+    match (run, needs_run, to) {
         _ if form.is_none() => refuse(whole, FORMS),
         (Some(run), ..) => {
             of_effects
@@ -345,18 +355,22 @@ fn outbox(whole: &Meta, args: TokenStream, state: &Ident) -> syn::Result<Role> {
             Ok(Role::Effect(run, Box::new(options)))
         }
         (_, Some(option), _) => refuse(option, "only an outbox with `run` has this option"),
-        (.., Some(to)) => link(to, options.limit),
-        (.., None) => Ok(Role::Topic { limit }),
+        (.., Some(to)) => link(to, options),
+        (.., None) => match options.otherwise {
+            Some(method) => refuse(method, NEVER_GIVES_UP),
+            None => Ok(Role::Topic { limit }),
+        },
     }
 }
 
-fn link(to: Path, limit: Option<u64>) -> syn::Result<Role> {
+fn link(to: Path, options: Options) -> syn::Result<Role> {
     let (colon, segments) = (to.leading_colon, Vec::from_iter(&to.segments));
     match segments.split_last() {
         Some((last, group @ [_, ..])) => Ok(Role::Link {
             receiver: parse_quote!(#colon #(#group)::*),
             command: last.ident.clone(),
-            limit,
+            limit: options.limit,
+            otherwise: options.otherwise,
         }),
         _ => refuse(
             &to,
@@ -505,6 +519,7 @@ impl Field {
                 receiver,
                 command,
                 limit,
+                otherwise,
             } => {
                 let (name, limit) = (delivery(command), limit.unwrap_or(LIMIT) as usize);
                 // The projection moves an error from the group's name to the command's name.
@@ -512,7 +527,11 @@ impl Field {
                 let types =
                     quote_spanned!(command.span()=> <#receiver, _, { #private::number(#name) }>);
                 match has_lanes(ty) {
-                    true => quote_spanned!(command.span()=> lanes::#types(#access)),
+                    true => {
+                        let lanes = quote_spanned!(command.span()=> lanes::#types(#access));
+                        let otherwise = otherwise.iter();
+                        quote!(#lanes #(.otherwise(#otherwise))*)
+                    }
                     false => quote_spanned!(command.span()=> link::#types(#access, #limit)),
                 }
             }

@@ -139,6 +139,7 @@ pub(crate) mod layer {
         machine::layer::{
             Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, REACHED, Worth,
         },
+        proto::fencing::epoch_of_id,
         proto::founding::charter::CharterId,
         proto::membership::Membership,
         schema::{Placed, Relation, Selector, Setting, SettingId, Settings},

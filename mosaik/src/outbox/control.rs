@@ -31,14 +31,14 @@ pub(super) fn apply(fields: &Fields, state: &mut dyn Any, ctx: &Ctx, order: Orde
         Order::Outbox(name, what) => {
             let (name, key) = split_lane(&name);
             let outbox = fields.named(state, name);
-            // An outbox with `otherwise` has a `then`, so only an operator removes its messages in this way.
-            if let (Change::Remove(positions), None, Some(outbox)) = (&what, key, outbox)
+            // An effect with `otherwise` has a `then`, and a lane drops its messages. So only an operator removes them in this way.
+            if let (Change::Remove(positions), Some(outbox)) = (&what, outbox)
                 && let Some(otherwise) = outbox.otherwise(settings)
             {
                 let mut has_any = false;
                 for position in positions {
                     let skipped = (*position, GivenUp::Skipped);
-                    has_any |= give_up(outbox, otherwise, state, ctx, skipped);
+                    has_any |= give_up(outbox, key, otherwise, state, ctx, skipped);
                 }
                 return has_any;
             }

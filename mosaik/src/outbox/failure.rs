@@ -6,7 +6,7 @@ use super::{
     fields::{Fields, Otherwise, OutboxField},
     hooks::Command,
     message::{FAILURE, Failure, naming_panics},
-    state::{position::Position, retries::GivenUp},
+    state::{lanes::split_lane, position::Position, retries::GivenUp},
 };
 use crate::groups::{
     Ctx, Interface, Unknown,
@@ -29,11 +29,12 @@ impl Command for FailureCommand {
                 let mut positions = messages.iter().map(|(position, _)| *position);
                 reply.has_stray_completion |= fields.has_stray(state, &name, &mut positions);
             }
+            let (name, key) = split_lane(&name);
             // The leader sends this command only after the switch that brings `otherwise`.
-            if let Some(outbox) = fields.named(state, &name)
+            if let Some(outbox) = fields.named(state, name)
                 && let Some(otherwise) = outbox.otherwise(ctx.settings())
             {
-                apply(outbox, otherwise, state, ctx, failure);
+                apply(outbox, key, otherwise, state, ctx, failure);
             }
             reply.put(&())
         });
@@ -46,43 +47,65 @@ impl Command for FailureCommand {
 /// `then` removes its message too, so only one of the two methods gets a message.
 pub(super) fn give_up(
     outbox: &OutboxField,
+    key: Option<&str>,
     otherwise: &Otherwise,
     state: &mut dyn Any,
     ctx: &Ctx,
     (position, why): (Position, GivenUp),
 ) -> bool {
-    let ledger = (outbox.field.get_mut)(state).ledger_mut();
-    let Some(at) = ledger.find(position) else {
+    let queue = outbox.queue(state, key);
+    let Some(at) = queue.and_then(|queue| queue.ledger().find(position)) else {
         return false;
     };
-    ledger.head.unblock(position.number);
-    naming_panics(position.number, || (otherwise.call)(state, ctx, at, why));
+    outbox.edit(state, key, |ledger| {
+        _ = ledger.head.unblock(position.number)
+    });
+    naming_panics(position.number, || {
+        (otherwise.call)(state, ctx, key, at, why)
+    });
     true
 }
 
 fn apply(
     outbox: &OutboxField,
+    key: Option<&str>,
     otherwise: &Otherwise,
     state: &mut dyn Any,
     ctx: &Ctx,
     failure: Failure,
 ) {
     match failure {
-        Failure::Counted(messages) => {
-            let ledger = (outbox.field.get_mut)(state).ledger_mut();
+        Failure::Counted(messages) => outbox.edit(state, key, |ledger| {
             for (position, count) in messages {
                 ledger.count_failures(position, count, ctx.now_millis());
             }
-        }
+        }),
         Failure::GivenUp(messages) => {
             for message in messages {
-                give_up(outbox, otherwise, state, ctx, message);
+                give_up(outbox, key, otherwise, state, ctx, message);
             }
         }
-        Failure::Panicked(position, block) => {
-            let ledger = (outbox.field.get_mut)(state).ledger_mut();
+        Failure::Panicked(position, block) => outbox.edit(state, key, |ledger| {
             if ledger.find(position).is_some() {
                 ledger.head.block.get_or_insert(block);
+            }
+        }),
+        Failure::Returned {
+            offered_to,
+            through,
+        } => {
+            let Some(ledger) = outbox.queue(state, key).map(|lane| lane.ledger()) else {
+                return;
+            };
+            // A lane commits a charter before it delivers. So the log decides between a delivery and this command.
+            if ledger.head.offered_to != offered_to || ledger.head.is_held() {
+                return;
+            }
+            let count = ledger.find(through).map_or(0, |at| at + 1);
+            let marks = Vec::from_iter(ledger.marks.iter().take(count).copied());
+            for mark in marks {
+                let message = (mark.position, GivenUp::UnknownKey);
+                give_up(outbox, key, otherwise, state, ctx, message);
             }
         }
     }

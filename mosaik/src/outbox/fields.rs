@@ -12,7 +12,7 @@ use super::state::{
     binding::{Bound, Label},
     inbox::{Envelope, Inbox, Receipt},
     lanes::Lanes,
-    ledger::{Head, Kept},
+    ledger::{Head, Kept, Ledger},
     position::Position,
     queue::Queue,
     retries::{GivenUp, Retries},
@@ -92,6 +92,26 @@ impl OutboxField {
         match key {
             Some(key) => self.lanes.as_ref()?.of(state).get(key),
             None => Some(self.field.of(state)),
+        }
+    }
+
+    /// Changes the ledger of the [`queue`](Self::queue), if there is one.
+    pub(super) fn edit(
+        &self,
+        state: &mut dyn Any,
+        key: Option<&str>,
+        edit: impl FnOnce(&mut Ledger),
+    ) {
+        match (key, &self.lanes) {
+            (None, _) => edit((self.field.get_mut)(state).ledger_mut()),
+            (Some(key), Some(lanes)) => {
+                let change = |lane: &mut dyn Queue| {
+                    edit(lane.ledger_mut());
+                    true
+                };
+                (lanes.get_mut)(state).change(key, Box::new(change));
+            }
+            (Some(_), None) => {}
         }
     }
 
@@ -198,13 +218,13 @@ pub(super) struct Then {
     pub(super) revive: fn(&Kept) -> Result<Vec<u8>, String>,
 }
 
-type GiveUp = dyn Fn(&mut dyn Any, &Ctx, usize, GivenUp) + Send + Sync;
+type GiveUp = dyn Fn(&mut dyn Any, &Ctx, Option<&str>, usize, GivenUp) + Send + Sync;
 
 /// The `otherwise` of an outbox.
 pub(super) struct Otherwise {
     pub(super) setting: Setting,
     pub(super) id: SettingId,
-    /// Removes the message at an index, and calls the method with it.
+    /// Removes the message at an index of the outbox or of a key's lane, and calls the method with it.
     pub(super) call: Box<GiveUp>,
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::state::{
-    final_ends::FinalLink,
+    final_ends::KeyRecord,
     inbox::{LinkId, Receipt},
     lanes::lane_name,
     position::Position,
@@ -30,7 +30,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 pub(crate) enum Inquiry {
     /// Asks for the [`Positions`] of the lanes of an outbox.
     Positions(LinkId),
-    /// Asks for the [`FinalLink`] of each orderly deletion of a key. The answer is `None` while the directory is down.
+    /// Asks for the [`KeyRecord`] of a key. The answer is `None` while the directory is down.
     Deletions { key: String, link: LinkId },
 }
 
@@ -97,12 +97,8 @@ impl Positions {
     }
 }
 
-/// The ends of a link at the orderly deletions of the key `group`. Returns `None` if that key's directory does not answer.
-pub(super) async fn final_links(
-    reach: &Reach,
-    group: &str,
-    link: &LinkId,
-) -> Option<Vec<FinalLink>> {
+/// Asks the directory about the key `group`. Returns `None` if the directory does not answer.
+pub(super) async fn key_record(reach: &Reach, group: &str, link: &LinkId) -> Option<KeyRecord> {
     let (family, key) = split(group)?;
     let directory = GroupId::from_name(&directory_name(family));
     let inquiry = Inquiry::Deletions {
@@ -116,11 +112,11 @@ pub(super) async fn final_links(
     hosts.extend(catalog.participants(directory));
     // Hosts of an earlier version know no deletions.
     if !hosts.is_empty() && hosts.iter().all(is_older) {
-        return Some(Vec::new());
+        return Some(KeyRecord::default());
     }
     for host in hosts {
-        if let Some(Some(links)) = inquiry.put(reach, directory, host, None).await {
-            return Some(links);
+        if let Some(Some(record)) = inquiry.put(reach, directory, host, None).await {
+            return Some(record);
         }
     }
     None

@@ -16,7 +16,7 @@ use crate::{groups::GroupError, rt, wire};
 
 /// Takes an [`Order`], and returns whether it took effect.
 pub(super) const ORDER: &str = "outbox.order";
-/// Takes the name of an outbox and a [`Failure`]. Only a state with an `otherwise` has this command.
+/// Takes the name of an outbox or a lane, and a [`Failure`]. Only a state with an `otherwise` has this command.
 pub(super) const FAILURE: &str = "outbox.failure";
 /// Takes the name of an outbox. If the member's program declares `otherwise` for it, returns the names of that setting.
 pub(super) const DECLARES: &str = "outbox.otherwise";
@@ -113,6 +113,12 @@ pub(super) enum Failure {
     GivenUp(Vec<(Position, GivenUp)>),
     /// Blocks the outbox, because `otherwise` has panicked at this message.
     Panicked(Position, Block),
+    /// Passes the oldest messages of a lane to `otherwise`, because no key has applied them.
+    Returned {
+        /// The lane's charter when the leader has judged it. If the lane has another charter by now, nothing changes.
+        offered_to: Option<u128>,
+        through: Position,
+    },
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

@@ -138,7 +138,16 @@ impl SoloOutbox {
                     .key
                     .as_ref()
                     .map_or(name().into(), |key| group_name(name(), key));
-                let found = groups.get(&to).ok_or_else(|| {
+                let found = groups.get(&to);
+                if found.is_none() && self.field.otherwise.is_some() {
+                    // A lab stores no charters, and closes no key.
+                    let returned = Failure::Returned {
+                        offered_to: None,
+                        through: position,
+                    };
+                    return self.report(&returned).map(|()| None);
+                }
+                let found = found.ok_or_else(|| {
                     format!("its receiver `{to}` is not in the lab: open it first")
                 })?;
                 self.send(receiver, found.group.caller(), position)?;
@@ -227,9 +236,11 @@ impl SoloOutbox {
         }
     }
 
-    /// Gives the oldest message of an effect up, as an operator does.
+    /// Gives the oldest message of an effect or of a lane with `otherwise` up, as an operator does.
     pub(crate) fn skip(&self) -> Result<(), String> {
-        self.effect()?;
+        if self.field.otherwise.is_none() {
+            self.effect()?;
+        }
         self.change(Change::Remove(vec![self.oldest()?]))
     }
 

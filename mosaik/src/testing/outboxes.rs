@@ -36,6 +36,8 @@ impl Lab {
 
     /// Delivers all messages to their groups, keys and topics, and then the messages that those cause. Returns their number.
     ///
+    /// If a key is not open and the outbox declares `otherwise`, that method gets the message.
+    ///
     /// # Errors
     /// If a receiver panics or is not open, its message stays. The other outboxes continue, and the call returns the first error.
     /// The call also fails if messages still cause new messages after 1,000 rounds or 200,000 messages.
@@ -102,7 +104,7 @@ impl Lab {
             .map_err(|why| stuck(&outbox, why))
     }
 
-    /// Gives up the oldest message of an outbox with an effect, as `mosaik outbox skip` does. `otherwise` gets the message.
+    /// Gives up the oldest message of an outbox with `run` or `otherwise`, as `mosaik outbox skip` does. `otherwise` gets the message.
     ///
     /// # Errors
     /// Fails if there is no message, or if `otherwise` panics.

@@ -34,7 +34,7 @@ use crate::{
         },
     },
     operator::Reach,
-    outbox::{self, FinalLink, Inquiry, Positions, Undelivered},
+    outbox::{self, FinalLink, Inquiry, KeyRecord, LinkId, Positions, Undelivered},
     rt::{self, lock, watch},
     status::{self, Alert, Code, Problem, Severity, Subject, line_name, suggest},
     wire::{self, EncodeError},
@@ -242,11 +242,10 @@ impl Host {
                 wire::encode(&Positions::read(&self.access.reach.groups, &outbox, keys))
             }
             Inquiry::Deletions { key, link } => {
-                let read = self.directory.read(|directory| directory.final_ends(&key));
-                let links = read.await.ok().map(|all| {
-                    Vec::from_iter(all.iter().filter_map(|ends| FinalLink::read(ends, &link)))
-                });
-                wire::encode(&links)
+                let read = self
+                    .directory
+                    .read(|directory| key_record(directory, &key, &link));
+                wire::encode(&read.await.ok())
             }
         }
     }
@@ -408,6 +407,20 @@ impl KeyHost for Host {
             });
         }
         problems
+    }
+}
+
+fn key_record(directory: &Directory, key: &str, link: &LinkId) -> KeyRecord {
+    let entry = directory.entries.get(key);
+    let is_unlisted = entry.is_none_or(|entry| entry.phase == KeyPhase::Deleting);
+    let encoded = directory.final_ends(key);
+    let ends = encoded
+        .iter()
+        .filter_map(|ends| FinalLink::read(ends, link));
+    KeyRecord {
+        is_unknown: is_unlisted && directory.check_whole().is_ok(),
+        was_deleted: directory.has_deleted(key),
+        ends: ends.collect(),
     }
 }
 

@@ -99,6 +99,11 @@ impl Directory {
         ends.filter(|ends| !ends.is_empty()).collect()
     }
 
+    /// Whether this version has deleted a history of the key.
+    pub(crate) fn has_deleted(&self, key: &str) -> bool {
+        self.deletion_notes().any(|(_, of, _)| of == key)
+    }
+
     /// If the notes are too large, returns the changes that drop the oldest positions.
     pub(crate) fn trimming(&self) -> Vec<Change> {
         self.trimming_to(MAX_NOTES)

@@ -147,7 +147,8 @@ impl<M: 'static> Declaration<M> {
     pub fn lanes<R: Receives<T, COMMAND> + KeyedGroup, T: Value, const COMMAND: u64>(
         &mut self,
         field: Access<M, KeyedOutbox<R::Key, T>>,
-    ) {
+    ) -> Added<'_, M, T> {
+        let get_mut = field.get_mut;
         let trunk = Access { ..field };
         self.fields.outboxes.push(OutboxField {
             field: trunk.erased::<dyn Queue>(
@@ -161,6 +162,10 @@ impl<M: 'static> Declaration<M> {
             target: Target::Group(receiver::<R, T, COMMAND>()),
             otherwise: None,
         });
+        Added {
+            all: self,
+            take: Box::new(move |state, key, at| get_mut(state).take(key?, at)),
+        }
     }
 
     pub(crate) fn link_to<T: Value>(
@@ -198,7 +203,10 @@ impl<M: 'static> Declaration<M> {
         self.add(name, Finish { name, then });
         let effect = run.erased(pace, Some(number(name)));
         self.outbox(field, limit, Target::Effect(effect));
-        Added { all: self, get_mut }
+        Added {
+            all: self,
+            take: Box::new(move |state, _, at| get_mut(state).take(at)),
+        }
     }
 
     /// Adds `#[inbox]`.
@@ -335,17 +343,25 @@ impl<M> fmt::Debug for Declaration<M> {
     }
 }
 
+/// Removes the message at an index of an outbox, or of the lane of a key.
+type Take<M, T> = dyn Fn(&mut M, Option<&str>, usize) -> Option<T> + Send + Sync;
+
 /// The outbox that was added last.
-#[derive(Debug)]
 pub struct Added<'a, M, T> {
     all: &'a mut Declaration<M>,
-    get_mut: fn(&mut M) -> &mut Outbox<T>,
+    take: Box<Take<M, T>>,
+}
+
+impl<M, T> fmt::Debug for Added<'_, M, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Added").finish_non_exhaustive()
+    }
 }
 
 impl<M: 'static, T: Value> Added<'_, M, T> {
     /// Adds `otherwise = …`.
     pub fn otherwise<Form>(self, method: impl OtherwiseMethod<M, T, Form>) {
-        let Self { all, get_mut } = self;
+        let Self { all, take } = self;
         all.add(FAILURE, FailureCommand);
         let outbox = all.fields.outboxes.last_mut();
         let outbox = outbox.expect("an outbox has just been added");
@@ -356,9 +372,9 @@ impl<M: 'static, T: Value> Added<'_, M, T> {
         outbox.otherwise = Some(Otherwise {
             id: setting.id(),
             setting,
-            call: Box::new(move |state, ctx, at, why| {
+            call: Box::new(move |state, ctx, key, at, why| {
                 let state = cast_mut::<M>(state);
-                if let Some(message) = get_mut(state).take(at) {
+                if let Some(message) = take(state, key, at) {
                     method.give_up(state, ctx, message, why);
                 }
             }),

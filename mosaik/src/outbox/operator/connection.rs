@@ -84,8 +84,8 @@ impl Connection {
         }
     }
 
-    /// Whether the program declares an `otherwise` for an outbox, and the group had not switched to it when this connection was opened.
-    pub(super) async fn awaits_otherwise(&self, outbox: &str) -> Result<bool, OperatorError> {
+    /// Whether the group had switched to an outbox's `otherwise` when this connection was opened. `None` if the program declares none.
+    pub(super) async fn has_otherwise(&self, outbox: &str) -> Result<Option<bool>, OperatorError> {
         let names: Option<Vec<String>> = match self.ask(DECLARES, &outbox).await {
             Err(OperatorError::Group {
                 error: GroupError::Unsupported(_) | GroupError::Refused(Refusal::Machine),
@@ -93,7 +93,7 @@ impl Connection {
             }) => None,
             answer => answer?,
         };
-        Ok(names.is_some_and(|names| names.iter().all(|name| !self.with_otherwise.contains(name))))
+        Ok(names.map(|names| names.iter().any(|name| self.with_otherwise.contains(name))))
     }
 
     pub(super) async fn ask<T: DeserializeOwned>(

@@ -1,6 +1,6 @@
 //! Lists, shows, retries, skips and resumes.
 //!
-//! Each mend is one command, which names the position that the operator has seen. So an interrupted or repeated mend does no harm.
+//! Each command of a mend names the position that the operator has seen. So an interrupted or repeated mend does no harm.
 
 use std::{
     fmt,
@@ -145,7 +145,9 @@ impl Operator {
         let Condition::Blocked { number, .. } = view.condition else {
             return Err(unfit(&view, "is not blocked"));
         };
-        match view.is_effect {
+        // The sender stores a panic of its own methods, and the receiver stores a panic of its command.
+        let (head, _) = self.position(group, outbox, number).await?;
+        match view.is_effect || head.block.is_some() {
             true => {
                 self.order(group, Order::Outbox(view.name, Change::Retry(number)))
                     .await?
@@ -176,7 +178,10 @@ impl Operator {
                 self.skip_through(group, outbox, number).await
             }
             Some(to) if number == next && view.applied.is_some() => {
-                self.relocate(group, &view, at, to).await
+                match self.check_otherwise(group, outbox).await? {
+                    true => self.take_back(group, &view, at, to).await,
+                    false => self.relocate(group, &view, at, to).await,
+                }
             }
             Some(_) => Err(unfit(
                 &view,
@@ -200,9 +205,7 @@ impl Operator {
                 "the outbox `{lane}` holds no message {last}"
             )));
         }
-        if view.is_effect {
-            self.check_otherwise(group, lane).await?;
-        }
+        self.check_otherwise(group, lane).await?;
         loop {
             let (_, page) = self.read(group, marks(lane, 0, u32::MAX)).await?;
             let positions = page.iter().map(|(it, _)| it.position);
@@ -274,10 +277,39 @@ impl Operator {
         Ok(connection)
     }
 
-    /// Fails if a skipped message would miss the `otherwise` that the program declares.
-    async fn check_otherwise(&self, group: &str, outbox: &str) -> Result<()> {
-        if !self.connect(group).await?.awaits_otherwise(outbox).await? {
-            return Ok(());
+    /// Passes the message after the receiver's position `at` to `otherwise`, and unblocks the receiver.
+    ///
+    /// If the call is interrupted between its two commands, `retry` unblocks the receiver.
+    async fn take_back(
+        &self,
+        group: &str,
+        view: &OutboxView,
+        at: Position,
+        message: Position,
+    ) -> Result<()> {
+        // A lane can have a gap only before its first message.
+        let (head, _) = self.position(group, &view.name, at.number).await?;
+        if head.dropped != at {
+            return Err(unfit(
+                view,
+                "has yet to drop its delivered messages; try again",
+            ));
+        }
+        let removal = Change::Remove(vec![message]);
+        self.order(group, Order::Outbox(view.name.clone(), removal))
+            .await?;
+        match view.condition {
+            Condition::Blocked { .. } => self.relocate(group, view, at, at).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether `otherwise` gets a skipped message. Fails if that message would miss an `otherwise` that the program declares.
+    async fn check_otherwise(&self, group: &str, outbox: &str) -> Result<bool> {
+        let (outbox, _) = split_lane(outbox);
+        let has_switched = self.connect(group).await?.has_otherwise(outbox).await?;
+        if has_switched != Some(false) {
+            return Ok(has_switched.is_some());
         }
         let upgrade = suggest("group upgrade {}", &[group]);
         Err(OperatorError::Unfit(format!(
@@ -349,6 +381,10 @@ impl Operator {
         };
         let link = (group, &view.name);
         view.is_key_absent = self.lacks_key(&view);
+        if head.block.is_some() {
+            // A panic in the sender's own method comes first, whatever the receiver does.
+            return Ok((view, Position::default()));
+        }
         if view.is_key_absent {
             if view.backlog > 0 {
                 view.condition = Condition::Unreachable(ABSENT.into());

@@ -9,7 +9,10 @@ use super::{
     ledger::{Head, Ledger},
     position::Position,
 };
-use crate::wire;
+use crate::{
+    groups::layer::{CharterId, epoch_of_id},
+    wire,
+};
 
 /// The encoding is part of a directory's state. A later version may append fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +32,17 @@ pub(crate) struct FinalLink {
     /// Set if the deleted history has delivered over an outbox of the link's name.
     sent: Option<Position>,
     applied: Position,
+}
+
+/// A directory's knowledge of one key, for one link.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct KeyRecord {
+    /// Whether the key neither exists nor is planned.
+    pub(crate) is_unknown: bool,
+    /// Whether any history of the key was deleted, in order or by force.
+    pub(crate) was_deleted: bool,
+    /// The link's end at each orderly deletion.
+    pub(crate) ends: Vec<FinalLink>,
 }
 
 impl FinalEnds {
@@ -84,10 +98,54 @@ pub(crate) fn has_left_at(of_sender: &[FinalLink], receiver: Position) -> bool {
 pub(crate) fn continuation(of_receiver: &[FinalLink], ledger: &Ledger) -> Option<Position> {
     let offered_to = ledger.head.offered_to?;
     let ends = of_receiver.iter().filter(|end| {
-        end.charter == offered_to || (end.charter > offered_to && end.applied.number > 0)
+        end.charter == offered_to
+            || (rank(end.charter) > rank(offered_to) && end.applied.number > 0)
     });
-    let last = ends.max_by_key(|end| end.charter)?;
+    let last = ends.max_by_key(|end| rank(end.charter))?;
     ledger.applied(last.applied).map(|_| last.applied)
+}
+
+/// The position after which no history of a key has applied a lane's messages. `None` if only an operator can tell.
+///
+/// `sender` is the running charter of the lane's own group.
+pub(crate) fn unapplied_after(
+    of_receiver: &KeyRecord,
+    ledger: &Ledger,
+    sender: [u8; 16],
+) -> Option<Position> {
+    let head = &ledger.head;
+    if head.former.is_some() || ledger.has_inherited(sender) {
+        return None;
+    }
+    let Some(offered_to) = head.offered_to else {
+        // The lane has never delivered.
+        return of_receiver.is_unknown.then_some(head.dropped);
+    };
+    // Only the served history's own end is a proof. After a restore, another history can end at an earlier position.
+    let end = of_receiver
+        .ends
+        .iter()
+        .find(|end| end.charter == offered_to)?;
+    ledger.applied(end.applied).map(|_| end.applied)
+}
+
+/// The last queued message from before the founding of a key's history. That message may be meant for a deleted history.
+///
+/// The times come from different clocks, so no proof that a message was applied or unapplied rests on them.
+pub(crate) fn last_before(charter: u128, ledger: &Ledger) -> Option<Position> {
+    let founded = founded(charter);
+    let older = ledger.marks.iter().take_while(|mark| mark.sent < founded);
+    older.last().map(|mark| mark.position)
+}
+
+/// Orders charters by their founding. Within one second, the ids themselves have a random order.
+fn rank(charter: u128) -> (u64, u128) {
+    (founded(charter), charter)
+}
+
+/// In milliseconds since 1970.
+fn founded(charter: u128) -> u64 {
+    epoch_of_id(CharterId::from_bytes(charter.to_be_bytes()))
 }
 
 #[cfg(test)]

@@ -52,6 +52,7 @@ pub struct KeyedOutbox<K, T> {
 
 impl<K: Serialize, T: Serialize + 'static> KeyedOutbox<K, T> {
     /// Queues a message for a key, as [`Outbox::send`] does. If the key does not exist, the message waits for its creation.
+    /// If the outbox declares `otherwise`, that method gets the message instead.
     ///
     /// # Panics
     /// Panics if this outbox is not a declared field of the state, or if no group can have this key, such as an empty text.
@@ -116,6 +117,26 @@ impl<K, T> KeyedOutbox<K, T> {
     }
 }
 
+impl<K, T: Serialize + 'static> KeyedOutbox<K, T> {
+    /// Removes the message at an index of a lane.
+    pub(crate) fn take(&mut self, key: &str, at: usize) -> Option<T> {
+        let message = self.busy.get_mut(key)?.take(at);
+        self.retire_if_empty(key);
+        message
+    }
+
+    fn retire_if_empty(&mut self, key: &str) {
+        // A lane that has delivered nothing has no position to keep, so a mistaken key leaves no trace.
+        if self.busy.get(key).is_some_and(Outbox::is_empty)
+            && let Some((key, mut lane)) = self.busy.remove_entry(key)
+            && lane.ledger().head.dropped.number > 0
+        {
+            lane.shrink();
+            self.idle.insert(key, lane);
+        }
+    }
+}
+
 impl<K, T> Default for KeyedOutbox<K, T> {
     fn default() -> Self {
         Self {
@@ -174,14 +195,7 @@ impl<K, T: Serialize + 'static> Lanes for KeyedOutbox<K, T> {
             return self.idle.get_mut(key).is_some_and(|it| change(it));
         };
         let has_changed = change(lane);
-        // A lane that has delivered nothing has no position to keep, so a mistaken key leaves no trace.
-        if lane.is_empty()
-            && let Some((key, mut lane)) = self.busy.remove_entry(key)
-            && lane.ledger().head.dropped.number > 0
-        {
-            lane.shrink();
-            self.idle.insert(key, lane);
-        }
+        self.retire_if_empty(key);
         has_changed
     }
 

@@ -50,7 +50,7 @@ pub(crate) struct Head {
     pub(crate) holds: Vec<Lease>,
     /// Whether the state was imported with a hold. That hold has no lease.
     pub(crate) is_restoring: bool,
-    /// Set if `then` has panicked.
+    /// Set if `then` or `otherwise` has panicked.
     pub(crate) block: Option<Block>,
     /// The charter of the key to which a lane has offered its first messages.
     #[serde(default)]
@@ -102,6 +102,13 @@ impl Ledger {
     pub(crate) fn find(&self, position: Position) -> Option<usize> {
         let at = self.count_before(position.number);
         (self.marks.get(at)?.position == position).then_some(at)
+    }
+
+    /// Whether a queued message precedes an import or a recovery. The sender's lost history may have delivered that message.
+    pub(crate) fn has_inherited(&self, charter: [u8; 16]) -> bool {
+        self.marks.front().is_some_and(|oldest| {
+            !self.head.is_in(charter) || oldest.position.number <= self.head.inherited
+        })
     }
 
     /// The stored output of a message's effect.

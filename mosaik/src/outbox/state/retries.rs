@@ -33,15 +33,20 @@ pub enum GivenUp {
     TooOld,
     /// An operator has skipped the message.
     Skipped,
+    /// The key of a [`KeyedOutbox`](crate::outbox::KeyedOutbox) did not exist, or was deleted before it got the message.
+    /// No key has applied the message, and none will.
+    UnknownKey,
 }
 
 impl GivenUp {
-    /// Whether the outside world may have acted on the message, or may still act on it.
+    /// Whether the outside world or a key may have acted on the message, or may still act on it.
     ///
     /// That holds for each effect, because a call can succeed although its answer is lost. So ask the outside system before you undo anything.
+    /// It also holds for each skipped message.
     pub fn may_have_happened(self) -> bool {
         match self {
             Self::TooManyTries | Self::TooOld | Self::Skipped => true,
+            Self::UnknownKey => false,
         }
     }
 }

@@ -16,7 +16,9 @@ use crate::{
     groups::Groups,
     id::{GroupId, keyed::directory_name},
     operator::Reach,
-    outbox::{fields::Receiver, inquiry::Positions, state::position::Position},
+    outbox::{
+        fields::Receiver, inquiry::Positions, presence::is_announced, state::position::Position,
+    },
     rt::{self, Backoff, watch},
 };
 
@@ -103,6 +105,7 @@ impl Audit<'_> {
         let outbox = (turn.group.name().into(), self.trunk.name.clone());
         let positions = Positions::ask(&self.reach, self.directory, host.0, outbox).await?;
         let field = &turn.fields.outboxes[self.trunk.at];
+        let has_otherwise = self.trunk.has_otherwise();
         let find = |state: &dyn Any| {
             let mut misfits = Vec::new();
             for (key, position) in &positions.of_keys {
@@ -110,7 +113,11 @@ impl Audit<'_> {
                     // A lane with messages compares its ends anyway.
                     Some(ledger) if !ledger.marks.is_empty() => true,
                     Some(ledger) => {
-                        ledger.head.dropped == *position && ledger.head.former.is_none()
+                        let head = &ledger.head;
+                        // Only the end of the stored charter lets messages come back, so a lane learns of a restored key at once.
+                        let is_outdated = has_otherwise
+                            && !is_announced(&self.reach.groups, &head.receiver, head.offered_to);
+                        head.dropped == *position && head.former.is_none() && !is_outdated
                     }
                     None => *position == Position::default(),
                 };

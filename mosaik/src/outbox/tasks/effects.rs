@@ -304,10 +304,7 @@ impl<'a> Effects<'a> {
 
     /// Whether the outbox has a limit, and the group has switched to its `otherwise`.
     fn has_limit(&self) -> bool {
-        let turn = self.outbox.turn;
-        let selection = turn.group.joined().shared.program().schemas().get();
-        let field = &turn.fields.outboxes[self.outbox.at];
-        self.effect.retries.has_limit() && field.otherwise(selection.settings.as_deref()).is_some()
+        self.effect.retries.has_limit() && self.outbox.has_otherwise()
     }
 
     /// Retries until the group has applied a failure. A panic in `otherwise` blocks the outbox.

@@ -10,11 +10,12 @@ use tracing::{debug, info, warn};
 
 use super::{
     histories::Histories,
-    turn::{OwnOutbox, RETRY, Trouble},
+    returns,
+    turn::{NO_MEMBER, OwnOutbox, RETRY, Stop, Trouble},
 };
 use crate::{
     groups::{
-        GroupClient, GroupError, Groups, Refusal, Unavailable,
+        GroupClient, GroupError, Groups, Refusal,
         layer::{CharterId, GLANCE, REACHED},
         number,
     },
@@ -22,11 +23,11 @@ use crate::{
     operator::Reach,
     outbox::{
         fields::{DeliveryError, Receiver},
-        inquiry::final_links,
+        inquiry::key_record,
         message::{Change, ORDER, Order, RECEIPT, culprit},
-        presence::is_absent,
+        presence::{is_absent, is_announced},
         state::{
-            final_ends::{continuation, has_left_at, is_fresh},
+            final_ends::{KeyRecord, continuation, has_left_at, is_fresh, last_before},
             inbox::{Envelope, LinkId, Receipt},
             ledger::Ledger,
             position::{Block, Position},
@@ -53,7 +54,6 @@ const IDLE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_
 const IDLE_MISFIT: Backoff = Backoff::new(POLL, Duration::from_secs(30));
 const NO_DIRECTORY: &str =
     "its key was created again, and the directory of that key does not answer";
-const NO_MEMBER: GroupError = GroupError::Unavailable(Unavailable::NoMember);
 const OVERSIZED: &str = "send such data in parts";
 const UNCONFIRMED: &str = "no majority of the receiver's voters confirms the delivered messages";
 
@@ -66,29 +66,24 @@ pub(super) struct Link<'a> {
     id: LinkId,
 }
 
-/// Why a round has ended early.
-enum Stop {
-    Failed(GroupError),
-    Troubled(Trouble),
-}
-
-impl From<GroupError> for Stop {
-    fn from(error: GroupError) -> Self {
-        Self::Failed(error)
-    }
-}
-
 impl<'a> Link<'a> {
     /// Returns only if the node has stopped.
     pub(super) async fn run(outbox: &'a OwnOutbox<'a>, receiver: &'static Receiver) {
         let mut retry = RETRY;
         while let Some(groups) = Groups::of_member(&outbox.turn.group) {
-            if outbox.key().is_some() {
-                until_present(outbox, &groups, &receiver_name(outbox, receiver, &groups)).await;
+            if outbox.key().is_none() {
+                Self::open(outbox, receiver, groups)
+                    .rounds(&mut retry)
+                    .await;
+                continue;
             }
-            Self::open(outbox, receiver, groups)
-                .rounds(&mut retry)
-                .await;
+            until_present(outbox, receiver, &groups).boxed().await;
+            let link = Self::open(outbox, receiver, groups);
+            tokio::select! {
+                biased;
+                () = link.until_key_ends() => {}
+                () = link.rounds(&mut retry) => {}
+            }
         }
     }
 
@@ -134,7 +129,7 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Compares the ends of a link without messages. Only a misfit causes a command.
+    /// Compares the ends of a link without messages. Only a misfit or a restored key causes a command.
     async fn compare(&self) -> Result<(), Stop> {
         let receipt = match self.receipt().await {
             // A receiver without an inbox has no position.
@@ -144,6 +139,9 @@ impl<'a> Link<'a> {
         let from = receipt.progress.position;
         let (head, is_stored) = self.outbox.head().await;
         if from == head.dropped && head.former.is_none() {
+            if is_stored && self.outbox.has_otherwise() {
+                self.offer(&receipt).await?;
+            }
             return Ok(());
         }
         let own = self.outbox.turn.group.caller();
@@ -199,6 +197,20 @@ impl<'a> Link<'a> {
         }
     }
 
+    /// Returns once the catalog shows that a lane with `otherwise` has lost its key. The client would first wait for its timeout.
+    async fn until_key_ends(&self) {
+        let histories = Histories::of(&self.reach.groups);
+        let mut snapshots = histories.subscribe();
+        // `histories` owns the sender, so the channel stays open.
+        while snapshots.changed().await.is_ok() {
+            if self.outbox.has_otherwise()
+                && !is_announced(&self.reach.groups, self.client.name(), self.key_charter())
+            {
+                return;
+            }
+        }
+    }
+
     fn cause(&self, error: &GroupError) -> String {
         match error {
             GroupError::Unsupported(it) if it.command == RECEIPT => {
@@ -223,11 +235,15 @@ impl<'a> Link<'a> {
     }
 
     async fn round(&self, retry: &mut Backoff) -> Result<(), Stop> {
+        returns::check_unblocked(self.outbox).await?;
         self.address().await?;
         let receipt = self.receipt().await?;
         let mut status = self.client.caller().shared.status().subscribe();
         let leader = status.borrow().leader;
-        if self.follow_deleted_receiver(&receipt).await? || self.offer(&receipt).await? {
+        if self.follow_deleted_receiver(&receipt).await?
+            || self.return_older().await?
+            || self.offer(&receipt).await?
+        {
             return Ok(());
         }
         let applied = watch::Sender::new(receipt.progress.position);
@@ -327,15 +343,20 @@ impl<'a> Link<'a> {
         if head.former.is_some() || head.offered_to.is_none_or(|earlier| earlier == charter) {
             return Ok(false);
         }
-        let ends = final_links(&self.reach, self.client.name(), &self.id).await;
-        let ends = ends.ok_or_else(|| Stop::Troubled(Trouble::Down(NO_DIRECTORY.into())))?;
-        let find = |queue: &dyn Queue| continuation(&ends, queue.ledger());
-        let Some(last) = self.outbox.read(find).await else {
+        let record = self.key_record().await?;
+        let find = |ledger: &Ledger| continuation(&record.ends, ledger);
+        let Some(last) = self.outbox.peek(find).await else {
             return Ok(false);
         };
         // The deleted history has applied these messages, so the new history must not get them.
         if last != head.dropped && !self.outbox.change(Change::Drop(last)).await? {
             return Err(GroupError::Busy.into());
+        }
+        // The other messages may be meant for the deleted history too. Those after `head.last` are younger than the new history.
+        if self.outbox.has_otherwise()
+            && !returns::unapplied(self.outbox, &record, head.last).await?
+        {
+            return Ok(false);
         }
         if last.number > 0 && !self.relocate(Position::default(), last).await? {
             return Err(Stop::Troubled(Trouble::Waiting(
@@ -354,6 +375,32 @@ impl<'a> Link<'a> {
         Ok(true)
     }
 
+    /// Before a lane's first delivery, returns the messages that are older than a key that was created again.
+    /// Returns whether there were any.
+    async fn return_older(&self) -> Result<bool, Stop> {
+        let Some(charter) = self.key_charter().filter(|_| self.outbox.has_otherwise()) else {
+            return Ok(false);
+        };
+        // The messages of a backup are older than each restored key.
+        let sender = self.outbox.charter()?;
+        let find = |ledger: &Ledger| {
+            let is_unused = ledger.head.offered_to.is_none() && !ledger.has_inherited(sender);
+            is_unused.then(|| last_before(charter, ledger))?
+        };
+        let Some(last) = self.outbox.peek(find).await else {
+            return Ok(false);
+        };
+        let mut record = self.key_record().await?;
+        // The history for which these messages were sent is gone.
+        record.is_unknown = record.was_deleted;
+        returns::unapplied(self.outbox, &record, last).await
+    }
+
+    async fn key_record(&self) -> Result<KeyRecord, Stop> {
+        let record = key_record(&self.reach, self.client.name(), &self.id).await;
+        record.ok_or_else(|| Stop::Troubled(Trouble::Down(NO_DIRECTORY.into())))
+    }
+
     /// Starts the link of a key again, if the receiver is where an orderly deletion of that key has left it.
     /// Returns whether that was the case.
     async fn follow_deleted_sender(&self, from: Position) -> Result<bool, Stop> {
@@ -367,8 +414,8 @@ impl<'a> Link<'a> {
             options: (*own.options).clone(),
         };
         // Without the directory, the link waits, and asks again.
-        let ends = final_links(&reach, &self.id.0, &self.id).await;
-        if !has_left_at(&ends.unwrap_or_default(), from) {
+        let record = key_record(&reach, &self.id.0, &self.id).await;
+        if !has_left_at(&record.unwrap_or_default().ends, from) {
             return Ok(false);
         }
         // The receiver has all messages of the deleted history, and none of this history.
@@ -649,14 +696,24 @@ fn receiver_name(outbox: &OwnOutbox<'_>, receiver: &Receiver, groups: &Groups) -
     }
 }
 
-/// Waits for the key of a lane. A short wait is no trouble, because the news of a new key takes a moment.
-async fn until_present(outbox: &OwnOutbox<'_>, groups: &Groups, to: &str) {
-    let (began, mut retry) = (rt::now(), RETRY);
-    while is_absent(groups, to) {
-        if began.elapsed() >= POLL {
-            outbox.post(Some(Trouble::Absent));
+/// Waits for the key of a lane. Meanwhile, `otherwise` gets the messages that no key will apply.
+async fn until_present(outbox: &OwnOutbox<'_>, receiver: &Receiver, groups: &Groups) {
+    let turn = outbox.turn;
+    let to = receiver_name(outbox, receiver, groups);
+    let reach = Reach {
+        groups: groups.clone(),
+        options: (receiver.locate)(groups, &turn.resources, turn.group.name()).1,
+    };
+    let present = async {
+        let mut poll = RETRY;
+        while is_absent(groups, &to) {
+            rt::sleep(poll.delay().min(POLL)).await;
         }
-        rt::sleep(retry.delay().min(POLL)).await;
+    };
+    tokio::select! {
+        biased;
+        () = present => {}
+        never = returns::while_absent(outbox, &reach, &to) => match never {},
     }
 }
 

@@ -10,6 +10,7 @@ mod lanes;
 mod link;
 pub(super) mod plan;
 mod report;
+mod returns;
 mod setbacks;
 mod turn;
 mod upkeep;

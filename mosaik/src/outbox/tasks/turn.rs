@@ -6,14 +6,14 @@ use tracing::{info, warn};
 
 use super::attempts::Attempts;
 use crate::{
-    groups::{Group, GroupError, Resources, TaskControl, layer::Look, number},
+    groups::{Group, GroupError, Resources, TaskControl, Unavailable, layer::Look, number},
     outbox::{
         fields::Fields,
         message::{Change, ORDER, Order},
         presence::ABSENT,
         state::{
             lanes::{lane_name, split_lane},
-            ledger::Head,
+            ledger::{Head, Ledger},
             queue::Queue,
         },
     },
@@ -25,6 +25,9 @@ use crate::{
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 /// The polling interval while a panicked command is being undone.
 const RESTORING: Duration = Duration::from_millis(10);
+
+/// The error of a caller that has lost its route.
+pub(super) const NO_MEMBER: GroupError = GroupError::Unavailable(Unavailable::NoMember);
 
 /// The troubles that the tasks post for the upkeep.
 pub(super) type Board = watch::Sender<Troubles>;
@@ -82,6 +85,18 @@ impl Trouble {
                 format!("is blocked, because message {number} has caused a panic")
             }
         }
+    }
+}
+
+/// Why the work of a link has ended early.
+pub(super) enum Stop {
+    Failed(GroupError),
+    Troubled(Trouble),
+}
+
+impl From<GroupError> for Stop {
+    fn from(error: GroupError) -> Self {
+        Self::Failed(error)
     }
 }
 
@@ -165,6 +180,26 @@ impl OwnOutbox<'_> {
 
     pub(super) fn key(&self) -> Option<&str> {
         split_lane(&self.name).1
+    }
+
+    /// Whether the outbox declares `otherwise`, and the group has switched to it.
+    pub(super) fn has_otherwise(&self) -> bool {
+        let selection = self.turn.group.joined().shared.program().schemas().get();
+        let field = &self.turn.fields.outboxes[self.at];
+        field.otherwise(selection.settings.as_deref()).is_some()
+    }
+
+    /// The running charter of the sender.
+    pub(super) fn charter(&self) -> Result<[u8; 16], GroupError> {
+        let charter = self.turn.group.caller().charter().ok_or(NO_MEMBER)?;
+        Ok(*charter.as_bytes())
+    }
+
+    /// Reads the ledger. Unlike `read`, this does not wait for a lane that has ended or has not begun.
+    pub(super) async fn peek<T>(&self, find: impl Fn(&Ledger) -> Option<T>) -> Option<T> {
+        let field = &self.turn.fields.outboxes[self.at];
+        let look = |state: &dyn Any| find(field.queue(state, self.key())?.ledger());
+        self.turn.until(|state| Some(look(state))).await
     }
 
     /// Waits until there are messages, or until there are none.
