@@ -23,6 +23,7 @@ use crate::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
         presence::{ABSENT, is_absent},
         state::{
+            final_ends::{REPETITION, would_repeat},
             inbox::{LinkId, Receipt},
             lanes::split_lane,
             ledger::{Head, Mark},
@@ -236,13 +237,15 @@ impl Operator {
             )
         })?;
         self.relocate(group, &view, at, to).await?;
-        match head.former.and(view.to) {
-            Some(to) => {
-                self.order(group, Order::Outbox(view.name, Change::Confirm(to)))
-                    .await
-            }
-            None => Ok(()),
+        if let Some(receiver) = view.to.clone().filter(|_| head.former.is_some()) {
+            let confirmation = Change::Confirm(receiver);
+            self.order(group, Order::Outbox(view.name.clone(), confirmation))
+                .await?;
         }
+        if to.number == 0 && head.inherited > 0 {
+            self.accept_repetition(group, &view).await?;
+        }
+        Ok(())
     }
 
     /// Releases the holds that a group has imported with a backup. Call this once all groups of that backup are restored.
@@ -275,6 +278,29 @@ impl Operator {
         let connection = Arc::new(Box::pin(opening).await?);
         lock(&self.connections).insert(group.into(), connection.clone());
         Ok(connection)
+    }
+
+    /// Lets a restored key send its first messages again, if its link would wait for that decision.
+    async fn accept_repetition(&self, group: &str, view: &OutboxView) -> Result<()> {
+        let Some(to) = &view.to else {
+            return Ok(());
+        };
+        let link = (group, &view.name);
+        let receipt: Receipt = self.connect(to).await?.ask(RECEIPT, &link).await?;
+        let (head, page) = self.read(group, marks(&view.name, 0, 1)).await?;
+        let oldest = page.first().map(|(mark, _)| *mark);
+        if !would_repeat(group, &head, oldest, &receipt.progress) {
+            return Ok(());
+        }
+        if head.is_held() {
+            return Err(unfit(
+                view,
+                "is held, and would repeat messages: end the hold, and resume it again",
+            ));
+        }
+        let nothing = Change::Drop(Position::default());
+        self.order(group, Order::Outbox(view.name.clone(), nothing))
+            .await
     }
 
     /// Passes the message after the receiver's position `at` to `otherwise`, and unblocks the receiver.
@@ -403,6 +429,16 @@ impl Operator {
             // A busy link drops messages between the two queries, which also proves that the link works.
             let has_moved = now.dropped.number > head.dropped.number;
             view.condition = match now.former.is_none() && (own == Some(at) || has_moved) {
+                // Only a drop accepts a repetition, so a hold must end first.
+                true if !now.is_held()
+                    && would_repeat(group, &now, listed.oldest, &receipt.progress) =>
+                {
+                    Condition::Waiting {
+                        why: REPETITION.into(),
+                        proposed: 1,
+                        later: Some(now.inherited.saturating_add(1)),
+                    }
+                }
                 true => condition(group, &now, receipt),
                 false => waiting(&now, at),
             };

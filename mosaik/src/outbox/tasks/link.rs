@@ -27,7 +27,10 @@ use crate::{
         message::{Change, ORDER, Order, RECEIPT, culprit},
         presence::{is_absent, is_announced},
         state::{
-            final_ends::{KeyRecord, continuation, has_left_at, is_fresh, last_before},
+            final_ends::{
+                KeyRecord, REPETITION, continuation, has_left_at, is_fresh, last_before,
+                last_served, would_repeat,
+            },
             inbox::{Envelope, LinkId, Receipt},
             ledger::Ledger,
             position::{Block, Position},
@@ -53,7 +56,7 @@ const IDLE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_
 /// The pause while the ends of such a link do not fit. Each comparison wakes both groups.
 const IDLE_MISFIT: Backoff = Backoff::new(POLL, Duration::from_secs(30));
 const NO_DIRECTORY: &str =
-    "its key was created again, and the directory of that key does not answer";
+    "its key may have been created again, and the directory of that key does not answer";
 const OVERSIZED: &str = "send such data in parts";
 const UNCONFIRMED: &str = "no majority of the receiver's voters confirms the delivered messages";
 
@@ -251,6 +254,13 @@ impl<'a> Link<'a> {
         if !self.outbox.read(fits).await {
             return self.misfit(&receipt).await;
         }
+        let repeats = |queue: &dyn Queue| {
+            let Ledger { head, marks, .. } = queue.ledger();
+            would_repeat(&self.id.0, head, marks.front().copied(), &receipt.progress)
+        };
+        if self.outbox.read(repeats).await {
+            return Err(Stop::Troubled(Trouble::Waiting(REPETITION.into())));
+        }
         self.drop_through(receipt.progress.position).await?;
         let ended = tokio::select! {
             biased;
@@ -340,10 +350,23 @@ impl<'a> Link<'a> {
             return Ok(false);
         };
         let (head, _) = self.outbox.head().await;
-        if head.former.is_some() || head.offered_to.is_none_or(|earlier| earlier == charter) {
+        let may_have_served_another = match head.offered_to {
+            Some(earlier) => earlier != charter,
+            // A backup can precede the lane's first charter.
+            None => head.inherited > 0,
+        };
+        if head.former.is_some() || !may_have_served_another {
             return Ok(false);
         }
         let record = self.key_record().await?;
+        let is_blank = false;
+        if head.offered_to.is_none()
+            && let Some(charter) = last_served(&record.ends)
+        {
+            self.outbox
+                .change(Change::Offer { charter, is_blank })
+                .await?;
+        }
         let find = |ledger: &Ledger| continuation(&record.ends, ledger);
         let Some(last) = self.outbox.peek(find).await else {
             return Ok(false);
@@ -353,9 +376,15 @@ impl<'a> Link<'a> {
             return Err(GroupError::Busy.into());
         }
         // The other messages may be meant for the deleted history too. Those after `head.last` are younger than the new history.
-        if self.outbox.has_otherwise()
-            && !returns::unapplied(self.outbox, &record, head.last).await?
-        {
+        let is_clean = match self.outbox.has_otherwise() {
+            true => returns::unapplied(self.outbox, &record, head.last).await?,
+            false => {
+                // No method can take such a message, so an operator decides.
+                let older = |ledger: &Ledger| last_before(charter, ledger);
+                self.outbox.peek(older).await.is_none()
+            }
+        };
+        if !is_clean {
             return Ok(false);
         }
         if last.number > 0 && !self.relocate(Position::default(), last).await? {
@@ -363,7 +392,6 @@ impl<'a> Link<'a> {
                 head.misfit(Position::default()),
             )));
         }
-        let is_blank = false;
         self.outbox
             .change(Change::Offer { charter, is_blank })
             .await?;
