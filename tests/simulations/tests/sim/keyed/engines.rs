@@ -68,13 +68,17 @@ pub(super) fn member(node: &Network, group: &str) -> Option<insight::Group> {
 
 /// Whether exactly the listed hosts hold a key, and are its three voters.
 pub(super) fn is_settled(info: &KeyInfo, nodes: &[Network]) -> Result<(), String> {
+    is_settled_in("market", info, nodes)
+}
+
+pub(super) fn is_settled_in(family: &str, info: &KeyInfo, nodes: &[Network]) -> Result<(), String> {
     require(
         info.phase == KeyPhase::Founded && info.hosts.len() == 3 && info.leaving.is_empty(),
         info,
     )?;
     let mut holders = 0;
     for node in nodes {
-        if let Some(it) = member(node, &format!("market/{}", info.key)) {
+        if let Some(it) = member(node, &format!("{family}/{}", info.key)) {
             let peer = node.local().id();
             let voters = it
                 .voters
@@ -235,11 +239,15 @@ impl Engines {
     }
 
     pub(super) async fn until_directory(&self) {
+        self.until_voters(DIRECTORY).await;
+    }
+
+    pub(super) async fn until_voters(&self, directory: &str) {
         let nodes = self.nodes();
         let voters = if nodes.len() < 5 { 3 } else { 5 };
         for node in &nodes {
             self.until_ok("the directory", async || {
-                let it = member(node, DIRECTORY).unwrap_or_default();
+                let it = member(node, directory).unwrap_or_default();
                 require(
                     it.is_online && (it.voters.len() == voters || it.role == Role::Observer),
                     (it.waits, it.voters),

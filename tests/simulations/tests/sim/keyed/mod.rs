@@ -1,5 +1,6 @@
 //! A group for each key: its life, its hosts and its directory, under faults.
 
+mod accounts;
 mod balancing;
 mod campaign;
 mod deployment;
@@ -11,5 +12,6 @@ mod hosts;
 mod leftovers;
 mod life;
 mod returning;
+mod returns;
 mod shortage;
 mod tenants;

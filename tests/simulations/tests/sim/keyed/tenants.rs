@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use futures::{StreamExt as _, stream};
 use mosaik::{
     Ctx,
     insight::OutboxFlow,
-    keyed::{DeleteOptions, Keyed},
+    keyed::{DeleteOptions, KeyError, Keyed},
     outbox::{Inbox, KeyedOutbox, Outbox},
     sim::{Conditions, World},
 };
@@ -211,6 +212,68 @@ fn links_of_key_that_was_deleted_by_force_wait_and_can_be_resumed() {
         house.back_up("after").await.unwrap();
         house.pay(0, 1).await;
         assert_eq!(house.received(1).await, 2);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn message_for_deleted_key_waits_beside_its_successor() {
+    Simulation::DEFAULT.run(async |world| {
+        let house = House::found(world, 1, 2).await;
+        house.pay(0, 1).await;
+        house.renters.delete(1).await.unwrap();
+        house.renters.get(0).pay(1).await.unwrap();
+        house.recreate(1, DeleteOptions::default()).await;
+        house.engines.until_fault("its receiver has changed").await;
+        assert_eq!(house.received(1).await, 0);
+        house.resume("renter/0", "wires/1", "3").await;
+        house.pay(0, 1).await;
+        assert_eq!(house.received(1).await, 1);
+    });
+}
+
+#[test]
+#[ignore = "longest"]
+fn longest_thousand_keys_are_saved_and_restored() {
+    const KEYS: u32 = 1000;
+    Simulation::DEFAULT.run(async |world| {
+        let note = |step: &str| println!("{step} at {:?}", world.elapsed());
+        let keys = || stream::iter(0..KEYS);
+        let house = &House::found(world, 1, 1).await;
+        let hosts = world.make_hosts(5);
+        for host in &hosts[1..] {
+            house.engines.run(host, builder(world, host), ALONE).await;
+        }
+        house.engines.until_voters("keys:renter").await;
+        let create = |key| async move { house.renters.create(key).await.unwrap() };
+        keys().for_each_concurrent(16, create).await;
+        let excess = house.renters.create(KEYS).await;
+        assert!(matches!(excess, Err(KeyError::TooManyKeys)), "{excess:?}");
+        note("created");
+        let pay = |key| house.pay(key, (key + 1) % KEYS);
+        keys().for_each_concurrent(16, pay).await;
+        note("paid");
+        house.back_up("all").await.unwrap();
+        note("saved");
+
+        house.engines.crash(&hosts).await;
+        for host in &hosts {
+            host.disk().wipe();
+            let builder = builder(world, host).await_restore();
+            house.engines.run(host, builder, ALONE).await;
+        }
+        house
+            .command(&["restore", &house.path("all")])
+            .await
+            .unwrap();
+        note("restored");
+        keys().for_each_concurrent(16, pay).await;
+        let check = |key| async move { assert_eq!(house.received(key).await, 2) };
+        keys().for_each_concurrent(16, check).await;
+        let landlord = Landlord::connect(&house.engines.desk);
+        assert_eq!(landlord.fees().await.unwrap(), u64::from(2 * KEYS));
+        house.engines.until_healthy().await;
+        note("checked");
     });
 }
 

@@ -1,5 +1,7 @@
 //! All hosts create and call the same keys under seeded faults, while an operator moves the keys.
 
+mod money;
+
 use std::{
     collections::BTreeMap,
     ops::Range,
