@@ -24,7 +24,7 @@ use crate::{
         presence::{ABSENT, is_absent},
         state::{
             final_ends::{REPETITION, would_repeat},
-            inbox::{LinkId, Receipt},
+            inbox::{LinkId, Progress, Receipt},
             lanes::split_lane,
             ledger::{Head, Mark},
             position::{Block, Position},
@@ -433,13 +433,12 @@ impl Operator {
                 true if !now.is_held()
                     && would_repeat(group, &now, listed.oldest, &receipt.progress) =>
                 {
-                    Condition::Waiting {
-                        why: REPETITION.into(),
-                        proposed: 1,
-                        later: Some(now.inherited.saturating_add(1)),
-                    }
+                    undecided(&now, REPETITION.into())
                 }
                 true => condition(group, &now, receipt),
+                false if now.former.is_none() && has_started_again(&now, &receipt.progress) => {
+                    undecided(&now, now.misfit(at))
+                }
                 false => waiting(&now, at),
             };
             view.applied = Some(at.number);
@@ -521,6 +520,21 @@ fn condition(group: &str, head: &Head, receipt: Receipt) -> Condition {
             Condition::Refused(receipt.refusal)
         }
         None => Condition::Open,
+    }
+}
+
+/// Whether a restored sender has messages, and another of its histories has moved the receiver back to the start.
+fn has_started_again(head: &Head, receiver: &Progress) -> bool {
+    let running = usize::from(receiver.position.number > 0);
+    head.inherited > head.dropped.number && receiver.origins.len() > running
+}
+
+/// The condition of a link whose receiver may have applied any of the restored messages, whatever its position is.
+fn undecided(head: &Head, why: String) -> Condition {
+    Condition::Waiting {
+        why,
+        proposed: head.dropped.number.saturating_add(1),
+        later: Some(head.inherited.saturating_add(1)),
     }
 }
 
