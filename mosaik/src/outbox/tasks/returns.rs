@@ -38,7 +38,7 @@ const NO_DIRECTORY: &str =
 pub(super) async fn while_absent(lane: &OwnOutbox<'_>, reach: &Reach, to: &str) -> Infallible {
     while !lane.has_otherwise() {
         rt::sleep(GRACE).await;
-        lane.post(Some(Trouble::Absent));
+        lane.post((!lane.has_otherwise()).then_some(Trouble::Absent));
     }
     loop {
         lane.until_busy(true).await;

@@ -3,10 +3,12 @@
 use std::{slice, time::Duration};
 
 use mosaik::{
-    groups::Export,
+    Ctx,
+    groups::{Export, Upgrade},
     keyed::{DeleteOptions, Keyed},
     outbox::{
         GivenUp::{self, Skipped, UnknownKey},
+        KeyedOutbox,
         operator::{Condition, Operator},
     },
     sim::{Host, World},
@@ -17,7 +19,7 @@ use super::{
     accounts::{Account, BUG, Bank, Books, FORGED},
     engines::{Engines, Program, builder},
 };
-use crate::outbox::site::{SIMULATION, export, import};
+use crate::outbox::site::{SIMULATION, check_words, export, import};
 
 const PAYER: &str = "coin account/0";
 const PAYEE: &str = "coin account/1";
@@ -264,14 +266,21 @@ fn panics_block_one_lane_and_lose_no_message() {
 #[test]
 #[ignore = "long"]
 fn old_backup_of_recreated_sender_repeats_only_on_request() {
-    for (first, received) in [(2, &[1][..]), (1, &[1, 1])] {
+    for (has_sent, first, received) in [
+        (false, 2, &[1][..]),
+        (false, 1, &[1, 1]),
+        (true, 2, &[1, 7]),
+    ] {
         branch(1, async |branch| {
             let saved = branch.back_up_before_delivery().await;
             branch.accounts.delete(0).await.unwrap();
             branch.create_again(0).await;
+            if has_sent {
+                branch.send(1, 7).await;
+            }
             branch.engines.world.sleep(NOTICE).await;
             branch.restore(&saved).await;
-            branch.engines.until_fault("the sender was restored").await;
+            branch.engines.until_fault("`coin account/1` waits").await;
             let operator = branch.operator();
             let condition = operator.get(PAYER, LANE).await.unwrap().condition;
             assert!(
@@ -293,6 +302,81 @@ fn restored_sender_repeats_nothing_to_recreated_key() {
         branch.restore(&saved).await;
         branch.create_again(1).await;
         branch.check(&[], &[]).await;
+    });
+}
+
+macro_rules! till {
+    ($release:ident $(, $($option:tt)*)?) => {
+        mod $release {
+            use super::*;
+
+            #[mosaik::group(name = "coin till")]
+            #[derive(Default)]
+            pub(super) struct Till {
+                #[outbox(to = Account::credit $(, $($option)*)?)]
+                change: KeyedOutbox<u32, u64>,
+                returned: Vec<u64>,
+            }
+
+            #[mosaik::group]
+            impl Till {
+                #[command]
+                pub(super) fn give(&mut self, ctx: &Ctx, to: u32, coin: u64) {
+                    self.change.send_to(ctx, to, coin);
+                }
+
+                #[query]
+                pub(super) fn returned(&self) -> Vec<u64> {
+                    self.returned.clone()
+                }
+
+                #[allow(dead_code, reason = "one release has no `otherwise`")]
+                fn take_back(&mut self, _: &Ctx, coin: u64, _: GivenUp) {
+                    self.returned.push(coin);
+                }
+            }
+
+            pub(super) const TILL: Program = |node| Box::new(Till::group_builder(node).join());
+        }
+    };
+}
+
+till!(waiting);
+till!(returning, otherwise = Self::take_back);
+
+#[test]
+#[ignore = "long"]
+fn waiting_message_comes_back_from_the_switch_that_brings_otherwise() {
+    branch(1, async |branch| {
+        let engines = &branch.engines;
+        let host = engines.world.host("till");
+        let start = |program| engines.run(&host, builder(&engines.world, &host), program);
+        start(waiting::TILL).await;
+        waiting::Till::connect(&engines.desk)
+            .give(9, 1)
+            .await
+            .unwrap();
+        // Without a hold, a restart of all members switches at once.
+        let groups = engines.desk.groups();
+        groups
+            .upgrade("coin till", Upgrade::Hold, None)
+            .await
+            .unwrap();
+        engines.crash(slice::from_ref(&host)).await;
+        start(returning::TILL).await;
+        engines.until_fault("unknown or deleted").await;
+        let node = engines.node(&host);
+        let skipped = Operator::new(node.groups())
+            .skip("coin till", "change/9", 1)
+            .await;
+        check_words(skipped.unwrap_err(), "only at the switch");
+        node.groups()
+            .upgrade("coin till", Upgrade::Now, None)
+            .await
+            .unwrap();
+        engines.until_healthy().await;
+        let till = returning::Till::connect(&node);
+        assert_eq!(till.returned().await.unwrap(), [1]);
     });
 }
 
