@@ -154,6 +154,10 @@ pub(super) const RELEASES: &[Release] = &[
         after: &[
             Step::Use(Book::Parcels),
             Step::PostponeParcel,
+            // All later drills meet a tenant that was deleted and created again.
+            Step::Run("keyed create tenant/1"),
+            Step::Run("keyed delete tenant/1"),
+            Step::Run("keyed forget tenant/1"),
             Step::Run("keyed create tenant/1"),
             Step::Use(Book::Tenant(1)),
         ],
