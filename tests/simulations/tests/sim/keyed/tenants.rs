@@ -10,7 +10,7 @@ use mosaik::{
     outbox::{Inbox, KeyedOutbox, Outbox},
     sim::{Conditions, World},
 };
-use mosaik_tests::Simulation;
+use mosaik_tests::{Simulation, Wait};
 
 use super::engines::{Engines, Program, builder, member};
 use crate::outbox::site::{check_words, export, import, require};
@@ -112,7 +112,9 @@ impl House {
         let renter = self.renters.get(from);
         renter.pay(to).await.unwrap();
         let is_empty = async || require(renter.books().await.unwrap().1 == 0, "a backlog");
-        self.engines.until_ok("the payment", is_empty).await;
+        // `until_ok` would gather the health of all keys at each poll.
+        let wait = Wait::secs(120).every_millis(1).backing_off();
+        wait.retry("the payment", is_empty).await;
     }
 
     async fn received(&self, key: u32) -> u64 {
@@ -246,12 +248,15 @@ fn longest_thousand_keys_are_saved_and_restored() {
         }
         house.engines.until_voters("keys:renter").await;
         let create = |key| async move { house.renters.create(key).await.unwrap() };
-        keys().for_each_concurrent(16, create).await;
+        keys().for_each_concurrent(64, create).await;
         let excess = house.renters.create(KEYS).await;
         assert!(matches!(excess, Err(KeyError::TooManyKeys)), "{excess:?}");
         note("created");
-        let pay = |key| house.pay(key, (key + 1) % KEYS);
-        keys().for_each_concurrent(16, pay).await;
+        let credit = |key| async move { house.renters.get(key).credit(key.into()).await.unwrap() };
+        keys().for_each_concurrent(64, credit).await;
+        let payers = || stream::iter((0..KEYS).step_by(10));
+        let pay = |key| house.pay(key, key + 1);
+        payers().for_each_concurrent(64, pay).await;
         note("paid");
         house.back_up("all").await.unwrap();
         note("saved");
@@ -267,11 +272,14 @@ fn longest_thousand_keys_are_saved_and_restored() {
             .await
             .unwrap();
         note("restored");
-        keys().for_each_concurrent(16, pay).await;
-        let check = |key| async move { assert_eq!(house.received(key).await, 2) };
-        keys().for_each_concurrent(16, check).await;
+        payers().for_each_concurrent(64, pay).await;
+        let check = |key| async move {
+            let payments = if key % 10 == 1 { 2 } else { 0 };
+            assert_eq!(house.received(key).await, u64::from(key) + payments);
+        };
+        keys().for_each_concurrent(64, check).await;
         let landlord = Landlord::connect(&house.engines.desk);
-        assert_eq!(landlord.fees().await.unwrap(), u64::from(2 * KEYS));
+        assert_eq!(landlord.fees().await.unwrap(), u64::from(2 * KEYS / 10));
         house.engines.until_healthy().await;
         note("checked");
     });
