@@ -165,7 +165,14 @@ impl Operator {
         // Messages that were skipped without the receiver leave a gap.
         let gone = view.sent.saturating_sub(view.backlog);
         let next = at.number.max(gone).saturating_add(1);
-        match self.position(group, outbox, number).await?.1 {
+        let (head, position) = self.position(group, outbox, number).await?;
+        match position {
+            _ if self.waits_with_otherwise(group, &view).await? => {
+                match number.checked_sub(1) == Some(gone) {
+                    true => self.skip_through(group, outbox, number).await,
+                    false => Err(unfit(&view, "waits, and can skip only its oldest messages")),
+                }
+            }
             _ if matches!(view.condition, Condition::Waiting { .. }) => {
                 Err(unfit(&view, "waits, so resume it"))
             }
@@ -178,6 +185,10 @@ impl Operator {
             Some(_) if number == next && self.lacks_key(&view) => {
                 self.skip_through(group, outbox, number).await
             }
+            Some(_) if head.block.is_some() => Err(unfit(
+                &view,
+                "is blocked by a panic: correct its `otherwise`, and retry",
+            )),
             Some(to) if number == next && view.applied.is_some() => {
                 match self.check_otherwise(group, outbox).await? {
                     true => self.take_back(group, &view, at, to).await,
@@ -192,11 +203,15 @@ impl Operator {
     }
 
     /// Gives up the messages up to the number `last`: those of an effect, or those of a lane whose key no live node has.
+    /// A waiting lane with `otherwise` can give its messages up too.
     ///
     /// The key may have applied some of them before it was deleted or lost its hosts.
     pub async fn skip_through(&self, group: &str, lane: &str, last: u64) -> Result<()> {
         let (view, _) = self.find(group, lane).await?;
-        if !view.is_effect && !self.lacks_key(&view) {
+        if !view.is_effect
+            && !self.lacks_key(&view)
+            && !self.waits_with_otherwise(group, &view).await?
+        {
             return Err(OperatorError::Unfit(format!(
                 "`{lane}` is not the lane of an absent key, so it skips only one message at a time"
             )));
@@ -330,6 +345,28 @@ impl Operator {
         }
     }
 
+    /// Whether a lane waits, and has a method for the messages that `resume` could only deliver or drop.
+    async fn waits_with_otherwise(&self, group: &str, view: &OutboxView) -> Result<bool> {
+        let waits = matches!(view.condition, Condition::Waiting { .. });
+        Ok(waits && self.check_otherwise(group, &view.name).await?)
+    }
+
+    /// Whether a restored lane has messages that may have come back since its backup. Its receiver has passed over such messages.
+    async fn may_have_returned(&self, group: &str, lane: &str, head: &Head) -> Result<bool> {
+        if head.former.is_some() || head.inherited <= head.dropped.number {
+            return Ok(false);
+        }
+        let (outbox, Some(_)) = split_lane(lane) else {
+            return Ok(false);
+        };
+        Ok(self
+            .connect(group)
+            .await?
+            .has_otherwise(outbox)
+            .await?
+            .is_some())
+    }
+
     /// Returns whether `otherwise` gets a skipped message. Fails if that message would miss an `otherwise` that the program declares.
     async fn check_otherwise(&self, group: &str, outbox: &str) -> Result<bool> {
         let (outbox, _) = split_lane(outbox);
@@ -439,6 +476,10 @@ impl Operator {
                 false if now.former.is_none() && has_started_again(&now, &receipt.progress) => {
                     undecided(&now, now.misfit(at))
                 }
+                false if self.may_have_returned(group, &view.name, &now).await? => undecided(
+                    &now,
+                    now.misfit(at) + "; some queued messages may have come back since the backup",
+                ),
                 false => waiting(&now, at),
             };
             view.applied = Some(at.number);

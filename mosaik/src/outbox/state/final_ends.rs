@@ -50,6 +50,13 @@ pub(crate) struct KeyRecord {
     pub(crate) ends: Vec<FinalLink>,
 }
 
+impl KeyRecord {
+    /// Whether this history of the key was deleted in order.
+    pub(crate) fn has_ended(&self, charter: u128) -> bool {
+        self.ends.iter().any(|end| end.charter == charter)
+    }
+}
+
 impl FinalEnds {
     pub(crate) fn new(
         charter: [u8; 16],
@@ -123,8 +130,11 @@ pub(crate) fn unapplied_after(
         return None;
     }
     let Some(offered_to) = head.offered_to else {
-        // The lane has never delivered.
-        return of_receiver.is_unknown.then_some(head.dropped);
+        // Only a lane of mosaik 0.1.3 may have delivered without a charter.
+        let mut ends = of_receiver.ends.iter();
+        let has_delivered =
+            head.dropped.number > 0 || ends.any(|end| ledger.find(end.applied).is_some());
+        return (of_receiver.is_unknown && !has_delivered).then_some(head.dropped);
     };
     // Only the served history's own end is a proof. After a restore, another history can end at an earlier position.
     let end = of_receiver

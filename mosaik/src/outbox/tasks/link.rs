@@ -57,6 +57,8 @@ const IDLE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_
 const IDLE_MISFIT: Backoff = Backoff::new(POLL, Duration::from_secs(30));
 const NO_DIRECTORY: &str =
     "its key may have been created again, and the directory of that key does not answer";
+/// Stands for a deleted history whose charter a lane has not stored.
+const UNKNOWN_CHARTER: u128 = 0;
 const OVERSIZED: &str = "send such data in parts";
 const UNCONFIRMED: &str = "no majority of the receiver's voters confirms the delivered messages";
 
@@ -245,6 +247,7 @@ impl<'a> Link<'a> {
         let leader = status.borrow().leader;
         if self.follow_deleted_receiver(&receipt).await?
             || self.return_older().await?
+            || self.stop_restored(&receipt).await?
             || self.offer(&receipt).await?
         {
             return Ok(());
@@ -375,14 +378,15 @@ impl<'a> Link<'a> {
         if last != head.dropped && !self.outbox.change(Change::Drop(last)).await? {
             return Err(GroupError::Busy.into());
         }
+        let older = |ledger: &Ledger| last_before(charter, ledger);
+        let has_older = self.outbox.peek(older).await.is_some();
         // The other messages may be meant for the deleted history too. Those after `head.last` are younger than the new history.
         let is_clean = match self.outbox.has_otherwise() {
+            // An earlier round has found the new history, so the queued messages are meant for that history.
+            true if self.outbox.waits() && !has_older => true,
             true => returns::unapplied(self.outbox, &record, head.last).await?,
-            false => {
-                // No method can take such a message, so an operator decides.
-                let older = |ledger: &Ledger| last_before(charter, ledger);
-                self.outbox.peek(older).await.is_none()
-            }
+            // No method can take such a message, so an operator decides.
+            false => !has_older,
         };
         if !is_clean {
             return Ok(false);
@@ -422,6 +426,39 @@ impl<'a> Link<'a> {
         // The history for which these messages were sent is gone.
         record.is_unknown = record.was_deleted;
         returns::unapplied(self.outbox, &record, last).await
+    }
+
+    /// Makes a lane wait for an operator if its restored messages may be meant for a deleted history of its key. That history may
+    /// also have applied them. Returns whether the lane has changed.
+    async fn stop_restored(&self, receipt: &Receipt) -> Result<bool, Stop> {
+        let Some(charter) = self.key_charter() else {
+            return Ok(false);
+        };
+        let sender = self.outbox.charter()?;
+        let restored = |ledger: &Ledger| {
+            let is_restored = ledger.has_inherited(sender) && ledger.head.former.is_none();
+            is_restored.then_some(ledger.head.offered_to)
+        };
+        let charter = match self.outbox.peek(restored).await {
+            Some(None) if receipt.is_blank && self.key_record().await?.was_deleted => {
+                UNKNOWN_CHARTER
+            }
+            // The sender's lost history may have returned these messages, and then moved the new history to this position.
+            Some(Some(earlier))
+                if earlier != charter
+                    && self.outbox.has_otherwise()
+                    && self.key_record().await?.has_ended(earlier) =>
+            {
+                charter
+            }
+            _ => return Ok(false),
+        };
+        // A lane waits once a blank key follows another charter.
+        let is_blank = true;
+        self.outbox
+            .change(Change::Offer { charter, is_blank })
+            .await?;
+        Ok(true)
     }
 
     async fn key_record(&self) -> Result<KeyRecord, Stop> {

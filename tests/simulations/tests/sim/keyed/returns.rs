@@ -305,6 +305,46 @@ fn restored_sender_repeats_nothing_to_recreated_key() {
     });
 }
 
+#[test]
+#[ignore = "long"]
+fn restored_message_for_a_discarded_key_waits_and_can_be_skipped() {
+    branch(1, async |branch| {
+        let saved = branch.back_up_before_delivery().await;
+        let force = DeleteOptions::default().force();
+        branch.accounts.delete_with(1, force).await.unwrap();
+        branch.restore(&saved).await;
+        branch.create_again(1).await;
+        branch.engines.until_fault("`coin account/1` waits").await;
+        branch.operator().skip(PAYER, LANE, 1).await.unwrap();
+        branch.check(&[(1, Skipped)], &[]).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn restored_message_that_had_come_back_reaches_no_successor() {
+    branch(1, async |branch| {
+        branch.send(1, 1).await;
+        branch.books(0).await;
+        let operator = branch.operator();
+        let holds = operator.hold(&[PAYER]).await.unwrap();
+        branch.send(1, 2).await;
+        let saved = export(&branch.engines.desk, PAYER).await.unwrap();
+        branch.accounts.delete(1).await.unwrap();
+        branch.create_again(1).await;
+        holds.release().await.unwrap();
+        branch.check(&[(2, UnknownKey)], &[]).await;
+        branch.engines.world.sleep(NOTICE).await;
+
+        branch.restore(&saved).await;
+        branch.engines.until_fault("`coin account/1` waits").await;
+        operator.skip(PAYER, LANE, 2).await.unwrap();
+        operator.resume(PAYER, LANE, 3).await.unwrap();
+        branch.send(1, 3).await;
+        branch.check(&[(2, Skipped)], &[3]).await;
+    });
+}
+
 macro_rules! till {
     ($release:ident $(, $($option:tt)*)?) => {
         mod $release {
