@@ -19,7 +19,7 @@ use crate::{
 };
 
 const TICK: Duration = Duration::from_secs(1);
-/// How long the same hosts must run under one leader before a key moves. A rolling restart thus causes no moves.
+/// How long the same hosts must run before a key moves. A rolling restart thus causes no moves.
 const STEADY_AFTER: Duration = Duration::from_secs(60);
 /// The interval of the rounds while the directory does not change. A key or a host may have recovered meanwhile.
 const RECHECK: Duration = Duration::from_secs(60);
@@ -43,6 +43,10 @@ pub(super) async fn run(host: &Host) {
             roster = current;
             calm_since = rt::now();
         }
+        // Each host times the calm, because a zone that returns also moves the directory's lead.
+        if !host.directory.is_leader() || !host.directory.is_online() {
+            continue;
+        }
         let version = host.directory.version();
         let is_due = last_round.is_none_or(|(seen, again)| seen != version || again <= rt::now());
         if roster.is_empty() || calm_since.elapsed() < STEADY_AFTER || !is_due {
@@ -57,11 +61,8 @@ pub(super) async fn run(host: &Host) {
     }
 }
 
-/// Each other host with its incarnation, and whether it is not drained. The list is empty unless this node leads.
+/// Each other host with its incarnation, and whether it is not drained.
 fn other_hosts(host: &Host) -> Vec<(PeerId, u64, bool)> {
-    if !host.directory.is_leader() || !host.directory.is_online() {
-        return Vec::new();
-    }
     let catalog = host.access.reach.catalog();
     let hosts = catalog.iter().filter_map(|node| {
         let is_writer = node.group(host.directory.id())?.writer;

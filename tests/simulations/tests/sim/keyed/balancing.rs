@@ -27,8 +27,7 @@ impl Engines {
             let count = self.count_on(host).await?;
             require(count == expected, count)
         };
-        // With zones, the directory's lead moves too, and its new leader awaits the calm again.
-        let wait = Wait::secs(400).every_millis(2000);
+        let wait = Wait::secs(110).every_millis(2000);
         wait.retry("the keys of a host", check).await;
     }
 }
