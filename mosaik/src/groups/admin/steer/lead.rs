@@ -8,7 +8,7 @@ use super::message::{Answer, Failure, Outcome};
 use crate::{
     groups::{
         member::local_member::{GoalOrder, LocalMember, Progress},
-        proto::membership::{Goal, Objection},
+        proto::membership::Goal,
         raft::Node,
     },
     id::MemberId,
@@ -55,7 +55,7 @@ async fn run(member: &LocalMember, goal: Goal, is_trial: bool) -> Answer {
             Ok(()) => Failure::not_yet("the next leader has not confirmed the transfer"),
             Err(_) => Failure::not_yet("the successor has not taken over"),
         }),
-        Err(why @ Objection::Incomplete(_)) => Err(Failure::NotYet(why.to_string())),
+        Err(why) if why.may_pass() => Err(Failure::NotYet(why.to_string())),
         Err(why) if has_laggards && why.is_about_absence() => Err(Failure::NotYet(why.to_string())),
         Err(why) => Err(Failure::Impossible(why.to_string())),
     }

@@ -318,7 +318,7 @@ impl Checkup {
             (Reach::Equal, Some(theirs)) if is_much_longer(self.handicap, theirs.distance) => {
                 Reach::Better
             }
-            (Reach::Equal, Some(theirs)) if is_much_longer(theirs.distance, own) => Reach::Worse,
+            (Reach::Equal, Some(theirs)) if is_much_longer(theirs.distance, own) => Reach::Farther,
             _ => by_links,
         }
     }

@@ -81,7 +81,7 @@ impl Placement {
             if !view.answers(&member)
                 || !view.caught_up(&member)
                 || !view.is_complete(&member)
-                || view.fitness(&member).0 == Reach::Worse
+                || view.fitness(&member).0 < Reach::Equal
             {
                 continue;
             }

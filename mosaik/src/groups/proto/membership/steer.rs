@@ -48,6 +48,8 @@ pub(crate) enum Objection {
     NotVoter(PeerId),
     #[error("{} cannot take over: it is absent or behind, or lacks a link to a voter", .0.short())]
     NotReady(PeerId),
+    #[error("{} cannot take over: it is stuck, lacks a link to a voter, or is much farther from the voters than the leader", .0.short())]
+    Unsuited(PeerId),
     #[error("the lead would move on to {}, which has a higher `preference`", .0.short())]
     Preferred(PeerId),
     #[error("no other voter is live and caught up")]
@@ -65,6 +67,11 @@ pub(crate) enum Objection {
 }
 
 impl Objection {
+    /// Whether the objection can end by itself. The leader's knowledge of links and round trips lags by seconds.
+    pub(crate) fn may_pass(&self) -> bool {
+        matches!(self, Self::Incomplete(_) | Self::Unsuited(_))
+    }
+
     /// Whether the answer of one more member could end the objection.
     pub(crate) fn is_about_absence(&self) -> bool {
         !matches!(
@@ -94,7 +101,7 @@ pub(crate) fn steer(
         Goal::Lead(peer) => {
             let voter = view.membership.voters.iter().find(|it| it.peer == peer);
             let voter = *voter.ok_or(Objection::NotVoter(peer))?;
-            match can_lead(view, &live, &voter) {
+            match live.contains(&voter) {
                 true => hand_over(view, &live, voter),
                 false => Err(Objection::NotReady(peer)),
             }
@@ -107,19 +114,27 @@ pub(crate) fn steer(
 }
 
 fn can_lead(view: &View, live: &BTreeSet<MemberId>, voter: &MemberId) -> bool {
-    live.contains(voter) && view.fitness(voter).0 != Reach::Worse
+    live.contains(voter) && view.fitness(voter).0 >= Reach::Equal
 }
 
 fn successor(view: &View, live: &BTreeSet<MemberId>) -> Result<MemberId, Objection> {
     let voters = view.membership.voters.iter().copied();
-    voters
-        .filter(|it| *it != view.leader && can_lead(view, live, it))
+    let best = voters
+        .filter(|it| *it != view.leader && live.contains(it))
         .min_by_key(|it| view.succession(it))
-        .ok_or(Objection::NoSuccessor)
+        .ok_or(Objection::NoSuccessor)?;
+    match view.fitness(&best).0 {
+        Reach::Worse => Err(Objection::Unsuited(best.peer)),
+        // A leader that retires must hand over even if all other voters are farther away.
+        _ => Ok(best),
+    }
 }
 
 /// Refuses a transfer that the next leader's planner would undo at once.
 fn hand_over(view: &View, live: &BTreeSet<MemberId>, to: MemberId) -> Result<Course, Objection> {
+    if !can_lead(view, live, &to) {
+        return Err(Objection::Unsuited(to.peer));
+    }
     let mut voters = view.membership.voters.iter();
     let is_better =
         |it: &&MemberId| can_lead(view, live, it) && view.preference(it) > view.preference(&to);

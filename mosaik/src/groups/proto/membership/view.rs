@@ -104,8 +104,10 @@ pub(crate) enum Program {
 /// How the voters that a member reaches compare with the voters that the leader reaches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Reach {
-    /// The member lacks a link that the leader has, is much farther from a majority, or does not work.
+    /// The member lacks a link that the leader has, or does not work.
     Worse,
+    /// The member reaches the same voters, but is much farther from a majority.
+    Farther,
     #[default]
     Equal,
     /// The member reaches the same voters, and for a while also a further voter, or a majority much faster.

@@ -177,3 +177,28 @@ fn fresh_round_trips_replace_stored_ones() {
         assert_eq!(within(groups[0].execute(1)).await.unwrap(), 2);
     });
 }
+
+#[test]
+#[ignore = "long"]
+fn leader_with_the_shortest_links_can_be_drained() {
+    simulate(1, 5, async |fleet| {
+        let join = |node: &Network| node.groups().builder::<Counter>("g").founders(5).join();
+        let groups: Vec<_> = fleet.nodes.iter().map(join).collect();
+        within(groups[0].execute(1)).await.unwrap();
+        let leader = groups.iter().position(Group::is_leader).unwrap();
+        let hub = &fleet.hosts[leader];
+        for host in &fleet.hosts {
+            fleet.world.set_link(hub, host, Some(Conditions::default()));
+            fleet.world.set_link(host, hub, Some(Conditions::default()));
+        }
+        set_latency(&fleet.world, Duration::from_millis(60));
+        // The members measure their round trips meanwhile.
+        for _ in 0..20 {
+            fleet.world.sleep(Duration::from_millis(500)).await;
+            groups[leader].execute(1).await.unwrap();
+        }
+        assert!(groups[leader].is_leader());
+        fleet.nodes[leader].drain().await.unwrap();
+        assert_eq!(groups[(leader + 1) % 5].execute(1).await.unwrap(), 22);
+    });
+}

@@ -110,3 +110,20 @@ fn lead_moves_only_to_voter_that_keeps_it() {
     );
     check(&preferred, Goal::Release(peer(1)), &[2, 3], hand_over(2));
 }
+
+#[test]
+fn farther_voter_succeeds_only_a_leader_that_retires() {
+    let leader = n(1).peer;
+    let unsuited = || Err(Objection::Unsuited(n(2).peer));
+    for (reach, goal, expected) in [
+        (Reach::Farther, Goal::Release(leader), hand_over(2)),
+        (Reach::Farther, Goal::Yield(leader), unsuited()),
+        (Reach::Farther, Goal::Lead(n(2).peer), unsuited()),
+        (Reach::Worse, Goal::Release(leader), unsuited()),
+    ] {
+        let view = view(&[1, 2, 3], &[])
+            .with(n(2), |facts| facts.reach = reach)
+            .with(n(3), |facts| facts.reach = reach);
+        assert_eq!(steer(&view, goal, &set(&[2, 3])), expected, "{goal:?}");
+    }
+}
