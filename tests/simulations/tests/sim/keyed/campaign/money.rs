@@ -199,7 +199,8 @@ impl Run {
         let last = new
             .map(|(_, books)| books)
             .max_by_key(|books| ends(books).count() + books.spent.len());
-        self.closed.borrow_mut().push(last.expect("an export"));
+        // An account that never got a command leaves no export. If another export is missing, the audit lacks its coins.
+        self.closed.borrow_mut().extend(last);
         let operator = self.accounts.operator();
         operator.forget(&FICKLE.to_string()).await.unwrap();
         self.create(FICKLE).await;
