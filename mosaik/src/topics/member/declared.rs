@@ -1,6 +1,8 @@
 //! Records the declared queues that have existed, so that a queue that an operator has removed does not return by itself.
 //!
-//! Such a queue would repeat all retained jobs. Any version can remove a share without a trace, so the record is made beforehand.
+//! Such a queue would repeat all retained jobs. An operator makes the record before it removes a share. An operator with mosaik 0.1.3
+//! does not, so the members record their declared queues too.
+//!
 //! As with the [notes](crate::topics::state::notes), the state can gain no field. So a record is a link in the inbox, from the topic
 //! to itself. That link has no messages, and backups pass over it.
 
@@ -16,7 +18,7 @@ use crate::{
 /// Runs on each member, because the leader's program may lack the declaration.
 pub(crate) async fn keep_recording(keeper: &Keeper) {
     let names = keeper.queue_options.names.iter();
-    let queues = Vec::from_iter(names.map(|name| (name, link_of(keeper, name))));
+    let queues = Vec::from_iter(names.map(|name| (name, link_of(keeper.group.name(), name))));
     if queues.is_empty() {
         return;
     }
@@ -43,9 +45,12 @@ pub(crate) async fn keep_recording(keeper: &Keeper) {
 
 /// Whether a declared queue has existed. If the topic lacks that queue, an operator has removed it.
 pub(crate) fn has_existed(keeper: &Keeper, log: &Log, name: &str) -> bool {
-    log.inbox.links.contains_key(&link_of(keeper, name))
+    log.inbox
+        .links
+        .contains_key(&link_of(keeper.group.name(), name))
 }
 
-fn link_of(keeper: &Keeper, name: &str) -> LinkId {
-    (keeper.group.name().into(), name.into())
+/// The link that stands for a queue, in the topic whose group has the name `group`.
+pub(crate) fn link_of(group: &str, queue: &str) -> LinkId {
+    (group.into(), queue.into())
 }

@@ -9,12 +9,14 @@ use super::view::{MemberView, OperatorError};
 use crate::{
     groups::GroupError,
     id::PeerId,
+    outbox::add_link,
     rt,
     topics::{
         client::access::{Access, RETRY, call},
         error::{AppendError, ReadError},
+        member::declared::link_of,
         message::{Failure, Request},
-        state::order::Order,
+        state::order::{Order, unknown},
         summary::Summary,
     },
 };
@@ -122,6 +124,22 @@ impl Connection {
             Err(Failure::Read(error)) => Err(refused(error)),
             Err(Failure::Unavailable(why)) => Err(OperatorError::InDoubt(why)),
         }
+    }
+
+    /// Records the share before it removes that share, so that no declaration creates it again.
+    pub(super) async fn forget_share(&self, name: &str) -> Result<(), OperatorError> {
+        // A mistyped name must leave no record, because a later release may declare that name.
+        let summary = self.summary().await?;
+        if summary.shares.iter().all(|share| share.name != name) {
+            return Err(OperatorError::Refused(unknown("share", name)));
+        }
+        let caller = &self.0.caller;
+        let record = link_of(caller.shared.name(), name);
+        if !add_link(caller, record).await.map_err(failed)? {
+            let why = "the topic cannot record the removal yet";
+            return Err(OperatorError::Unavailable(why.into()));
+        }
+        self.order(Order::ForgetShare(name.into())).await.map(drop)
     }
 
     pub(super) async fn order(&self, order: Order) -> Result<u64, OperatorError> {

@@ -137,7 +137,7 @@ impl Operator {
     /// # Errors
     /// Fails if the topic has no such share.
     pub async fn forget_share(&self, topic: &str, name: &str) -> Result<(), OperatorError> {
-        self.change(topic, Order::ForgetShare(name.into())).await
+        self.open(topic).forget_share(name).await
     }
 
     /// Returns the position of the last datum before a place.

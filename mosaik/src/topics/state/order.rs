@@ -152,6 +152,6 @@ fn each_letter(
     Ok(offsets.len() as u64)
 }
 
-fn unknown(kind: &str, name: &str) -> String {
+pub(crate) fn unknown(kind: &str, name: &str) -> String {
     format!("the topic has no {kind} `{name}`")
 }

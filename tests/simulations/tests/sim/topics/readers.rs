@@ -336,6 +336,32 @@ fn forgotten_queue_stays_away_despite_its_declaration() {
 }
 
 #[test]
+fn forgotten_queue_needs_no_record_by_a_member() {
+    with_store(1, PLAIN, async |store| {
+        store.send(1..=1).await;
+        let mut worker = store.reader().share("mail").build();
+        worker.recv().await.unwrap().ack();
+        worker.drain().await;
+        store.orders().forget_share(TOPIC, "mail").await.unwrap();
+        store.deploy(DECLARING).await;
+        store.check_no_queue().await;
+        store.until_fault("an operator has removed it").await;
+    });
+}
+
+#[test]
+fn refused_forget_lets_the_queue_be_declared() {
+    with_store(1, PLAIN, async |store| {
+        store.send(1..=1).await;
+        let refused = store.orders().forget_share(TOPIC, "mail").await;
+        check_words(refused.unwrap_err(), "no share `mail`");
+        store.deploy(DECLARING).await;
+        store.pass(1).await;
+        assert_eq!(store.orders().get(TOPIC).await.unwrap().shares.len(), 1);
+    });
+}
+
+#[test]
 fn queue_that_a_stalled_topic_forgets_stays_away() {
     const WITH_QUEUE: Program<TopicMember> = |seat| member(seat).queues(["mail"]).join();
     with_store(1, PLAIN, async |store| {
