@@ -100,7 +100,7 @@ pub(super) enum Change {
     Keep(Vec<Kept>, Option<Block>),
     /// Lets the `then` of this message run again.
     Retry(u64),
-    /// Notes the history of the key to which a lane delivers first.
+    /// Notes the history of the key to which a lane delivers first. For a whole outbox, see [`Head::offered_to`].
     Offer { charter: u128, is_blank: bool },
 }
 

@@ -51,6 +51,16 @@ pub(super) struct Release<'a> {
 }
 
 impl Release<'_> {
+    /// Lets the restored keys that were created again before the backup continue without an operator.
+    pub(super) async fn vouch_for_links(&self) -> anyhow::Result<()> {
+        for link in &self.links.outboxes {
+            if self.restored.contains(&&link.from) {
+                self.operator.vouch_for(link).await.context(STILL_HELD)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Fails if a live sender has reached a restored receiver, which takes a lapsed hold or a very late delivery.
     pub(super) async fn check_replaced(&self) -> anyhow::Result<()> {
         for link in self.links.outboxes.iter().filter(|it| it.fits()) {

@@ -412,6 +412,7 @@ impl Restorer<'_> {
                 .collect(),
             is_last: self.args.lift,
         };
+        release.vouch_for_links().await?;
         if self.args.replace {
             release.check_replaced().await?;
         }

@@ -23,7 +23,6 @@ use crate::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
         presence::{ABSENT, is_absent},
         state::{
-            final_ends::{REPETITION, would_repeat},
             inbox::{LinkId, Progress, Receipt},
             lanes::split_lane,
             ledger::{Head, Mark},
@@ -257,9 +256,6 @@ impl Operator {
             self.order(group, Order::Outbox(view.name.clone(), confirmation))
                 .await?;
         }
-        if to.number == 0 && head.inherited > 0 {
-            self.accept_repetition(group, &view).await?;
-        }
         Ok(())
     }
 
@@ -295,27 +291,19 @@ impl Operator {
         Ok(connection)
     }
 
-    /// Lets a restored key send its first messages again, if its link would wait for that decision.
-    async fn accept_repetition(&self, group: &str, view: &OutboxView) -> Result<()> {
-        let Some(to) = &view.to else {
-            return Ok(());
-        };
-        let link = (group, &view.name);
-        let receipt: Receipt = self.connect(to).await?.ask(RECEIPT, &link).await?;
-        let (head, page) = self.read(group, marks(&view.name, 0, 1)).await?;
-        let oldest = page.first().map(|(mark, _)| *mark);
-        if !would_repeat(group, &head, oldest, &receipt.progress) {
-            return Ok(());
+    /// See [`Head::interpret`].
+    pub(super) async fn interpret(
+        &self,
+        group: &str,
+        lane: &str,
+        receiver: Position,
+    ) -> Result<Position> {
+        if !receiver.is_clean_start() {
+            return Ok(receiver);
         }
-        if head.is_held() {
-            return Err(unfit(
-                view,
-                "is held, and would repeat messages: end the hold, and resume it again",
-            ));
-        }
-        let nothing = Change::Drop(Position::default());
-        self.order(group, Order::Outbox(view.name.clone(), nothing))
-            .await
+        let (outbox, _) = split_lane(lane);
+        let (head, _) = self.position(group, outbox, 0).await?;
+        Ok(head.interpret(receiver))
     }
 
     /// Passes the message after the receiver's position `at` to `otherwise`, and unblocks the receiver.
@@ -330,7 +318,7 @@ impl Operator {
     ) -> Result<()> {
         // A lane can have a gap only before its first message.
         let (head, _) = self.position(group, &view.name, at.number).await?;
-        if head.dropped != at {
+        if head.dropped != at.plain() {
             return Err(unfit(
                 view,
                 "has yet to drop its delivered messages; try again",
@@ -465,13 +453,8 @@ impl Operator {
             let (now, own) = self.position(group, &view.name, at.number).await?;
             // A busy link drops messages between the two queries, which also proves that the link works.
             let has_moved = now.dropped.number > head.dropped.number;
-            view.condition = match now.former.is_none() && (own == Some(at) || has_moved) {
-                // Only a drop accepts a repetition, so a hold must end first.
-                true if !now.is_held()
-                    && would_repeat(group, &now, listed.oldest, &receipt.progress) =>
-                {
-                    undecided(&now, REPETITION.into())
-                }
+            let fits = own == Some(self.interpret(group, &view.name, at).await?);
+            view.condition = match now.former.is_none() && (fits || has_moved) {
                 true => condition(group, &now, receipt),
                 false if now.former.is_none() && has_started_again(&now, &receipt.progress) => {
                     undecided(&now, now.misfit(at))
@@ -525,7 +508,7 @@ impl Operator {
         self.order(receiver, order).await
     }
 
-    async fn order(&self, group: &str, order: Order) -> Result<()> {
+    pub(super) async fn order(&self, group: &str, order: Order) -> Result<()> {
         match self.connect(group).await?.order(order).await? {
             true => Ok(()),
             false => Err(OperatorError::Unfit(
@@ -557,7 +540,7 @@ fn condition(group: &str, head: &Head, receipt: Receipt) -> Condition {
         Some(Block { number, panic }) => Condition::Blocked { number, panic },
         None if head.is_restoring => Condition::HeldByRestore,
         None if head.is_held() => Condition::HeldByBackup,
-        None if receipt.refuses(group) && receipt.progress.position != head.last => {
+        None if receipt.refuses(group) && receipt.progress.position.plain() != head.last => {
             Condition::Refused(receipt.refusal)
         }
         None => Condition::Open,

@@ -8,7 +8,7 @@ use crate::{
     compact::VecMap,
     id::keyed::group_name,
     outbox::{
-        message::{Listing, RECEIPT, TO_KEYS},
+        message::{Change, Listing, Order, RECEIPT, TO_KEYS},
         presence::is_absent,
         state::{
             inbox::Receipt,
@@ -60,6 +60,15 @@ impl SavedLink {
             Some(to) => to == group,
             None => is_key || !self.has_lanes,
         }
+    }
+
+    fn clean_start(&self) -> Option<Position> {
+        let applied = self.receiver.as_ref().filter(|_| self.fits())?;
+        let position = Position {
+            number: applied.number,
+            stamp: u128::from_str_radix(&applied.stamp, 16).ok()?,
+        };
+        position.is_clean_start().then_some(position)
     }
 
     /// Whether both ends were captured, and the sender has the receiver's position.
@@ -122,6 +131,13 @@ impl Ends {
         found.map(|(_, it)| it.position)
     }
 
+    /// Whether a receiver at this position takes the first message of an outbox or a lane.
+    fn starts_at(&self, lane: &str, receiver: Position) -> bool {
+        let (outbox, _) = split_lane(lane);
+        let head = self.heads().find(|head| head.name == outbox);
+        head.is_some_and(|head| head.interpret(receiver) == Position::default())
+    }
+
     /// Leaves out an unused field that has the name of a renamed outbox.
     fn heads(&self) -> impl Iterator<Item = &Head> {
         let all = self.listing.outboxes.iter();
@@ -173,10 +189,14 @@ impl Operator {
                     (Some(it), (trunk, Some(_)))
                         if it.backlog(trunk).is_some() && it.backlog(outbox).is_none() =>
                     {
+                        let own = match it.starts_at(outbox, progress.position) {
+                            true => progress.position,
+                            false => Position::default(),
+                        };
                         Some(Sent {
                             dropped: 0,
                             last: 0,
-                            stamp: Some(applied(Position::default()).stamp),
+                            stamp: Some(applied(own).stamp),
                         })
                     }
                     _ => continue,
@@ -211,9 +231,13 @@ impl Operator {
         let at = to
             .and_then(|to| groups.get(to))
             .map(|ends| ends.applied(from, &head.name).unwrap_or_default());
+        let starts_at = |at| {
+            let sender = groups.get(from);
+            head.dropped.number == 0 && sender.is_some_and(|ends| ends.starts_at(&head.name, at))
+        };
         // A link waits until an operator confirms its new receiver, so no position fits.
         let own = match at.filter(|_| head.former.is_none()) {
-            Some(at) if at == head.dropped => Some(at),
+            Some(at) if at == head.dropped || starts_at(at) => Some(at),
             Some(at) => self.position(from, &head.name, at.number).await?.1,
             None => None,
         };
@@ -231,6 +255,27 @@ impl Operator {
         })
     }
 
+    /// If a link has fitted a [clean start](Position::clean_start) in its backup, lets the restored sender fit that position again.
+    pub(crate) async fn vouch_for(&self, link: &SavedLink) -> Result<(), OperatorError> {
+        let Some(start) = link.clean_start() else {
+            return Ok(());
+        };
+        if !self
+            .interpret(&link.from, &link.outbox, start)
+            .await?
+            .is_clean_start()
+        {
+            return Ok(());
+        }
+        let (outbox, _) = split_lane(&link.outbox);
+        let change = Change::Offer {
+            charter: start.stamp,
+            is_blank: false,
+        };
+        self.order(&link.from, Order::Outbox(outbox.into(), change))
+            .await
+    }
+
     /// Whether the release of a restored sender would spoil a later restore of the receiver `to`.
     pub(crate) async fn spoils_restore(
         &self,
@@ -243,6 +288,7 @@ impl Operator {
             return Ok(true);
         }
         let at = ends.applied(&link.from, &link.outbox).unwrap_or_default();
+        let at = self.interpret(&link.from, &link.outbox, at).await?;
         let (head, own) = self.position(&link.from, &link.outbox, at.number).await?;
         let saved = link
             .receiver

@@ -6,18 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     inbox::{LinkId, Progress},
-    ledger::{Head, Ledger, Mark},
+    ledger::{Head, Ledger},
     position::Position,
 };
 use crate::{
     groups::layer::{CharterId, epoch_of_id},
-    id::keyed::split,
     wire,
 };
-
-/// Says why a link waits if it [would repeat](would_repeat) messages.
-pub(crate) const REPETITION: &str =
-    "the sender was restored, and the receiver has applied some of its queued messages before";
 
 /// The encoding is part of a directory's state. A later version may append fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +83,9 @@ impl FinalLink {
         Some(Self {
             charter: ends.charter,
             sent: sent.map(|(_, position)| *position),
-            applied: applied.map(|(_, position)| *position).unwrap_or_default(),
+            applied: applied
+                .map(|(_, position)| position.plain())
+                .unwrap_or_default(),
         })
     }
 }
@@ -161,23 +158,6 @@ pub(crate) fn last_served(of_receiver: &[FinalLink]) -> Option<u128> {
         .max_by_key(|charter| rank(*charter))
 }
 
-/// Whether the restored state of a key would send its first messages again.
-///
-/// If the key was created again since its backup, that history has moved the receiver back to the start. The positions then fit,
-/// but the receiver still knows the stamp of the `oldest` message. A drop ends this state, even if it drops no message.
-pub(crate) fn would_repeat(
-    sender: &str,
-    head: &Head,
-    oldest: Option<Mark>,
-    receiver: &Progress,
-) -> bool {
-    split(sender).is_some()
-        && head.first_inherited.is_some()
-        && receiver.position.number == 0
-        && receiver.block.is_none()
-        && oldest.is_some_and(|mark| receiver.origins.contains(&mark.position.stamp))
-}
-
 /// Orders charters by their founding. Within one second, the ids themselves have a random order.
 fn rank(charter: u128) -> (u64, u128) {
     (founded(charter), charter)
@@ -191,6 +171,7 @@ fn founded(charter: u128) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::outbox::state::ledger::Mark;
 
     fn position(number: u64) -> Position {
         Position {

@@ -53,6 +53,8 @@ pub(crate) struct Head {
     /// Set if `then` or `otherwise` has panicked.
     pub(crate) block: Option<Block>,
     /// The charter of the key to which a lane has offered its first messages.
+    ///
+    /// In the head of a whole outbox, the stamp of the latest [clean start](Position::clean_start) that a restore has vouched for.
     #[serde(default)]
     pub(crate) offered_to: Option<u128>,
 }
@@ -228,6 +230,14 @@ impl Head {
         }
     }
 
+    /// A receiver's position as this outbox and its lanes compare it. An imported state fits a clean start only if a restore vouches for that.
+    pub(crate) fn interpret(&self, receiver: Position) -> Position {
+        match !self.is_imported || self.offered_to >= Some(receiver.stamp) {
+            true => receiver.plain(),
+            false => receiver,
+        }
+    }
+
     /// A held outbox delivers nothing and drops nothing.
     pub(crate) fn is_held(&self) -> bool {
         self.is_restoring || !self.holds.is_empty()
@@ -263,6 +273,9 @@ impl Head {
             true => format!(
                 "the receiver has gone back to message {receiver}, and the sender has dropped all up to {dropped}"
             ),
+            false if receiver.is_clean_start() => {
+                "the sender's backup may be from before the key was deleted, and the receiver has applied messages of that deleted key".into()
+            }
             false => format!(
                 "the receiver has applied a message {receiver} that the sender does not know; the sender's last message is {last}"
             ),

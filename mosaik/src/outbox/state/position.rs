@@ -17,6 +17,28 @@ pub(crate) struct Position {
 }
 
 impl Position {
+    /// The position of a receiver before the first message of a key that was created again at `founded`, in milliseconds since 1970.
+    ///
+    /// The default position would also fit a backup of the deleted key, whose later messages the receiver has applied.
+    pub(crate) fn clean_start(founded: u64) -> Self {
+        Self {
+            number: 0,
+            stamp: founded.into(),
+        }
+    }
+
+    pub(crate) fn is_clean_start(self) -> bool {
+        self.number == 0 && self.stamp != 0
+    }
+
+    /// Replaces a clean start with the default position.
+    pub(crate) fn plain(self) -> Self {
+        match self.is_clean_start() {
+            true => Self::default(),
+            false => self,
+        }
+    }
+
     /// The position of the next message, which the command of `ctx` sends. No version may change this function.
     pub(crate) fn next(self, ctx: &Ctx, outbox: &str) -> Self {
         let (index, item, command) = ctx.place();

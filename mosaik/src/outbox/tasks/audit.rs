@@ -109,6 +109,7 @@ impl Audit<'_> {
         let find = |state: &dyn Any| {
             let mut misfits = Vec::new();
             for (key, position) in &positions.of_keys {
+                let position = field.field.of(state).ledger().head.interpret(*position);
                 let fits = match field.queue(state, Some(key)).map(|lane| lane.ledger()) {
                     // A lane with messages compares its ends anyway.
                     Some(ledger) if !ledger.marks.is_empty() => true,
@@ -117,9 +118,9 @@ impl Audit<'_> {
                         // Only the end of the stored charter lets messages come back, so a lane learns of a restored key at once.
                         let is_outdated = has_otherwise
                             && !is_announced(&self.reach.groups, &head.receiver, head.offered_to);
-                        head.dropped == *position && head.former.is_none() && !is_outdated
+                        head.dropped == position && head.former.is_none() && !is_outdated
                     }
-                    None => *position == Position::default(),
+                    None => position == Position::default(),
                 };
                 misfits.extend((!fits).then(|| key.clone()));
             }

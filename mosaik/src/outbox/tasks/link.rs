@@ -3,7 +3,12 @@
 //! A *round* begins with a query for the receiver's position, because a command would make an empty receiver refuse its restore.
 //! The round ends as soon as that position is in doubt: at an error, a hold, or a change of the receiver's leader.
 
-use std::{convert::Infallible, ops::Range, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{
+    convert::Infallible,
+    ops::Range,
+    sync::{Mutex, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use futures::FutureExt as _;
 use tracing::{debug, info, warn};
@@ -16,7 +21,7 @@ use super::{
 use crate::{
     groups::{
         GroupClient, GroupError, Groups, Refusal,
-        layer::{CharterId, GLANCE, REACHED},
+        layer::{CharterId, GLANCE, REACHED, epoch_of_id},
         number,
     },
     id::{GroupId, keyed::group_name},
@@ -28,8 +33,7 @@ use crate::{
         presence::{is_absent, is_announced},
         state::{
             final_ends::{
-                KeyRecord, REPETITION, continuation, has_left_at, is_fresh, last_before,
-                last_served, would_repeat,
+                KeyRecord, continuation, has_left_at, is_fresh, last_before, last_served,
             },
             inbox::{Envelope, LinkId, Receipt},
             ledger::Ledger,
@@ -37,7 +41,7 @@ use crate::{
             queue::Queue,
         },
     },
-    rt::{self, Backoff, watch},
+    rt::{self, Backoff, lock, watch},
     status::suggest,
 };
 
@@ -69,6 +73,8 @@ pub(super) struct Link<'a> {
     reach: Reach,
     client: GroupClient<()>,
     id: LinkId,
+    /// The position in the last receipt, before the outbox has [interpreted](OwnOutbox::interpret) it.
+    reported: Mutex<Position>,
 }
 
 impl<'a> Link<'a> {
@@ -131,6 +137,7 @@ impl<'a> Link<'a> {
             reach: Reach { groups, options },
             client: GroupClient::new(caller),
             id: (turn.group.name().into(), outbox.name.clone()),
+            reported: Mutex::default(),
         }
     }
 
@@ -257,13 +264,6 @@ impl<'a> Link<'a> {
         if !self.outbox.read(fits).await {
             return self.misfit(&receipt).await;
         }
-        let repeats = |queue: &dyn Queue| {
-            let Ledger { head, marks, .. } = queue.ledger();
-            would_repeat(&self.id.0, head, marks.front().copied(), &receipt.progress)
-        };
-        if self.outbox.read(repeats).await {
-            return Err(Stop::Troubled(Trouble::Waiting(REPETITION.into())));
-        }
         self.drop_through(receipt.progress.position).await?;
         let ended = tokio::select! {
             biased;
@@ -291,8 +291,15 @@ impl<'a> Link<'a> {
         let receipt = ask().await?;
         match self.has_other_charter() {
             true => Err(NO_MEMBER),
-            false => Ok(receipt),
+            false => Ok(self.interpret(receipt).await),
         }
+    }
+
+    async fn interpret(&self, mut receipt: Receipt) -> Receipt {
+        let position = &mut receipt.progress.position;
+        *lock(&self.reported) = *position;
+        *position = self.outbox.interpret(*position).await;
+        receipt
     }
 
     /// Whether the client of a lane has lost the history that has answered first.
@@ -484,7 +491,8 @@ impl<'a> Link<'a> {
             return Ok(false);
         }
         // The receiver has all messages of the deleted history, and none of this history.
-        let has_moved = self.relocate(from, Position::default()).await?;
+        let founded = epoch_of_id(CharterId::from_bytes(self.outbox.charter()?));
+        let has_moved = self.relocate(from, Position::clean_start(founded)).await?;
         if has_moved {
             info!(
                 group = self.id.0,
@@ -530,7 +538,7 @@ impl<'a> Link<'a> {
             tokio::select! {
                 biased;
                 () = more => {}
-                moved = self.until_moved(after) => return Ok(moved?),
+                moved = self.until_moved() => return Ok(moved?),
             }
             if receipt.refuses(&self.id.0) {
                 return Ok(());
@@ -542,8 +550,9 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Returns once the receiver seems to have left a position. The queries wake neither group.
-    async fn until_moved(&self, from: Position) -> Result<(), GroupError> {
+    /// Returns once the receiver seems to have left its position. The queries wake neither group.
+    async fn until_moved(&self) -> Result<(), GroupError> {
+        let from = *lock(&self.reported);
         loop {
             rt::sleep(IDLE_POLL).await;
             let receipt: Receipt = self.client.ask(number(GLANCE), &self.id).await?;
@@ -561,15 +570,16 @@ impl<'a> Link<'a> {
             let send = |queue: &dyn Queue| {
                 let ledger = queue.ledger();
                 // An emptied lane can end and begin again during a round. The next round stores the charter again.
-                if ledger.head.offered_to != self.key_charter() {
+                if self.outbox.key().is_some() && ledger.head.offered_to != self.key_charter() {
                     return None;
                 }
                 let (indices, last) = batch(ledger, after, most, |at| queue.size_of(at))?;
+                let reported = *lock(&self.reported);
                 let envelope = Envelope {
                     link: self.id.clone(),
-                    after,
+                    after: reported,
                     first: ledger.marks[indices.start].position,
-                    last,
+                    last: if indices.is_empty() { reported } else { last },
                     block: block.clone(),
                 };
                 let count = indices.len();
@@ -595,7 +605,7 @@ impl<'a> Link<'a> {
                 Err(DeliveryError::Failed(error)) => Err(error),
             };
             let error = match answer {
-                Ok(receipt) => return Ok(Some(receipt)),
+                Ok(receipt) => return Ok(Some(self.interpret(receipt).await)),
                 Err(error) => error,
             };
             (most, block) = shorten(&error, first, count).ok_or(error)?;

@@ -14,6 +14,7 @@ use crate::{
         state::{
             lanes::{lane_name, split_lane},
             ledger::{Head, Ledger},
+            position::Position,
             queue::Queue,
         },
     },
@@ -229,6 +230,16 @@ impl OwnOutbox<'_> {
                 None => (trunk.of_new_lane(), false),
             })
         };
+        self.turn.until(find).await
+    }
+
+    /// See [`Head::interpret`].
+    pub(super) async fn interpret(&self, receiver: Position) -> Position {
+        if !receiver.is_clean_start() {
+            return receiver;
+        }
+        let field = &self.turn.fields.outboxes[self.at].field;
+        let find = |state: &dyn Any| Some(field.of(state).ledger().head.interpret(receiver));
         self.turn.until(find).await
     }
 

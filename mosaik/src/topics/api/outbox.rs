@@ -60,7 +60,9 @@ fn deliver<T: DurableTopic>(
     indices: Range<usize>,
 ) -> Delivery {
     let encode = |codec: Codec| {
-        let (mut records, mut stamps, mut before) = (Vec::new(), Vec::new(), envelope.after);
+        let mut records = Vec::new();
+        let mut stamps = Vec::new();
+        let mut before = envelope.after.plain();
         for at in indices {
             let (key, payload) = datum::<T>(&codec, queue, at)?;
             Record {

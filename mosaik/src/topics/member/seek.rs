@@ -158,7 +158,7 @@ async fn after_mark(keeper: &Keeper, sender: &str, mark: &OutboxMark) -> Result<
             group == sender && (mark.number == 0 || *outbox == mark.outbox)
         });
         (
-            own.map(|(link, it)| (Origin::link_of(link), it.position))
+            own.map(|(link, it)| (Origin::link_of(link), it.position.plain()))
                 .collect::<Vec<_>>(),
             log.end.offset,
         )

@@ -196,6 +196,33 @@ fn key_that_was_deleted_in_order_starts_clean() {
 
 #[test]
 #[ignore = "long"]
+fn recreated_key_fits_only_its_own_backups() {
+    Simulation::DEFAULT.run(async |world| {
+        let house = House::found(world, 1, 2).await;
+        let desk = &house.engines.desk;
+        house.received(0).await;
+        let of_deleted_key = export(desk, "renter/0").await.unwrap();
+        house.pay(0, 1).await;
+        house.recreate(0, DeleteOptions::default()).await;
+        world.sleep(Duration::from_secs(1)).await;
+        house.back_up("clean").await.unwrap();
+        let restore = ["restore", &house.path("clean"), "--replace"];
+        house.command(&restore).await.unwrap();
+        house.back_up("restored").await.unwrap();
+
+        // This state still has the money that the receivers got.
+        import(desk, &of_deleted_key, true).await.unwrap();
+        house.until_waiting(&["`wires/1`", "`fees`"]).await;
+
+        house.command(&restore).await.unwrap();
+        house.pay(0, 1).await;
+        assert_eq!(house.received(1).await, 2);
+        house.until_waiting(&[]).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn links_of_key_that_was_deleted_by_force_wait_and_can_be_resumed() {
     Simulation::DEFAULT.run(async |world| {
         let house = House::found(world, 1, 2).await;
