@@ -10,7 +10,7 @@ use super::{
 };
 
 /// The number of histories of a volatile sender that a link remembers.
-const MAX_ORIGINS: usize = 8;
+pub(super) const MAX_ORIGINS: usize = 8;
 
 /// Remembers the last message that the group has applied from each outbox. Declare it with `#[inbox]`.
 ///
@@ -34,7 +34,7 @@ pub(crate) type LinkId = (String, String);
 pub(crate) struct Progress {
     pub(crate) position: Position,
     pub(crate) block: Option<Block>,
-    /// The stamp of message 1 in each of the sender's latest histories.
+    /// The stamp of message 1 in each of the sender's latest histories, and the notes of the latest [gaps](super::gaps).
     pub(crate) origins: Vec<u128>,
 }
 

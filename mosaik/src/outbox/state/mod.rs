@@ -2,6 +2,7 @@
 
 pub(super) mod binding;
 pub(super) mod final_ends;
+pub(super) mod gaps;
 pub(super) mod inbox;
 pub(super) mod lanes;
 pub(super) mod ledger;

@@ -35,7 +35,8 @@ use crate::{
             final_ends::{
                 KeyRecord, continuation, has_left_at, is_fresh, last_before, last_served,
             },
-            inbox::{Envelope, LinkId, Receipt},
+            gaps::missing_note,
+            inbox::{Envelope, LinkId, Progress, Receipt},
             ledger::Ledger,
             position::{Block, Position},
             queue::Queue,
@@ -264,6 +265,9 @@ impl<'a> Link<'a> {
         if !self.outbox.read(fits).await {
             return self.misfit(&receipt).await;
         }
+        if self.outbox.has_otherwise() && returns::from_gap(self.outbox, &receipt.progress).await? {
+            return Ok(());
+        }
         self.drop_through(receipt.progress.position).await?;
         let ended = tokio::select! {
             biased;
@@ -381,6 +385,12 @@ impl<'a> Link<'a> {
         let Some(last) = self.outbox.peek(find).await else {
             return Ok(false);
         };
+        // The notes of the gaps before `last` went with the deleted history, so an operator decides.
+        let sender = self.outbox.charter()?;
+        let restored = |ledger: &Ledger| ledger.find(last).filter(|_| ledger.has_inherited(sender));
+        if self.outbox.has_otherwise() && self.outbox.peek(restored).await > Some(0) {
+            return Ok(false);
+        }
         // The deleted history has applied these messages, so the new history must not get them.
         if last != head.dropped && !self.outbox.change(Change::Drop(last)).await? {
             return Err(GroupError::Busy.into());
@@ -543,7 +553,7 @@ impl<'a> Link<'a> {
             if receipt.refuses(&self.id.0) {
                 return Ok(());
             }
-            let Some(answer) = self.deliver(after).await? else {
+            let Some(answer) = self.deliver(&receipt.progress).await? else {
                 return Ok(());
             };
             (receipt, has_delivered) = (answer, true);
@@ -563,7 +573,8 @@ impl<'a> Link<'a> {
     }
 
     /// Delivers as many messages as the receiver can apply. Returns `None` if the outbox is held, or has moved on.
-    async fn deliver(&self, after: Position) -> Result<Option<Receipt>, Stop> {
+    async fn deliver(&self, receiver: &Progress) -> Result<Option<Receipt>, Stop> {
+        let has_otherwise = self.outbox.has_otherwise();
         let mut most = MAX_BATCH;
         let mut block: Option<Block> = None;
         loop {
@@ -573,12 +584,15 @@ impl<'a> Link<'a> {
                 if self.outbox.key().is_some() && ledger.head.offered_to != self.key_charter() {
                     return None;
                 }
-                let (indices, last) = batch(ledger, after, most, |at| queue.size_of(at))?;
+                let note = missing_note(ledger, receiver).filter(|_| has_otherwise);
+                let most = if note.is_some() { 0 } else { most };
+                let (indices, last) =
+                    batch(ledger, receiver.position, most, |at| queue.size_of(at))?;
                 let reported = *lock(&self.reported);
                 let envelope = Envelope {
                     link: self.id.clone(),
                     after: reported,
-                    first: ledger.marks[indices.start].position,
+                    first: note.unwrap_or(ledger.marks[indices.start].position),
                     last: if indices.is_empty() { reported } else { last },
                     block: block.clone(),
                 };
@@ -795,7 +809,7 @@ async fn until_present(outbox: &OwnOutbox<'_>, receiver: &Receiver, groups: &Gro
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outbox::state::{inbox::Progress, ledger::Mark};
+    use crate::outbox::state::ledger::Mark;
 
     fn position(number: u64) -> Position {
         Position {

@@ -281,7 +281,9 @@ fn problem(
         ),
         Some(Trouble::Absent) => (
             Code::OutboxDown,
-            format!("create the key, or start its hosts; {skip_all} gives the messages up"),
+            format!(
+                "create the key (a deleted key needs `mosaik keyed forget` first), or start its hosts; {skip_all} gives the messages up"
+            ),
         ),
         Some(Trouble::Refused(_)) => (Code::OutboxDown, "mend the outboxes of those groups".into()),
         Some(Trouble::Down(_)) if outbox.to.is_some() => (

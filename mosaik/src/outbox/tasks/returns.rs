@@ -6,7 +6,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use futures::FutureExt as _;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{
     histories::Histories,
@@ -20,8 +20,11 @@ use crate::{
         message::{Change, FAILURE, Failure, culprit},
         state::{
             final_ends::{KeyRecord, unapplied_after},
+            gaps::oldest_restored,
+            inbox::Progress,
             ledger::Ledger,
             position::Position,
+            retries::GivenUp,
         },
     },
     rt,
@@ -109,7 +112,17 @@ pub(super) async fn unapplied(
             return Err(GroupError::Busy.into());
         }
         if applied == head.dropped {
-            return_batch(lane, head.offered_to, &batch).await?;
+            let returned = Failure::Returned {
+                offered_to: head.offered_to,
+                through: batch[batch.len() - 1],
+            };
+            give_up(lane, returned, &batch).await?;
+            info!(
+                group = lane.turn.group.name(),
+                outbox = lane.name,
+                count = batch.len(),
+                "messages for an unknown or deleted key come back"
+            );
         } else {
             lane.change(Change::Drop(applied)).await?;
         }
@@ -124,30 +137,43 @@ pub(super) async fn check_unblocked(lane: &OwnOutbox<'_>) -> Result<(), Stop> {
     }
 }
 
-/// Commits the return of at least one message, or else the panic of `otherwise`.
-async fn return_batch(
-    lane: &OwnOutbox<'_>,
-    offered_to: Option<u128>,
-    batch: &[Position],
-) -> Result<(), Stop> {
-    let through = batch[batch.len() - 1];
-    let Err(error) = commit(
-        lane,
-        Failure::Returned {
-            offered_to,
-            through,
-        },
-    )
-    .await
-    else {
-        info!(
-            group = lane.turn.group.name(),
-            outbox = lane.name,
-            count = batch.len(),
-            "messages for an unknown or deleted key come back"
-        );
+/// Repeats the calls of `otherwise` that a restore of the sender has undone. Returns whether there were any.
+pub(super) async fn from_gap(lane: &OwnOutbox<'_>, receiver: &Progress) -> Result<bool, Stop> {
+    let sender = lane.charter()?;
+    let find = |ledger: &Ledger| {
+        let gap = ledger
+            .has_inherited(sender)
+            .then(|| oldest_restored(ledger, receiver))??;
+        let applied = gap.start.checked_sub(1).map(|at| ledger.marks[at].position);
+        let marks = ledger.marks.range(gap).take(MAX_RETURNED);
+        Some((applied, Vec::from_iter(marks.map(|mark| mark.position))))
+    };
+    let Some((applied, batch)) = lane.peek(find).await else {
+        return Ok(false);
+    };
+    // A lane can have a gap only before its first message.
+    if let Some(applied) = applied
+        && !lane.change(Change::Drop(applied)).await?
+    {
+        return Err(GroupError::Busy.into());
+    }
+    let skipped = batch.iter().map(|position| (*position, GivenUp::Skipped));
+    give_up(lane, Failure::GivenUp(skipped.collect()), &batch).await?;
+    warn!(
+        group = lane.turn.group.name(),
+        outbox = lane.name,
+        count = batch.len(),
+        "restored messages are skipped again, because the receiver has passed over them"
+    );
+    Ok(true)
+}
+
+/// Commits the failure of at least one message, or else the panic of `otherwise`.
+async fn give_up(lane: &OwnOutbox<'_>, failure: Failure, batch: &[Position]) -> Result<(), Stop> {
+    let Err(error) = commit(lane, failure).await else {
         return Ok(());
     };
+    let through = batch[batch.len() - 1];
     let block = culprit(&error, batch[0].number).ok_or(error)?;
     let trouble = Trouble::CannotGiveUp(block.number);
     // The command was undone, so the whole batch is still queued.

@@ -118,7 +118,7 @@ impl Branch {
 
 #[test]
 #[ignore = "long"]
-fn messages_for_mistyped_and_deleted_keys_come_back_in_order() {
+fn messages_for_unknown_keys_come_back_in_order() {
     branch(1, async |branch| {
         let payer = branch.accounts.get(0);
         let mistyped = (10..1100).map(|coin| (9, coin));
@@ -147,7 +147,7 @@ fn messages_for_mistyped_and_deleted_keys_come_back_in_order() {
 
 #[test]
 #[ignore = "long"]
-fn queued_message_comes_back_instead_of_reaching_the_successor() {
+fn queued_message_reaches_no_successor() {
     for has_delivered in [false, true] {
         branch(1, async |branch| {
             if has_delivered {
@@ -168,7 +168,7 @@ fn queued_message_comes_back_instead_of_reaching_the_successor() {
 
 #[test]
 #[ignore = "long"]
-fn applied_message_and_message_for_stopped_key_do_not_come_back() {
+fn applied_or_deliverable_message_does_not_come_back() {
     branch(3, async |branch| {
         let payer = branch.host_of(0).await;
         let payee = branch.host_of(1).await;
@@ -217,7 +217,7 @@ fn operator_decides_after_forced_deletion_or_restore() {
 
 #[test]
 #[ignore = "long"]
-fn resting_lane_follows_restored_key_and_returns_after_its_deletion() {
+fn resting_lane_follows_restored_key() {
     branch(1, async |branch| {
         let desk = &branch.engines.desk;
         branch.send(1, 1).await;
@@ -307,7 +307,7 @@ fn restored_sender_repeats_nothing_to_recreated_key() {
 
 #[test]
 #[ignore = "long"]
-fn restored_message_for_a_discarded_key_waits_and_can_be_skipped() {
+fn restored_message_for_discarded_key_waits() {
     branch(1, async |branch| {
         let saved = branch.back_up_before_delivery().await;
         let force = DeleteOptions::default().force();
@@ -342,6 +342,26 @@ fn restored_message_that_had_come_back_reaches_no_successor() {
         operator.resume(PAYER, LANE, 3).await.unwrap();
         branch.send(1, 3).await;
         branch.check(&[(2, Skipped)], &[3]).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn restored_sender_skips_a_skipped_message_again() {
+    branch(1, async |branch| {
+        let operator = branch.operator();
+        branch.books(0).await;
+        let holds = operator.hold(&[PAYER]).await.unwrap();
+        for coin in [2, FORGED, 3] {
+            branch.send(1, coin).await;
+        }
+        let saved = export(&branch.engines.desk, PAYER).await.unwrap();
+        holds.release().await.unwrap();
+        branch.engines.until_fault("has caused a panic").await;
+        operator.skip(PAYER, LANE, 2).await.unwrap();
+        branch.check(&[(FORGED, Skipped)], &[2, 3]).await;
+        branch.restore(&saved).await;
+        branch.check(&[(FORGED, Skipped)], &[2, 3]).await;
     });
 }
 
@@ -386,7 +406,7 @@ till!(returning, otherwise = Self::take_back);
 
 #[test]
 #[ignore = "long"]
-fn waiting_message_comes_back_from_the_switch_that_brings_otherwise() {
+fn waiting_message_comes_back_after_the_switch() {
     branch(1, async |branch| {
         let engines = &branch.engines;
         let host = engines.world.host("till");
