@@ -18,6 +18,7 @@ use super::{
 use crate::{
     compact::{VecMap, VecSet},
     groups::Groups,
+    id::{GroupId, keyed::split},
     operator::Settings,
     outbox::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
@@ -29,7 +30,7 @@ use crate::{
             position::{Block, Position},
         },
     },
-    rt::{Pace, lock},
+    rt::{self, Pace, lock},
     status::suggest,
 };
 
@@ -250,8 +251,17 @@ impl Operator {
                 &format!("can resume only at a message from {least} to {most}"),
             )
         })?;
-        self.relocate(group, &view, at, to).await?;
+        let start = match to.number == 0 && !head.is_imported && self.knows_clean_starts(group) {
+            true => Position::clean_start(rt::unix_millis()),
+            false => to,
+        };
+        self.relocate(group, &view, at, start).await?;
         if let Some(receiver) = view.to.clone().filter(|_| head.former.is_some()) {
+            // The lane would otherwise judge the restored messages before `first` again.
+            if to != head.dropped && !head.is_held() {
+                self.order(group, Order::Outbox(view.name.clone(), Change::Drop(to)))
+                    .await?;
+            }
             let confirmation = Change::Confirm(receiver);
             self.order(group, Order::Outbox(view.name.clone(), confirmation))
                 .await?;
@@ -289,6 +299,14 @@ impl Operator {
         let connection = Arc::new(Box::pin(opening).await?);
         lock(&self.connections).insert(group.into(), connection.clone());
         Ok(connection)
+    }
+
+    /// Whether a group is named like a key, and none of its nodes takes a clean start for a misfit.
+    fn knows_clean_starts(&self, group: &str) -> bool {
+        let catalog = self.settings.groups.peer_table().catalog();
+        let id = GroupId::from_name(group);
+        let mut nodes = catalog.iter().filter(|node| node.group(id).is_some());
+        split(group).is_some() && !nodes.any(|node| node.is_before_0_1_4())
     }
 
     /// See [`Head::interpret`].
@@ -456,13 +474,13 @@ impl Operator {
             let fits = own == Some(self.interpret(group, &view.name, at).await?);
             view.condition = match now.former.is_none() && (fits || has_moved) {
                 true => condition(group, &now, receipt),
-                false if now.former.is_none() && has_started_again(&now, &receipt.progress) => {
-                    undecided(&now, now.misfit(at))
-                }
                 false if self.may_have_returned(group, &view.name, &now).await? => undecided(
                     &now,
                     now.misfit(at) + "; some queued messages may have come back since the backup",
                 ),
+                false if now.former.is_none() && has_started_again(&now, &receipt.progress) => {
+                    undecided(&now, now.misfit(at))
+                }
                 false => waiting(&now, at),
             };
             view.applied = Some(at.number);

@@ -260,12 +260,11 @@ impl Operator {
         let Some(start) = link.clean_start() else {
             return Ok(());
         };
-        if !self
-            .interpret(&link.from, &link.outbox, start)
-            .await?
-            .is_clean_start()
-        {
-            return Ok(());
+        match self.interpret(&link.from, &link.outbox, start).await {
+            Ok(position) if position.is_clean_start() => {}
+            // The program may have dropped the outbox since the backup.
+            Ok(_) | Err(OperatorError::Unfit(_)) => return Ok(()),
+            Err(error) => return Err(error),
         }
         let (outbox, _) = split_lane(&link.outbox);
         let change = Change::Offer {

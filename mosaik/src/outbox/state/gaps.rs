@@ -3,8 +3,7 @@
 //! A restore of the sender puts such messages back into its lane, and undoes their calls of `otherwise`. The receiver's position
 //! would then acknowledge them. So the receiver gets a note of each gap, before the message that follows the gap.
 //!
-//! An inbox can gain no field. A note is therefore one of the link's [origins](Progress::origins): the stamp of the message
-//! after the gap, with the gap's length mixed into its low half.
+//! An inbox can gain no field. A note is therefore one of the link's [origins](Progress::origins).
 
 use std::ops::Range;
 
@@ -14,6 +13,35 @@ use super::{
     position::Position,
 };
 
+/// The bits of a note that hold the length of its gap.
+const LENGTH_BITS: u32 = 24;
+const MAX_LENGTH: u64 = (1 << LENGTH_BITS) - 1;
+
+/// Holds the high half of the stamp of the message after a gap, the number of that message, and the gap's length.
+#[derive(Clone, Copy)]
+struct Note(u128);
+
+impl Note {
+    fn new(next: Position, length: u64) -> Self {
+        let low = (next.number << LENGTH_BITS) | length.min(MAX_LENGTH);
+        Self((next.stamp >> 64 << 64) | u128::from(low))
+    }
+
+    fn numbers(self) -> Range<u64> {
+        let low = self.0 as u64;
+        let end = low >> LENGTH_BITS;
+        end.saturating_sub(low & MAX_LENGTH)..end
+    }
+
+    /// The indices of the gap's queued messages. `None` if there are none, or if the note is of another history.
+    fn find(self, ledger: &Ledger) -> Option<Range<usize>> {
+        let numbers = self.numbers();
+        let indices = ledger.count_before(numbers.start)..ledger.count_before(numbers.end);
+        let next = ledger.marks.get(indices.end)?.position;
+        (next.stamp >> 64 == self.0 >> 64 && !indices.is_empty()).then_some(indices)
+    }
+}
+
 /// The `first` of an empty batch that notes the gap before the receiver's next message. `None` if no note is missing.
 pub(crate) fn missing_note(ledger: &Ledger, receiver: &Progress) -> Option<Position> {
     let next = ledger
@@ -21,28 +49,27 @@ pub(crate) fn missing_note(ledger: &Ledger, receiver: &Progress) -> Option<Posit
         .get(ledger.applied(receiver.position)?)?
         .position;
     let length = next.number.checked_sub(receiver.position.number + 1)?;
-    let stamp = next.stamp ^ u128::from(length);
+    let Note(stamp) = Note::new(next, length);
     (length > 0 && !receiver.origins.contains(&stamp)).then_some(Position { number: 1, stamp })
 }
 
-/// The indices of the oldest queued messages that a lost history of the sender has given up, or may have given up.
+/// The indices of the oldest queued messages that a lost history of the sender has given up.
 pub(crate) fn oldest_restored(ledger: &Ledger, receiver: &Progress) -> Option<Range<usize>> {
-    let applied = ledger.applied(receiver.position)?;
-    let mut gaps = Vec::new();
-    // A gap before the first queued message holds no message any more.
-    for (end, mark) in ledger.marks.iter().enumerate().skip(1) {
-        let Position { number, stamp } = mark.position;
-        let mut notes = receiver.origins.iter();
-        if let Some(length) = notes.find_map(|note| u64::try_from(note ^ stamp).ok()) {
-            gaps.push(ledger.count_before(number.saturating_sub(length))..end);
-        }
-    }
-    let oldest = gaps.first()?.clone();
-    if gaps.len() == MAX_ORIGINS && applied > oldest.end {
-        // The receiver has forgotten any earlier gap.
-        return Some(0..oldest.end);
-    }
-    (oldest.start <= applied && !oldest.is_empty()).then_some(oldest)
+    let gaps = receiver
+        .origins
+        .iter()
+        .filter_map(|note| Note(*note).find(ledger));
+    gaps.min_by_key(|gap| gap.start)
+}
+
+/// Whether the receiver may have forgotten a gap among the queued messages that it has passed.
+pub(crate) fn may_lack_notes(ledger: &Ledger, receiver: &Progress) -> bool {
+    let Some(oldest) = receiver.origins.get(MAX_ORIGINS - 1) else {
+        return false;
+    };
+    let passed = ledger.applied(receiver.position).unwrap_or(0);
+    // The last of these messages was applied, because a receiver has stood at its position.
+    passed.min(ledger.count_before(Note(*oldest).numbers().start)) > 1
 }
 
 #[cfg(test)]
@@ -74,7 +101,7 @@ mod tests {
             (&[1, 3], Some(1..2)),
             (&[3, 4], Some(0..2)),
             (&[1, 2, 5, 7], Some(2..4)),
-            (&[1, 3, 5, 7, 9, 11, 13, 15, 17, 19], Some(0..4)),
+            (&[1, 3, 5, 7, 9, 11, 13, 15, 17, 19], Some(3..4)),
         ] {
             let mut receiver = Progress::default();
             for &number in delivered {
@@ -89,6 +116,8 @@ mod tests {
             }
             let found = oldest_restored(&ledger(0, 1..30), &receiver);
             assert_eq!(found, expected, "{delivered:?}");
+            let has_forgotten = delivered.len() > MAX_ORIGINS;
+            assert_eq!(may_lack_notes(&ledger(0, 1..30), &receiver), has_forgotten);
         }
     }
 }

@@ -35,7 +35,7 @@ use crate::{
             final_ends::{
                 KeyRecord, continuation, has_left_at, is_fresh, last_before, last_served,
             },
-            gaps::missing_note,
+            gaps::{may_lack_notes, missing_note, oldest_restored},
             inbox::{Envelope, LinkId, Progress, Receipt},
             ledger::Ledger,
             position::{Block, Position},
@@ -265,7 +265,7 @@ impl<'a> Link<'a> {
         if !self.outbox.read(fits).await {
             return self.misfit(&receipt).await;
         }
-        if self.outbox.has_otherwise() && returns::from_gap(self.outbox, &receipt.progress).await? {
+        if self.outbox.has_otherwise() && self.close_gap(&receipt.progress).await? {
             return Ok(());
         }
         self.drop_through(receipt.progress.position).await?;
@@ -478,6 +478,42 @@ impl<'a> Link<'a> {
         Ok(true)
     }
 
+    /// Handles the restored messages that the receiver has passed over. Returns whether the lane has changed.
+    async fn close_gap(&self, receiver: &Progress) -> Result<bool, Stop> {
+        let sender = self.outbox.charter()?;
+        let doubt = |ledger: &Ledger| {
+            Some(ledger.has_inherited(sender) && may_lack_notes(ledger, receiver))
+        };
+        if let Some(charter) = self.key_charter()
+            && self.outbox.peek(doubt).await == Some(true)
+        {
+            // A lane waits for an operator once a blank key follows another charter.
+            for charter in [UNKNOWN_CHARTER, charter] {
+                let is_blank = true;
+                self.outbox
+                    .change(Change::Offer { charter, is_blank })
+                    .await?;
+            }
+            return Ok(true);
+        }
+        let before_gap = |ledger: &Ledger| {
+            let start = oldest_restored(ledger, receiver)?.start;
+            let before = ledger.marks.range(..start).next_back();
+            let before = before.map_or(ledger.head.dropped, |mark| mark.position);
+            (start <= ledger.applied(receiver.position)?).then_some(before)
+        };
+        let Some(applied) = self.outbox.peek(before_gap).await else {
+            return Ok(false);
+        };
+        let is_queued = |ledger: &Ledger| ledger.find(applied);
+        if self.outbox.peek(is_queued).await.is_some() {
+            self.confirm(receiver.position).await?;
+            self.outbox.change(Change::Drop(applied)).await?;
+        }
+        returns::skip_again(self.outbox, receiver).await?;
+        Ok(true)
+    }
+
     async fn key_record(&self) -> Result<KeyRecord, Stop> {
         let record = key_record(&self.reach, self.client.name(), &self.id).await;
         record.ok_or_else(|| Stop::Troubled(Trouble::Down(NO_DIRECTORY.into())))
@@ -585,7 +621,12 @@ impl<'a> Link<'a> {
                     return None;
                 }
                 let note = missing_note(ledger, receiver).filter(|_| has_otherwise);
-                let most = if note.is_some() { 0 } else { most };
+                let mut most = if note.is_some() { 0 } else { most };
+                if let Some(gap) = oldest_restored(ledger, receiver).filter(|_| has_otherwise) {
+                    // The next round skips those messages again.
+                    let before = gap.start.checked_sub(ledger.applied(receiver.position)?);
+                    most = most.min(before.filter(|count| *count > 0)?);
+                }
                 let (indices, last) =
                     batch(ledger, receiver.position, most, |at| queue.size_of(at))?;
                 let reported = *lock(&self.reported);
@@ -647,16 +688,22 @@ impl<'a> Link<'a> {
     async fn drop_through(&self, position: Position) -> Result<(), Stop> {
         let is_queued = |queue: &dyn Queue| queue.ledger().find(position).is_some();
         if self.outbox.read(is_queued).await {
-            let question = (self.id.clone(), position);
-            let is_confirmed: bool = self.client.ask(number(REACHED), &question).await?;
-            if !is_confirmed {
-                let verify = suggest("group verify {}", &[self.client.name()]);
-                let why = format!("{UNCONFIRMED}; see {verify}");
-                return Err(Stop::Troubled(Trouble::Down(why)));
-            }
+            self.confirm(position).await?;
             self.outbox.change(Change::Drop(position)).await?;
         }
         Ok(())
+    }
+
+    async fn confirm(&self, position: Position) -> Result<(), Stop> {
+        let question = (self.id.clone(), position);
+        let is_confirmed: bool = self.client.ask(number(REACHED), &question).await?;
+        if is_confirmed {
+            return Ok(());
+        }
+        let verify = suggest("group verify {}", &[self.client.name()]);
+        Err(Stop::Troubled(Trouble::Down(format!(
+            "{UNCONFIRMED}; see {verify}"
+        ))))
     }
 
     /// Handles a receiver whose position the local state does not have.

@@ -137,26 +137,15 @@ pub(super) async fn check_unblocked(lane: &OwnOutbox<'_>) -> Result<(), Stop> {
     }
 }
 
-/// Repeats the calls of `otherwise` that a restore of the sender has undone. Returns whether there were any.
-pub(super) async fn from_gap(lane: &OwnOutbox<'_>, receiver: &Progress) -> Result<bool, Stop> {
-    let sender = lane.charter()?;
+/// Repeats the calls of `otherwise` that a restore of the sender has undone, for the oldest messages of a lane.
+pub(super) async fn skip_again(lane: &OwnOutbox<'_>, receiver: &Progress) -> Result<(), Stop> {
     let find = |ledger: &Ledger| {
-        let gap = ledger
-            .has_inherited(sender)
-            .then(|| oldest_restored(ledger, receiver))??;
-        let applied = gap.start.checked_sub(1).map(|at| ledger.marks[at].position);
+        // A lane can have a gap only before its first message.
+        let gap = oldest_restored(ledger, receiver).filter(|gap| gap.start == 0)?;
         let marks = ledger.marks.range(gap).take(MAX_RETURNED);
-        Some((applied, Vec::from_iter(marks.map(|mark| mark.position))))
+        Some(Vec::from_iter(marks.map(|mark| mark.position)))
     };
-    let Some((applied, batch)) = lane.peek(find).await else {
-        return Ok(false);
-    };
-    // A lane can have a gap only before its first message.
-    if let Some(applied) = applied
-        && !lane.change(Change::Drop(applied)).await?
-    {
-        return Err(GroupError::Busy.into());
-    }
+    let batch = lane.peek(find).await.ok_or(GroupError::Busy)?;
     let skipped = batch.iter().map(|position| (*position, GivenUp::Skipped));
     give_up(lane, Failure::GivenUp(skipped.collect()), &batch).await?;
     warn!(
@@ -165,7 +154,7 @@ pub(super) async fn from_gap(lane: &OwnOutbox<'_>, receiver: &Progress) -> Resul
         count = batch.len(),
         "restored messages are skipped again, because the receiver has passed over them"
     );
-    Ok(true)
+    Ok(())
 }
 
 /// Commits the failure of at least one message, or else the panic of `otherwise`.

@@ -365,6 +365,35 @@ fn restored_sender_skips_a_skipped_message_again() {
     });
 }
 
+#[test]
+#[ignore = "long"]
+fn restored_sender_waits_if_gaps_are_forgotten() {
+    branch(1, async |branch| {
+        let operator = branch.operator();
+        branch.books(0).await;
+        let holds = operator.hold(&[PAYER]).await.unwrap();
+        for coin in 1..=9 {
+            branch.send(1, FORGED).await;
+            branch.send(1, coin).await;
+        }
+        let saved = export(&branch.engines.desk, PAYER).await.unwrap();
+        holds.release().await.unwrap();
+        for number in (1..18).step_by(2) {
+            branch
+                .engines
+                .until_fault(&format!("message {number} has caused"))
+                .await;
+            operator.skip(PAYER, LANE, number).await.unwrap();
+        }
+        let received = Vec::from_iter(1..=9);
+        branch.check(&[(FORGED, Skipped); 9], &received).await;
+        branch.restore(&saved).await;
+        branch.engines.until_fault("`coin account/1` waits").await;
+        operator.resume(PAYER, LANE, 19).await.unwrap();
+        branch.check(&[], &received).await;
+    });
+}
+
 macro_rules! till {
     ($release:ident $(, $($option:tt)*)?) => {
         mod $release {
