@@ -73,6 +73,7 @@ codes! {
     TokensLow = "tokens_low",
     SessionsFilling = "sessions_filling",
     SnapshotFailed = "snapshot_failed",
+    CloneSlow = "clone_slow",
     SwitchFailed = "switch_failed",
     TaskFailed = "task_failed",
     TimerLoop = "timer_loop",

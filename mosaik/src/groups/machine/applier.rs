@@ -741,7 +741,7 @@ impl Applier {
     pub(crate) fn freeze(&self) -> Option<StateImage> {
         let last = self.state.last.filter(|_| !self.broken)?;
         let state = self.state.clone();
-        let encode = self.machine.snapshot();
+        let encode = self.recorder.charge(|| self.machine.snapshot());
         Some(StateImage {
             last,
             membership: state.membership.clone(),
@@ -820,7 +820,8 @@ impl Applier {
     /// Keeps an in-memory checkpoint to roll back to. This is only an optimization, so failure is
     /// ignored.
     pub(super) fn keep(&mut self) {
-        self.kept = self.machine.keep().then(|| self.state.clone());
+        let is_kept = self.recorder.charge(|| self.machine.keep());
+        self.kept = is_kept.then(|| self.state.clone());
     }
 
     /// The last entry in the checkpoint.
@@ -897,7 +898,8 @@ impl Applier {
         self.machine.hide();
     }
 
-    fn forget(&mut self) {
+    /// Drops the checkpoint.
+    pub(crate) fn forget(&mut self) {
         self.kept = None;
         self.machine.forget();
     }

@@ -6,6 +6,7 @@
 //! powers still share the multiples of the greatest.
 
 mod answers;
+mod copies;
 mod gates;
 mod panics;
 
@@ -13,11 +14,9 @@ use std::{collections::BTreeMap, fmt, sync::Mutex, time::Duration};
 
 use tokio::sync::Notify;
 
-pub(crate) use self::gates::Gates;
-use super::{
-    erased_machine::{FrozenState, Machine},
-    state::DIGEST_EVERY,
-};
+use self::copies::{CopyBudget, Room};
+pub(crate) use self::{copies::DigestCopy, gates::Gates};
+use super::{erased_machine::Machine, state::DIGEST_EVERY};
 use crate::{
     groups::proto::{
         comparison::{Point, Typed},
@@ -48,6 +47,7 @@ pub(crate) struct Recorder {
     /// Like `panics_changed`, and also after each entry.
     advanced: Notify,
     snapshot_wanted: Notify,
+    room: Room,
 }
 
 #[derive(Debug, Default)]
@@ -62,6 +62,7 @@ struct Inner {
     wanted: BTreeMap<u64, bool>,
     /// The time that the last digest of the state took. `Duration::MAX` stops these digests.
     cost: Duration,
+    copies: CopyBudget,
     /// When the last multiple of `DIGEST_EVERY` was applied.
     last_multiple: Option<Instant>,
     is_copied: bool,
@@ -96,8 +97,7 @@ pub(super) struct Recorded {
 /// A point whose state has yet to be digested.
 pub(crate) struct Capture {
     pub(crate) point: Point,
-    /// The clone of the state, and the time that cloning took.
-    pub(crate) state: Option<(FrozenState, Duration)>,
+    pub(crate) state: Option<DigestCopy>,
     /// Whether the point was asked for, as the stored points are during a replay.
     is_wanted: bool,
 }
@@ -151,7 +151,7 @@ impl Recorder {
         if plan.is_some_and(|it| it.has_state) {
             // A clone may be slow, and must not block the threads of other tasks.
             drop(inner);
-            state = Some(freeze(machine));
+            state = Some(self.freeze(machine));
             inner = lock(&self.inner);
         }
         let Some(point) = inner.advance(recorded, true) else {
@@ -239,7 +239,7 @@ impl Recorder {
         let Some(point) = point.filter(|point| point.index == index && !changes.1) else {
             return;
         };
-        let state = machine.map(freeze);
+        let state = machine.map(|machine| self.freeze(machine));
         let mut inner = lock(&self.inner);
         if inner.changes == changes && inner.point == Some(point) {
             inner.push(Capture {
@@ -366,7 +366,9 @@ impl Inner {
         let between = since.map_or(Duration::ZERO, |since| now.duration_since(since));
         let multiples = 1 << (index / DIGEST_EVERY).trailing_zeros().min(u32::BITS - 1);
         let is_idle = self.captures.iter().all(|held| held.state.is_none());
-        is_idle && between.saturating_mul(multiples) >= self.cost.saturating_mul(REST)
+        is_idle
+            && self.copies.allows_copy()
+            && between.saturating_mul(multiples) >= self.cost.saturating_mul(REST)
     }
 
     fn push(&mut self, capture: Capture) {
@@ -377,11 +379,6 @@ impl Inner {
         }
         self.captures.push(capture);
     }
-}
-
-fn freeze(machine: &dyn Machine) -> (FrozenState, Duration) {
-    let began = rt::now();
-    (machine.freeze(), rt::now().duration_since(began))
 }
 
 impl fmt::Debug for Capture {

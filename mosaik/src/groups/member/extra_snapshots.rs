@@ -72,6 +72,7 @@ pub(super) async fn run(
             }
         }
         while is_due() {
+            recorder.until_room_for_copy().await;
             if node.snapshot().await.is_err() {
                 return;
             }

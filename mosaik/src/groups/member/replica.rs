@@ -278,6 +278,11 @@ impl Replica {
         self.applied.watch().borrow().commands
     }
 
+    /// The time for which a copy of the state holds the commands up.
+    pub(crate) fn copy_time(&self) -> Duration {
+        self.applied.recorder().copy_budget().usual()
+    }
+
     /// Identifies the last import, and is 0 if there was none.
     pub(crate) fn import(&self) -> u64 {
         self.applied.watch().borrow().import

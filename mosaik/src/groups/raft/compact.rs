@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::{serve::Server, status::Status};
+use super::{applied::Applied, serve::Server, status::Status};
 use crate::{
     groups::{proto::compaction::Compaction, storage::LogId},
     rt::watch,
@@ -17,8 +17,10 @@ pub(super) async fn compact(
     server: Arc<Server>,
     mut compaction: Compaction,
     mut status: watch::Receiver<Status>,
-    unrepeatable: impl Fn() -> Option<u64>,
+    replica: Option<Applied>,
 ) {
+    let progress = replica.as_ref().map(Applied::watch);
+    let unrepeatable = || progress.as_ref()?.borrow().unrepeatable;
     loop {
         let (covered, applied) = {
             let status = status.borrow_and_update();
@@ -33,6 +35,9 @@ pub(super) async fn compact(
             let is_due = compaction.snapshot(log, covered, applied);
             (is_due, compaction.purge(log, covered))
         });
+        if let Some(replica) = replica.as_ref().filter(|_| is_due) {
+            replica.recorder().until_room_for_copy().await;
+        }
         // An error means that openraft has stopped, which the status already reports.
         if is_due && server.core.snapshot().await.is_err() {
             return;

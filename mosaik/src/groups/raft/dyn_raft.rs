@@ -23,7 +23,7 @@ use openraft::{
 };
 
 use super::{
-    applied::Progress,
+    applied::Applied,
     clock::Scope,
     types::{Proposal, RaftLogId, RaftMembership, RaftVote, Types},
 };
@@ -43,8 +43,8 @@ pub(crate) trait SnapshotSource {
     /// Returns the current state, or `None` if no entry has been applied.
     fn image(&self) -> Option<Image>;
 
-    /// Watches the progress, if the state machine publishes it.
-    fn progress(&self) -> Option<watch::Receiver<Progress>> {
+    /// The progress, if the state machine publishes it.
+    fn applied(&self) -> Option<Applied> {
         None
     }
 }

@@ -16,7 +16,7 @@ use openraft::{
 use tokio::task::coop::consume_budget;
 
 use super::{
-    applied::{Applied, Progress},
+    applied::Applied,
     dyn_raft::SnapshotSource,
     read_ahead::Refill,
     snapshot_builder::{Builder, raft_snapshot, snapshot_meta, stored_membership},
@@ -33,7 +33,7 @@ use crate::{
         storage::{GroupLog, LogId, Op, Record, log_metadata},
     },
     id::MemberId,
-    rt::{self, Instant, watch},
+    rt::{self, Instant},
 };
 
 /// Approximate size limit of one log read: 1 MiB.
@@ -434,6 +434,10 @@ impl RaftStateMachine<Types> for RaftMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
+        if self.applier.recorder().copy_budget().is_costly() {
+            // The snapshot's copy takes the place of the checkpoint in memory.
+            self.applier.forget();
+        }
         Builder {
             frozen: Mutex::new(self.applier.freeze()),
             store: self.store.clone(),
@@ -464,8 +468,8 @@ impl SnapshotSource for RaftMachine {
         self.applier.image()
     }
 
-    fn progress(&self) -> Option<watch::Receiver<Progress>> {
-        Some(self.applied.watch())
+    fn applied(&self) -> Option<Applied> {
+        Some(self.applied.clone())
     }
 }
 

@@ -22,6 +22,7 @@ use openraft::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
+    applied::Applied,
     clock::Scope,
     compact,
     dyn_raft::{self, DynRaft, ScopedRaft, SnapshotSource},
@@ -211,9 +212,8 @@ impl Node {
             store: store.clone(),
             caution: caution.clone(),
         });
-        let progress = machine.progress();
-        let log = log.applied_by(progress.clone());
-        let unrepeatable = move || progress.as_ref()?.borrow().unrepeatable;
+        let applied = machine.applied();
+        let log = log.applied_by(applied.as_ref().map(Applied::watch));
         let raft = Raft::build(me, raft_config, network.clone(), log.clone(), machine);
         let raft = scope.boxed(raft).await;
         let raft = raft.map_err(|error| StartError::Storage(error.to_string()))?;
@@ -235,7 +235,7 @@ impl Node {
         let tasks = tasks.child();
         let status = spawn_upkeep(&server, &tasks);
         let compaction = Compaction::new(config.limits);
-        let compacting = compact::compact(server.clone(), compaction, status.clone(), unrepeatable);
+        let compacting = compact::compact(server.clone(), compaction, status.clone(), applied);
         tasks.spawn(compacting);
         let ask = move |voter| network.clone().last_of(voter);
         tasks.spawn(power_cut::survey(caution, me, status.clone(), ask));

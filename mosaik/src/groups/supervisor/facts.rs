@@ -200,6 +200,8 @@ pub(crate) struct ReplicaFacts {
     pub(crate) has_retired_items: bool,
     pub(crate) log_bytes: u64,
     pub(crate) snapshot_bytes: u64,
+    /// The time for which a copy of the state holds the commands up.
+    pub(crate) copy_time: Duration,
     /// The number of snapshots that this replica has found damaged.
     pub(crate) damaged_snapshots: u32,
     /// The number of pending timers.
@@ -220,6 +222,7 @@ impl ReplicaFacts {
             has_retired_items,
             log_bytes: replica.log().sizes(|it| it.bytes(it.first()..it.next())),
             snapshot_bytes: replica.store().bytes_on_disk(),
+            copy_time: replica.copy_time(),
             damaged_snapshots: replica.store().damages(),
             timers: replica.pending_timers() as u64,
             sessions: replica.open_sessions() as u64,

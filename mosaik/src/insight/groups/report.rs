@@ -308,6 +308,8 @@ impl Report {
         self.problems.extend(facts.layers.problems.iter().cloned());
         self.incidents.extend(incidents(&subject, facts));
         let replica = facts.replica.as_ref();
+        self.problems
+            .extend(replica.and_then(|it| slow_clone(&subject, it.copy_time)));
         if replica.is_some_and(|it| it.has_retired_items) {
             let cause = "a retired collection has items, so this replica stops at its next start";
             let remedy = "roll back, and empty the collection or keep it";
@@ -329,6 +331,16 @@ impl Report {
             None => drop(self.groups.insert(group.name.clone(), group)),
         }
     }
+}
+
+fn slow_clone(group: &Subject, time: Duration) -> Option<Problem> {
+    /// A longer pause is about to take a member offline.
+    const SLOW: Duration = Duration::from_millis(500);
+    (time >= SLOW).then(|| {
+        let cause = format!("a clone of its state takes {time:.1?}, and commands wait meanwhile");
+        let remedy = "keep large collections in a store, or in the persistent types of `imbl`";
+        group.risk(Code::CloneSlow, cause, remedy)
+    })
 }
 
 fn listed<'a>(mut names: impl Iterator<Item = &'a String>) -> String {

@@ -19,6 +19,8 @@ use crate::{
 
 /// How long the log must rest before a burst counts as ended.
 const IDLE: Duration = Duration::from_millis(250);
+/// A copy of the state is in vain if a command arrives meanwhile. So the log must first rest for this multiple of a copy's time.
+const IDLE_PER_COPY: u32 = 10;
 /// Maximum time between the points of a group whose bursts follow each other closely.
 const MAX_GAP: Duration = Duration::from_secs(16);
 /// The mean time between two such points of all groups of a node.
@@ -97,9 +99,11 @@ impl Pace {
         has_states: bool,
     ) -> Option<Instant> {
         let mut requests: Vec<_> = wanted.map(|index| (index, true)).into_iter().collect();
+        let copies = self.recorder.copy_budget();
         for report in peers.values() {
             let states = report.last_state().map(|point| point.index);
-            requests.extend(report.wanted.iter().chain(&states).map(|at| (*at, true)));
+            requests.extend(report.wanted.map(|index| (index, true)));
+            requests.extend(states.map(|index| (index, copies.allows_copy())));
             requests.extend(report.points.last().map(|point| (point.index, false)));
         }
         let mut requested = None;
@@ -115,7 +119,10 @@ impl Pace {
         let lacks_point = self.done.0 != Some(index);
         let lacks_state = self.done.1 != Some(index) && has_states;
         let rested = self.seen.1 + IDLE;
-        let state_due = rested.max(self.due.1);
+        let state_due = rested
+            .max(self.due.1)
+            .max(self.seen.1 + copies.last * IDLE_PER_COPY)
+            .max(copies.due.unwrap_or(rested));
         let due = match (position.has_history, lacks_point, lacks_state) {
             (true, true, _) => Some(rested.max(self.due.0)),
             (true, false, true) => Some(state_due),

@@ -18,7 +18,7 @@ use crate::{
             FatalError, Machine,
             applied_index::AppliedIndex,
             erased_machine::FrozenState,
-            recorder::{Capture, Gates, Position, Recorder},
+            recorder::{Capture, DigestCopy, Gates, Position, Recorder},
             stored_panics,
         },
         proto::{
@@ -259,7 +259,12 @@ impl Review {
         }
         for Capture { point, state, .. } in taken.captures {
             self.pace.recorded(point.index);
-            let Some((state, cloning)) = state else {
+            let Some(DigestCopy {
+                state,
+                took: cloning,
+                room,
+            }) = state
+            else {
                 self.judge.add(point);
                 continue;
             };
@@ -269,6 +274,7 @@ impl Review {
                 (digest, took, (took < SMALL).then_some(state))
             })
             .await;
+            drop(room);
             *lock(&self.small) = small;
             let cost = cloning + took;
             if self.judge.stability() != Stability::Unstable {
