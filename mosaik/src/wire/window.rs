@@ -1,7 +1,8 @@
 //! Decodes a large encoding value by value, with only a part of it in memory.
 
-use std::{any::type_name, borrow::Cow, fmt, io};
+use std::{any::type_name, borrow::Cow, cell::OnceCell, fmt, io};
 
+use postcard::de_flavors::Flavor;
 use serde::de::DeserializeOwned;
 
 use super::{DecodeError, decode_first};
@@ -9,6 +10,9 @@ use super::{DecodeError, decode_first};
 /// The number of bytes that are in memory before a value is decoded: 4 MiB. An item of a collection is
 /// no larger, so a user's `Deserialize` never meets the end of the window.
 const LOOKAHEAD: usize = 4 * 1024 * 1024;
+
+/// Also stands for a failed fetch, whose error the window keeps.
+const ENDED: postcard::Error = postcard::Error::DeserializeUnexpectedEnd;
 
 /// Appends the next bytes of an encoding, at least the given number.
 type Fetch<'a> = &'a mut dyn FnMut(u64, &mut Vec<u8>) -> io::Result<()>;
@@ -62,6 +66,21 @@ impl<'a> Window<'a> {
         Ok(value.expect("the window advances only over a value"))
     }
 
+    /// Decodes one value of any size, which fills the rest of the encoding.
+    pub(crate) fn last_value<T: DeserializeOwned>(&mut self) -> Result<T, DecodeError> {
+        let whole = OnceCell::new();
+        let mut deserializer = postcard::Deserializer::from_flavor(Input {
+            window: self,
+            whole: &whole,
+            lent: None,
+        });
+        let value = T::deserialize(&mut deserializer).map_err(DecodeError::Malformed)?;
+        match deserializer.finalize().map_err(DecodeError::Malformed)? {
+            0 => Ok(value),
+            extra => Err(DecodeError::Trailing { extra }),
+        }
+    }
+
     /// Calls `item` for each item of the next sequence.
     pub(crate) fn sequence(
         &mut self,
@@ -109,6 +128,9 @@ impl<'a> Window<'a> {
     }
 
     fn fetch(&mut self, wanted: u64) -> Result<(), String> {
+        if let Some(error) = &self.failure {
+            return Err(error.to_string());
+        }
         let Some(fetch) = self.fetch.as_mut().filter(|_| self.unfetched > 0) else {
             return Ok(());
         };
@@ -122,6 +144,93 @@ impl<'a> Window<'a> {
         }
         self.unfetched -= (bytes.len() - before) as u64;
         Ok(())
+    }
+}
+
+/// Feeds postcard from a window.
+struct Input<'de, 'a> {
+    window: &'de mut Window<'a>,
+    /// Borrowed bytes must outlive the decoding. So all remaining bytes move here once a `Deserialize` asks to borrow.
+    whole: &'de OnceCell<Cow<'a, [u8]>>,
+    /// The unread part of `whole`.
+    lent: Option<&'de [u8]>,
+}
+
+impl Input<'_, '_> {
+    fn remaining(&self) -> usize {
+        let Window {
+            bytes,
+            at,
+            unfetched,
+            ..
+        } = &*self.window;
+        match self.lent {
+            Some(rest) => rest.len(),
+            None => (bytes.len() - at).saturating_add(*unfetched as usize),
+        }
+    }
+}
+
+impl<'de, 'a: 'de> Flavor<'de> for Input<'de, 'a> {
+    /// The number of unread bytes.
+    type Remainder = usize;
+    type Source = ();
+
+    #[inline]
+    fn pop(&mut self) -> postcard::Result<u8> {
+        if let Some(byte) = self.window.bytes.get(self.window.at) {
+            self.window.at += 1;
+            return Ok(*byte);
+        }
+        Ok(self.try_take_n_temp(1)?[0])
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.remaining())
+    }
+
+    fn try_take_n(&mut self, count: usize) -> postcard::Result<&'de [u8]> {
+        let rest = match self.lent {
+            Some(rest) => rest,
+            None => {
+                self.window.rest().map_err(|_| ENDED)?;
+                let whole = self
+                    .whole
+                    .get_or_init(|| std::mem::take(&mut self.window.bytes));
+                *self
+                    .lent
+                    .insert(&whole[std::mem::take(&mut self.window.at)..])
+            }
+        };
+        let (taken, rest) = rest.split_at_checked(count).ok_or(ENDED)?;
+        self.lent = Some(rest);
+        Ok(taken)
+    }
+
+    fn try_take_n_temp<'t>(&'t mut self, count: usize) -> postcard::Result<&'t [u8]>
+    where
+        'de: 't,
+    {
+        if self.lent.is_some() {
+            return self.try_take_n(count);
+        }
+        let window = &mut *self.window;
+        if window.bytes.len() - window.at < count {
+            window
+                .fetch(count.max(LOOKAHEAD) as u64)
+                .map_err(|_| ENDED)?;
+        }
+        let taken = window.bytes[window.at..].get(..count).ok_or(ENDED)?;
+        window.at += count;
+        Ok(taken)
+    }
+
+    fn finalize(self) -> postcard::Result<usize> {
+        // A `Deserialize` may replace an error with a default.
+        match self.window.failure {
+            Some(_) => Err(ENDED),
+            None => Ok(self.remaining()),
+        }
     }
 }
 
@@ -182,5 +291,44 @@ mod tests {
         assert!(window.value::<u8>().is_err());
         let failure = window.into_failure().unwrap();
         assert_eq!(failure.kind(), io::ErrorKind::TimedOut);
+    }
+
+    /// Decodes `value`, and returns the most bytes that were in memory.
+    fn peak_of<T: serde::Serialize + DeserializeOwned + PartialEq>(value: &T) -> usize {
+        let encoded = crate::wire::encode(value).unwrap();
+        let mut rest = &encoded[..];
+        let mut peak = 0;
+        let mut fetch = |wanted: u64, bytes: &mut Vec<u8>| {
+            bytes.extend_from_slice(rest.split_off(..wanted as usize).unwrap());
+            peak = peak.max(bytes.len());
+            Ok(())
+        };
+        let decoded = Window::fetching(encoded.len() as u64, &mut fetch).last_value::<T>();
+        assert!(decoded.as_ref() == Ok(value));
+        assert!(
+            Window::of(&encoded[..encoded.len() - 1])
+                .last_value::<T>()
+                .is_err()
+        );
+        let longer = [&encoded[..], &[0]].concat();
+        let error = Window::of(&longer).last_value::<T>().err();
+        assert_eq!(error, Some(DecodeError::Trailing { extra: 1 }));
+        peak
+    }
+
+    #[test]
+    fn last_value_is_streamed_until_it_borrows() {
+        #[derive(PartialEq, serde::Serialize)]
+        struct Borrowing(String);
+
+        impl<'de> serde::Deserialize<'de> for Borrowing {
+            fn deserialize<D: serde::Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+                <&str>::deserialize(input).map(|text| Self(text.into()))
+            }
+        }
+
+        let rows = Vec::from_iter((0..130).map(|row| (f64::from(row), "x".repeat(99_999))));
+        assert!(peak_of(&rows) < 2 * LOOKAHEAD);
+        assert!(peak_of(&(rows.clone(), Borrowing("y".into()), rows)) > 3 * LOOKAHEAD);
     }
 }

@@ -49,7 +49,7 @@ use crate::{
     },
     id::PeerId,
     rt::lock,
-    wire::{self, EncodeError},
+    wire::{self, EncodeError, Window},
 };
 
 /// Replies larger than this many bytes are moved out of the scratch buffer instead of copied.
@@ -639,7 +639,7 @@ impl Applier {
         let restore = self.machine.restore();
         let mut is_new = false;
         let taken = state.imports.take(step, context, |bytes| {
-            let restored = restore(bytes);
+            let restored = restore(&mut Window::of(bytes));
             if let Err(error) = &restored {
                 tracing::error!(%error, "a state that was imported cannot be read");
             }
@@ -772,7 +772,7 @@ impl Applier {
     /// on another thread. Pass its result to [`restored`](Self::restored).
     pub(super) fn restoring(
         &mut self,
-    ) -> impl FnOnce(&[u8]) -> Result<State, FatalError> + Send + 'static + use<> {
+    ) -> impl FnOnce(&mut Window<'_>) -> Result<State, FatalError> + Send + 'static + use<> {
         self.set_settled(None);
         self.recorder.begin();
         let restore = self.machine.restore_in();

@@ -43,10 +43,11 @@ pub(crate) type Encode = Box<dyn Fn(&mut dyn io::Write) -> io::Result<()> + Send
 /// Checks that this program can restore the bytes that an [`Encode`] wrote.
 pub(crate) type ReadBack = Box<dyn FnOnce(&mut Window<'_>) -> Result<(), String> + Send>;
 /// Replaces the current state with the state in an encoded snapshot.
-pub(crate) type Restore = Box<dyn FnOnce(&[u8]) -> Result<(), RestoreError> + Send>;
+pub(crate) type Restore = Box<dyn FnOnce(&mut Window<'_>) -> Result<(), RestoreError> + Send>;
 
 /// Like [`Restore`], for a state in the given schema.
-pub(crate) type RestoreIn = Box<dyn FnOnce(&SchemaState, &[u8]) -> Result<(), RestoreError> + Send>;
+pub(crate) type RestoreIn =
+    Box<dyn FnOnce(&SchemaState, &mut Window<'_>) -> Result<(), RestoreError> + Send>;
 
 /// A callback that receives the method number of each named command, in order.
 pub(crate) type Numbers<'a> = &'a mut dyn FnMut(u64);
@@ -252,7 +253,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Like `restore`, and also sets the schema.
     fn restore_in(&mut self) -> RestoreIn {
         let restore = self.restore();
-        Box::new(move |_, bytes| restore(bytes))
+        Box::new(move |_, window| restore(window))
     }
 
     /// Counts the values in the state that the group's schema lacks. Encodes the whole state.
@@ -588,7 +589,7 @@ impl Machine for ErasedMachine {
                 return window.end();
             }
             let name = (of.image_name)();
-            match state_of(of, window.rest()?) {
+            match state_in(of, window) {
                 Ok(state) => {
                     dropping(|| drop(state));
                     Ok(())
@@ -615,7 +616,7 @@ impl Machine for ErasedMachine {
         let Some(rebase) = self.local.shared.read().state.rebase() else {
             return Ok(None);
         };
-        let image = guarded(|| (self.of.decode_image)(bytes));
+        let image = guarded(|| (self.of.decode_image)(&mut Window::of(bytes)));
         let mut image = image.map_err(|message| RestoreError::Panicked { message })??;
         rebase(&mut *image, now);
         Ok(Some(encoder(self.rules.clone(), Ok(image))))
@@ -650,8 +651,8 @@ impl Machine for ErasedMachine {
     fn restore(&mut self) -> Restore {
         let shared = self.local.shared.clone();
         let of = self.of;
-        Box::new(move |bytes| {
-            replace(&shared, state_of(of, bytes)?);
+        Box::new(move |window| {
+            replace(&shared, state_in(of, window)?);
             Ok(())
         })
     }
@@ -838,7 +839,11 @@ pub(crate) fn dropping(run: impl FnOnce()) {
 }
 
 pub(super) fn state_of(of: &StateType, bytes: &[u8]) -> Result<Box<dyn DynState>, RestoreError> {
-    let restored = guarded(|| (of.decode_image)(bytes).map(DynImage::into_state));
+    state_in(of, &mut Window::of(bytes))
+}
+
+fn state_in(of: &StateType, window: &mut Window<'_>) -> Result<Box<dyn DynState>, RestoreError> {
+    let restored = guarded(|| (of.decode_image)(window).map(DynImage::into_state));
     let state = restored.map_err(|message| RestoreError::Panicked { message })??;
     Ok(state)
 }

@@ -28,6 +28,7 @@ use crate::{
         storage::{GroupLog, Record},
     },
     rt,
+    wire::Window,
 };
 
 /// Approximate size of one log read: 1 MiB.
@@ -88,14 +89,19 @@ pub(crate) async fn apply(
 /// # Errors
 /// Fails if the snapshot cannot be restored. The replica must then stop.
 pub(crate) async fn restore(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalError> {
-    let content = snapshot.content().await.map_err(|error| damaged(&error))?;
     if applier.is_hidden() {
         // The snapshot of a repair may be older than the state that readers still see.
         let set_aside = applier.machine().set_aside();
         set_aside.map_err(|error| FatalError::restore(&error))?;
     }
-    let restore = applier.restoring();
-    let state = rt::blocking(move || restore(&content)).await?;
+    let attempt = || {
+        let restore = applier.restoring();
+        let snapshot = snapshot.clone();
+        rt::blocking(move || decode(&snapshot, restore))
+    };
+    let state = rt::retry(attempt)
+        .await
+        .map_err(|error| damaged(&error))??;
     check_header(&state, snapshot)?;
     let events = match applier.lacking_events(snapshot.header().last.index) {
         Some(event_type) => saved_events(snapshot, event_type).await,
@@ -104,6 +110,14 @@ pub(crate) async fn restore(applier: &mut Applier, snapshot: &Snapshot) -> Resul
     applier.restored(state, events);
     applier.settle();
     Ok(())
+}
+
+/// The outer error is a failed read, which says nothing about the encoding.
+fn decode<T>(snapshot: &Snapshot, restore: impl FnOnce(&mut Window<'_>) -> T) -> io::Result<T> {
+    snapshot.stream(|mut window| {
+        let restored = restore(&mut window);
+        window.into_failure().map_or(Ok(restored), Err)
+    })
 }
 
 fn damaged(error: &io::Error) -> FatalError {
@@ -239,10 +253,7 @@ fn go_back(applier: &mut Applier, end: u64, store: &SnapshotStore) -> Result<(),
 
 /// Goes back to a snapshot. The journal has passed that entry, and needs no saved events.
 fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalError> {
-    let content = snapshot
-        .blocking_content()
-        .map_err(|error| damaged(&error))?;
-    let state = applier.restoring()(&content)?;
+    let state = decode(snapshot, applier.restoring()).map_err(|error| damaged(&error))??;
     check_header(&state, snapshot)?;
     applier.restored(state, None);
     Ok(())

@@ -35,6 +35,7 @@ use crate::{
     },
     id::{GroupId, PeerId},
     rt::lock,
+    wire::Window,
 };
 
 /// The leader of each solo group.
@@ -343,7 +344,7 @@ impl Replica {
         let image = self.applier.freeze().ok_or("the replica has stopped")?;
         let mut content = Vec::new();
         (image.encode)(&mut content).map_err(text)?;
-        let restored = self.applier.restoring()(&content).map(|state| {
+        let restored = self.applier.restoring()(&mut Window::of(&content)).map(|state| {
             self.applier.restored(state, image.events);
             self.applier.keep();
         });

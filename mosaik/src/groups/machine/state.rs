@@ -20,7 +20,7 @@ use crate::{
         schema::SchemaState,
         snapshot::format::Header,
     },
-    wire::{self, DecodeError, EncodeError},
+    wire::{self, DecodeError, EncodeError, Window},
 };
 
 /// Exclusive upper bound of entry indices. A session id combines an entry index with an item
@@ -106,29 +106,31 @@ impl State {
     }
 
     /// Decodes the content of a snapshot: first the metadata, then the user's state.
-    pub(super) fn restore(content: &[u8], restore: RestoreIn) -> Result<Self, FatalError> {
-        let (state, rest) = Self::decode(content).map_err(|error| FatalError::restore(&error))?;
-        if !state.is_sound() {
-            return Err(FatalError::restore(&UNSOUND));
-        }
-        restore(&state.schema, rest).map_err(|error| FatalError::restore(&error))?;
+    pub(super) fn restore(
+        content: &mut Window<'_>,
+        restore: RestoreIn,
+    ) -> Result<Self, FatalError> {
+        let state = Self::read(content).map_err(|why| FatalError::restore(&why))?;
+        restore(&state.schema, content).map_err(|error| FatalError::restore(&error))?;
         Ok(state)
     }
 
     /// Extends the check of the user's state to the whole content of a snapshot.
     pub(super) fn read_back(user_state: ReadBack) -> ReadBack {
         Box::new(move |window| {
-            let mut is_sound = false;
-            window.advance(std::any::type_name::<Self>(), &mut |bytes| {
-                let (state, rest) = Self::decode(bytes)?;
-                is_sound = state.is_sound();
-                Ok(rest)
-            })?;
-            if !is_sound {
-                return Err(UNSOUND.into());
-            }
+            Self::read(window)?;
             user_state(window)
         })
+    }
+
+    fn read(window: &mut Window<'_>) -> Result<Self, String> {
+        let mut found = None;
+        window.advance(std::any::type_name::<Self>(), &mut |bytes| {
+            let (state, rest) = Self::decode(bytes)?;
+            found = Some(state);
+            Ok(rest)
+        })?;
+        found.filter(Self::is_sound).ok_or_else(|| UNSOUND.into())
     }
 
     pub(super) fn decode(content: &[u8]) -> Result<(Self, &[u8]), DecodeError> {

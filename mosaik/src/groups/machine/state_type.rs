@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     groups::proto::{cursor::Cursor, timers::AnyKey},
-    wire::{self, DecodeError, Remarks, Rules, Unwritable},
+    wire::{self, DecodeError, Remarks, Rules, Unwritable, Window},
 };
 
 /// The functions of an application that a client needs.
@@ -60,7 +60,7 @@ pub(crate) struct StateType {
     pub(super) is_rebuilt: bool,
 }
 
-type DecodeImage = fn(&[u8]) -> Result<Box<dyn DynImage>, DecodeError>;
+type DecodeImage = fn(&mut Window<'_>) -> Result<Box<dyn DynImage>, DecodeError>;
 type Ask = fn(&SharedState, &[u8], &mut Reply) -> Result<(), AskError>;
 
 impl StateType {
@@ -89,8 +89,8 @@ fn default<M: Application>() -> Box<dyn DynState> {
     Box::new(M::default())
 }
 
-fn decode_image<M: Application>(bytes: &[u8]) -> Result<Box<dyn DynImage>, DecodeError> {
-    match wire::decode(bytes) {
+fn decode_image<M: Application>(window: &mut Window<'_>) -> Result<Box<dyn DynImage>, DecodeError> {
+    match window.last_value() {
         Ok(image) => Ok(Box::new(ImageOf::<M>(image))),
         Err(error) => Err(error),
     }

@@ -186,12 +186,19 @@ impl Translating {
     /// Returns a closure that restores a state and its timers, in the schema of any selection.
     fn restorer(
         &mut self,
-    ) -> impl FnOnce(&Selection, &[u8]) -> Result<(), RestoreError> + Send + use<> {
+    ) -> impl FnOnce(&Selection, &mut Window<'_>) -> Result<(), RestoreError> + Send + use<> {
         let restore = self.state_restorer();
         let timers = self.timers.clone();
-        move |selection, bytes| {
-            let (state, pending) = split_timers(selection, bytes)?;
-            restore(selection, state)?;
+        move |selection, window| {
+            let pending = if selection.timers.written.is_empty() {
+                restore(selection, window)?;
+                None
+            } else {
+                let (state, pending) =
+                    split_timers(selection, window.rest().map_err(RestoreError::Schema)?)?;
+                restore(selection, &mut Window::of(state))?;
+                pending
+            };
             if let Some(timers) = timers {
                 *lock(&timers.pending) = pending.unwrap_or_default();
             }
@@ -202,14 +209,17 @@ impl Translating {
     /// Like `restorer`, for the user's state alone.
     fn state_restorer(
         &mut self,
-    ) -> impl FnOnce(&Selection, &[u8]) -> Result<(), RestoreError> + Send + use<> {
+    ) -> impl FnOnce(&Selection, &mut Window<'_>) -> Result<(), RestoreError> + Send + use<> {
         let current = self.current.restore();
         let previous = self.previous.as_mut().map(|(machine, _)| machine.restore());
-        move |selection, bytes| {
+        move |selection, window| {
             let previous = previous.filter(|_| selection.runs == Ok(Runs::Previous));
-            previous.unwrap_or(current)(
-                &read_state(selection, bytes).map_err(RestoreError::Schema)?,
-            )
+            let restore = previous.unwrap_or(current);
+            if keeps_bytes(selection).map_err(RestoreError::Schema)? {
+                return restore(window);
+            }
+            let state = window.rest().and_then(|bytes| read_state(selection, bytes));
+            restore(&mut Window::of(&state.map_err(RestoreError::Schema)?))
         }
     }
 
@@ -338,6 +348,12 @@ fn read_state<'a>(selection: &Selection, bytes: &'a [u8]) -> Result<Cow<'a, [u8]
         state = [&state[..], &vec![0; gained][..]].concat().into();
     }
     Ok(state)
+}
+
+/// Whether [`read_state`] returns its input.
+fn keeps_bytes(selection: &Selection) -> Result<bool, String> {
+    let reader = translation(selection)?.map_or(Ok(None), Translation::state_reader)?;
+    Ok(reader.is_none() && selection.translation.gained_len() == 0)
 }
 
 /// Makes `encode` write the group's schema.
@@ -528,9 +544,7 @@ impl Machine for Translating {
         let selection = self.schemas.get();
         let read_back = self.machine(&selection).read_back();
         Box::new(move |window| {
-            let reader = translation(&selection)?.map_or(Ok(None), Translation::state_reader)?;
-            let keeps_bytes = reader.is_none() && selection.translation.gained_len() == 0;
-            if keeps_bytes && selection.timers.written.is_empty() {
+            if keeps_bytes(&selection)? && selection.timers.written.is_empty() {
                 return read_back(window);
             }
             let (state, _) =
@@ -593,14 +607,14 @@ impl Machine for Translating {
     fn restore(&mut self) -> Restore {
         let restore = self.restorer();
         let selection = self.schemas.get();
-        Box::new(move |bytes| restore(&selection, bytes))
+        Box::new(move |window| restore(&selection, window))
     }
 
     fn restore_in(&mut self) -> RestoreIn {
         let restore = self.restorer();
         let schemas = self.schemas.clone();
-        Box::new(move |state, bytes| {
-            restore(&schemas.preview(&schemas.get().base, state), bytes)?;
+        Box::new(move |state, window| {
+            restore(&schemas.preview(&schemas.get().base, state), window)?;
             schemas.set_state(state);
             Ok(())
         })
@@ -762,7 +776,7 @@ impl Machine for Translating {
         let (next, state) = self.prepare(switch, &mut reset)?;
         let timers = self.timers_after(switch)?;
         if let Some(state) = state {
-            let restored = self.state_restorer()(&next, &state);
+            let restored = self.state_restorer()(&next, &mut Window::of(&state));
             restored.map_err(|error| SwitchError::Failed(error.to_string()))?;
         }
         self.set_timers(timers);

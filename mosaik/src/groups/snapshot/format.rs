@@ -21,6 +21,7 @@ use crate::{
     },
     id::GroupId,
     rt,
+    wire::Window,
 };
 
 /// The format of snapshots that this version writes and reads.
@@ -215,7 +216,7 @@ impl Snapshot {
     }
 
     /// Like `content`, on the calling thread.
-    pub(crate) fn blocking_content(&self) -> io::Result<Vec<u8>> {
+    fn blocking_content(&self) -> io::Result<Vec<u8>> {
         let bytes = usize::try_from(self.header().bytes);
         let bytes = bytes.map_err(|_| io::ErrorKind::FileTooLarge)?;
         let mut content = Vec::with_capacity(bytes);
@@ -223,12 +224,19 @@ impl Snapshot {
         Ok(content)
     }
 
+    /// Lets `read` take the payload part by part, on the calling thread.
+    pub(crate) fn stream<T>(&self, read: impl FnOnce(Window<'_>) -> T) -> T {
+        let mut next = 0;
+        let mut fetch = |wanted: u64, bytes: &mut Vec<u8>| {
+            let first = next;
+            next += wanted.div_ceil(CHUNK as u64);
+            self.append_chunks(first..next, bytes)
+        };
+        read(Window::fetching(self.header().bytes, &mut fetch))
+    }
+
     /// Reads and verifies chunks on the calling thread, and appends their payloads.
-    pub(super) fn append_chunks(
-        &self,
-        chunks: Range<u64>,
-        content: &mut Vec<u8>,
-    ) -> io::Result<()> {
+    fn append_chunks(&self, chunks: Range<u64>, content: &mut Vec<u8>) -> io::Result<()> {
         for n in chunks {
             let chunk = self.inner.read(n)?;
             let payload = chunk.len().saturating_sub(CHECK_LEN);

@@ -11,14 +11,14 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::{
     file::{Draft, Pointer, SnapshotFile, StaleFiles, remove_others},
-    format::{CHUNK, Chunker, Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
+    format::{Chunker, Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
     receive::{Incoming, Receiving},
 };
 use crate::{
     groups::{
         machine::{
             applier::StateImage,
-            erased_machine::{ReadBack, check_readable, dropping},
+            erased_machine::{check_readable, dropping},
         },
         proto::{founding::charter::CharterId, log_id::LogId},
         storage::{
@@ -28,7 +28,6 @@ use crate::{
     },
     id::GroupId,
     rt::{self, lock},
-    wire::Window,
 };
 
 /// Maximum number of snapshots that are received concurrently. Further transfers are refused.
@@ -227,7 +226,8 @@ impl SnapshotStore {
             // The decoded state takes the place of the clone in memory.
             dropping(|| drop(frozen.encode));
             let snapshot = written?;
-            read_back(&snapshot, frozen.read_back).map(|()| snapshot)
+            snapshot.stream(|window| check_readable(frozen.read_back, window))?;
+            Ok(snapshot)
         })
         .await;
         if written.is_err() {
@@ -385,17 +385,6 @@ impl SnapshotStoreInner {
             rt::blocking(move || stale_files.sweep()).await;
         }
     }
-}
-
-/// Checks that a restart could restore the snapshot.
-fn read_back(snapshot: &Snapshot, check: ReadBack) -> io::Result<()> {
-    let mut next = 0;
-    let mut fetch = |wanted: u64, bytes: &mut Vec<u8>| {
-        let first = next;
-        next += wanted.div_ceil(CHUNK as u64);
-        snapshot.append_chunks(first..next, bytes)
-    };
-    check_readable(check, Window::fetching(snapshot.header().bytes, &mut fetch))
 }
 
 /// Returns the log operations that install a snapshot of the entries up to `last`.
