@@ -30,7 +30,7 @@ use crate::{
             log_id::LogId,
         },
         raft::{Contradiction, RaftMachine, can_share_log},
-        snapshot::{format::Header as SnapshotHeader, store::SnapshotStore},
+        snapshot::{format::Header as SnapshotHeader, store::SnapshotStore, transfers::Transfer},
         storage::{GroupLog, Op, Record, WriteError},
     },
     id::{MemberId, PeerId},
@@ -202,9 +202,14 @@ pub(crate) async fn serve(
         link.tx.send(&state).await?;
         // Stream applied entries until the next `State` frame is due.
         loop {
+            // The log after a snapshot stays until the observer has caught up.
+            let mut transfer = None;
             while unverified.is_none() && replica.progress().get().is_some_and(|done| done >= next)
             {
-                next = send_some(replica, observer, &mut link, next).await?;
+                next = send_some(replica, observer, &mut link, next, &mut transfer).await?;
+            }
+            if let Some(transfer) = transfer {
+                transfer.complete();
             }
             let wanted = unverified.map_or(next, |_| seen.map_or(0, |seen| seen + 1));
             let more = tokio::select! {
@@ -251,6 +256,7 @@ async fn send_some(
     observer: MemberId,
     link: &mut Link<Frame, ()>,
     next: u64,
+    transfer: &mut Option<Transfer>,
 ) -> Result<u64, LinkError> {
     let end = replica.progress().get().map_or(0, |done| done + 1);
     replica.panics().inform(observer).await?;
@@ -275,6 +281,7 @@ async fn send_some(
     }
     let header = snapshot.header().clone();
     let after = header.last.index + 1;
+    *transfer = Some(replica.store().transfers().send(observer, &header));
     link.tx.send(&Frame::Snapshot(header)).await?;
     let mut number = 0;
     while let Some(chunk) = snapshot

@@ -14,6 +14,9 @@ use super::log_size_index::LogSizeIndex;
 /// add a third of a byte to each byte of log, or four thirds while all writes enlarge the state.
 const LOG_PER_SNAPSHOT: u64 = 3;
 
+/// The log that is kept for the receiver of a snapshot is at most this multiple of that snapshot, or of [`Limits::every`].
+const LOG_PER_TRANSFER: u64 = 4;
+
 /// The most that one request purges, because a purge delays the writes of all groups.
 const MAX_PURGE: Length = Length {
     entries: 100_000,
@@ -77,6 +80,8 @@ pub(crate) struct Compaction {
     forced: Option<(u64, u64)>,
     /// The size of the last snapshot on disk, in bytes.
     stored: u64,
+    /// The first entry that the receiver of a snapshot needs, and the most bytes of log that are kept for it.
+    needed: Option<(u64, u64)>,
 }
 
 impl Compaction {
@@ -88,6 +93,7 @@ impl Compaction {
             floor: 0,
             forced: None,
             stored: 0,
+            needed: None,
         }
     }
 
@@ -95,6 +101,14 @@ impl Compaction {
     /// within the limits at any size of the state.
     pub(crate) fn set_stored(&mut self, bytes: u64) {
         self.stored = bytes;
+    }
+
+    /// Keeps the log from the entry `first` on, for the receiver of a snapshot of this size.
+    pub(crate) fn keep_from(&mut self, first: Option<u64>, snapshot_bytes: u64) {
+        let most = snapshot_bytes
+            .max(self.limits.every.bytes)
+            .saturating_mul(LOG_PER_TRANSFER);
+        self.needed = first.map(|first| (first, most));
     }
 
     /// Asks to drop the log up to and including `index`, regardless of the limits.
@@ -128,6 +142,9 @@ impl Compaction {
         let keep = self.limits.keep;
         let kept = covered.saturating_sub(keep.entries);
         let kept = kept.max(log.tail(covered, keep.bytes));
+        let kept = self.needed.map_or(kept, |(first, most)| {
+            kept.min(first.max(log.tail(covered, most)))
+        });
         let rest = log.bytes(0..u64::MAX).checked_sub(MAX_PURGE.bytes);
         let kept = rest.map_or(kept, |rest| kept.min(log.tail(log.next(), rest)));
         let kept = kept.min(log.first().saturating_add(MAX_PURGE.entries));
@@ -165,6 +182,19 @@ mod tests {
             log.append(index, usize::try_from(kib * KIB).unwrap());
         }
         log
+    }
+
+    #[test]
+    fn log_stays_for_a_transfer_within_a_limit() {
+        let purged = |first, snapshot_kib| {
+            let mut compaction = compaction();
+            compaction.keep_from(first, snapshot_kib * KIB);
+            compaction.purge(&log(100, 300), 100)
+        };
+        assert_eq!(purged(None, 0), Some(98));
+        assert_eq!(purged(Some(90), 0), Some(89));
+        assert_eq!(purged(Some(20), 0), Some(86));
+        assert_eq!(purged(Some(20), 10_000), Some(19));
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub(super) async fn compact(
         };
         compaction.drop_through(unrepeatable());
         compaction.set_stored(server.store.bytes_on_disk());
+        let snapshot_bytes = server.store.current().map_or(0, |it| it.header().bytes);
+        compaction.keep_from(server.store.transfers().first_needed(), snapshot_bytes);
         let (is_due, purge) = server.log.sizes(|log| {
             let is_due = compaction.snapshot(log, covered, applied);
             (is_due, compaction.purge(log, covered))

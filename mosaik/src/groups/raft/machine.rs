@@ -386,6 +386,7 @@ impl RaftMachine {
 
     async fn install(&mut self, snapshot: Snapshot) -> io::Result<()> {
         let last = snapshot.header().last;
+        let mut transfer = None;
         // Restore before purging the log, so that an unusable snapshot loses no entries.
         if self
             .applier
@@ -396,12 +397,18 @@ impl RaftMachine {
             let current = self.store.current();
             if current.is_none_or(|own| own.header() != snapshot.header()) {
                 self.applier.recorder().copying();
+                let installing = self.store.transfers().receive(snapshot.header());
+                installing.advance(snapshot.header().chunks);
+                transfer = Some(installing);
             }
             let restored = replay::restore(&mut self.applier, &snapshot).await;
             restored.map_err(|halt| self.halt(halt))?;
         }
         self.store.install(&self.log, snapshot).await?;
         self.publish();
+        if let Some(transfer) = transfer {
+            transfer.complete();
+        }
         Ok(())
     }
 }

@@ -86,6 +86,7 @@ async fn transfer(
         OfferAnswer::Done(vote) => return Ok(vote),
         OfferAnswer::From(_) | OfferAnswer::Working => return Err(ProtocolViolation::Answer.into()),
     };
+    let transfer = shared.store.transfers().send(to, header);
     let mut half = tx.into_half();
     for n in first..header.chunks {
         let Ok(Some(chunk)) = snapshot.chunk(n).await else {
@@ -101,7 +102,10 @@ async fn transfer(
     loop {
         match recv_answer(&mut rx).await? {
             OfferAnswer::Working => {}
-            OfferAnswer::Done(vote) => return Ok(vote),
+            OfferAnswer::Done(vote) => {
+                transfer.complete();
+                return Ok(vote);
+            }
             OfferAnswer::From(_) => return Err(ProtocolViolation::Answer.into()),
         }
     }

@@ -12,3 +12,4 @@ mod fuzz;
 pub(crate) mod image;
 pub(crate) mod receive;
 pub(crate) mod store;
+pub(crate) mod transfers;

@@ -9,6 +9,7 @@ use super::{
     file::Draft,
     format::{Header, Snapshot, SnapshotLocation},
     store::SnapshotStoreInner,
+    transfers::Transfer,
 };
 use crate::rt;
 
@@ -18,6 +19,7 @@ pub(crate) struct Receiving {
     store: Arc<SnapshotStoreInner>,
     /// `None` once the transfer is finished.
     incoming: Option<Incoming>,
+    transfer: Transfer,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -53,6 +55,7 @@ impl Receiving {
         };
         Ok(Self {
             store: store.clone(),
+            transfer: store.transfers.receive(&incoming.header),
             incoming: Some(incoming),
             _permit: permit,
         })
@@ -69,7 +72,9 @@ impl Receiving {
     /// Fails if the chunk is damaged or out of order, or on a disk error.
     pub(crate) async fn push(&mut self, chunk: Bytes) -> io::Result<()> {
         let incoming = self.incoming.as_mut().ok_or_else(finished)?;
-        incoming.push(chunk).await
+        incoming.push(chunk).await?;
+        self.transfer.advance(incoming.next);
+        Ok(())
     }
 
     /// Completes the transfer. The snapshot only becomes current once it is installed.

@@ -13,6 +13,7 @@ use super::{
     file::{Draft, Pointer, SnapshotFile, StaleFiles, remove_others},
     format::{Chunker, Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
     receive::{Incoming, Receiving},
+    transfers::Transfers,
 };
 use crate::{
     groups::{
@@ -53,6 +54,7 @@ pub(crate) struct SnapshotStoreInner {
     /// Locked while the current snapshot is being replaced.
     replacing: tokio::sync::Mutex<()>,
     pub(crate) receiving: Arc<Semaphore>,
+    pub(super) transfers: Transfers,
     /// Notified when a reader has found a snapshot damaged.
     damage: Notify,
     /// Dropped last.
@@ -153,6 +155,7 @@ impl SnapshotStore {
             state: Mutex::new(state),
             replacing: tokio::sync::Mutex::new(()),
             receiving: Arc::new(Semaphore::new(MAX_RECEIVING)),
+            transfers: Transfers::default(),
             damage: Notify::new(),
             stale_files,
         };
@@ -172,6 +175,10 @@ impl SnapshotStore {
     pub(crate) fn current(&self) -> Option<Snapshot> {
         let current = self.shared.state().current.clone();
         current.map(|current| current.snapshot)
+    }
+
+    pub(crate) fn transfers(&self) -> &Transfers {
+        &self.shared.transfers
     }
 
     /// Asks for a new snapshot after a read of the current snapshot has failed.

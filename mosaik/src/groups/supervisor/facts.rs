@@ -27,6 +27,7 @@ use crate::{
         member::{local_member::LocalMember, replica::Replica},
         proto::{founding::charter::CharterId, upgrade::Wait},
         schema::EarlySends,
+        snapshot::transfers::TransferProgress,
     },
     id::{GroupId, MemberId},
     rt::lock,
@@ -200,6 +201,7 @@ pub(crate) struct ReplicaFacts {
     pub(crate) has_retired_items: bool,
     pub(crate) log_bytes: u64,
     pub(crate) snapshot_bytes: u64,
+    pub(crate) incoming_snapshot: Option<TransferProgress>,
     /// The time for which a copy of the state holds the commands up.
     pub(crate) copy_time: Duration,
     /// The number of snapshots that this replica has found damaged.
@@ -223,6 +225,7 @@ impl ReplicaFacts {
             log_bytes: replica.log().sizes(|it| it.bytes(it.first()..it.next())),
             snapshot_bytes: replica.store().bytes_on_disk(),
             copy_time: replica.copy_time(),
+            incoming_snapshot: replica.store().transfers().incoming(),
             damaged_snapshots: replica.store().damages(),
             timers: replica.pending_timers() as u64,
             sessions: replica.open_sessions() as u64,

@@ -489,6 +489,9 @@ fn waits(facts: &GroupFacts) -> Missing {
         Some(closed) => return Missing::new(Obstacle::Other, closed.error().to_string()),
         None => {}
     }
+    if let Some(progress) = facts.replica.as_ref().and_then(|it| it.incoming_snapshot) {
+        return Missing::new(Obstacle::Other, progress.to_string());
+    }
     let Some(found) = &facts.obstacle else {
         return Missing::new(Obstacle::Other, "the node is catching up");
     };

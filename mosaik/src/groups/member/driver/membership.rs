@@ -186,6 +186,12 @@ impl MembershipChanges {
         let programs = versions.programs(host, &membership);
         let mut view = self.view(host, health, repair, &status, membership, &programs);
         self.placement.complete(host, status.term, &mut view);
+        for (member, facts) in &mut view.facts {
+            // Such a member is not replaced. It does not count as live either, because it stores no entry.
+            if replica.store().transfers().is_sending_to(*member) {
+                facts.silent_for = facts.silent_for.min(view.options.live_within);
+            }
+        }
         evict(host, &view);
         let is_own_time = view.options.evict_after == host.resolved().options.evict_after;
         if host.resolved().replaces_soon() && is_own_time && !host.is_on_disk(running.charter()) {

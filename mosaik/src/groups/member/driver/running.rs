@@ -268,6 +268,7 @@ impl Running {
         let contact = self.leader().and_then(|leader| node.last_led(&leader));
         contact.unwrap_or(self.started).elapsed()
             >= ABANDONED_AFTER.max(node.timing().election_max * 4)
+            && !self.replica.store().transfers().is_receiving()
             && !member.record().is_bound()
             && !self.membership().is_some_and(|it| it.votes(&member.me()))
             && !member.served(self.charter.charter_id).is_zero()
