@@ -60,6 +60,7 @@ pub struct Builder {
     conditions: Vec<String>,
     resources: groups::Resources,
     task_grace: Duration,
+    event_memory: usize,
     pub(super) http: Option<SocketAddr>,
     pub(super) key: Option<SecretKey>,
     pub(super) data_dir: Option<PathBuf>,
@@ -110,6 +111,7 @@ impl Builder {
             key: None,
             resources: groups::Resources::default(),
             task_grace: Duration::from_secs(25),
+            event_memory: 256 << 20,
             data_dir: None,
             bootstrap: Vec::new(),
             tags: Vec::new(),
@@ -277,6 +279,15 @@ impl Builder {
     /// The last snapshots of durable members get the rest of this time.
     pub fn task_grace(mut self, limit: Duration) -> Self {
         self.task_grace = limit;
+        self
+    }
+
+    /// Sets the memory for the past events of all groups and keys on this node, in bytes. The default is 256 MiB.
+    ///
+    /// One group keeps at most 128 MiB. If the memory is used up, the groups with the most events lose their oldest events.
+    /// An event follower that still needs those events gets a reset.
+    pub fn event_memory(mut self, bytes: usize) -> Self {
+        self.event_memory = bytes;
         self
     }
 
@@ -735,6 +746,7 @@ impl Builder {
         groups::Config {
             resources: self.resources.clone(),
             task_grace: self.task_grace,
+            event_memory: self.event_memory,
             founders: self.founders,
             names: groups::Names {
                 own: self

@@ -851,6 +851,9 @@ impl Applier {
     /// Makes the state readable and publishes it, unless readers may already have seen a newer
     /// state.
     pub(crate) fn settle(&mut self) {
+        if let Some(emitter) = self.machine.emitter() {
+            emitter.charge();
+        }
         self.reveal();
         if let Some(last) = self.state.last.filter(|_| !self.hidden) {
             let cursor = Cursor {

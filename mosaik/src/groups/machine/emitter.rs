@@ -2,14 +2,14 @@
 
 use std::{
     any::{TypeId, type_name},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
 };
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use tracing::{error, warn};
 
-use super::event_value::Value;
+use super::{event_budget::EventBudget, event_value::Value};
 use crate::{
     groups::proto::journal::{Journal, SavedEvents, each_event},
     rt::{self, lock},
@@ -103,9 +103,33 @@ impl EventType {
 pub(crate) struct Emitter {
     pub(super) of: Arc<EventType>,
     pub(super) journal: Arc<Mutex<Journal>>,
+    /// Set once a node runs the replica.
+    budget: OnceLock<Arc<EventBudget>>,
 }
 
 impl Emitter {
+    pub(super) fn new(of: Arc<EventType>, journal: Arc<Mutex<Journal>>) -> Arc<Self> {
+        Arc::new(Self {
+            of,
+            journal,
+            budget: OnceLock::new(),
+        })
+    }
+
+    pub(super) fn set_budget(&self, budget: &Arc<EventBudget>) {
+        self.budget
+            .get_or_init(|| budget.clone())
+            .add(&self.journal);
+    }
+
+    /// Charges the journal's new events to the node's budget.
+    pub(super) fn charge(&self) {
+        let gained = lock(&self.journal).take_gained();
+        if let Some(budget) = self.budget.get() {
+            budget.spend(gained);
+        }
+    }
+
     /// A failure must not panic, because a member with an older program may not emit the event.
     pub(super) fn emit<E: Serialize + 'static>(&self, event: &E) -> Result<(), String> {
         let (of, mut bytes) = (&self.of, Vec::new());

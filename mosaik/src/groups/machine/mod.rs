@@ -22,6 +22,7 @@ mod decoded;
 mod emitter;
 mod entry;
 pub(crate) mod erased_machine;
+pub(crate) mod event_budget;
 mod event_value;
 mod fatal_error;
 #[cfg(any(test, fuzzing))]

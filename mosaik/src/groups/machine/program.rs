@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::{
     Application, ProgramType,
     emitter::Emitter,
+    event_budget::EventBudget,
     interface::{Interface, InterfaceError},
 };
 use crate::{
@@ -96,10 +97,7 @@ impl Program {
         }
         let journal = Arc::default();
         let emitter = |traced: Option<&Traced>| {
-            Some(Arc::new(Emitter {
-                of: traced?.0.event.clone()?,
-                journal: Arc::clone(&journal),
-            }))
+            Some(Emitter::new(traced?.0.event.clone()?, Arc::clone(&journal)))
         };
         let types = previous.into_iter().chain([current]);
         let program = Self {
@@ -134,10 +132,7 @@ impl Program {
         Self {
             named: schema.is_named,
             names: names.collect(),
-            emitters: [
-                interface.event.map(|of| Arc::new(Emitter { of, journal })),
-                None,
-            ],
+            emitters: [interface.event.map(|of| Emitter::new(of, journal)), None],
             schemas: Arc::new(Selector::new(ProgramSchema::fetched(schema).into(), None)),
             served: Some(Mutex::default()),
             ..Self::default()
@@ -185,6 +180,12 @@ impl Program {
         self.emitters[0]
             .as_ref()
             .map(|emitter| (&*emitter.journal, &emitter.of.schema))
+    }
+
+    pub(crate) fn set_event_budget(&self, budget: &Arc<EventBudget>) {
+        for emitter in self.emitters.iter().flatten() {
+            emitter.set_budget(budget);
+        }
     }
 
     pub(crate) fn schemas(&self) -> &Arc<Selector> {

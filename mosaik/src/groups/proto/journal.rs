@@ -136,6 +136,8 @@ pub(crate) struct Journal {
     /// Each entry with its encoded schema.
     entries: VecDeque<(Emitted, Bytes)>,
     bytes: usize,
+    /// The bytes that were added since the last `take_gained`.
+    gained: usize,
     /// The events of the entry that is being applied, and their schema.
     pending: (Vec<u8>, Bytes),
     /// Whether that entry changes the state without complete events.
@@ -215,12 +217,30 @@ impl Journal {
     /// Adds an entry, and evicts the oldest entries if the memory is used up.
     fn push(&mut self, entry: Emitted, schema: Bytes) {
         self.bytes += size(&entry);
+        self.gained = self.gained.saturating_add(size(&entry));
         self.entries.push_back((entry, schema));
-        while self.bytes > MAX_BYTES
+        self.shrink_to(MAX_BYTES);
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn take_gained(&mut self) -> usize {
+        std::mem::take(&mut self.gained)
+    }
+
+    /// Evicts the oldest entries. The last entry stays, because no event follower may have read it yet.
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        while self.bytes > bytes
+            && self.entries.len() > 1
             && let Some((oldest, _)) = self.entries.pop_front()
         {
             self.bytes -= size(&oldest);
             self.floor = oldest.0;
+        }
+        if self.entries.capacity() > 4 * self.entries.len() {
+            self.entries.shrink_to(2 * self.entries.len());
         }
     }
 

@@ -224,6 +224,7 @@ impl MemberTask {
         let mut names = node.config.names.clone();
         // The directory chooses the founders of a key.
         names.founded_by.take_if(|_| self.shared.seat().is_some());
+        self.shared.program().set_event_budget(&node.event_budget);
         let parts = DriverParts {
             shared: self.shared.clone(),
             resolved: ResolvedOptions {

@@ -29,6 +29,7 @@ use crate::{
             options::{Names, Options, ResolvedOptions},
             status::{GroupStatus, Phase},
         },
+        machine::event_budget::EventBudget,
         machine::{AnyLocal, Program},
         member::{
             comparison::Turns,
@@ -59,6 +60,8 @@ pub(crate) struct Config {
     pub(crate) resources: Resources,
     /// How long a shutdown waits for jobs, the steps of tasks, and the last snapshots together.
     pub(crate) task_grace: Duration,
+    /// The memory for the events of all groups, in bytes.
+    pub(crate) event_memory: usize,
     /// The number of founders for groups that declare none.
     pub(crate) founders: usize,
     pub(crate) names: Names,
@@ -128,6 +131,7 @@ pub(crate) struct Node {
     /// Each outgoing snapshot transfer holds a slot.
     pub(super) slots: Slots,
     pub(super) turns: Turns,
+    pub(super) event_budget: Arc<EventBudget>,
     pub(super) last_snapshots: LastSnapshots,
 }
 
@@ -213,6 +217,7 @@ impl Node {
     ) -> Arc<Self> {
         let (peer, tasks) = (peer_table.mesh().me, peer_table.mesh().tasks.clone());
         let node = Arc::new(Self {
+            event_budget: Arc::new(EventBudget::new(config.event_memory)),
             config,
             peer_table,
             peer,
