@@ -5,7 +5,7 @@ use std::{fmt, ops::Range, path::Path};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    error::{Failure, Refusal},
+    error::{Failure, Refusal, RewriteError},
     record::Record,
     state::{GroupState, Op},
 };
@@ -48,6 +48,11 @@ pub(crate) trait LogEngine: fmt::Debug + Send + Sync + 'static {
     ///
     /// `first` is the index of the first entry, or of the next entry if the log is empty.
     fn sizes(&self, group: GroupId, first: u64) -> Result<LogSizeIndex, Failure>;
+
+    /// Takes one step towards files without removed entries, and returns whether that goal is reached. Commits may run meanwhile.
+    fn rewrite(&self) -> Result<bool, RewriteError> {
+        Ok(true)
+    }
 
     /// Closes the engine without undoing any commit.
     fn close(&self);

@@ -212,3 +212,17 @@ pub(crate) enum ReadError {
     #[error(transparent)]
     Failed(#[from] Failure),
 }
+
+/// Why the files of the logs still hold removed entries.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum RewriteError {
+    #[error("the disk has no room for a copy of the logs; free some space")]
+    NoRoom,
+    #[error("the logs grow faster than they are copied; try again under less load")]
+    Outpaced,
+    /// The running logs are not affected.
+    #[error("the logs cannot be copied: {0}")]
+    Copy(String),
+    #[error(transparent)]
+    Failed(#[from] Failure),
+}

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::{
     engine::Change,
-    error::{Failure, ReadError, WriteError},
+    error::{Failure, ReadError, RewriteError, WriteError},
     recent::TailCache,
     record::{LogId, Record, Vote},
     state::{GroupState, Op},
@@ -102,6 +102,11 @@ impl GroupLog {
     /// Whether the log is in memory only, and so is lost when the process exits.
     pub(crate) fn is_volatile(&self) -> bool {
         !self.shared.writer.engine().blocks()
+    }
+
+    /// Rewrites the files of all logs of the node, without the entries whose removal is durable.
+    pub(crate) async fn shrink_files(&self) -> Result<(), RewriteError> {
+        self.shared.writer.shrink().await
     }
 
     /// Gives access to the entry sizes, including entries that are not durable yet.

@@ -29,6 +29,7 @@ pub(crate) mod log_metadata;
 mod recent;
 mod record;
 mod redb;
+mod shrink;
 mod state;
 #[cfg(test)]
 mod tests;

@@ -15,7 +15,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{
     engine::{Change, ChangeResult, LogEngine},
-    error::{Failure, WriteError},
+    error::{Failure, RewriteError, WriteError},
+    shrink,
     state::GroupState,
 };
 use crate::{
@@ -66,6 +67,8 @@ pub(super) struct Writer {
     engine: Arc<dyn LogEngine>,
     /// `None` for a non-blocking engine, whose writes are done inline.
     queue: Option<mpsc::Sender<Message>>,
+    /// `None` for a non-blocking engine, which has no files.
+    rewrites: Option<mpsc::Sender<shrink::Request>>,
     room: Arc<Semaphore>,
     failed: watch::Sender<Option<Failure>>,
     counters: Arc<Counters>,
@@ -93,6 +96,7 @@ impl Writer {
         let mut writer = Self {
             engine: engine.clone(),
             queue: None,
+            rewrites: None,
             room: Arc::new(Semaphore::new(QUEUE_BYTES / UNIT)),
             failed: watch::Sender::new(None),
             counters: Arc::default(),
@@ -111,7 +115,19 @@ impl Writer {
                 quiet_at: rt::now(),
             };
             writer.queue = Some(queue);
-            tasks.spawn(task.run());
+            let (rewrites, requests) = mpsc::channel(shrink::MAX_REQUESTS);
+            writer.rewrites = Some(rewrites);
+            let failed = writer.failed.clone();
+            let shrinking = shrink::run(writer.engine.clone(), requests, move |failure| {
+                fail(&failed, failure)
+            });
+            tasks.spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = task.run() => {}
+                    never = shrinking => match never {},
+                }
+            });
         }
         writer
     }
@@ -152,6 +168,16 @@ impl Writer {
             writer,
             permits: Some((permit, room)),
         })
+    }
+
+    /// Returns once the files hold no entry whose removal was durable before this call.
+    pub(super) async fn shrink(&self) -> Result<(), RewriteError> {
+        let Some(rewrites) = &self.rewrites else {
+            return Ok(());
+        };
+        let (request, result) = oneshot::channel();
+        rewrites.send(request).await.map_err(|_| Failure::Closed)?;
+        result.await.map_err(|_| Failure::Closed)?
     }
 
     /// Finishes all submitted writes, then stops the writer and closes the engine.

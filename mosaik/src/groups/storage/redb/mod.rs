@@ -12,6 +12,7 @@ pub(crate) mod aside;
 mod backend;
 mod mark;
 mod open;
+mod rewrite;
 mod tables;
 mod wal;
 
@@ -23,17 +24,18 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use ::redb::{Database, ReadableDatabase as _};
+use ::redb::{Database, ReadableDatabase as _, WriteTransaction};
 
 use self::{
     backend::FileGate,
     mark::CommitMark,
+    rewrite::{Backlog, Rewrite},
     tables::{Format, key},
     wal::Wal,
 };
 use super::{
     engine::{Change, ChangeResult, LogEngine},
-    error::{Failure, OpenError},
+    error::{Failure, OpenError, RewriteError},
     record::Record,
     state::{GroupState, Op},
 };
@@ -50,7 +52,10 @@ type Records<'a> = ::redb::Table<'a, &'static [u8; 40], &'static [u8]>;
 #[derive(Debug)]
 pub(super) struct Redb {
     path: PathBuf,
-    gate: Arc<FileGate>,
+    /// The gate of the open database. Locked after `database`.
+    gate: Mutex<Arc<FileGate>>,
+    /// Locked for each step of a rewrite, and before `commits`.
+    rewrite: Mutex<Option<Rewrite>>,
     /// The open database, or the failure that closed it.
     database: Mutex<Result<Arc<Database>, Failure>>,
     /// Locked for the duration of a commit or a checkpoint.
@@ -74,6 +79,10 @@ struct Commits {
     first_stale: FirstStale,
     wal: Wal,
     mark: CommitMark,
+    /// Whether the files may hold removed entries.
+    has_garbage: bool,
+    /// Set during a rewrite.
+    backlog: Option<Backlog>,
 }
 
 impl Redb {
@@ -87,6 +96,8 @@ impl Redb {
             first_stale: FirstStale::default(),
             wal: opened.wal,
             mark: opened.mark,
+            has_garbage: true,
+            backlog: None,
         };
         for change in opened.recovered.iter().flatten() {
             let result = commits.apply(change);
@@ -97,7 +108,8 @@ impl Redb {
         }
         let engine = Self {
             path: opened.path,
-            gate: opened.gate,
+            gate: Mutex::new(opened.gate),
+            rewrite: Mutex::default(),
             database: Mutex::new(Ok(Arc::new(opened.database))),
             first_stale: commits.first_stale.clone(),
             commits: Mutex::new(commits),
@@ -145,8 +157,8 @@ impl Redb {
 
     /// Disables the database. Returns `failure`, or the earlier failure if there is one.
     fn end(&self, failure: Failure) -> Failure {
-        self.gate.shut();
         let mut database = lock(&self.database);
+        lock(&self.gate).shut();
         match &*database {
             Err(first) => first.clone(),
             Ok(_) => {
@@ -163,7 +175,7 @@ impl Redb {
             kind,
             reason,
         };
-        match (self.gate.error(), error) {
+        match (lock(&self.gate).error(), error) {
             (_, Error::File { path, error }) => Failure::Io {
                 path,
                 kind: error.kind(),
@@ -233,6 +245,9 @@ impl Commits {
         self.states.extend(state.map(|state| (group, state)));
         if result.is_accepted() {
             self.pending.push(change.clone());
+            self.backlog = self.backlog.take().and_then(|backlog| backlog.with(change));
+            let removes = |op: &Op| matches!(op, Op::Truncate(_) | Op::Purge(_) | Op::Erase { .. });
+            self.has_garbage |= change.ops().iter().any(removes);
             for index in change.ops().iter().filter_map(Op::first_changed_index) {
                 let mut first_stale = lock(&self.first_stale);
                 let first = first_stale.entry(group).or_insert(index);
@@ -245,30 +260,40 @@ impl Commits {
     /// Writes the pending changes to the database in one transaction, and frees the WAL.
     fn checkpoint(&mut self, database: &Database, format: Format) -> Result<(), Error> {
         let txn = database.begin_write()?;
-        {
-            let mut records = txn.open_table(tables::RECORDS)?;
-            let mut changed = VecSet::new();
-            for change in &self.pending {
-                changed.insert(change.group());
-                for op in change.ops() {
-                    write(&mut records, change.group(), op)?;
-                }
-            }
-            let mut states = txn.open_table(tables::STATES)?;
-            for group in changed {
-                let state =
-                    tables::encode_state(&self.states[&group]).map_err(Error::unencodable)?;
-                states.insert(group.as_bytes(), state.as_slice())?;
-            }
-            let mut numbers = txn.open_table(tables::NUMBERS)?;
-            numbers.insert(tables::SEQUENCE_KEY, self.sequence)?;
-            numbers.insert(tables::FORMAT_KEY, format as u64)?;
-        }
+        write_changes(&txn, &self.pending)?;
+        self.write_states(
+            &txn,
+            self.pending.iter().map(Change::group).collect(),
+            format,
+        )?;
         txn.commit()?;
+        self.forget_pending();
+        Ok(())
+    }
+
+    /// Writes the states of these logs, and the numbers of the database.
+    fn write_states(
+        &self,
+        txn: &WriteTransaction,
+        groups: VecSet<GroupId>,
+        format: Format,
+    ) -> Result<(), Error> {
+        let mut states = txn.open_table(tables::STATES)?;
+        for group in groups {
+            let state = tables::encode_state(&self.states[&group]).map_err(Error::unencodable)?;
+            states.insert(group.as_bytes(), state.as_slice())?;
+        }
+        let mut numbers = txn.open_table(tables::NUMBERS)?;
+        numbers.insert(tables::SEQUENCE_KEY, self.sequence)?;
+        numbers.insert(tables::FORMAT_KEY, format as u64)?;
+        Ok(())
+    }
+
+    /// The pending changes must be durable in the database.
+    fn forget_pending(&mut self) {
         self.pending.clear();
         lock(&self.first_stale).clear();
         self.wal.reset();
-        Ok(())
     }
 }
 
@@ -344,7 +369,15 @@ impl LogEngine for Redb {
         })
     }
 
+    fn rewrite(&self) -> Result<bool, RewriteError> {
+        self.advance_rewrite()
+    }
+
     fn close(&self) {
+        let mut rewrite = lock(&self.rewrite);
+        if rewrite.take().is_some() {
+            self.discard_copy();
+        }
         // The lock is held to the end: no commit may reach the WAL after this checkpoint.
         let mut commits = lock(&self.commits);
         if let Err(failure) = self.with(|database| commits.checkpoint(database, Format::Complete)) {
@@ -359,8 +392,18 @@ impl LogEngine for Redb {
         {
             tracing::debug!(%error, path = %self.path.display(), "unclean database close");
         }
-        self.gate.shut();
+        lock(&self.gate).shut();
     }
+}
+
+fn write_changes(txn: &WriteTransaction, changes: &[Change]) -> Result<(), Error> {
+    let mut records = txn.open_table(tables::RECORDS)?;
+    for change in changes {
+        for op in change.ops() {
+            write(&mut records, change.group(), op)?;
+        }
+    }
+    Ok(())
 }
 
 /// Applies `op` to the table of entries.
@@ -385,12 +428,16 @@ fn write(records: &mut Records<'_>, group: GroupId, op: &Op) -> Result<(), Error
     Ok(())
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum Error {
+    #[error(transparent)]
     Database(::redb::Error),
+    #[error("{0}")]
     Entry(String),
+    #[error("redb has panicked: {0}")]
     Panicked(String),
-    /// An error of the WAL or the mark.
+    /// An error of the WAL or the mark, or of a rename.
+    #[error("{}: {error}", path.display())]
     File {
         path: PathBuf,
         error: std::io::Error,

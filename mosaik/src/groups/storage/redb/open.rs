@@ -12,6 +12,7 @@ use ::redb::{Builder, Database, ReadableDatabase as _};
 use super::{
     backend::{Backend, FileGate},
     mark::CommitMark,
+    rewrite::remove_copy,
     tables::{self, Contents, Format},
     wal::Wal,
 };
@@ -116,14 +117,16 @@ fn create(dir: &Path, path: &Path, id: u64) -> Result<(), OpenError> {
     let fails = |error: &io::Error| OpenError::io(&partial, error);
     let file = File::create_private(&partial).map_err(|error| fails(&error))?;
     let gate = Arc::new(FileGate::default());
-    let made = initialize(Backend::new(file, gate.clone()), id);
+    let made =
+        initialize(Backend::new(file, gate.clone()), id).and_then(|database| Ok(database.close()?));
     made.map_err(|error| refused(&partial, &gate, error))?;
     fs::rename(&partial, path)
         .and_then(|()| fs::sync_dir(dir))
         .map_err(|error| OpenError::io(path, &error))
 }
 
-fn initialize(backend: Backend, id: u64) -> Result<(), ::redb::Error> {
+/// Creates a database without logs.
+pub(super) fn initialize(backend: Backend, id: u64) -> Result<Database, ::redb::Error> {
     let database = builder().create_with_backend(backend)?;
     let txn = database.begin_write()?;
     {
@@ -135,8 +138,7 @@ fn initialize(backend: Backend, id: u64) -> Result<(), ::redb::Error> {
         txn.open_table(tables::RECORDS)?;
     }
     txn.commit()?;
-    database.close()?;
-    Ok(())
+    Ok(database)
 }
 
 fn open_existing(dir: &Path, gate: Arc<FileGate>) -> Result<Opened, OpenError> {
@@ -170,6 +172,7 @@ fn open_existing(dir: &Path, gate: Arc<FileGate>) -> Result<Opened, OpenError> {
             expected: mark.sequence(),
         });
     }
+    remove_copy(&path).map_err(fails)?;
     Ok(Opened {
         path,
         database,
@@ -187,9 +190,8 @@ fn open_wal(dir: &Path, contents: &Contents) -> Result<(Wal, Vec<Vec<Change>>), 
     let fails = |error: io::Error| OpenError::io(&path, &error);
     match (contents.format, fs::exists(&path).map_err(fails)?) {
         (Format::Complete, false) => Wal::create(dir, &path).map_err(fails)?,
-        // The process that created the file may have died before the name was durable.
-        (Format::Complete, true) => fs::sync_dir(dir).map_err(fails)?,
-        (Format::NeedsWal, true) => {}
+        // The process that created this file, or rewrote the database, may have died before the name was durable.
+        (_, true) => fs::sync_dir(dir).map_err(fails)?,
         (Format::NeedsWal, false) => {
             let other = dir.join(DATABASE);
             return Err(OpenError::Missing { path, other });

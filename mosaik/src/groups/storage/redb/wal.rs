@@ -99,6 +99,12 @@ impl Wal {
         Ok(true)
     }
 
+    /// Overwrites all frames. Their commits must be durable in the database.
+    pub(super) fn wipe(&mut self) -> io::Result<()> {
+        self.file.write_at(0, &vec![0; CAPACITY])?;
+        self.file.sync_data()
+    }
+
     /// Frees the whole file. All of its commits must be durable in the database.
     pub(super) fn reset(&mut self) {
         self.next = 0;

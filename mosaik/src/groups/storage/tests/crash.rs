@@ -2,10 +2,10 @@
 
 use std::{io, path::Path};
 
-use super::{DIR, History, Run, simulated};
+use super::{DIR, History, Run, group, simulated};
 use crate::{
     groups::storage::{Failure, WriteError},
-    rt::{PrintOnPanic, at_every_change, machine::Machine},
+    rt::{PrintOnPanic, at_every_change, fs, machine::Machine},
 };
 
 /// Number of writes per group.
@@ -124,6 +124,38 @@ async fn inject(machine: &Machine, seed: u64, fault: Fault, after: u64) -> bool 
     workload.check(&run).await;
     run.storage.close().await;
     triggered
+}
+
+/// Like `inject`, while the database is rewritten twice under writes. A failed copy must not harm the running logs.
+async fn inject_into_rewrite(machine: &Machine, seed: u64, fault: Fault, after: u64) -> bool {
+    let mut workload = Workload::new(seed);
+    let run = Run::open(Path::new(DIR)).await.unwrap();
+    workload.write(&run).await.unwrap();
+    let other = run.storage.open_group(group("other")).await.unwrap();
+    fault.arm(machine, after);
+    let rewrites = async {
+        let first = other.shrink_files().await;
+        if first.is_err() && matches!(fault, Fault::FailOnce) {
+            repair(machine);
+        }
+        first.and(other.shrink_files().await)
+    };
+    let (rewritten, written) = tokio::join!(rewrites, workload.write(&run));
+    machine.disk().crash();
+    run.kill().await;
+    repair(machine);
+    let run = Run::open(Path::new(DIR)).await.unwrap();
+    workload.check(&run).await;
+    assert_eq!(fs::list(Path::new(DIR)).unwrap().len(), 3);
+    run.storage.close().await;
+    rewritten.is_err() || written.is_err()
+}
+
+#[test]
+#[ignore = "long"]
+fn acked_writes_survive_any_fault_in_a_rewrite() {
+    at_every_change(Fault::Cut, 0..2, 100, inject_into_rewrite);
+    at_every_change(Fault::FailOnce, 2..3, 100, inject_into_rewrite);
 }
 
 /// Without faults, the engine holds exactly the data that was written.
