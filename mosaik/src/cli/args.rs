@@ -272,6 +272,9 @@ pub(super) enum Group {
     /// Copy the state of one member to all other members, after their states have diverged
     #[command(after_help = GROUP_EXAMPLES)]
     Repair(Repair),
+    /// Take deleted and expired data off the disks of all members now, and shrink their files
+    #[command(after_help = GROUP_EXAMPLES)]
+    Compact(Compact),
     /// List the pending timers of a group, in the order in which they fire
     #[command(after_help = GROUP_EXAMPLES)]
     Timers(Timers),
@@ -490,6 +493,18 @@ pub(super) struct Timers {
 #[derive(Debug, Args)]
 pub(super) struct Verify {
     /// Name of the group or store; a keyed group stands for its directory and all keys
+    pub(super) group: String,
+    #[command(flatten)]
+    pub(super) key: GroupKey,
+    #[command(flatten)]
+    pub(super) network: NetworkName,
+    #[command(flatten)]
+    pub(super) node: Node,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Compact {
+    /// Name of the group or store, or `topic:NAME`; a keyed group stands for its directory and all keys
     pub(super) group: String,
     #[command(flatten)]
     pub(super) key: GroupKey,
@@ -782,6 +797,7 @@ impl Command {
             Self::Group(Group::Export(args)) => args.node.verbose,
             Self::Group(Group::Import(args)) => args.node.verbose,
             Self::Group(Group::Upgrade(args)) => args.node.verbose,
+            Self::Group(Group::Compact(args)) => args.node.verbose,
             Self::Group(Group::Verify(args)) => args.node.verbose,
             Self::Group(Group::Timers(args)) => args.node.verbose,
             Self::Group(Group::Repair(args)) => args.node.verbose,

@@ -24,6 +24,7 @@ mod backlogs;
 mod backup;
 mod beacon;
 mod charter;
+mod compact;
 mod completions;
 mod data;
 mod delete;

@@ -8,7 +8,8 @@ use tracing_subscriber::EnvFilter;
 
 use super::{
     args::{Cli, Command, Group},
-    beacon, charter, completions, export, groups, import, output, peers, publish, recover, schema,
+    beacon, charter, compact, completions, export, groups, import, output, peers, publish, recover,
+    schema,
     signal::{End, INTERRUPTED, Interrupt},
     subscribe, timers, variables, verify, wait,
 };
@@ -95,6 +96,7 @@ pub(super) async fn dispatch(command: Command, interrupt: Interrupt) -> anyhow::
         Command::Completions(args) => completions::run(&args),
         Command::Group(Group::Show(args)) => Box::pin(groups::show(args, &interrupt)).await,
         Command::Group(Group::Wait(args)) => Box::pin(wait::run(args, &interrupt)).await,
+        Command::Group(Group::Compact(args)) => Box::pin(compact::run(args, &interrupt)).await,
         Command::Group(Group::Verify(args)) => Box::pin(verify::run(args, &interrupt)).await,
         Command::Group(Group::Timers(args)) => Box::pin(timers::run(args, &interrupt)).await,
         Command::Group(Group::Repair(args)) => Box::pin(verify::repair(args, &interrupt)).await,

@@ -45,9 +45,9 @@ mod storage;
 mod supervisor;
 
 pub use admin::{
-    CharterOrderError, ExportError, ExportRefused, Exporting, GroupReport, ImportError,
-    ImportRefused, ImportStep, Importing, LiftError, MemberReport, MemberRole, Part, Place,
-    RecoverAtError, RepairError, ReportError, SchemaReport, SteerError, Steered, Unanswered,
+    CharterOrderError, CompactError, Compacted, ExportError, ExportRefused, Exporting, GroupReport,
+    ImportError, ImportRefused, ImportStep, Importing, LiftError, MemberReport, MemberRole, Part,
+    Place, RecoverAtError, RepairError, ReportError, SchemaReport, SteerError, Steered, Unanswered,
     Upgrade, UpgradeError, Verification,
 };
 #[doc(hidden)]

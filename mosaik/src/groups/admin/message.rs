@@ -98,6 +98,8 @@ pub(super) enum AdminAction {
     AcceptWithEffects,
     /// Like `ExportWithFloor` or `ExportWithFiles`, for an operator that knows [`AdminResponse::Contradicted`].
     ExportWithReplay { copies_files: bool },
+    /// Take the log through this index off the disk.
+    Compact { through: u64 },
 }
 
 impl AdminAction {
@@ -109,9 +111,11 @@ impl AdminAction {
     /// The role for which the operator must prove the key.
     pub(super) fn end(self) -> End {
         match self {
-            Self::Recover | Self::Repair(_) | Self::AcceptWithEffects | Self::Steer(_) => {
-                End::Recovery
-            }
+            Self::Recover
+            | Self::Repair(_)
+            | Self::AcceptWithEffects
+            | Self::Steer(_)
+            | Self::Compact { .. } => End::Recovery,
             Self::Export
             | Self::ExportWithFloor
             | Self::ExportWithFiles
@@ -164,6 +168,8 @@ pub(super) enum AdminResponse {
     Steered(steer::Answer),
     /// Before an export: the member's replay has changed acknowledged results.
     Contradicted,
+    /// The rescue copies that a compaction has left, or the reason for its failure.
+    Compacted(Result<Vec<String>, String>),
 }
 
 /// The frames that an operator sends during an import: the offer, the chunks, then the end marker.

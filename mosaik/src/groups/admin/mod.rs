@@ -14,6 +14,7 @@
 
 mod ask;
 mod charter;
+mod compact;
 mod deletion;
 mod export;
 #[cfg(any(test, fuzzing))]
@@ -35,6 +36,7 @@ mod verify;
 
 pub use ask::Unanswered;
 pub use charter::CharterOrderError;
+pub use compact::{CompactError, Compacted};
 pub use export::{ExportError, ExportRefused, Exporting};
 pub use import::{ImportError, ImportRefused, ImportStep, Importing};
 pub use lift::LiftError;

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use tracing::warn;
 
 use super::{
-    deletion, export, import, line,
+    compact, deletion, export, import, line,
     message::{
         AdminAction, AdminRequest, AdminResponse, MAX_REPORT, MAX_REQUEST, MAX_RESPONSE,
         ReportResponse,
@@ -198,6 +198,9 @@ pub(super) async fn execute(
             AdminResponse::Steered(steer::execute(peer_table, local_member, order, from).await)
         }
         AdminAction::Verify => Box::pin(verify::compare(local_member)).await,
+        AdminAction::Compact { through } => {
+            AdminResponse::Compacted(Box::pin(compact::execute(local_member, through)).await)
+        }
         AdminAction::Repair(from) => verify::repair(local_member, |it| it.repair(from)).await,
         AdminAction::AcceptWithEffects => verify::repair(local_member, |it| it.accept(true)).await,
         AdminAction::Export

@@ -482,7 +482,9 @@ async fn follow(
                 stay.note(leader.is_some() && no_quorum.is_none());
                 reported
                     .send_if_modified(|status| status.update(source, leader, applied, no_quorum));
-                if follower.machine.owes_checkpoint() {
+                let purged = follower.replica.log().ends().0.map(|last| last.index);
+                let has_expired = *follower.replica.store().expired().borrow() > purged;
+                if follower.machine.owes_checkpoint() || has_expired {
                     watched(follower.compact(), reported).await?;
                 }
             }
@@ -600,7 +602,7 @@ async fn compact(
     if !machine.allows_snapshot() {
         return Ok(());
     }
-    compaction.drop_through(machine.unrepeatable());
+    compaction.drop_through(machine.unrepeatable().max(*store.expired().borrow()));
     compaction.set_stored(store.bytes_on_disk());
     let covered = || LogId::behind(store.current().map(|snapshot| snapshot.header().last));
     let (before, applied) = (covered(), LogId::behind(machine.last()));

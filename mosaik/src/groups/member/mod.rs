@@ -6,6 +6,7 @@ pub(crate) mod client_server;
 pub(crate) mod comparison;
 pub(crate) mod driver;
 pub(crate) mod early_values;
+mod expiry;
 pub(crate) mod extra_snapshots;
 pub(crate) mod follow;
 pub(crate) mod local_member;

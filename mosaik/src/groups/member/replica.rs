@@ -1,11 +1,12 @@
 //! A replica: the local log and state of one charter, plus Raft if this node is in the membership.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 
 use super::{
     comparison::Comparison,
+    expiry::{Expiry, Kept},
     extra_snapshots::{self, LastSnapshots},
     panic_poll::PanicPoll,
     peers::PeerConnection,
@@ -146,7 +147,7 @@ impl Replica {
             ));
         }
         tasks.spawn(parts.panics.clone().run());
-        Arc::new(Self {
+        let replica = Arc::new(Self {
             name: parts.name,
             charter_id: parts.charter_id,
             epoch: parts.epoch,
@@ -160,7 +161,36 @@ impl Replica {
             panics: parts.panics,
             gate,
             raft,
-        })
+        });
+        if !replica.log.is_volatile() {
+            tasks.spawn(replica.expiry().run(replica.raft.is_some()));
+        }
+        replica
+    }
+
+    /// Replaces the log through `index` with a snapshot, and takes those entries off the disk.
+    pub(crate) async fn compact_through(&self, index: u64) -> Result<(), Kept> {
+        self.progress.wait_for(index).await;
+        let expiry = self.expiry();
+        let mut facts = self.applied.watch_facts();
+        let failure = async {
+            let failed = facts.wait_for(|it| it.snapshot_failure.is_some()).await;
+            failed.ok()?.snapshot_failure.clone()
+        };
+        tokio::select! {
+            biased;
+            erased = expiry.erase_through(index) => erased,
+            Some(failure) = failure => Err(Kept::Failed(failure.to_string())),
+        }
+    }
+
+    fn expiry(&self) -> Expiry {
+        Expiry {
+            recorder: self.applied.recorder().clone(),
+            checker: self.checker.clone(),
+            store: self.store.clone(),
+            log: self.log.clone(),
+        }
     }
 
     pub(crate) fn charter_id(&self) -> CharterId {

@@ -21,6 +21,7 @@ pub(super) async fn compact(
 ) {
     let progress = replica.as_ref().map(Applied::watch);
     let unrepeatable = || progress.as_ref()?.borrow().unrepeatable;
+    let mut expired = server.store.expired();
     loop {
         let (covered, applied) = {
             let status = status.borrow_and_update();
@@ -29,7 +30,7 @@ pub(super) async fn compact(
                 LogId::behind(status.applied),
             )
         };
-        compaction.drop_through(unrepeatable());
+        compaction.drop_through(unrepeatable().max(*expired.borrow_and_update()));
         compaction.set_stored(server.store.bytes_on_disk());
         let snapshot_bytes = server.store.current().map_or(0, |it| it.header().bytes);
         compaction.keep_from(server.store.transfers().first_needed(), snapshot_bytes);
@@ -50,7 +51,12 @@ pub(super) async fn compact(
         {
             return;
         }
-        if status.changed().await.is_err() {
+        let changed = tokio::select! {
+            biased;
+            changed = status.changed() => changed,
+            changed = expired.changed() => changed,
+        };
+        if changed.is_err() {
             return;
         }
     }

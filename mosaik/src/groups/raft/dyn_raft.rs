@@ -30,7 +30,6 @@ use super::{
 use crate::{
     groups::snapshot::{format::Snapshot, image::Image},
     id::MemberId,
-    rt::watch,
 };
 
 /// Receives the result of a proposal.

@@ -28,7 +28,7 @@ use crate::{
         },
     },
     id::GroupId,
-    rt::{self, lock},
+    rt::{self, lock, watch},
 };
 
 /// Maximum number of snapshots that are received concurrently. Further transfers are refused.
@@ -55,6 +55,8 @@ pub(crate) struct SnapshotStoreInner {
     replacing: tokio::sync::Mutex<()>,
     pub(crate) receiving: Arc<Semaphore>,
     pub(super) transfers: Transfers,
+    /// The last log entry that must go, however short the log is.
+    expired: watch::Sender<Option<u64>>,
     /// Notified when a reader has found a snapshot damaged.
     damage: Notify,
     /// Dropped last.
@@ -156,6 +158,7 @@ impl SnapshotStore {
             replacing: tokio::sync::Mutex::new(()),
             receiving: Arc::new(Semaphore::new(MAX_RECEIVING)),
             transfers: Transfers::default(),
+            expired: watch::Sender::new(None),
             damage: Notify::new(),
             stale_files,
         };
@@ -179,6 +182,17 @@ impl SnapshotStore {
 
     pub(crate) fn transfers(&self) -> &Transfers {
         &self.shared.transfers
+    }
+
+    /// Asks that a snapshot replace the log through `index`.
+    pub(crate) fn expire_through(&self, index: Option<u64>) {
+        self.shared
+            .expired
+            .send_modify(|known| *known = index.max(*known));
+    }
+
+    pub(crate) fn expired(&self) -> watch::Receiver<Option<u64>> {
+        self.shared.expired.subscribe()
     }
 
     /// Asks for a new snapshot after a read of the current snapshot has failed.

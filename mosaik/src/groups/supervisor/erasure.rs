@@ -22,12 +22,12 @@ use super::{
 use crate::{
     compact::VecSet,
     groups::{
-        member::{comparison::was_contradicted, driver::saved_states},
+        member::{comparison::was_contradicted, driver::rescue_copies},
         proto::founding::charter::CharterId,
         storage::{
             LogId, Storage,
-            aside::{self, SNAPSHOTS},
-            kept::{self, KEPT},
+            aside::SNAPSHOTS,
+            kept,
             log_metadata::{NAME_KEY, charter_id},
         },
     },
@@ -180,15 +180,7 @@ impl Eraser {
     ) -> io::Result<Vec<PathBuf>> {
         let dir = self.dir.clone();
         let groups = Vec::from_iter(logs.iter().map(|log| GroupId::from_name(&log.name)));
-        rt::blocking(move || {
-            let mut paths = saved_states(&dir, &name, prefix.as_deref())?;
-            paths.extend(aside::folders(&dir)?);
-            for group in groups {
-                paths.extend(fs::list_prefixed(&dir.join(KEPT), &group.short())?);
-            }
-            Ok(paths)
-        })
-        .await
+        rt::blocking(move || rescue_copies(&dir, &groups, &name, prefix.as_deref())).await
     }
 
     /// Erases the logs, unless the program has joined one of them. Any earlier erasure must be finished.

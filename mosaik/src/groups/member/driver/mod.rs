@@ -46,5 +46,5 @@ mod types;
 
 pub(crate) use parts::{DriverExit, DriverParts, MakeMachine, Stop};
 pub(crate) use run::Driver;
-pub(crate) use save_state::{ExpiringState, expiring_states, saved_states};
+pub(crate) use save_state::{ExpiringState, expiring_states, rescue_copies};
 pub(crate) use types::file::{may_have_run, stored_schemas};

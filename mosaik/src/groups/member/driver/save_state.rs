@@ -17,7 +17,7 @@ use crate::{
             export_file::ExportHeader,
             image::{Image, ImageReader},
         },
-        storage::kept,
+        storage::{aside, kept},
     },
     id::GroupId,
     rt::{
@@ -154,12 +154,23 @@ fn safe_name(group: &str) -> String {
     group.chars().take(MAX_NAME).map(safe).collect()
 }
 
-/// The files below the log directory `dir` that may belong to `group`, or to a group whose name begins with `prefix`.
-pub(crate) fn saved_states(
+/// The exports, damaged folders and copies of `logs` below the log directory `dir`. No erasure takes these files.
+pub(crate) fn rescue_copies(
     dir: &Path,
-    group: &str,
+    logs: &[GroupId],
+    name: &str,
     prefix: Option<&str>,
 ) -> io::Result<Vec<PathBuf>> {
+    let mut paths = saved_states(dir, name, prefix)?;
+    paths.extend(aside::folders(dir)?);
+    for group in logs {
+        paths.extend(fs::list_prefixed(&dir.join(kept::KEPT), &group.short())?);
+    }
+    Ok(paths)
+}
+
+/// The files below the log directory `dir` that may belong to `group`, or to a group whose name begins with `prefix`.
+fn saved_states(dir: &Path, group: &str, prefix: Option<&str>) -> io::Result<Vec<PathBuf>> {
     let dir = dir.join(EXPORTS);
     let mut files = fs::list_prefixed(&dir, &format!("{}.", safe_name(group)))?;
     if let Some(prefix) = prefix {

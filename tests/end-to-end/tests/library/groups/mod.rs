@@ -3,6 +3,7 @@
 mod blocking;
 mod clients;
 mod cluster;
+mod costly;
 mod damaged_snapshot;
 mod log;
 mod stored;

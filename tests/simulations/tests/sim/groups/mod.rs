@@ -1,5 +1,6 @@
 //! Groups under faults: their founding, leaders, disks, deployments and recovery.
 
+mod ageing;
 mod charters;
 mod clocks;
 pub(crate) mod deployment;

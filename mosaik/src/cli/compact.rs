@@ -1,0 +1,58 @@
+//! `mosaik group compact`: takes deleted and expired data off the disks.
+
+use anyhow::ensure;
+
+use super::{
+    args::Compact,
+    keyed::{self, Family},
+    node,
+    output::{Output, note, printable},
+    peers::settled,
+    signal::{End, Interrupt},
+};
+use crate::{id::keyed::directory_name, network::Network};
+
+pub(super) async fn run(args: Compact, interrupt: &Interrupt) -> anyhow::Result<End> {
+    let builder = node::builder(&args.network.name, &args.node, 0)?;
+    node::with(builder, interrupt, |network| async move {
+        settled(&network).await;
+        if keyed::means_all_keys(&network, &args.group).await {
+            let family = Family::new(&network, &args.group, args.key.get(), None);
+            let mut groups = family.listed().await?;
+            groups.insert(directory_name(&args.group));
+            family
+                .each(&groups, &|name| Box::pin(compact(&network, &args, name)))
+                .await?;
+        } else {
+            compact(&network, &args, &args.group).await?;
+        }
+        Ok(End::Done)
+    })
+    .await
+}
+
+async fn compact(network: &Network, args: &Compact, name: &str) -> anyhow::Result<()> {
+    keyed::check_name(network, name).await?;
+    let prefix = keyed::prefix(&args.group, name);
+    let compacted = network.groups().compact(name, args.key.get()).await?;
+    let mut out = Output::new();
+    for (peer, result) in &compacted.members {
+        let outcome = match result {
+            Ok(copies) if copies.is_empty() => "compacted".into(),
+            Ok(copies) => format!("compacted; these rescue copies stay: {}", copies.join(", ")),
+            Err(why) => format!("not compacted: {why}"),
+        };
+        let _ = out.line(format!("{prefix}{peer}  {}", printable(&outcome)).as_bytes())?;
+    }
+    let _ = out.flush()?;
+    let group = printable(name);
+    ensure!(
+        compacted.is_complete(),
+        "some members of `{group}` still have their old entries"
+    );
+    note(format_args!(
+        "all members of `{group}` have erased their logs through version {}",
+        compacted.version
+    ));
+    Ok(())
+}

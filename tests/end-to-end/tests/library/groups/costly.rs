@@ -1,0 +1,107 @@
+//! States that take long to clone or to decode. A sleep stands for that work, which a simulation cannot time.
+
+use std::{
+    sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+    time::Duration,
+};
+
+use mosaik::{Network, insight::Code};
+use mosaik_tests::{node, unique, until, within};
+use serde::{Deserialize, Deserializer, Serialize};
+
+static CLONES: AtomicU32 = AtomicU32::new(0);
+static SLOW_DECODINGS: AtomicU32 = AtomicU32::new(0);
+static IS_DECODING_SLOW: AtomicBool = AtomicBool::new(false);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Rows(#[serde(deserialize_with = "decode")] u64);
+
+/// The numbers of rows with which a clone or a decoding is slow.
+const SLOW_TO_CLONE: u64 = 987_654_321;
+const SLOW_TO_DECODE: u64 = 987_654_322;
+
+impl Clone for Rows {
+    fn clone(&self) -> Self {
+        if self.0 == SLOW_TO_CLONE {
+            CLONES.fetch_add(1, Relaxed);
+            std::thread::sleep(Duration::from_millis(600));
+        }
+        Self(self.0)
+    }
+}
+
+fn decode<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
+    let rows = u64::deserialize(input)?;
+    if rows == SLOW_TO_DECODE && IS_DECODING_SLOW.load(Relaxed) {
+        SLOW_DECODINGS.fetch_add(1, Relaxed);
+        // Longer than a learner waits for a silent leader, and than the leader waits for that learner.
+        std::thread::sleep(Duration::from_secs(13));
+    }
+    Ok(rows)
+}
+
+#[mosaik::group(name = "costly table", voters = 1, evict_after = "8s")]
+#[derive(Default)]
+struct Table {
+    rows: Rows,
+}
+
+#[mosaik::group]
+impl Table {
+    #[command]
+    fn resize(&mut self, rows: u64) {
+        self.rows.0 = rows;
+    }
+}
+
+async fn take_snapshot(network: &Network) {
+    let compacted = within(network.groups().compact("costly table", None)).await;
+    assert!(
+        compacted.as_ref().is_ok_and(|it| it.is_complete()),
+        "{compacted:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn slow_clone_is_rare_and_reported() {
+    let network = node(&unique("slow clone"), &[]).await;
+    let table = Table::join(&network);
+    for _ in 0..8 {
+        within(table.resize(SLOW_TO_CLONE)).await.unwrap();
+        // Each gap begins a comparison of a small state.
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    assert!(CLONES.load(Relaxed) <= 1, "{CLONES:?}");
+    for _ in 0..2 {
+        within(table.resize(SLOW_TO_CLONE)).await.unwrap();
+        within(network.groups().verify("costly table", None))
+            .await
+            .unwrap();
+    }
+    until(|| {
+        network
+            .health()
+            .problems
+            .iter()
+            .any(|it| it.code == Code::CloneSlow)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
+async fn slow_snapshot_is_installed_once() {
+    let name = unique("slow snapshot");
+    let first = node(&name, &[]).await;
+    let table = Table::join(&first);
+    within(table.resize(SLOW_TO_DECODE)).await.unwrap();
+    within(table.when().online()).await;
+    take_snapshot(&first).await;
+    IS_DECODING_SLOW.store(true, Relaxed);
+    let second = node(&name, &[&first]).await;
+    let member = Table::join(&second);
+    until(|| second.health().to_string().contains("installs a snapshot")).await;
+    within(member.when().online()).await;
+    assert_eq!(SLOW_DECODINGS.load(Relaxed), 1);
+}
