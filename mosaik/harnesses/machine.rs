@@ -95,7 +95,7 @@ fn save(replica: &Applier) -> Option<Vec<u8>> {
 
 fn restore(content: &[u8]) -> Option<Applier> {
     let mut replica = replica();
-    let state = replica.restoring()(&mut crate::wire::Window::of(content)).ok()?;
+    let state = replica.restoring()(&mut wire::Window::of(content)).ok()?;
     replica.restored(state, None);
     Some(replica)
 }

@@ -295,7 +295,7 @@ mod tests {
 
     /// Decodes `value`, and returns the most bytes that were in memory.
     fn peak_of<T: serde::Serialize + DeserializeOwned + PartialEq>(value: &T) -> usize {
-        let encoded = crate::wire::encode(value).unwrap();
+        let encoded = encode(value).unwrap();
         let mut rest = &encoded[..];
         let mut peak = 0;
         let mut fetch = |wanted: u64, bytes: &mut Vec<u8>| {
