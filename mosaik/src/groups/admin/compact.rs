@@ -11,7 +11,7 @@ use crate::{
     groups::{
         api::handle::Groups,
         common::error::Refusal,
-        member::{driver::rescue_copies, local_member::LocalMember},
+        member::{driver::rescue_copies, local_member::LocalMember, peers::PeerTable},
     },
     id::PeerId,
     rt,
@@ -124,7 +124,11 @@ impl Groups {
 }
 
 /// Executes an order to compact, and returns the rescue copies.
-pub(super) async fn execute(member: &LocalMember, through: u64) -> Result<Vec<String>, String> {
+pub(super) async fn execute(
+    peer_table: &PeerTable,
+    member: &LocalMember,
+    through: u64,
+) -> Result<Vec<String>, String> {
     let replica = member.serving().borrow().clone().ok_or(STOPPED)?;
     let compacted = tokio::select! {
         biased;
@@ -136,7 +140,17 @@ pub(super) async fn execute(member: &LocalMember, through: u64) -> Result<Vec<St
     // The directory of the snapshots is beside the log.
     let snapshots = replica.store().shared.dir.as_deref();
     let Some(dir) = snapshots.and_then(Path::parent).map(Path::to_path_buf) else {
-        return Ok(Vec::new());
+        let stored = peer_table.own_writers().stored().await;
+        return match stored
+            .charters
+            .iter()
+            .any(|(group, _)| *group == member.group())
+        {
+            true => {
+                Err("it runs in memory, and leaves the log of a former member on its disk".into())
+            }
+            false => Ok(Vec::new()),
+        };
     };
     let name = member.shared().name().to_owned();
     let group = member.group();

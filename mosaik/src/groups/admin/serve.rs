@@ -198,9 +198,9 @@ pub(super) async fn execute(
             AdminResponse::Steered(steer::execute(peer_table, local_member, order, from).await)
         }
         AdminAction::Verify => Box::pin(verify::compare(local_member)).await,
-        AdminAction::Compact { through } => {
-            AdminResponse::Compacted(Box::pin(compact::execute(local_member, through)).await)
-        }
+        AdminAction::Compact { through } => AdminResponse::Compacted(
+            Box::pin(compact::execute(peer_table, local_member, through)).await,
+        ),
         AdminAction::Repair(from) => verify::repair(local_member, |it| it.repair(from)).await,
         AdminAction::AcceptWithEffects => verify::repair(local_member, |it| it.accept(true)).await,
         AdminAction::Export

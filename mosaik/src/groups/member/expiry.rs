@@ -1,18 +1,24 @@
 //! Removes old entries from a log on disk, although the log is short. Those entries may hold data that was deleted since.
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use crate::{
     groups::{
         machine::{Machine, recorder::Recorder},
+        raft::Node,
         snapshot::store::SnapshotStore,
         storage::GroupLog,
     },
+    id::PeerId,
     rt,
 };
 
 /// The time for which the entries before a snapshot still serve members that return.
 const LINGER: Duration = Duration::from_secs(30 * 60);
+/// A replica without Raft applies nothing during a snapshot. Above this size of its snapshot and log, that takes noticeably long: 16 MiB.
+const LARGE: u64 = 16 << 20;
+/// The time between the snapshots that such a replica takes because of old entries.
+const LARGE_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// The interval at which an operator's request checks the log.
 const POLL: Duration = Duration::from_millis(50);
 
@@ -21,6 +27,8 @@ const POLL: Duration = Duration::from_millis(50);
 pub(crate) enum Kept {
     #[error("its state is in doubt, and its log may be the only copy of acknowledged commands")]
     InDoubt,
+    #[error("the voter {} is away, and needs the log when it returns; bring that voter back, or remove it", .0.short())]
+    Away(PeerId),
     #[error(
         "its state has values that no snapshot can hold before the switch; finish the deployment"
     )]
@@ -36,54 +44,67 @@ pub(super) struct Expiry {
     pub(super) checker: Arc<dyn Machine>,
     pub(super) store: SnapshotStore,
     pub(super) log: GroupLog,
+    pub(super) node: Option<Node>,
 }
 
 impl Expiry {
-    /// Runs until the replica stops. Without Raft, no [other task](super::extra_snapshots) asks for snapshots of old commands.
-    pub(super) async fn run(self, has_raft: bool) {
+    /// Runs until the replica stops.
+    pub(super) async fn run(self) {
+        let mut last_snapshot = rt::now();
         loop {
             let covered = self
                 .store
                 .current()
                 .map(|snapshot| snapshot.header().last.index);
-            let applied = self.recorder.position().index;
+            let position = self.recorder.position();
+            let were_all_present = self.check_voters().is_ok();
             rt::sleep(LINGER).await;
-            if !has_raft && applied > covered && self.check().await.is_ok() {
-                self.store.expire_through(applied);
-            } else if self.store.transfers().first_needed().is_none() {
+            if were_all_present && self.check_voters().is_ok() {
                 self.store.expire_through(covered);
             }
-            // A transfer may have held a replaced snapshot.
-            self.store.shared.sweep().await;
+            // With Raft, `extra_snapshots` replaces old commands.
+            let lacks_snapshot =
+                self.node.is_none() && position.has_history && position.index > covered;
+            let bytes = self.store.bytes_on_disk() + self.log.sizes(|log| log.bytes(0..u64::MAX));
+            let is_due = bytes < LARGE || last_snapshot.elapsed() >= LARGE_EVERY;
+            if lacks_snapshot && is_due && self.check().await.is_ok() {
+                self.store.expire_through(position.index);
+                last_snapshot = rt::now();
+            }
+            if let Err(error) = self.store.remove_older().await {
+                tracing::warn!(%error, "old snapshots cannot be removed now");
+            }
         }
     }
 
     /// Takes the applied entries through `index` off the disk now.
     pub(super) async fn erase_through(&self, index: u64) -> Result<(), Kept> {
-        self.check().await?;
-        self.store.expire_through(Some(index));
-        let is_purged = || {
-            self.log
-                .ends()
-                .0
-                .is_some_and(|purged| purged.index >= index)
-        };
-        // A transfer holds the file of its snapshot, which may be older.
-        let is_sent = || {
-            self.store
-                .transfers()
-                .first_needed()
-                .is_some_and(|first| first <= index)
-        };
-        while !is_purged() || is_sent() {
-            rt::sleep(POLL).await;
+        // A snapshot would bind a group without commands to its types.
+        if !self.log.is_volatile() && self.recorder.position().has_history {
+            self.check_voters()?;
+            self.check().await?;
+            self.store.expire_through(Some(index));
+            let is_purged = || {
+                self.log
+                    .ends()
+                    .0
+                    .is_some_and(|purged| purged.index >= index)
+            };
+            while !is_purged() || !self.store.remove_older().await.map_err(failed)? {
+                rt::sleep(POLL).await;
+            }
         }
-        self.store.shared.sweep().await;
         // Writes become durable in order, so this write waits for the purge.
-        let synced = self.log.write(Vec::new()).await;
-        synced.map_err(|error| Kept::Failed(error.to_string()))?;
-        let shrunk = self.log.shrink_files().await;
-        shrunk.map_err(|error| Kept::Failed(error.to_string()))
+        self.log.write(Vec::new()).await.map_err(failed)?;
+        self.log.shrink_files().await.map_err(failed)
+    }
+
+    /// An absent voter may have commands that the others have lost in a power cut. Only their logs show that to the voter.
+    fn check_voters(&self) -> Result<(), Kept> {
+        match self.node.as_ref().and_then(Node::absent_voter) {
+            Some(voter) => Err(Kept::Away(voter.peer)),
+            None => Ok(()),
+        }
     }
 
     async fn check(&self) -> Result<(), Kept> {
@@ -96,4 +117,8 @@ impl Expiry {
             false => Ok(()),
         }
     }
+}
+
+fn failed(error: impl fmt::Display) -> Kept {
+    Kept::Failed(error.to_string())
 }

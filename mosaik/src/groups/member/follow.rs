@@ -602,7 +602,8 @@ async fn compact(
     if !machine.allows_snapshot() {
         return Ok(());
     }
-    compaction.drop_through(machine.unrepeatable().max(*store.expired().borrow()));
+    compaction.drop_through(machine.unrepeatable());
+    compaction.expire_through(*store.expired().borrow());
     compaction.set_stored(store.bytes_on_disk());
     let covered = || LogId::behind(store.current().map(|snapshot| snapshot.header().last));
     let (before, applied) = (covered(), LogId::behind(machine.last()));

@@ -163,7 +163,7 @@ impl Replica {
             raft,
         });
         if !replica.log.is_volatile() {
-            tasks.spawn(replica.expiry().run(replica.raft.is_some()));
+            tasks.spawn(replica.expiry().run());
         }
         replica
     }
@@ -190,6 +190,7 @@ impl Replica {
             checker: self.checker.clone(),
             store: self.store.clone(),
             log: self.log.clone(),
+            node: self.node().cloned(),
         }
     }
 

@@ -76,6 +76,8 @@ pub(crate) struct Compaction {
     kept: u64,
     /// The entries below this index are dropped regardless of the limits.
     floor: u64,
+    /// The entries below this index are dropped too, but step by step, and not while a receiver needs them.
+    expired: u64,
     /// The floor and the covered entries when a snapshot was last requested for a floor.
     forced: Option<(u64, u64)>,
     /// The size of the last snapshot on disk, in bytes.
@@ -91,6 +93,7 @@ impl Compaction {
             requested: 0,
             kept: 0,
             floor: 0,
+            expired: 0,
             forced: None,
             stored: 0,
             needed: None,
@@ -116,6 +119,11 @@ impl Compaction {
         self.floor = index.map_or(0, |index| index.saturating_add(1));
     }
 
+    /// Asks to drop the log up to and including `index`, however short the log is.
+    pub(crate) fn expire_through(&mut self, index: Option<u64>) {
+        self.expired = index.map_or(0, |index| index.saturating_add(1));
+    }
+
     /// Returns whether to take a snapshot now. `covered` is one past the last snapshot's last
     /// index, and `applied` is one past the last applied index.
     pub(crate) fn snapshot(&mut self, log: &LogSizeIndex, covered: u64, applied: u64) -> bool {
@@ -125,10 +133,10 @@ impl Compaction {
             && (applied - from >= every.entries || log.bytes(from..applied) >= every.bytes)
             && log.bytes(from..applied) >= self.stored.saturating_mul(LOG_PER_SNAPSHOT);
         // A request is ignored while an earlier snapshot is built, so repeat it after that snapshot.
-        let request = (self.floor, covered);
-        let is_forced = covered < self.floor
-            && self.floor <= applied
-            && self.forced.replace(request) != Some(request);
+        let floor = self.floor.max(self.expired);
+        let request = (floor, covered);
+        let is_forced =
+            covered < floor && floor <= applied && self.forced.replace(request) != Some(request);
         let is_due = is_due || is_forced;
         if is_due {
             self.requested = applied;
@@ -142,6 +150,7 @@ impl Compaction {
         let keep = self.limits.keep;
         let kept = covered.saturating_sub(keep.entries);
         let kept = kept.max(log.tail(covered, keep.bytes));
+        let kept = kept.max(self.expired.min(covered));
         let kept = self.needed.map_or(kept, |(first, most)| {
             kept.min(first.max(log.tail(covered, most)))
         });

@@ -4,13 +4,16 @@
 //! would exhaust memory. openraft ignores a snapshot request while it builds a snapshot. It also
 //! defers purging entries that it is still replicating.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::{applied::Applied, serve::Server, status::Status};
 use crate::{
     groups::{proto::compaction::Compaction, storage::LogId},
-    rt::watch,
+    rt::{self, watch},
 };
+
+/// The pause between two purges of expired entries. The status of a quiet group does not change after a purge.
+const NEXT_STEP: Duration = Duration::from_millis(250);
 
 /// Runs compaction until the member stops.
 pub(super) async fn compact(
@@ -30,7 +33,8 @@ pub(super) async fn compact(
                 LogId::behind(status.applied),
             )
         };
-        compaction.drop_through(unrepeatable().max(*expired.borrow_and_update()));
+        compaction.drop_through(unrepeatable());
+        compaction.expire_through(*expired.borrow_and_update());
         compaction.set_stored(server.store.bytes_on_disk());
         let snapshot_bytes = server.store.current().map_or(0, |it| it.header().bytes);
         compaction.keep_from(server.store.transfers().first_needed(), snapshot_bytes);
@@ -51,10 +55,12 @@ pub(super) async fn compact(
         {
             return;
         }
+        let has_expired = *expired.borrow() >= Some(server.log.sizes(|log| log.first()));
         let changed = tokio::select! {
             biased;
             changed = status.changed() => changed,
             changed = expired.changed() => changed,
+            () = rt::sleep(NEXT_STEP), if has_expired => Ok(()),
         };
         if changed.is_err() {
             return;

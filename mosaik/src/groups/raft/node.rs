@@ -611,6 +611,15 @@ impl Node {
         self.inner.heartbeat.last_led(leader)
     }
 
+    /// A voter to which this member has no connection.
+    pub(crate) fn absent_voter(&self) -> Option<MemberId> {
+        let server = self.server();
+        let membership = self.inner.status.borrow().membership.clone()?;
+        let mut voters = membership.configs().flatten().copied();
+        voters
+            .find(|voter| *voter != server.me && server.connections.last_contact(*voter).is_none())
+    }
+
     /// When a member last answered this leader.
     pub(crate) fn last_answer(&self, member: &MemberId) -> Option<Instant> {
         self.inner.heartbeat.last_contact.get(member)

@@ -99,8 +99,18 @@ fn prefix(group: GroupId) -> String {
 
 /// Removes all snapshot files of a group and their events, except those of `kept`.
 pub(crate) fn remove_others(dir: &Path, group: GroupId, kept: Option<&Path>) -> io::Result<()> {
+    let paths = others(dir, group, kept)?;
+    paths.iter().try_for_each(|path| fs::remove(path))?;
+    if !paths.is_empty() {
+        fs::sync_dir(dir)?;
+    }
+    Ok(())
+}
+
+/// Lists all snapshot files of a group and their events, except those of `kept`.
+pub(super) fn others(dir: &Path, group: GroupId, kept: Option<&Path>) -> io::Result<Vec<PathBuf>> {
     let prefix = prefix(group);
-    let mut removed = false;
+    let mut paths = Vec::new();
     for path in fs::list(dir)? {
         let name = path.file_name().and_then(|name| name.to_str());
         let ours = name.is_some_and(|name| {
@@ -112,14 +122,10 @@ pub(crate) fn remove_others(dir: &Path, group: GroupId, kept: Option<&Path>) -> 
             )
         });
         if ours && !kept.is_some_and(|kept| path == kept || path == events::path(kept)) {
-            fs::remove(&path)?;
-            removed = true;
+            paths.push(path);
         }
     }
-    if removed {
-        fs::sync_dir(dir)?;
-    }
-    Ok(())
+    Ok(paths)
 }
 
 /// Unused files, queued for removal on a thread that may block.

@@ -101,6 +101,10 @@ impl Drop for Receiving {
 }
 
 impl Incoming {
+    pub(super) fn last_index(&self) -> u64 {
+        self.header.last.index
+    }
+
     async fn begin(store: &Arc<SnapshotStoreInner>, header: Header) -> io::Result<Self> {
         store.sweep().await;
         let location = if let Some(dir) = store.dir.clone() {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore};
 
 use super::{
-    file::{Draft, Pointer, SnapshotFile, StaleFiles, remove_others},
+    file::{Draft, Pointer, SnapshotFile, StaleFiles, others, remove_others},
     format::{Chunker, Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
     receive::{Incoming, Receiving},
     transfers::Transfers,
@@ -28,7 +28,7 @@ use crate::{
         },
     },
     id::GroupId,
-    rt::{self, lock, watch},
+    rt::{self, fs, lock, watch},
 };
 
 /// Maximum number of snapshots that are received concurrently. Further transfers are refused.
@@ -189,6 +189,26 @@ impl SnapshotStore {
         self.shared
             .expired
             .send_modify(|known| *known = index.max(*known));
+    }
+
+    /// Removes the files of older snapshots. Returns `false` while another file than the current snapshot is in use.
+    pub(crate) async fn remove_older(&self) -> io::Result<bool> {
+        let Some((dir, current)) = self.shared.dir.clone().zip(self.current()) else {
+            return Ok(true);
+        };
+        drop(
+            self.shared
+                .state()
+                .partial
+                .take_if(|partial| current.outranks(partial.last_index())),
+        );
+        self.shared.sweep().await;
+        let group = self.group();
+        rt::blocking(move || {
+            let is_alone = others(&dir, group, current.path())?.is_empty();
+            fs::sync_dir(&dir).map(|()| is_alone)
+        })
+        .await
     }
 
     pub(crate) fn expired(&self) -> watch::Receiver<Option<u64>> {

@@ -25,6 +25,7 @@ use super::{
 use crate::{
     groups::storage::{engine::Change, error::RewriteError, record::Record, state::Op},
     rt::{
+        self,
         fs::{self, File},
         lock,
     },
@@ -36,8 +37,10 @@ const STEP_BYTES: usize = if cfg!(test) { 4 << 10 } else { 4 << 20 };
 const MAX_BACKLOG: usize = 256 << 20;
 /// After this number of attempts to catch up, the writer waits for the rest.
 const MAX_ROUNDS: u32 = 8;
-/// The free space that the copy leaves to the running logs: 128 MiB.
-const RESERVE: u64 = 128 << 20;
+/// The free space that the copy leaves: 640 MiB, which is more than a durable topic needs to take datums.
+const RESERVE: u64 = 640 << 20;
+/// On a fuller disk, the copy may still take this part of the free space. Such a disk needs the rewrite most.
+const SMALL_PART: u64 = 16;
 
 /// A copy in progress.
 pub(super) struct Rewrite {
@@ -47,6 +50,8 @@ pub(super) struct Rewrite {
     source: Option<ReadTransaction>,
     /// Where the rows begin that are not copied yet.
     next: Bound<[u8; 40]>,
+    /// The bytes of the entries in the copy.
+    copied: usize,
     rounds: u32,
 }
 
@@ -72,11 +77,12 @@ impl Redb {
         let mut running = lock(&self.rewrite);
         // After a close, the files may belong to another engine.
         lock(&self.database).clone()?;
-        let next = match running.take() {
+        let step = || match running.take() {
             None if !lock(&self.commits).has_garbage => Ok(None),
             None => self.begin_rewrite().map(Some),
             Some(rewrite) => self.continue_rewrite(rewrite),
         };
+        let next = rt::caught(step).unwrap_or_else(|panic| Err(of_copy(Error::panicked(&*panic))));
         *running = next.inspect_err(|_| self.discard_copy())?;
         Ok(running.is_none())
     }
@@ -92,7 +98,7 @@ impl Redb {
     }
 
     fn begin_rewrite(&self) -> Result<Rewrite, RewriteError> {
-        self.check_room(0)?;
+        self.check_room(STEP_BYTES)?;
         let file = File::create_private(&copy_of(&self.path)).map_err(of_copy)?;
         let gate = Arc::new(FileGate::default());
         let id = lock(&self.commits).mark.id();
@@ -108,14 +114,16 @@ impl Redb {
             gate,
             source: Some(source),
             next: Bound::Unbounded,
+            copied: 0,
             rounds: 0,
         })
     }
 
     fn continue_rewrite(&self, mut rewrite: Rewrite) -> Result<Option<Rewrite>, RewriteError> {
         if let Some(source) = &rewrite.source {
-            self.check_room(STEP_BYTES)?;
             let rows = self.with(|_| read_rows(source, rewrite.next.as_ref()))?;
+            rewrite.copied += rows.iter().map(|(_, sealed)| sealed.len()).sum::<usize>();
+            self.check_room(rewrite.copied)?;
             match rows.last() {
                 Some((last, _)) => rewrite.next = Bound::Excluded(*last),
                 None => rewrite.source = None,
@@ -125,7 +133,8 @@ impl Redb {
         }
         let mut commits = lock(&self.commits);
         let backlog = commits.backlog.take().ok_or(RewriteError::Outpaced)?;
-        self.check_room(backlog.bytes)?;
+        rewrite.copied += backlog.bytes;
+        self.check_room(rewrite.copied)?;
         if backlog.bytes > STEP_BYTES && rewrite.rounds < MAX_ROUNDS {
             commits.backlog = Some(Backlog::default());
             drop(commits);
@@ -172,10 +181,11 @@ impl Redb {
         Ok(old)
     }
 
-    fn check_room(&self, bytes: usize) -> Result<(), RewriteError> {
+    fn check_room(&self, copied: usize) -> Result<(), RewriteError> {
         match fs::space(self.dir()).map_err(of_copy)? {
-            // A row can take twice its size.
-            Some((free, _)) if free < RESERVE + 2 * bytes as u64 => Err(RewriteError::NoRoom),
+            Some((free, _)) if free < RESERVE.min(SMALL_PART * copied as u64) => {
+                Err(RewriteError::NoRoom)
+            }
             _ => Ok(()),
         }
     }

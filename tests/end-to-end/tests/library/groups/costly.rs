@@ -6,7 +6,7 @@ use std::{
 };
 
 use mosaik::{Network, insight::Code};
-use mosaik_tests::{node, unique, until, within};
+use mosaik_tests::{loopback, node, unique, until, within};
 use serde::{Deserialize, Deserializer, Serialize};
 
 static CLONES: AtomicU32 = AtomicU32::new(0);
@@ -93,13 +93,19 @@ async fn slow_clone_is_rare_and_reported() {
 #[ignore = "long"]
 async fn slow_snapshot_is_installed_once() {
     let name = unique("slow snapshot");
-    let first = node(&name, &[]).await;
+    let dir = tempfile::tempdir().unwrap();
+    let first = within(loopback(&name).data_dir(dir.path().join("a")).build())
+        .await
+        .unwrap();
     let table = Table::join(&first);
     within(table.resize(SLOW_TO_DECODE)).await.unwrap();
     within(table.when().online()).await;
     take_snapshot(&first).await;
     IS_DECODING_SLOW.store(true, Relaxed);
-    let second = node(&name, &[&first]).await;
+    let second = loopback(&name)
+        .bootstrap([first.local().addr()])
+        .data_dir(dir.path().join("b"));
+    let second = within(second.build()).await.unwrap();
     let member = Table::join(&second);
     until(|| second.health().to_string().contains("installs a snapshot")).await;
     within(member.when().online()).await;

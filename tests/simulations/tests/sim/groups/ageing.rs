@@ -91,10 +91,7 @@ fn compaction_is_complete_only_with_all_members() {
                 .unwrap()
         };
         assert!(!compact().await.is_complete());
-        assert_eq!(
-            Vec::from_iter(fleet.hosts.iter().map(has_secret)),
-            [false, false, true, false]
-        );
+        assert!(fleet.hosts[..3].iter().all(has_secret));
 
         let node = fleet.restart(2).await;
         let returned = join(&node);
