@@ -6,7 +6,11 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::view::OperatorError;
 use crate::{
-    groups::{DynamicClient, GroupError, GroupSchema, Refusal, decode_all, number},
+    groups::{
+        DynamicClient, GroupClient, GroupError, GroupSchema, Refusal, decode_all,
+        layer::epoch_of_id, number,
+    },
+    id::PeerId,
     operator::Reach,
     outbox::message::{DECLARES, LIST, Listing, ORDER, OTHERWISE, Order},
     rt::Pace,
@@ -75,6 +79,15 @@ impl Connection {
             fields,
             pace,
         })
+    }
+
+    /// When the group's history was founded, in milliseconds since 1970.
+    pub(super) fn founded(&self) -> Option<u64> {
+        self.client.caller().charter().map(epoch_of_id)
+    }
+
+    pub(super) fn leader(&self) -> Option<PeerId> {
+        GroupClient::<()>::new(self.client.caller().clone()).leader()
     }
 
     pub(super) async fn list(&self) -> Result<Listing, OperatorError> {

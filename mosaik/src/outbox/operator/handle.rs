@@ -24,13 +24,14 @@ use crate::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
         presence::{ABSENT, is_absent},
         state::{
+            gaps::forgotten_before,
             inbox::{LinkId, Progress, Receipt},
             lanes::split_lane,
             ledger::{Head, Mark},
             position::{Block, Position},
         },
     },
-    rt::{self, Pace, lock},
+    rt::{Pace, lock},
     status::suggest,
 };
 
@@ -251,17 +252,14 @@ impl Operator {
                 &format!("can resume only at a message from {least} to {most}"),
             )
         })?;
-        let start = match to.number == 0 && !head.is_imported && self.knows_clean_starts(group) {
-            true => Position::clean_start(rt::unix_millis()),
-            false => to,
-        };
+        let founded = self.connect(group).await?.founded();
+        let is_clean = to.number == 0 && !head.is_imported && self.knows_clean_starts(group);
+        let start = founded
+            .filter(|_| is_clean)
+            .map_or(to, Position::clean_start);
         self.relocate(group, &view, at, start).await?;
         if let Some(receiver) = view.to.clone().filter(|_| head.former.is_some()) {
-            // The lane would otherwise judge the restored messages before `first` again.
-            if to != head.dropped && !head.is_held() {
-                self.order(group, Order::Outbox(view.name.clone(), Change::Drop(to)))
-                    .await?;
-            }
+            self.accept_forgotten_gaps(group, outbox, &receiver).await?;
             let confirmation = Change::Confirm(receiver);
             self.order(group, Order::Outbox(view.name.clone(), confirmation))
                 .await?;
@@ -301,6 +299,22 @@ impl Operator {
         Ok(connection)
     }
 
+    /// Drops the restored messages whose fate the receiver has forgotten. The lane itself handles the later gaps.
+    async fn accept_forgotten_gaps(&self, group: &str, lane: &str, to: &str) -> Result<()> {
+        let receipt: Receipt = self.connect(to).await?.ask(RECEIPT, &(group, lane)).await?;
+        let Some(number) = forgotten_before(&receipt.progress) else {
+            return Ok(());
+        };
+        match self.position(group, lane, number).await? {
+            // A held lane drops nothing, and waits again after the hold.
+            (head, Some(last)) if !head.is_held() => {
+                self.order(group, Order::Outbox(lane.into(), Change::Drop(last)))
+                    .await
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Whether a group is named like a key, and none of its nodes takes a clean start for a misfit.
     fn knows_clean_starts(&self, group: &str) -> bool {
         let catalog = self.settings.groups.peer_table().catalog();
@@ -317,6 +331,15 @@ impl Operator {
         receiver: Position,
     ) -> Result<Position> {
         if !receiver.is_clean_start() {
+            return Ok(receiver);
+        }
+        // A leader of an earlier version waits at a clean start, and `resume` must be able to end that.
+        let leader = self.connect(group).await?.leader();
+        let catalog = self.settings.groups.peer_table().catalog();
+        if leader
+            .and_then(|peer| catalog.get(&peer))
+            .is_some_and(|node| node.is_before_0_1_4())
+        {
             return Ok(receiver);
         }
         let (outbox, _) = split_lane(lane);
@@ -474,6 +497,9 @@ impl Operator {
             let fits = own == Some(self.interpret(group, &view.name, at).await?);
             view.condition = match now.former.is_none() && (fits || has_moved) {
                 true => condition(group, &now, receipt),
+                false if fits && let Some(condition) = forgotten_gaps(&now, &receipt.progress) => {
+                    condition
+                }
                 false if self.may_have_returned(group, &view.name, &now).await? => undecided(
                     &now,
                     now.misfit(at) + "; some queued messages may have come back since the backup",
@@ -578,6 +604,20 @@ fn undecided(head: &Head, why: String) -> Condition {
         proposed: head.dropped.number.saturating_add(1),
         later: Some(head.inherited.saturating_add(1)),
     }
+}
+
+/// The condition of a restored lane whose receiver fits, but may have passed over messages without a note.
+fn forgotten_gaps(head: &Head, receiver: &Progress) -> Option<Condition> {
+    let first = head.dropped.number + 1;
+    let end = forgotten_before(receiver).filter(|end| *end > first)?;
+    Some(Condition::Waiting {
+        why: format!(
+            "some of the messages {first} to {} may have been skipped or returned since the backup; `otherwise` will not get those again, so compare them with the receiver's data",
+            end - 1
+        ),
+        proposed: receiver.position.number + 1,
+        later: None,
+    })
 }
 
 fn waiting(head: &Head, receiver: Position) -> Condition {

@@ -17,14 +17,18 @@ use super::{
 const LENGTH_BITS: u32 = 24;
 const MAX_LENGTH: u64 = (1 << LENGTH_BITS) - 1;
 
-/// Holds the high half of the stamp of the message after a gap, the number of that message, and the gap's length.
+/// The highest bits of a note, which tell it from the stamp of a first message.
+const TAG: u128 = 0x67_61_70;
+const TAG_SHIFT: u32 = 104;
+
+/// Holds the tag, 40 bits of the stamp of the message after a gap, the number of that message, and the gap's length.
 #[derive(Clone, Copy)]
 struct Note(u128);
 
 impl Note {
     fn new(next: Position, length: u64) -> Self {
         let low = (next.number << LENGTH_BITS) | length.min(MAX_LENGTH);
-        Self((next.stamp >> 64 << 64) | u128::from(low))
+        Self((TAG << TAG_SHIFT) | (next.stamp >> 88 << 64) | u128::from(low))
     }
 
     fn numbers(self) -> Range<u64> {
@@ -38,7 +42,7 @@ impl Note {
         let numbers = self.numbers();
         let indices = ledger.count_before(numbers.start)..ledger.count_before(numbers.end);
         let next = ledger.marks.get(indices.end)?.position;
-        (next.stamp >> 64 == self.0 >> 64 && !indices.is_empty()).then_some(indices)
+        (Self::new(next, 0).0 >> 64 == self.0 >> 64 && !indices.is_empty()).then_some(indices)
     }
 }
 
@@ -62,14 +66,16 @@ pub(crate) fn oldest_restored(ledger: &Ledger, receiver: &Progress) -> Option<Ra
     gaps.min_by_key(|gap| gap.start)
 }
 
+/// The last applied message before which the receiver may have forgotten gaps, by its number.
+pub(crate) fn forgotten_before(receiver: &Progress) -> Option<u64> {
+    let oldest = *receiver.origins.get(MAX_ORIGINS - 1)?;
+    let before_gap = Note(oldest).numbers().start.saturating_sub(1);
+    (oldest >> TAG_SHIFT == TAG).then_some(before_gap.min(receiver.position.number))
+}
+
 /// Whether the receiver may have forgotten a gap among the queued messages that it has passed.
 pub(crate) fn may_lack_notes(ledger: &Ledger, receiver: &Progress) -> bool {
-    let Some(oldest) = receiver.origins.get(MAX_ORIGINS - 1) else {
-        return false;
-    };
-    let passed = ledger.applied(receiver.position).unwrap_or(0);
-    // The last of these messages was applied, because a receiver has stood at its position.
-    passed.min(ledger.count_before(Note(*oldest).numbers().start)) > 1
+    forgotten_before(receiver).is_some_and(|number| ledger.count_before(number) > 0)
 }
 
 #[cfg(test)]
@@ -80,7 +86,7 @@ mod tests {
     fn position(number: u64) -> Position {
         Position {
             number,
-            stamp: u128::from(number) << 64,
+            stamp: u128::from(number) << 100,
         }
     }
 

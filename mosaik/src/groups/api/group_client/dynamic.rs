@@ -41,6 +41,10 @@ pub(crate) struct DynamicClient {
 }
 
 impl DynamicClient {
+    pub(crate) fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
     /// Connects without types. Returns the schema in which the group serves its clients.
     pub(crate) async fn connect(
         groups: Groups,

@@ -390,7 +390,8 @@ fn restored_sender_waits_if_gaps_are_forgotten() {
         branch.restore(&saved).await;
         branch.engines.until_fault("`coin account/1` waits").await;
         operator.resume(PAYER, LANE, 19).await.unwrap();
-        branch.check(&[], &received).await;
+        // The receiver has forgotten only the first gap.
+        branch.check(&[(FORGED, Skipped); 8], &received).await;
     });
 }
 
