@@ -1,28 +1,20 @@
 //! Takes the deleted data of a group off the disks of its members, on request.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use super::{
+    ask::TIMEOUT,
+    compact_order::WORK_LIMIT,
     message::{AdminAction, AdminResponse},
     report::{GroupReport, Part, ReportError},
 };
 use crate::{
     compact::Order as _,
-    groups::{
-        api::handle::Groups,
-        common::error::Refusal,
-        member::{driver::rescue_copies, local_member::LocalMember, peers::PeerTable},
-    },
+    groups::{api::handle::Groups, common::error::Refusal},
     id::PeerId,
-    rt,
 };
 
-/// The time in which a member must catch up, write its snapshot, and rewrite its logs.
-const WORK_LIMIT: Duration = Duration::from_secs(590);
-const ORDER_TIMEOUT: Duration = Duration::from_secs(600);
-/// The most rescue copies that a member names.
-const MAX_COPIES: usize = 100;
-const STOPPED: &str = "its replica does not run; try again";
+const ORDER_TIMEOUT: Duration = WORK_LIMIT.saturating_add(TIMEOUT);
 
 /// The result of [`Groups::compact`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,44 +113,4 @@ impl Groups {
             )),
         })
     }
-}
-
-/// Executes an order to compact, and returns the rescue copies.
-pub(super) async fn execute(
-    peer_table: &PeerTable,
-    member: &LocalMember,
-    through: u64,
-) -> Result<Vec<String>, String> {
-    let replica = member.serving().borrow().clone().ok_or(STOPPED)?;
-    let compacted = tokio::select! {
-        biased;
-        () = member.until_replaced(&replica) => return Err(STOPPED.into()),
-        compacted = rt::timeout(WORK_LIMIT, replica.compact_through(through)) => compacted,
-    };
-    let compacted = compacted.map_err(|_| "it has not finished in time; try again")?;
-    compacted.map_err(|why| why.to_string())?;
-    // The directory of the snapshots is beside the log.
-    let snapshots = replica.store().shared.dir.as_deref();
-    let Some(dir) = snapshots.and_then(Path::parent).map(Path::to_path_buf) else {
-        let stored = peer_table.own_writers().stored().await;
-        return match stored
-            .charters
-            .iter()
-            .any(|(group, _)| *group == member.group())
-        {
-            true => {
-                Err("it runs in memory, and leaves the log of a former member on its disk".into())
-            }
-            false => Ok(Vec::new()),
-        };
-    };
-    let name = member.shared().name().to_owned();
-    let group = member.group();
-    let paths = rt::blocking(move || rescue_copies(&dir, &[group], &name, None)).await;
-    let paths = paths.map_err(|error| format!("its rescue copies cannot be listed: {error}"))?;
-    Ok(paths
-        .iter()
-        .take(MAX_COPIES)
-        .map(|path| path.display().to_string())
-        .collect())
 }

@@ -15,6 +15,7 @@
 mod ask;
 mod charter;
 mod compact;
+mod compact_order;
 mod deletion;
 mod export;
 #[cfg(any(test, fuzzing))]

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use tracing::warn;
 
 use super::{
-    compact, deletion, export, import, line,
+    compact_order, deletion, export, import, line,
     message::{
         AdminAction, AdminRequest, AdminResponse, MAX_REPORT, MAX_REQUEST, MAX_RESPONSE,
         ReportResponse,
@@ -199,7 +199,7 @@ pub(super) async fn execute(
         }
         AdminAction::Verify => Box::pin(verify::compare(local_member)).await,
         AdminAction::Compact { through } => AdminResponse::Compacted(
-            Box::pin(compact::execute(peer_table, local_member, through)).await,
+            Box::pin(compact_order::execute(peer_table, local_member, through)).await,
         ),
         AdminAction::Repair(from) => verify::repair(local_member, |it| it.repair(from)).await,
         AdminAction::AcceptWithEffects => verify::repair(local_member, |it| it.accept(true)).await,

@@ -11,14 +11,14 @@ use mosaik_tests::{Fleet, Simulation, simulate, within};
 
 const SECRET: &str = "one-time code";
 
-#[mosaik::group(name = "vault")]
+#[mosaik::group(name = "locker")]
 #[derive(Default)]
-struct Vault {
+struct Locker {
     text: String,
 }
 
 #[mosaik::group]
-impl Vault {
+impl Locker {
     #[command]
     fn set(&mut self, text: String) {
         self.text = text;
@@ -50,22 +50,22 @@ fn size(host: &Host) -> usize {
 fn deleted_value_leaves_the_disk_within_hours() {
     Simulation::lasting(4 * 3600).run(async |world| {
         let mut fleet = Fleet::new(world, 1, |host, hosts| {
-            host.builder("vault", hosts).data_dir("/data")
+            host.builder("locker", hosts).data_dir("/data")
         });
         fleet.start_all().await;
         let host = &fleet.hosts[0];
-        let vault = Vault::join(&fleet.nodes[0]);
+        let locker = Locker::join(&fleet.nodes[0]);
         for _ in 0..8 {
-            vault.set(SECRET.repeat(50_000)).await.unwrap();
+            locker.set(SECRET.repeat(50_000)).await.unwrap();
         }
-        vault.set("kept".into()).await.unwrap();
+        locker.set("kept".into()).await.unwrap();
         assert!(has_secret(host));
         let full = size(host);
         world.sleep(Duration::from_secs(3 * 3600)).await;
         assert!(!has_secret(host));
         assert!(size(host) < full / 4, "{} of {full}", size(host));
         let node = fleet.restart(0).await;
-        assert_eq!(Vault::join(&node).text().await.unwrap(), "kept");
+        assert_eq!(Locker::join(&node).text().await.unwrap(), "kept");
     });
 }
 
@@ -73,9 +73,9 @@ fn deleted_value_leaves_the_disk_within_hours() {
 #[ignore = "long"]
 fn compaction_is_complete_only_with_all_members() {
     simulate(1, 4, async |fleet| {
-        let join = |node: &Network| Vault::group_builder(node).founders(3).join();
+        let join = |node: &Network| Locker::group_builder(node).founders(3).join();
         let _members = [0, 1, 2].map(|at| join(&fleet.nodes[at]));
-        let observer = Vault::observe(&fleet.nodes[3]);
+        let observer = Locker::observe(&fleet.nodes[3]);
         within(observer.when().online()).await;
         observer.set(SECRET.into()).await.unwrap();
         fleet.world.sleep(Duration::from_secs(1)).await;
@@ -86,7 +86,7 @@ fn compaction_is_complete_only_with_all_members() {
         let compact = async || {
             fleet.nodes[0]
                 .groups()
-                .compact("vault", None)
+                .compact("locker", None)
                 .await
                 .unwrap()
         };
@@ -100,7 +100,7 @@ fn compaction_is_complete_only_with_all_members() {
         let args = [
             "group",
             "compact",
-            "vault",
+            "locker",
             "--network",
             "fleet",
             "--offline",
@@ -111,11 +111,11 @@ fn compaction_is_complete_only_with_all_members() {
             .await
             .unwrap();
         assert!(!fleet.hosts.iter().any(has_secret));
-        assert_eq!(returned.read(Vault::text).await.unwrap(), "kept");
+        assert_eq!(returned.read(Locker::text).await.unwrap(), "kept");
     });
 }
 
-#[mosaik::group(name = "ticker", per = u32, event = String)]
+#[mosaik::group(name = "chatty ticker", per = u32, event = String)]
 #[derive(Default)]
 struct Ticker {
     count: u64,
