@@ -282,7 +282,7 @@ fn problem(
         Some(Trouble::Absent) => (
             Code::OutboxDown,
             format!(
-                "create the key (a deleted key needs `mosaik keyed forget` first), or start its hosts; {skip_all} gives the messages up"
+                "create the key (forget a deleted key first), or start its hosts; {skip_all} gives the messages up"
             ),
         ),
         Some(Trouble::Refused(_)) => (Code::OutboxDown, "mend the outboxes of those groups".into()),
