@@ -156,9 +156,13 @@ impl Mender<'_> {
     ) -> anyhow::Result<()> {
         let lost = view.applied.map_or(0, |it| gone(view).saturating_sub(it));
         note(format_args!("the link waits: {why}"));
-        if lost > 0 {
+        if view.has_other_history {
+            note(
+                "warning: the sender has had several histories, so the numbers may not compare; the receiver may have more messages than this state has sent, or fewer",
+            );
+        } else if lost > 0 {
             note(format_args!(
-                "warning: the receiver lacks {lost} message(s) that the sender no longer has"
+                "warning: the receiver lacks {lost} message(s) that the sender no longer has; that includes any skipped or returned messages"
             ));
         }
         if let Some(later) = later {

@@ -24,7 +24,7 @@ use crate::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
         presence::{ABSENT, is_absent},
         state::{
-            gaps::forgotten_before,
+            gaps::{forgotten_before, has_started_again},
             inbox::{LinkId, Progress, Receipt},
             lanes::split_lane,
             ledger::{Head, Mark},
@@ -467,6 +467,7 @@ impl Operator {
                 .map(|it| UNIX_EPOCH + Duration::from_millis(it.sent)),
             applied: None,
             is_key_absent: false,
+            has_other_history: false,
             is_restoring: head.is_restoring,
             condition: condition(group, &head, Receipt::default()),
             name: head.name,
@@ -494,6 +495,7 @@ impl Operator {
             let (now, own) = self.position(group, &view.name, at.number).await?;
             // A busy link drops messages between the two queries, which also proves that the link works.
             let has_moved = now.dropped.number > head.dropped.number;
+            view.has_other_history = now.inherited > 0 && has_started_again(&receipt.progress);
             let fits = own == Some(self.interpret(group, &view.name, at).await?);
             view.condition = match now.former.is_none() && (fits || has_moved) {
                 true => condition(group, &now, receipt),
@@ -504,7 +506,11 @@ impl Operator {
                     &now,
                     now.misfit(at) + "; some queued messages may have come back since the backup",
                 ),
-                false if now.former.is_none() && has_started_again(&now, &receipt.progress) => {
+                false
+                    if now.former.is_none()
+                        && view.has_other_history
+                        && now.inherited > now.dropped.number =>
+                {
                     undecided(&now, now.misfit(at))
                 }
                 false => waiting(&now, at),
@@ -589,12 +595,6 @@ fn condition(group: &str, head: &Head, receipt: Receipt) -> Condition {
         }
         None => Condition::Open,
     }
-}
-
-/// Whether a restored sender has messages, and another of its histories has moved the receiver back to the start.
-fn has_started_again(head: &Head, receiver: &Progress) -> bool {
-    let running = usize::from(receiver.position.number > 0);
-    head.inherited > head.dropped.number && receiver.origins.len() > running
 }
 
 /// The condition of a link whose receiver may have applied any of the restored messages, whatever its position is.

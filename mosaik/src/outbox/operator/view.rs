@@ -26,6 +26,8 @@ pub struct OutboxView {
     pub is_restoring: bool,
     /// Whether the receiver is a key that no live node holds.
     pub(crate) is_key_absent: bool,
+    /// Whether the sender was restored, and `applied` may count the messages of another of its histories.
+    pub(crate) has_other_history: bool,
     /// The condition according to the states of the sender and the receiver. Failed attempts appear only in the leader's status.
     pub condition: Condition,
 }

@@ -66,6 +66,16 @@ pub(crate) fn oldest_restored(ledger: &Ledger, receiver: &Progress) -> Option<Ra
     gaps.min_by_key(|gap| gap.start)
 }
 
+/// Whether a history of the sender has moved the receiver back to the start, after another history had delivered.
+pub(crate) fn has_started_again(receiver: &Progress) -> bool {
+    let histories = receiver
+        .origins
+        .iter()
+        .filter(|origin| *origin >> TAG_SHIFT != TAG);
+    receiver.position.is_clean_start()
+        || histories.count() > usize::from(receiver.position.number > 0)
+}
+
 /// The last applied message before which the receiver may have forgotten gaps, by its number.
 pub(crate) fn forgotten_before(receiver: &Progress) -> Option<u64> {
     let oldest = *receiver.origins.get(MAX_ORIGINS - 1)?;

@@ -269,13 +269,13 @@ impl Head {
                 "its receiver has changed from `{former}`, which may have applied messages after {dropped}"
             );
         }
+        if self.is_imported && receiver.is_clean_start() {
+            return "the sender's backup may be from before the key was deleted, and the receiver has applied messages of that deleted key".into();
+        }
         match receiver.number < dropped.number {
             true => format!(
                 "the receiver has gone back to message {receiver}, and the sender has dropped all up to {dropped}"
             ),
-            false if receiver.is_clean_start() => {
-                "the sender's backup may be from before the key was deleted, and the receiver has applied messages of that deleted key".into()
-            }
             false => format!(
                 "the receiver has applied a message {receiver} that the sender does not know; the sender's last message is {last}"
             ),
