@@ -51,11 +51,12 @@ pub(super) struct Release<'a> {
 }
 
 impl Release<'_> {
-    /// Lets the restored keys that were created again before the backup continue without an operator.
+    /// Lets the links that had started again before the backup continue without an operator.
     pub(super) async fn vouch_for_links(&self) -> anyhow::Result<()> {
         for link in &self.links.outboxes {
             if self.restored.contains(&&link.from) {
-                self.operator.vouch_for(link).await.context(STILL_HELD)?;
+                let vouched = self.operator.vouch_for(link, &self.links.outboxes);
+                vouched.await.context(STILL_HELD)?;
             }
         }
         Ok(())

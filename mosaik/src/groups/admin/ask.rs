@@ -107,6 +107,18 @@ impl Groups {
         replica.time()
     }
 
+    /// The latest time that the clock of each holder of a group can show now. Clocks that this node has not measured are left out.
+    pub(crate) fn clocks_of(&self, group: GroupId) -> Vec<u64> {
+        let peers = self.peer_table();
+        let now = rt::unix_millis();
+        let offsets = peers.clocks().offsets(peers.catalog().holders(group), now);
+        let measured = offsets.into_iter().flatten();
+        let mut clocks =
+            Vec::from_iter(measured.map(|offset| now.saturating_add_signed(offset.most)));
+        clocks.extend(peers.local_member(&group).map(|_| now));
+        clocks
+    }
+
     /// Identifies the last import of this node's replica, and is 0 if there was none.
     pub(crate) fn last_import(&self, group: GroupId) -> Option<u64> {
         let member = self.peer_table().local_member(&group)?;

@@ -7,8 +7,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::view::OperatorError;
 use crate::{
     groups::{
-        DynamicClient, GroupClient, GroupError, GroupSchema, Refusal, decode_all,
-        layer::epoch_of_id, number,
+        DynamicClient, GroupClient, GroupError, GroupSchema, Refusal, decode_all, layer::CharterId,
+        number,
     },
     id::PeerId,
     operator::Reach,
@@ -81,9 +81,8 @@ impl Connection {
         })
     }
 
-    /// When the group's history was founded, in milliseconds since 1970.
-    pub(super) fn founded(&self) -> Option<u64> {
-        self.client.caller().charter().map(epoch_of_id)
+    pub(super) fn charter(&self) -> Option<CharterId> {
+        self.client.caller().charter()
     }
 
     pub(super) fn leader(&self) -> Option<PeerId> {

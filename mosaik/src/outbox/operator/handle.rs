@@ -18,20 +18,20 @@ use super::{
 use crate::{
     compact::{VecMap, VecSet},
     groups::Groups,
-    id::{GroupId, keyed::split},
+    id::GroupId,
     operator::Settings,
     outbox::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
         presence::{ABSENT, is_absent},
         state::{
-            gaps::{forgotten_before, has_started_again},
+            gaps::{describe_forgotten, forgotten_before, has_started_again},
             inbox::{LinkId, Progress, Receipt},
             lanes::split_lane,
             ledger::{Head, Mark},
             position::{Block, Position},
         },
     },
-    rt::{Pace, lock},
+    rt::{self, Pace, lock},
     status::suggest,
 };
 
@@ -252,11 +252,13 @@ impl Operator {
                 &format!("can resume only at a message from {least} to {most}"),
             )
         })?;
-        let founded = self.connect(group).await?.founded();
-        let is_clean = to.number == 0 && !head.is_imported && self.knows_clean_starts(group);
-        let start = founded
-            .filter(|_| is_clean)
-            .map_or(to, Position::clean_start);
+        // The default position would also fit each earlier backup of the sender, whose messages would then be repeated.
+        let is_clean =
+            to.number == 0 && at != Position::default() && self.knows_clean_starts(group);
+        let start = match is_clean {
+            true => at.started_again(rt::unix_millis(), self.last_import(group).await?),
+            false => to,
+        };
         self.relocate(group, &view, at, start).await?;
         if let Some(receiver) = view.to.clone().filter(|_| head.former.is_some()) {
             self.accept_forgotten_gaps(group, outbox, &receiver).await?;
@@ -315,12 +317,27 @@ impl Operator {
         }
     }
 
-    /// Whether a group is named like a key, and none of its nodes takes a clean start for a misfit.
+    /// Whether no node of a group takes a clean start for a misfit.
     fn knows_clean_starts(&self, group: &str) -> bool {
         let catalog = self.settings.groups.peer_table().catalog();
         let id = GroupId::from_name(group);
         let mut nodes = catalog.iter().filter(|node| node.group(id).is_some());
-        split(group).is_some() && !nodes.any(|node| node.is_before_0_1_4())
+        !nodes.any(|node| node.is_before_0_1_4())
+    }
+
+    /// Identifies the last import of a group, as its leader announces it. The result is 0 if there was none.
+    async fn last_import(&self, group: &str) -> Result<u64> {
+        let connection = self.connect(group).await?;
+        let peers = self.settings.groups.peer_table();
+        let announced = || {
+            let leader = connection.leader()?;
+            let node = match leader == peers.mesh().me {
+                true => peers.mesh().discovery.me(),
+                false => peers.catalog().get(&leader)?,
+            };
+            node.import_of(*connection.charter()?.as_bytes())
+        };
+        Ok(announced().unwrap_or(0))
     }
 
     /// See [`Head::interpret`].
@@ -344,7 +361,7 @@ impl Operator {
         }
         let (outbox, _) = split_lane(lane);
         let (head, _) = self.position(group, outbox, 0).await?;
-        Ok(head.interpret(receiver))
+        Ok(head.interpret(receiver, self.last_import(group).await?))
     }
 
     /// Passes the message after the receiver's position `at` to `otherwise`, and unblocks the receiver.
@@ -608,13 +625,8 @@ fn undecided(head: &Head, why: String) -> Condition {
 
 /// The condition of a restored lane whose receiver fits, but may have passed over messages without a note.
 fn forgotten_gaps(head: &Head, receiver: &Progress) -> Option<Condition> {
-    let first = head.dropped.number + 1;
-    let end = forgotten_before(receiver).filter(|end| *end > first)?;
     Some(Condition::Waiting {
-        why: format!(
-            "some of the messages {first} to {} may have been skipped or returned since the backup; `otherwise` will not get those again, so compare them with the receiver's data",
-            end - 1
-        ),
+        why: describe_forgotten(head, receiver)?,
         proposed: receiver.position.number + 1,
         later: None,
     })

@@ -62,13 +62,19 @@ impl SavedLink {
         }
     }
 
+    /// The receiver's position, if that is a clean start.
     fn clean_start(&self) -> Option<Position> {
-        let applied = self.receiver.as_ref().filter(|_| self.fits())?;
+        let applied = self.receiver.as_ref()?;
         let position = Position {
             number: applied.number,
             stamp: u128::from_str_radix(&applied.stamp, 16).ok()?,
         };
         position.is_clean_start().then_some(position)
+    }
+
+    /// Whether both links are the same outbox, or lanes of the same outbox.
+    fn shares_outbox_with(&self, other: &Self) -> bool {
+        self.from == other.from && split_lane(&self.outbox).0 == split_lane(&other.outbox).0
     }
 
     /// Whether both ends were captured, and the sender has the receiver's position.
@@ -131,13 +137,6 @@ impl Ends {
         found.map(|(_, it)| it.position)
     }
 
-    /// Whether a receiver at this position takes the first message of an outbox or a lane.
-    fn starts_at(&self, lane: &str, receiver: Position) -> bool {
-        let (outbox, _) = split_lane(lane);
-        let head = self.heads().find(|head| head.name == outbox);
-        head.is_some_and(|head| head.interpret(receiver) == Position::default())
-    }
-
     /// Leaves out an unused field that has the name of a renamed outbox.
     fn heads(&self) -> impl Iterator<Item = &Head> {
         let all = self.listing.outboxes.iter();
@@ -189,7 +188,7 @@ impl Operator {
                     (Some(it), (trunk, Some(_)))
                         if it.backlog(trunk).is_some() && it.backlog(outbox).is_none() =>
                     {
-                        let own = match it.starts_at(outbox, progress.position) {
+                        let own = match self.starts_at(from, outbox, progress.position).await? {
                             true => progress.position,
                             false => Position::default(),
                         };
@@ -231,13 +230,14 @@ impl Operator {
         let at = to
             .and_then(|to| groups.get(to))
             .map(|ends| ends.applied(from, &head.name).unwrap_or_default());
-        let starts_at = |at| {
-            let sender = groups.get(from);
-            head.dropped.number == 0 && sender.is_some_and(|ends| ends.starts_at(&head.name, at))
-        };
         // A link waits until an operator confirms its new receiver, so no position fits.
         let own = match at.filter(|_| head.former.is_none()) {
-            Some(at) if at == head.dropped || starts_at(at) => Some(at),
+            Some(at) if at == head.dropped => Some(at),
+            Some(at)
+                if head.dropped.number == 0 && self.starts_at(from, &head.name, at).await? =>
+            {
+                Some(at)
+            }
             Some(at) => self.position(from, &head.name, at.number).await?.1,
             None => None,
         };
@@ -255,11 +255,35 @@ impl Operator {
         })
     }
 
+    /// Whether a receiver at this position takes the first message of an outbox or a lane.
+    async fn starts_at(
+        &self,
+        group: &str,
+        lane: &str,
+        receiver: Position,
+    ) -> Result<bool, OperatorError> {
+        Ok(self.interpret(group, lane, receiver).await? == Position::default())
+    }
+
     /// If a link has fitted a [clean start](Position::clean_start) in its backup, lets the restored sender fit that position again.
-    pub(crate) async fn vouch_for(&self, link: &SavedLink) -> Result<(), OperatorError> {
-        let Some(start) = link.clean_start() else {
+    ///
+    /// `all` has all links of that backup.
+    pub(crate) async fn vouch_for(
+        &self,
+        link: &SavedLink,
+        all: &[SavedLink],
+    ) -> Result<(), OperatorError> {
+        let Some(start) = link.clean_start().filter(|_| link.fits()) else {
             return Ok(());
         };
+        // An outbox then fits all earlier starts too. A lane that has waited for an operator must still wait.
+        let unfit = all
+            .iter()
+            .filter(|other| other.shares_outbox_with(link) && !other.fits());
+        let mut waiting = unfit.filter_map(SavedLink::clean_start);
+        if waiting.any(|other| other.stamp <= start.stamp) {
+            return Ok(());
+        }
         match self.interpret(&link.from, &link.outbox, start).await {
             Ok(position) if position.is_clean_start() => {}
             // The program may have dropped the outbox since the backup.

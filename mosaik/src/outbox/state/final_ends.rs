@@ -141,11 +141,21 @@ pub(crate) fn unapplied_after(
     ledger.applied(end.applied).map(|_| end.applied)
 }
 
-/// The last queued message from before the founding of a key's history. That message may be meant for a deleted history.
+/// The sender's time at the founding of a key's history. `sender` and `hosts` are the times that their clocks show now.
+///
+/// The charter has the time of one of the hosts. If the sender's clock is ahead, its older messages would seem younger than the key.
+/// So the key's age counts, by the host for which the key is youngest. A clock that has yet to reach the charter's time is not the founder's.
+pub(crate) fn founded_by_sender(charter: u128, sender: u64, hosts: &[u64]) -> u64 {
+    let founded = founded(charter);
+    let ages = hosts.iter().filter_map(|clock| clock.checked_sub(founded));
+    let by_age = ages.min().map(|age| sender.saturating_sub(age));
+    by_age.unwrap_or(0).max(founded)
+}
+
+/// The last queued message from before a [founding](founded_by_sender). That message may be meant for a deleted history.
 ///
 /// The times come from different clocks, so no proof that a message was applied or unapplied rests on them.
-pub(crate) fn last_before(charter: u128, ledger: &Ledger) -> Option<Position> {
-    let founded = founded(charter);
+pub(crate) fn last_before(founded: u64, ledger: &Ledger) -> Option<Position> {
     let older = ledger.marks.iter().take_while(|mark| mark.sent < founded);
     older.last().map(|mark| mark.position)
 }
@@ -182,6 +192,24 @@ mod tests {
 
     fn link(outbox: &str) -> LinkId {
         ("sender".into(), outbox.into())
+    }
+
+    #[test]
+    fn founding_is_dated_by_the_age_of_the_key() {
+        // An id of an earlier version counts its first four bytes as milliseconds.
+        let charter = 1000 << 96;
+        for (sender, hosts, expected) in [
+            (1050, &[][..], 1000),
+            (1050, &[1050, 1052], 1000),
+            (9050, &[1050], 9000),
+            (9050, &[9050, 1050], 9000),
+            // The slow clock is not the founder's.
+            (1050, &[1050, 20], 1000),
+            (50, &[1050], 1000),
+        ] {
+            let found = founded_by_sender(charter, sender, hosts);
+            assert_eq!(found, expected, "{sender} {hosts:?}");
+        }
     }
 
     #[test]

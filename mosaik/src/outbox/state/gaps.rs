@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use super::{
     inbox::{MAX_ORIGINS, Progress},
-    ledger::Ledger,
+    ledger::{Head, Ledger},
     position::Position,
 };
 
@@ -86,6 +86,15 @@ pub(crate) fn forgotten_before(receiver: &Progress) -> Option<u64> {
 /// Whether the receiver may have forgotten a gap among the queued messages that it has passed.
 pub(crate) fn may_lack_notes(ledger: &Ledger, receiver: &Progress) -> bool {
     forgotten_before(receiver).is_some_and(|number| ledger.count_before(number) > 0)
+}
+
+/// Says why a restored lane waits although its receiver fits. `None` if the receiver has forgotten no gap among the queued messages.
+pub(crate) fn describe_forgotten(head: &Head, receiver: &Progress) -> Option<String> {
+    let first = head.dropped.number + 1;
+    let last = forgotten_before(receiver).filter(|end| *end > first)? - 1;
+    Some(format!(
+        "some of the messages {first} to {last} may have been skipped or returned since the backup; `otherwise` will not get those again, so compare them with the receiver's data"
+    ))
 }
 
 #[cfg(test)]

@@ -230,9 +230,12 @@ impl Head {
         }
     }
 
-    /// A receiver's position as this outbox and its lanes compare it. An imported state fits a clean start only if a restore vouches for that.
-    pub(crate) fn interpret(&self, receiver: Position) -> Position {
-        match !self.is_imported || self.offered_to >= Some(receiver.stamp) {
+    /// A receiver's position as this outbox and its lanes compare it. `import` identifies the sender's last import.
+    ///
+    /// An imported state fits a clean start only if an operator has resumed that very state, or if a restore vouches for the start.
+    pub(crate) fn interpret(&self, receiver: Position, import: u64) -> Position {
+        let is_vouched = self.offered_to >= Some(receiver.stamp);
+        match !self.is_imported || is_vouched || receiver.is_start_of(import) {
             true => receiver.plain(),
             false => receiver,
         }
@@ -270,7 +273,7 @@ impl Head {
             );
         }
         if self.is_imported && receiver.is_clean_start() {
-            return "the sender's backup may be from before the key was deleted, and the receiver has applied messages of that deleted key".into();
+            return "the link has started again since the sender's backup, as after a deletion, and the receiver has applied earlier messages".into();
         }
         match receiver.number < dropped.number {
             true => format!(

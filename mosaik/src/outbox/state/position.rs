@@ -17,14 +17,29 @@ pub(crate) struct Position {
 }
 
 impl Position {
-    /// The position of a receiver before the first message of a key that was created again at `founded`, in milliseconds since 1970.
+    /// The position of a receiver whose link has started again, because its sender was created again or resumed at message 1.
     ///
-    /// The default position would also fit a backup of the deleted key, whose later messages the receiver has applied.
-    pub(crate) fn clean_start(founded: u64) -> Self {
+    /// The default position would also fit an earlier backup of the sender, whose messages the receiver has applied.
+    /// `time` orders the starts of a link, in milliseconds since 1970. `import` identifies the sender's last import, or is 0.
+    pub(crate) fn clean_start(time: u64, import: u64) -> Self {
         Self {
             number: 0,
-            stamp: founded.into(),
+            stamp: (u128::from(time) << 64) | u128::from(import),
         }
+    }
+
+    /// The clean start that replaces this position. It is later than this position, whatever the clocks show.
+    pub(crate) fn started_again(self, now: u64, import: u64) -> Self {
+        let earlier = match self.is_clean_start() {
+            true => (self.stamp >> 64) as u64,
+            false => 0,
+        };
+        Self::clean_start(now.max(earlier.saturating_add(1)), import)
+    }
+
+    /// Whether this is a clean start of the state that `import` has brought.
+    pub(crate) fn is_start_of(self, import: u64) -> bool {
+        self.is_clean_start() && import != 0 && self.stamp as u64 == import
     }
 
     pub(crate) fn is_clean_start(self) -> bool {

@@ -106,10 +106,16 @@ impl Audit<'_> {
         let positions = Positions::ask(&self.reach, self.directory, host.0, outbox).await?;
         let field = &turn.fields.outboxes[self.trunk.at];
         let has_otherwise = self.trunk.has_otherwise();
+        let import = turn.import();
         let find = |state: &dyn Any| {
             let mut misfits = Vec::new();
             for (key, position) in &positions.of_keys {
-                let position = field.field.of(state).ledger().head.interpret(*position);
+                let position = field
+                    .field
+                    .of(state)
+                    .ledger()
+                    .head
+                    .interpret(*position, import);
                 let fits = match field.queue(state, Some(key)).map(|lane| lane.ledger()) {
                     // A lane with messages compares its ends anyway.
                     Some(ledger) if !ledger.marks.is_empty() => true,

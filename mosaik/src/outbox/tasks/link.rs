@@ -33,9 +33,10 @@ use crate::{
         presence::{is_absent, is_announced},
         state::{
             final_ends::{
-                KeyRecord, continuation, has_left_at, is_fresh, last_before, last_served,
+                KeyRecord, continuation, founded_by_sender, has_left_at, is_fresh, last_before,
+                last_served,
             },
-            gaps::{may_lack_notes, missing_note, oldest_restored},
+            gaps::{describe_forgotten, may_lack_notes, missing_note, oldest_restored},
             inbox::{Envelope, LinkId, Progress, Receipt},
             ledger::Ledger,
             position::{Block, Position},
@@ -323,10 +324,22 @@ impl<'a> Link<'a> {
             self.outbox.change(Change::Address(to.into())).await?;
             head = read().await;
         }
-        match head.former {
-            Some(_) => Err(Stop::Troubled(Trouble::Waiting(head.misfit(head.dropped)))),
-            None => Ok(()),
+        if head.former.is_none() {
+            return Ok(());
         }
+        // The mark of a changed receiver also makes a lane wait for forgotten gaps. Only the receiver can tell the two apart.
+        let mut why = None;
+        if self.outbox.has_otherwise()
+            && let Ok(receipt) = self.receipt().await
+        {
+            let cause = |ledger: &Ledger| {
+                ledger.applied(receipt.progress.position)?;
+                describe_forgotten(&ledger.head, &receipt.progress)
+            };
+            why = self.outbox.peek(cause).await;
+        }
+        let why = why.unwrap_or_else(|| head.misfit(head.dropped));
+        Err(Stop::Troubled(Trouble::Waiting(why)))
     }
 
     /// Until its first drop, a lane would also fit a key that was deleted and created again. So the lane stores the key's charter
@@ -395,7 +408,8 @@ impl<'a> Link<'a> {
         if last != head.dropped && !self.outbox.change(Change::Drop(last)).await? {
             return Err(GroupError::Busy.into());
         }
-        let older = |ledger: &Ledger| last_before(charter, ledger);
+        let founded = self.founding_time(charter);
+        let older = |ledger: &Ledger| last_before(founded, ledger);
         let has_older = self.outbox.peek(older).await.is_some();
         // The other messages may be meant for the deleted history too. Those after `head.last` are younger than the new history.
         let is_clean = match self.outbox.has_otherwise() {
@@ -432,9 +446,10 @@ impl<'a> Link<'a> {
         };
         // The messages of a backup are older than each restored key.
         let sender = self.outbox.charter()?;
+        let founded = self.founding_time(charter);
         let find = |ledger: &Ledger| {
             let is_unused = ledger.head.offered_to.is_none() && !ledger.has_inherited(sender);
-            is_unused.then(|| last_before(charter, ledger))?
+            is_unused.then(|| last_before(founded, ledger))?
         };
         let Some(last) = self.outbox.peek(find).await else {
             return Ok(false);
@@ -514,6 +529,14 @@ impl<'a> Link<'a> {
         Ok(true)
     }
 
+    /// The sender's time at the founding of this history of the lane's key.
+    fn founding_time(&self, charter: u128) -> u64 {
+        let groups = &self.reach.groups;
+        let sender = groups.time_of(self.outbox.turn.group.id());
+        let sender = sender.unwrap_or_else(rt::unix_millis);
+        founded_by_sender(charter, sender, &groups.clocks_of(self.client.id()))
+    }
+
     async fn key_record(&self) -> Result<KeyRecord, Stop> {
         let record = key_record(&self.reach, self.client.name(), &self.id).await;
         record.ok_or_else(|| Stop::Troubled(Trouble::Down(NO_DIRECTORY.into())))
@@ -538,7 +561,9 @@ impl<'a> Link<'a> {
         }
         // The receiver has all messages of the deleted history, and none of this history.
         let founded = epoch_of_id(CharterId::from_bytes(self.outbox.charter()?));
-        let has_moved = self.relocate(from, Position::clean_start(founded)).await?;
+        let has_moved = self
+            .relocate(from, Position::clean_start(founded, 0))
+            .await?;
         if has_moved {
             info!(
                 group = self.id.0,
@@ -620,9 +645,11 @@ impl<'a> Link<'a> {
                 if self.outbox.key().is_some() && ledger.head.offered_to != self.key_charter() {
                     return None;
                 }
-                let note = missing_note(ledger, receiver).filter(|_| has_otherwise);
+                let note = has_otherwise
+                    .then(|| missing_note(ledger, receiver))
+                    .flatten();
                 let mut most = if note.is_some() { 0 } else { most };
-                if let Some(gap) = oldest_restored(ledger, receiver).filter(|_| has_otherwise) {
+                if has_otherwise && let Some(gap) = oldest_restored(ledger, receiver) {
                     // The next round skips those messages again.
                     let before = gap.start.checked_sub(ledger.applied(receiver.position)?);
                     most = most.min(before.filter(|count| *count > 0)?);

@@ -6,7 +6,7 @@ use tracing::{info, warn};
 
 use super::attempts::Attempts;
 use crate::{
-    groups::{Group, GroupError, Resources, TaskControl, Unavailable, layer::Look, number},
+    groups::{Group, GroupError, Groups, Resources, TaskControl, Unavailable, layer::Look, number},
     outbox::{
         fields::Fields,
         message::{Change, ORDER, Order},
@@ -132,6 +132,14 @@ impl Turn {
         progress.wait_for(progress.get().map_or(0, |it| it + 1))
     }
 
+    /// Identifies the last import of the group, and is 0 if there was none.
+    pub(super) fn import(&self) -> u64 {
+        let groups = Groups::of_member(&self.group);
+        // Without a replica, the turn is about to end.
+        let import = groups.and_then(|groups| groups.last_import(self.group.id()));
+        import.unwrap_or(0)
+    }
+
     pub(super) async fn order(&self, order: Order) -> Result<bool, GroupError> {
         self.group.call(number(ORDER), &order).await
     }
@@ -239,7 +247,9 @@ impl OwnOutbox<'_> {
             return receiver;
         }
         let field = &self.turn.fields.outboxes[self.at].field;
-        let find = |state: &dyn Any| Some(field.of(state).ledger().head.interpret(receiver));
+        let import = self.turn.import();
+        let find =
+            |state: &dyn Any| Some(field.of(state).ledger().head.interpret(receiver, import));
         self.turn.until(find).await
     }
 

@@ -295,6 +295,48 @@ fn old_backup_of_recreated_sender_repeats_only_on_request() {
 
 #[test]
 #[ignore = "long"]
+fn resumed_import_lets_no_earlier_backup_repeat_a_message() {
+    branch(1, async |branch| {
+        let desk = &branch.engines.desk;
+        let of_deleted_key = branch.back_up_before_delivery().await;
+        branch.accounts.delete(0).await.unwrap();
+        branch.create_again(0).await;
+        branch.engines.world.sleep(NOTICE).await;
+        let of_successor = export(desk, PAYER).await.unwrap();
+        branch.restore(&of_successor).await;
+        branch.engines.until_fault("`coin account/1` waits").await;
+        branch.operator().resume(PAYER, LANE, 1).await.unwrap();
+        branch.check(&[], &[1]).await;
+
+        branch.restore(&of_deleted_key).await;
+        branch.engines.until_fault("has started again").await;
+        branch.operator().resume(PAYER, LANE, 2).await.unwrap();
+        branch.check(&[], &[1]).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn queued_message_of_fast_clock_reaches_no_successor() {
+    branch(3, async |branch| {
+        let payer = branch.host_of(0).await;
+        payer.set_clock(8000);
+        branch.engines.world.sleep(4 * NOTICE).await;
+        branch.books(0).await;
+        let holds = branch.operator().hold(&[PAYER]).await.unwrap();
+        branch.send(1, 1).await;
+        branch.accounts.delete(1).await.unwrap();
+        branch.create_again(1).await;
+        assert_ne!(branch.host_of(1).await.peer(), payer.peer());
+        holds.release().await.unwrap();
+        branch.check(&[(1, UnknownKey)], &[]).await;
+        branch.send(1, 2).await;
+        branch.check(&[(1, UnknownKey)], &[2]).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn restored_sender_repeats_nothing_to_recreated_key() {
     branch(1, async |branch| {
         let saved = branch.back_up_before_delivery().await;
@@ -388,7 +430,8 @@ fn restored_sender_waits_if_gaps_are_forgotten() {
         let received = Vec::from_iter(1..=9);
         branch.check(&[(FORGED, Skipped); 9], &received).await;
         branch.restore(&saved).await;
-        branch.engines.until_fault("`coin account/1` waits").await;
+        let cause = "may have been skipped or returned since the backup";
+        branch.engines.until_fault(cause).await;
         operator.resume(PAYER, LANE, 19).await.unwrap();
         // The receiver has forgotten only the first gap.
         branch.check(&[(FORGED, Skipped); 8], &received).await;

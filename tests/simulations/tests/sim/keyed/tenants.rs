@@ -223,6 +223,37 @@ fn recreated_key_fits_only_its_own_backups() {
 
 #[test]
 #[ignore = "long"]
+fn resume_and_backup_vouch_for_no_other_lane() {
+    Simulation::DEFAULT.run(async |world| {
+        let house = House::found(world, 1, 3).await;
+        let desk = &house.engines.desk;
+        house.received(0).await;
+        let of_deleted_key = export(desk, "renter/0").await.unwrap();
+        house.pay(0, 1).await;
+        house.pay(0, 2).await;
+        house.recreate(0, DeleteOptions::default()).await;
+        world.sleep(Duration::from_secs(1)).await;
+        import(desk, &of_deleted_key, true).await.unwrap();
+        let links = ["`wires/1`", "`wires/2`", "`fees`"];
+        house.until_waiting(&links).await;
+        house.resume("renter/0", "fees", "1").await;
+        house.resume("renter/0", "wires/1", "1").await;
+        world.sleep(REST).await;
+        house.until_waiting(&["`wires/2`"]).await;
+
+        check_words(house.back_up("unfit").await.unwrap_err(), "1 link(s)");
+        house.resume("renter/0", "wires/2", "1").await;
+        house.back_up("resumed").await.unwrap();
+        let restore = ["restore", &house.path("resumed"), "--replace"];
+        house.command(&restore).await.unwrap();
+        house.pay(0, 2).await;
+        world.sleep(REST).await;
+        house.until_waiting(&[]).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn links_of_key_that_was_deleted_by_force_wait_and_can_be_resumed() {
     Simulation::DEFAULT.run(async |world| {
         let house = House::found(world, 1, 2).await;
