@@ -1,6 +1,6 @@
 //! Decodes a large encoding value by value, with only a part of it in memory.
 
-use std::{any::type_name, borrow::Cow, cell::OnceCell, fmt, io};
+use std::{any::type_name, borrow::Cow, fmt, io};
 
 use postcard::de_flavors::Flavor;
 use serde::de::DeserializeOwned;
@@ -10,6 +10,9 @@ use super::{DecodeError, decode_first};
 /// The number of bytes that are in memory before a value is decoded: 4 MiB. An item of a collection is
 /// no larger, so a user's `Deserialize` never meets the end of the window.
 const LOOKAHEAD: usize = 4 * 1024 * 1024;
+
+/// The least size of a [`Loan`]: 64 KiB.
+const MIN_LOAN: usize = 64 * 1024;
 
 /// Also stands for a failed fetch, whose error the window keeps.
 const ENDED: postcard::Error = postcard::Error::DeserializeUnexpectedEnd;
@@ -28,6 +31,8 @@ pub struct Window<'a> {
     unfetched: u64,
     fetch: Option<Fetch<'a>>,
     failure: Option<io::Error>,
+    /// Accepts the bytes after the last value. Without this check, no byte may remain.
+    is_trailer: Option<fn(&[u8]) -> bool>,
 }
 
 impl<'a> Window<'a> {
@@ -38,6 +43,7 @@ impl<'a> Window<'a> {
             unfetched: 0,
             fetch: None,
             failure: None,
+            is_trailer: None,
         }
     }
 
@@ -66,19 +72,23 @@ impl<'a> Window<'a> {
         Ok(value.expect("the window advances only over a value"))
     }
 
+    /// Demands a trailer after the last value. The [rest](Self::rest) is then that trailer.
+    pub(crate) fn expect_trailer(&mut self, is_trailer: fn(&[u8]) -> bool) {
+        self.is_trailer = Some(is_trailer);
+    }
+
     /// Decodes one value of any size, which fills the rest of the encoding.
     pub(crate) fn last_value<T: DeserializeOwned>(&mut self) -> Result<T, DecodeError> {
-        let whole = OnceCell::new();
+        let mut loans = None;
         let mut deserializer = postcard::Deserializer::from_flavor(Input {
             window: self,
-            whole: &whole,
-            lent: None,
+            unused: &mut [],
+            next_loan: Some(&mut loans),
+            lent: 0,
         });
         let value = T::deserialize(&mut deserializer).map_err(DecodeError::Malformed)?;
-        match deserializer.finalize().map_err(DecodeError::Malformed)? {
-            0 => Ok(value),
-            extra => Err(DecodeError::Trailing { extra }),
-        }
+        deserializer.finalize().map_err(DecodeError::Malformed)?;
+        self.check_end().map(|()| value)
     }
 
     /// Calls `item` for each item of the next sequence.
@@ -119,12 +129,42 @@ impl<'a> Window<'a> {
         Ok(&self.bytes[self.at..])
     }
 
-    /// Fails if bytes remain.
-    pub(crate) fn end(&self) -> Result<(), String> {
-        match (self.bytes.len() - self.at) as u64 + self.unfetched {
-            0 => Ok(()),
-            extra => Err(format!("{extra} bytes are left over")),
+    /// Fails if other bytes than the expected trailer remain.
+    pub(crate) fn end(&mut self) -> Result<(), String> {
+        self.check_end().map_err(|error| match error {
+            DecodeError::Trailing { extra } => format!("{extra} bytes are left over"),
+            error => error.to_string(),
+        })
+    }
+
+    fn check_end(&mut self) -> Result<(), DecodeError> {
+        let extra = self.remaining();
+        let is_sound = match self.is_trailer {
+            Some(is_trailer) => self.rest().is_ok_and(is_trailer),
+            None => extra == 0,
+        };
+        // A `Deserialize` may have replaced the error of a fetch with a default.
+        if self.failure.is_some() || (!is_sound && extra == 0) {
+            return Err(DecodeError::Malformed(ENDED));
         }
+        is_sound
+            .then_some(())
+            .ok_or(DecodeError::Trailing { extra })
+    }
+
+    fn remaining(&self) -> usize {
+        let unfetched = usize::try_from(self.unfetched).unwrap_or(usize::MAX);
+        (self.bytes.len() - self.at).saturating_add(unfetched)
+    }
+
+    /// Passes over the next bytes, and returns them.
+    fn take(&mut self, count: usize) -> postcard::Result<&[u8]> {
+        if self.bytes.len() - self.at < count {
+            self.fetch(count.max(LOOKAHEAD) as u64).map_err(|_| ENDED)?;
+        }
+        let taken = self.bytes[self.at..].get(..count).ok_or(ENDED)?;
+        self.at += count;
+        Ok(taken)
     }
 
     fn fetch(&mut self, wanted: u64) -> Result<(), String> {
@@ -148,32 +188,26 @@ impl<'a> Window<'a> {
 }
 
 /// Feeds postcard from a window.
+///
+/// Bytes that a `Deserialize` borrows must outlive the decoding, as those of a `Uuid` or a date do. So they are copied to loans.
 struct Input<'de, 'a> {
     window: &'de mut Window<'a>,
-    /// Borrowed bytes must outlive the decoding. So all remaining bytes move here once a `Deserialize` asks to borrow.
-    whole: &'de OnceCell<Cow<'a, [u8]>>,
-    /// The unread part of `whole`.
-    lent: Option<&'de [u8]>,
+    /// The free part of the last loan.
+    unused: &'de mut [u8],
+    /// The place of the next loan. It is `None` only while that loan is made.
+    next_loan: Option<&'de mut Option<Box<Loan>>>,
+    /// The size of all loans, in bytes.
+    lent: usize,
 }
 
-impl Input<'_, '_> {
-    fn remaining(&self) -> usize {
-        let Window {
-            bytes,
-            at,
-            unfetched,
-            ..
-        } = &*self.window;
-        match self.lent {
-            Some(rest) => rest.len(),
-            None => (bytes.len() - at).saturating_add(*unfetched as usize),
-        }
-    }
+/// Memory for borrowed bytes. The loans grow by an eighth of their total, so their list stays short.
+struct Loan {
+    bytes: Vec<u8>,
+    next: Option<Box<Loan>>,
 }
 
 impl<'de, 'a: 'de> Flavor<'de> for Input<'de, 'a> {
-    /// The number of unread bytes.
-    type Remainder = usize;
+    type Remainder = ();
     type Source = ();
 
     #[inline]
@@ -182,55 +216,43 @@ impl<'de, 'a: 'de> Flavor<'de> for Input<'de, 'a> {
             self.window.at += 1;
             return Ok(*byte);
         }
-        Ok(self.try_take_n_temp(1)?[0])
+        Ok(self.window.take(1)?[0])
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.remaining())
+        Some(self.window.remaining())
     }
 
     fn try_take_n(&mut self, count: usize) -> postcard::Result<&'de [u8]> {
-        let rest = match self.lent {
-            Some(rest) => rest,
-            None => {
-                self.window.rest().map_err(|_| ENDED)?;
-                let whole = self
-                    .whole
-                    .get_or_init(|| std::mem::take(&mut self.window.bytes));
-                *self
-                    .lent
-                    .insert(&whole[std::mem::take(&mut self.window.at)..])
-            }
-        };
-        let (taken, rest) = rest.split_at_checked(count).ok_or(ENDED)?;
-        self.lent = Some(rest);
-        Ok(taken)
+        let remaining = self.window.remaining();
+        let taken = self.window.take(count)?;
+        if self.unused.len() < count {
+            let size = (self.lent / 8).max(MIN_LOAN).min(remaining).max(count);
+            let loan = Loan {
+                bytes: vec![0; size],
+                next: None,
+            };
+            let place = self.next_loan.take().ok_or(ENDED)?;
+            let Loan { bytes, next } = &mut **place.insert(Box::new(loan));
+            self.unused = bytes;
+            self.next_loan = Some(next);
+            self.lent += size;
+        }
+        let (copy, unused) = std::mem::take(&mut self.unused).split_at_mut(count);
+        copy.copy_from_slice(taken);
+        self.unused = unused;
+        Ok(copy)
     }
 
     fn try_take_n_temp<'t>(&'t mut self, count: usize) -> postcard::Result<&'t [u8]>
     where
         'de: 't,
     {
-        if self.lent.is_some() {
-            return self.try_take_n(count);
-        }
-        let window = &mut *self.window;
-        if window.bytes.len() - window.at < count {
-            window
-                .fetch(count.max(LOOKAHEAD) as u64)
-                .map_err(|_| ENDED)?;
-        }
-        let taken = window.bytes[window.at..].get(..count).ok_or(ENDED)?;
-        window.at += count;
-        Ok(taken)
+        self.window.take(count)
     }
 
-    fn finalize(self) -> postcard::Result<usize> {
-        // A `Deserialize` may replace an error with a default.
-        match self.window.failure {
-            Some(_) => Err(ENDED),
-            None => Ok(self.remaining()),
-        }
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
     }
 }
 
@@ -317,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn last_value_is_streamed_until_it_borrows() {
+    fn last_value_is_streamed_although_it_borrows() {
         #[derive(PartialEq, serde::Serialize)]
         struct Borrowing(String);
 
@@ -329,6 +351,25 @@ mod tests {
 
         let rows = Vec::from_iter((0..130).map(|row| (f64::from(row), "x".repeat(99_999))));
         assert!(peak_of(&rows) < 2 * LOOKAHEAD);
-        assert!(peak_of(&(rows.clone(), Borrowing("y".into()), rows)) > 3 * LOOKAHEAD);
+        let borrowing = rows
+            .into_iter()
+            .map(|(row, text)| (Borrowing(row.to_string()), text));
+        assert!(peak_of(&Vec::from_iter(borrowing)) < 2 * LOOKAHEAD);
+        let lengths = [0, 1, MIN_LOAN, 3, 9 * MIN_LOAN, 0, 7];
+        peak_of(&lengths.map(|len| Borrowing("y".repeat(len))));
+    }
+
+    #[test]
+    fn expected_trailer_must_follow_the_last_value() {
+        for (bytes, is_sound) in [
+            (&b"\x07end"[..], true),
+            (b"\x07", false),
+            (b"\x07\x07end", false),
+        ] {
+            let mut window = Window::of(bytes);
+            window.expect_trailer(|rest| rest == b"end");
+            assert_eq!(window.last_value::<u8>().is_ok(), is_sound, "{bytes:?}");
+            assert_eq!(window.end().is_ok(), is_sound, "{bytes:?}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! A machine that reads and writes the group's schema, whichever types the program has.
 
-use std::{borrow::Cow, fmt, sync::Arc};
+use std::{borrow::Cow, convert::identity, fmt, sync::Arc};
 
 use super::{
     AnyLocal, Ctx, MAX_COMMANDS, Program, StateType,
@@ -187,18 +187,11 @@ impl Translating {
     fn restorer(
         &mut self,
     ) -> impl FnOnce(&Selection, &mut Window<'_>) -> Result<(), RestoreError> + Send + use<> {
-        let restore = self.state_restorer();
+        let restore_of = self.state_restorer();
         let timers = self.timers.clone();
         move |selection, window| {
-            let pending = if selection.timers.written.is_empty() {
-                restore(selection, window)?;
-                None
-            } else {
-                let (state, pending) =
-                    split_timers(selection, window.rest().map_err(RestoreError::Schema)?)?;
-                restore(selection, &mut Window::of(state))?;
-                pending
-            };
+            let restore = restore_of(selection);
+            let pending = read_stored(selection, window, restore, RestoreError::Schema)?;
             if let Some(timers) = timers {
                 *lock(&timers.pending) = pending.unwrap_or_default();
             }
@@ -206,20 +199,13 @@ impl Translating {
         }
     }
 
-    /// Like `restorer`, for the user's state alone.
-    fn state_restorer(
-        &mut self,
-    ) -> impl FnOnce(&Selection, &mut Window<'_>) -> Result<(), RestoreError> + Send + use<> {
+    /// Returns a closure that picks the restore function of the type that runs in a selection.
+    fn state_restorer(&mut self) -> impl FnOnce(&Selection) -> Restore + Send + use<> {
         let current = self.current.restore();
         let previous = self.previous.as_mut().map(|(machine, _)| machine.restore());
-        move |selection, window| {
+        move |selection| {
             let previous = previous.filter(|_| selection.runs == Ok(Runs::Previous));
-            let restore = previous.unwrap_or(current);
-            if keeps_bytes(selection).map_err(RestoreError::Schema)? {
-                return restore(window);
-            }
-            let state = window.rest().and_then(|bytes| read_state(selection, bytes));
-            restore(&mut Window::of(&state.map_err(RestoreError::Schema)?))
+            previous.unwrap_or(current)
         }
     }
 
@@ -348,6 +334,29 @@ fn read_state<'a>(selection: &Selection, bytes: &'a [u8]) -> Result<Cow<'a, [u8]
         state = [&state[..], &vec![0; gained][..]].concat().into();
     }
     Ok(state)
+}
+
+/// Gives `read` the user's state in the program's types, and returns the timers that follow that state.
+///
+/// Only a state that must be converted is in memory as a whole.
+fn read_stored<E>(
+    selection: &Selection,
+    window: &mut Window<'_>,
+    read: impl FnOnce(&mut Window<'_>) -> Result<(), E>,
+    unfit: fn(String) -> E,
+) -> Result<Option<Timers>, E> {
+    if keeps_bytes(selection).map_err(unfit)? {
+        if !selection.timers.written.is_empty() {
+            window.expect_trailer(trailer::is_alone);
+        }
+        read(window)?;
+        let trailer = trailer::read(window.rest().map_err(unfit)?);
+        return Ok(trailer.map(|(_, timers)| timers));
+    }
+    let split = split_timers(selection, window.rest().map_err(unfit)?);
+    let (state, timers) = split.map_err(|error| unfit(error.to_string()))?;
+    let state = read_state(selection, state).map_err(unfit)?;
+    read(&mut Window::of(&state)).map(|()| timers)
 }
 
 /// Whether [`read_state`] returns its input.
@@ -543,14 +552,7 @@ impl Machine for Translating {
     fn read_back(&self) -> ReadBack {
         let selection = self.schemas.get();
         let read_back = self.machine(&selection).read_back();
-        Box::new(move |window| {
-            if keeps_bytes(&selection)? && selection.timers.written.is_empty() {
-                return read_back(window);
-            }
-            let (state, _) =
-                split_timers(&selection, window.rest()?).map_err(|error| error.to_string())?;
-            read_back(&mut Window::of(&read_state(&selection, state)?))
-        })
+        Box::new(move |window| read_stored(&selection, window, read_back, identity).map(drop))
     }
 
     fn convert_export(&self, from: &Selection, bytes: &[u8]) -> Result<Vec<u8>, String> {
@@ -776,7 +778,9 @@ impl Machine for Translating {
         let (next, state) = self.prepare(switch, &mut reset)?;
         let timers = self.timers_after(switch)?;
         if let Some(state) = state {
-            let restored = self.state_restorer()(&next, &mut Window::of(&state));
+            let restore = self.state_restorer()(&next);
+            let state = read_state(&next, &state).map_err(RestoreError::Schema);
+            let restored = state.and_then(|state| restore(&mut Window::of(&state)));
             restored.map_err(|error| SwitchError::Failed(error.to_string()))?;
         }
         self.set_timers(timers);
