@@ -61,6 +61,7 @@ pub struct Builder {
     resources: groups::Resources,
     task_grace: Duration,
     event_memory: usize,
+    tail_memory: usize,
     pub(super) http: Option<SocketAddr>,
     pub(super) key: Option<SecretKey>,
     pub(super) data_dir: Option<PathBuf>,
@@ -112,6 +113,7 @@ impl Builder {
             resources: groups::Resources::default(),
             task_grace: Duration::from_secs(25),
             event_memory: 256 << 20,
+            tail_memory: 128 << 20,
             data_dir: None,
             bootstrap: Vec::new(),
             tags: Vec::new(),
@@ -288,6 +290,15 @@ impl Builder {
     /// An event follower that still needs those events gets a reset.
     pub fn event_memory(mut self, bytes: usize) -> Self {
         self.event_memory = bytes;
+        self
+    }
+
+    /// Sets the memory for the newest datums of all durable topics on this node, in bytes. The default is 128 MiB.
+    ///
+    /// A topic keeps its datums in memory until they fill a segment of about 8 MiB. If the memory is used up, the topics with the most
+    /// such datums move them to the disk. The datums of the last two seconds stay in memory, and so do 32 bytes of each batch.
+    pub fn tail_memory(mut self, bytes: usize) -> Self {
+        self.tail_memory = bytes;
         self
     }
 
@@ -747,6 +758,7 @@ impl Builder {
             resources: self.resources.clone(),
             task_grace: self.task_grace,
             event_memory: self.event_memory,
+            tail_memory: self.tail_memory,
             founders: self.founders,
             names: groups::Names {
                 own: self

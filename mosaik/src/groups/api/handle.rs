@@ -146,6 +146,11 @@ impl Groups {
         self.inner.config.dir.as_deref()?.parent()
     }
 
+    /// See [`Builder::tail_memory`](crate::Builder::tail_memory).
+    pub(crate) fn tail_memory(&self) -> u64 {
+        self.inner.config.tail_memory as u64
+    }
+
     pub(crate) fn peer_table(&self) -> &PeerTable {
         &self.inner.peer_table
     }

@@ -62,6 +62,8 @@ pub(crate) struct Config {
     pub(crate) task_grace: Duration,
     /// The memory for the events of all groups, in bytes.
     pub(crate) event_memory: usize,
+    /// The memory for the newest data of the layers that keep files, in bytes.
+    pub(crate) tail_memory: usize,
     /// The number of founders for groups that declare none.
     pub(crate) founders: usize,
     pub(crate) names: Names,

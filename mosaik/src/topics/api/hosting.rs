@@ -14,7 +14,7 @@ use crate::{
     topics::{
         client::access::Access,
         leader::{feeder, release, retention},
-        member::{check::Checker, chores, declared, keeper::Keeper, repair},
+        member::{check::Checker, chores, declared, keeper::Keeper, repair, spill},
         queue_options::QueueOptions,
         state::{limits::Limits, log::Log},
     },
@@ -69,10 +69,11 @@ fn start(keeper: Arc<Keeper>, limits: Limits) {
             () = keeper.group.when().ended() => return,
             () = chores::find_files(&keeper) => {}
         }
-        let all: [fn(&Keeper) -> BoxFuture<'_, ()>; 6] = [
+        let all: [fn(&Keeper) -> BoxFuture<'_, ()>; 7] = [
             |it| chores::write_sealed(it).boxed(),
             |it| chores::sweep(it).boxed(),
             |it| chores::scrub(it).boxed(),
+            |it| spill::run(it).boxed(),
             |it| declared::keep_recording(it).boxed(),
             |it| repair::run(it).boxed(),
             |it| repair::inform_group(it).boxed(),

@@ -37,23 +37,17 @@ pub(crate) async fn find_files(keeper: &Keeper) {
 pub(crate) async fn write_sealed(keeper: &Keeper) {
     let next = |log: &Log| {
         let id = log.sealed().find(|it| !keeper.holds(it))?;
-        let blocks: Vec<_> = log
-            .tail_after(id.first - 1)
-            .take_while(|it| it.after.offset < id.end.offset)
-            .cloned()
-            .collect();
-        Some((
-            id,
-            log.layouts_where(|layout| blocks.iter().any(|it| it.layout == layout)),
-            blocks,
-        ))
+        let excerpt = log.tail.excerpt(id.first - 1, id.end.offset, u64::MAX);
+        Some((id, log.layouts.clone(), excerpt))
     };
     loop {
-        let (id, layouts, blocks) = keeper.until(next).await;
+        let (id, mut layouts, excerpt) = keeper.until(next).await;
         let make = move || {
-            Ok(segment::encode(layouts, &blocks)
-                .map_err(io::Error::other)?
-                .into())
+            let blocks = excerpt.load()?;
+            layouts.retain(|id, _| blocks.iter().any(|block| block.layout == *id));
+            let layouts = layouts.into_values().map(|(layout, _)| layout).collect();
+            let file = segment::encode(layouts, &blocks).map_err(io::Error::other)?;
+            Ok(file.into())
         };
         if keeper.store(id, make).await.is_err() {
             // The holdings have the error, or the node's health has the shortage.

@@ -95,6 +95,14 @@ impl Files {
         stored.and(removed)
     }
 
+    /// Creates a file without a name, whose space is freed when it is closed. Until then, it passes for an unfinished file of `id`.
+    pub(super) fn create_scratch(&self, id: SegmentId) -> io::Result<fs::File> {
+        let _changing = lock(&self.changing);
+        let path = self.path(id).with_added_extension(PARTIAL);
+        let file = fs::File::create_private(&path)?;
+        fs::remove(&path).map(|()| file)
+    }
+
     /// Reads parts of a file. Returns `None` if the file is absent or damaged.
     pub(super) fn parse<T>(
         &self,

@@ -24,7 +24,7 @@ use crate::{
 
 /// A member leaves this many bytes of its disk free, for the logs and snapshots of all its groups. It adds `RESERVE_SEGMENTS` for
 /// its own tail.
-const RESERVE: u64 = 256 << 20;
+pub(super) const RESERVE: u64 = 256 << 20;
 const RESERVE_SEGMENTS: u64 = 32;
 /// The most files that are read at once.
 const MAX_READS: usize = 8;

@@ -3,7 +3,7 @@
 //! `keeper` has the state that all tasks share, and `files` does the I/O. `chores` writes, deletes and rereads files, and `repair`
 //! fetches those that are missing. `serve` answers requests, with `pages` and `seek` for readers. `report` makes the status, with `progress`.
 //! `appraisal` advises a deletion, and `check` decodes the datums that were made from JSON.
-//! `declared` records the declared queues. On the leader, `queues` answers workers, and `payloads` reads their jobs.
+//! `spill` limits the memory of the tails. `declared` records the declared queues. On the leader, `queues` answers workers, and `payloads` reads their jobs.
 
 mod appraisal;
 pub(super) mod check;
@@ -19,3 +19,4 @@ pub(super) mod repair;
 mod report;
 mod seek;
 mod serve;
+pub(super) mod spill;

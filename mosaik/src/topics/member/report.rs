@@ -100,7 +100,7 @@ fn absent_queues(log: &Log, keeper: &Keeper) -> Vec<(String, QueueAbsence)> {
 /// The open blocks and the segments, the latest first. Each comes as its last offset, and the bytes from its start to the topic's end.
 fn sizes(log: &Log) -> impl Iterator<Item = (u64, u64)> {
     let sealed = log.segments.back().map_or(0, |it| it.id.end.offset);
-    let blocks = log.tail.iter().rev().map(|it| (it.end().offset, it.size()));
+    let blocks = log.tail.sizes().into_iter();
     let segments = log
         .segments
         .iter()

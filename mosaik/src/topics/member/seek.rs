@@ -15,6 +15,7 @@ use crate::{
             block::{Block, Origin},
             log::{Log, SegmentId},
             position::TopicPosition,
+            tail::Excerpt,
         },
     },
 };
@@ -41,7 +42,13 @@ pub(super) async fn blocks_after(
 ) -> Result<(TopicPosition, Vec<Block>), Failure> {
     let (end, place) = keeper.look(|log| (log.end, locate(log, offset))).await;
     let blocks = match place? {
-        Place::Tail(blocks) => blocks,
+        Place::Tail(excerpt) if excerpt.is_in_memory() => {
+            excerpt.load().map_err(Failure::unavailable)?
+        }
+        // After a failure, the reader asks another member.
+        Place::Tail(excerpt) => rt::blocking(move || excerpt.load())
+            .await
+            .map_err(Failure::unavailable)?,
         Place::File(id) => parse(keeper, id, move |file| file.blocks_after(offset)).await?,
     };
     Ok((blocks.first().map_or(end, |it| it.position(offset)), blocks))
@@ -60,16 +67,11 @@ pub(super) async fn continues(keeper: &Keeper, position: TopicPosition) -> bool 
 }
 
 enum Place {
-    Tail(Vec<Block>),
+    Tail(Excerpt),
     File(SegmentId),
 }
 
 fn locate(log: &Log, offset: u64) -> Result<Place, ReadError> {
-    let mut bytes = 0;
-    let has_room = |block: &&Block| {
-        bytes += block.size();
-        bytes - block.size() < PAGE_BYTES
-    };
     match log
         .segments_after(offset)
         .next()
@@ -81,12 +83,7 @@ fn locate(log: &Log, offset: u64) -> Result<Place, ReadError> {
             through: segment.id.end,
         }),
         Some(segment) => Ok(Place::File(segment.id)),
-        None => Ok(Place::Tail(
-            log.tail_after(offset)
-                .take_while(has_room)
-                .cloned()
-                .collect(),
-        )),
+        None => Ok(Place::Tail(log.tail.excerpt(offset, u64::MAX, PAGE_BYTES))),
     }
 }
 
@@ -218,7 +215,7 @@ async fn successor(
             .map(|it| block.after.offset + it.0)
     };
     let in_tail = |log: &Log| {
-        log.tail.iter().rev().find_map(find).ok_or_else(|| {
+        log.tail.find_in_memory(find).ok_or_else(|| {
             let lost = log
                 .lost()
                 .next()
@@ -226,20 +223,32 @@ async fn successor(
             let gap = (log.start.offset > 0)
                 .then_some(ReadError::Dropped { through: log.start })
                 .or(lost);
-            let has_number = log.tail.iter().any(|it| index(it).is_some());
+            let has_number = log.tail.find_in_memory(index).is_some();
             (
                 log.released_segments()
                     .rev()
                     .map(|it| it.id)
                     .collect::<Vec<_>>(),
                 gap.filter(|_| !has_number),
+                log.released().offset..log.tail.spilled_through(),
             )
         })
     };
-    let (ids, mut gap) = match keeper.look(in_tail).await {
+    let (ids, mut gap, spilled) = match keeper.look(in_tail).await {
         Ok(offset) => return Ok(offset),
         Err(rest) => rest,
     };
+    if let Some(offset) = scan(keeper, spilled.start, spilled.end, &find).await? {
+        return Ok(offset);
+    }
+    let numbered = |block: &Block| index(block).map(|(at, _)| at);
+    if gap.is_some()
+        && scan(keeper, spilled.start, spilled.end, &numbered)
+            .await?
+            .is_some()
+    {
+        gap = None;
+    }
     for id in ids {
         if parse(keeper, id, move |file| {
             Ok(file

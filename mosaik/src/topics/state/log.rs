@@ -15,6 +15,7 @@ use super::{
     once::OnceKeys,
     position::TopicPosition,
     share::Share,
+    tail::Tail,
 };
 use crate::{groups::Ctx, outbox::Inbox, rt::Instant};
 
@@ -29,7 +30,7 @@ pub(crate) trait Command: Serialize + DeserializeOwned + Send + Sync + 'static {
     fn apply(self, log: &mut Log, ctx: &Ctx) -> Self::Output;
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename = "TopicLog")]
 pub(crate) struct Log {
     pub(crate) limits: Limits,
@@ -43,7 +44,7 @@ pub(crate) struct Log {
     pub(crate) end_time: u64,
     /// The manifest.
     pub(crate) segments: VecDeque<Segment>,
-    pub(crate) tail: VecDeque<Block>,
+    pub(crate) tail: Tail,
     /// The sizes of all retained blocks, of the tail, and of the blocks that are not sealed.
     pub(crate) bytes: u64,
     pub(crate) tail_bytes: u64,
@@ -116,7 +117,7 @@ impl Log {
 
     /// The last datum that is not in the tail.
     pub(crate) fn released(&self) -> TopicPosition {
-        self.tail.front().map_or(self.end, |it| it.after)
+        self.tail.oldest().map_or(self.end, |block| block.after)
     }
 
     /// The segments that exist only as files.
@@ -161,12 +162,6 @@ impl Log {
     fn count_through(&self, offset: u64) -> usize {
         self.segments
             .partition_point(|it| it.id.end.offset <= offset)
-    }
-
-    /// The blocks of the tail with a datum after `offset`.
-    pub(crate) fn tail_after(&self, offset: u64) -> impl Iterator<Item = &Block> {
-        self.tail
-            .range(self.tail.partition_point(|it| it.end().offset <= offset)..)
     }
 
     pub(crate) fn layouts_where(&self, is_wanted: impl Fn(u64) -> bool) -> Vec<Layout> {
@@ -214,7 +209,7 @@ impl Log {
         self.layouts
             .entry(block.layout)
             .and_modify(|(_, last)| *last = self.end.offset);
-        self.tail.push_back(block);
+        self.tail.push(block);
         if self.open_bytes >= self.limits.segment_bytes() {
             let first = self
                 .segments
@@ -235,9 +230,7 @@ impl Log {
     }
 
     pub(super) fn cut_tail(&mut self, through: u64) {
-        while let Some(block) = self.tail.pop_front_if(|it| it.end().offset <= through) {
-            self.tail_bytes -= block.size();
-        }
+        self.tail_bytes -= self.tail.drop_through(through);
     }
 
     /// Drops the datums through `expired`, and as many as `room` further bytes need. Returns whether those bytes fit.
@@ -248,9 +241,11 @@ impl Log {
                 .segments
                 .front()
                 .map(|it| (it.id.end, it.end_time, it.bytes));
-            let Some((end, time, bytes)) =
-                oldest.or_else(|| self.tail.front().map(|it| (it.end(), it.time, it.size())))
-            else {
+            let Some((end, time, bytes)) = oldest.or_else(|| {
+                self.tail
+                    .oldest()
+                    .map(|block| (block.end, block.time, block.size))
+            }) else {
                 return true;
             };
             // One block always fits.

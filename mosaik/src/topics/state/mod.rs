@@ -1,4 +1,4 @@
-//! The replicated state of a topic, and its commands. Nothing here does I/O.
+//! The replicated state of a topic, and its commands. No command does I/O.
 //!
 //! The serde names, the encodings and each constant that a command reads are part of the disk format.
 
@@ -12,6 +12,7 @@ mod once;
 pub(super) mod order;
 pub(super) mod position;
 pub(super) mod share;
+pub(super) mod tail;
 #[cfg(test)]
 mod tests;
 pub(super) mod upkeep;

@@ -221,8 +221,8 @@ fn repeated_keys_get_the_first_position() {
         [second.position(1), second.position(4)],
         [first.position(2), log.end]
     );
-    let stored = log
-        .tail
+    let blocks = log.tail.load().unwrap();
+    let stored = blocks
         .iter()
         .flat_map(|it| Record::all(&it.records))
         .map(|(it, _)| it.payload[0]);
@@ -233,7 +233,7 @@ fn repeated_keys_get_the_first_position() {
 fn each_flipped_or_missing_byte_of_a_file_is_found() {
     let mut log = declared(LIMITS);
     (0..2).for_each(|_| drop(apply(&mut log, batch(2)).unwrap()));
-    let (id, blocks) = (log.segments[0].id, Vec::from(log.tail));
+    let (id, blocks) = (log.segments[0].id, log.tail.load().unwrap());
     let file = segment::encode(vec![Layout::default()], &blocks).unwrap();
     segment::verify(id, &file).unwrap();
     assert_eq!(id.end.to_string().parse(), Ok(id.end));
@@ -418,7 +418,7 @@ proptest! {
                 bytes += segment.bytes;
             }
             prop_assert_eq!(bytes + log.tail_bytes, log.bytes);
-            for block in &log.tail {
+            for block in log.tail.load().unwrap() {
                 prop_assert_eq!(block.after, last);
                 last = block.end();
                 bytes += block.size();

@@ -28,7 +28,7 @@ impl Till {
     }
 
     #[query]
-    fn sold(&self) -> (u64, OutboxMark) {
+    pub(super) fn sold(&self) -> (u64, OutboxMark) {
         (self.sold, self.items.mark())
     }
 }

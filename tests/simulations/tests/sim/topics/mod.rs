@@ -12,4 +12,5 @@ mod readers;
 mod reading;
 mod retention;
 mod shortage;
+mod spilling;
 mod store;

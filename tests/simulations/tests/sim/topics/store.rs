@@ -7,7 +7,7 @@ use std::{
 };
 
 use mosaik::{
-    Network,
+    Builder, Network,
     sim::{Host, World},
     topics::{
         AppendError, DurableConsumer, DurableConsumerBuilder, DurableProducer, TopicBuilder,
@@ -53,8 +53,23 @@ pub(super) fn with_store<H: Clone + Send + 'static>(
     program: Program<H>,
     scenario: impl AsyncFnOnce(&Store<H>),
 ) {
+    with_nodes(
+        members,
+        program,
+        |builder| builder.data_dir("data"),
+        scenario,
+    );
+}
+
+/// Like [`with_store`], with the options of the members' nodes.
+pub(super) fn with_nodes<H: Clone + Send + 'static>(
+    members: usize,
+    program: Program<H>,
+    options: fn(Builder) -> Builder,
+    scenario: impl AsyncFnOnce(&Store<H>),
+) {
     SIMULATION.run_and_compare(async |world: &World| {
-        let site = Hosted::found(world, GROUP, members, program, |it| it.data_dir("data")).await;
+        let site = Hosted::found(world, GROUP, members, program, options).await;
         let desk = desk(world).await;
         let store = Store {
             site,
