@@ -1,37 +1,30 @@
 //! `mosaik group compact`: takes deleted and expired data off the disks.
 
 use anyhow::ensure;
+use futures::FutureExt as _;
 
 use super::{
     args::Compact,
-    keyed::{self, Family},
-    node,
+    keyed, node,
     output::{Output, note, printable},
     peers::settled,
     signal::{End, Interrupt},
 };
-use crate::{id::keyed::directory_name, network::Network};
+use crate::network::Network;
 
 pub(super) async fn run(args: Compact, interrupt: &Interrupt) -> anyhow::Result<End> {
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
-        if keyed::means_all_keys(&network, &args.group).await {
-            let family = Family::new(&network, &args.group, args.key.get(), None);
-            let mut groups = family.listed().await?;
-            groups.insert(directory_name(&args.group));
-            family
-                .each(&groups, &|name| Box::pin(compact(&network, &args, name)))
-                .await?;
-        } else {
-            compact(&network, &args, &args.group).await?;
-        }
+        let work = |name| compact(&network, &args, name).boxed_local();
+        keyed::each_group(&network, &args.group, args.key.get(), &work).await?;
         Ok(End::Done)
     })
     .await
 }
 
-async fn compact(network: &Network, args: &Compact, name: &str) -> anyhow::Result<()> {
+async fn compact(network: &Network, args: &Compact, name: String) -> anyhow::Result<()> {
+    let name = name.as_str();
     keyed::check_name(network, name).await?;
     let prefix = keyed::prefix(&args.group, name);
     let compacted = network.groups().compact(name, args.key.get()).await?;

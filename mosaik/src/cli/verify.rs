@@ -1,38 +1,31 @@
 //! `mosaik group verify` and `mosaik group repair`: compare the members of a group, and make them equal.
 
 use anyhow::bail;
+use futures::FutureExt as _;
 
 use super::{
     args::{Repair, Verify},
-    keyed::{self, Family},
-    names, node,
+    keyed, names, node,
     output::{Output, note, printable},
     peers::settled,
     signal::{End, Interrupt},
     watcher::resolve,
 };
-use crate::{id::keyed::directory_name, network::Network};
+use crate::network::Network;
 
 pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<End> {
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
-        if keyed::means_all_keys(&network, &args.group).await {
-            let family = Family::new(&network, &args.group, args.key.get(), None);
-            let mut groups = family.listed().await?;
-            groups.insert(directory_name(&args.group));
-            family
-                .each(&groups, &|it| Box::pin(verify(&network, &args, it)))
-                .await?;
-        } else {
-            verify(&network, &args, &args.group).await?;
-        }
+        let work = |name| verify(&network, &args, name).boxed_local();
+        keyed::each_group(&network, &args.group, args.key.get(), &work).await?;
         Ok(End::Done)
     })
     .await
 }
 
-async fn verify(network: &Network, args: &Verify, name: &str) -> anyhow::Result<()> {
+async fn verify(network: &Network, args: &Verify, name: String) -> anyhow::Result<()> {
+    let name = name.as_str();
     keyed::check_name(network, name).await?;
     let prefix = keyed::prefix(&args.group, name);
     let groups = network.groups();

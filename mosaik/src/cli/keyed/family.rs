@@ -199,6 +199,22 @@ pub(in crate::cli) async fn is_plain(network: &Network, group: &str) -> bool {
     catalog.has_group(group, GroupKind::Plain) && !catalog.has_group(group, GroupKind::Key)
 }
 
+/// Works on the named group, or on the directory and all keys of the named keyed group.
+pub(in crate::cli) async fn each_group<'a>(
+    network: &Network,
+    name: &str,
+    key: Option<&str>,
+    work: &dyn Fn(String) -> LocalBoxFuture<'a, anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    if !means_all_keys(network, name).await {
+        return work(name.to_owned()).await;
+    }
+    let family = Family::new(network, name, key, None);
+    let mut groups = family.listed().await?;
+    groups.insert(directory_name(name));
+    family.each(&groups, &|group| work(group.to_owned())).await
+}
+
 /// Whether the name is that of a keyed group, and of no plain group.
 pub(in crate::cli) async fn means_all_keys(network: &Network, name: &str) -> bool {
     !has_nodes(network, name) && is_keyed(network, name).await

@@ -5,5 +5,6 @@ mod family;
 
 pub(super) use command::{Command, EXAMPLES};
 pub(super) use family::{
-    CONCURRENT_KEYS, Family, check_name, is_hosted, is_keyed, is_plain, means_all_keys, prefix,
+    CONCURRENT_KEYS, Family, check_name, each_group, is_hosted, is_keyed, is_plain, means_all_keys,
+    prefix,
 };
