@@ -6,7 +6,7 @@ use super::{
     ask::TIMEOUT,
     compact_order::WORK_LIMIT,
     message::{AdminAction, AdminResponse},
-    report::{GroupReport, Part, ReportError},
+    report::{GroupReport, MemberReport, Part, ReportError},
 };
 use crate::{
     compact::Order as _,
@@ -52,8 +52,10 @@ impl Groups {
     /// Lets the members of the named group replace their logs with snapshots, and rewrite their files, one after another.
     /// Members also do that by themselves within hours.
     ///
-    /// Data that was deleted before this call is then in no log and no freed page. It can remain in rescue copies, in recent
-    /// events, and in results that the group keeps for a client's retry.
+    /// Data that was deleted before this call is then in no log, no snapshot and no freed page. It can remain in rescue copies.
+    ///
+    /// The results that the group caches for idle clients go too, and so do the saved events. A call that has been cut off from
+    /// its result for 2 s then fails with [`SessionExpired`](crate::groups::GroupError::SessionExpired).
     ///
     /// # Errors
     /// See [`CompactError`]. A member that fails or is away is no error: see [`Compacted::is_complete`].
@@ -62,9 +64,13 @@ impl Groups {
         name: impl Into<String>,
         key: Option<&str>,
     ) -> Result<Compacted, CompactError> {
-        let report = self.report(name).await?;
-        let leader = report.best().filter(|_| report.has_leader_with_quorum());
-        let leader = leader.ok_or(CompactError::NoLeader)?;
+        let earlier = self.report(name).await?;
+        let first_leader = leader_in(&earlier)?.peer;
+        let results = self.order_compaction(&earlier, first_leader, AdminAction::DropResults, key);
+        let results = results.await?;
+        // The snapshots must cover the entries that have dropped the results.
+        let report = self.report(earlier.name.clone()).await?;
+        let leader = leader_in(&report)?;
         let peers = report
             .answers()
             .filter(|member| member.charter == leader.charter);
@@ -76,7 +82,8 @@ impl Groups {
         for Part { peer, answer, .. } in &report.parts {
             let result = match answer {
                 Ok(member) if member.charter == leader.charter => {
-                    self.compact_member(&report, *peer, version, key).await?
+                    let what = AdminAction::Compact { through: version };
+                    self.order_compaction(&report, *peer, what, key).await?
                 }
                 Ok(_) => Err("it does not follow the leader's charter".into()),
                 Err(why) => Err(format!("it does not answer: {why}")),
@@ -88,18 +95,21 @@ impl Groups {
                 members.push((place.peer, Err("it is away".into())));
             }
         }
+        if let Err(why) = results {
+            members.retain(|(peer, _)| *peer != first_leader);
+            members.push((first_leader, Err(why)));
+        }
         members.order();
         Ok(Compacted { version, members })
     }
 
-    async fn compact_member(
+    async fn order_compaction(
         &self,
         report: &GroupReport,
         peer: PeerId,
-        through: u64,
+        what: AdminAction,
         key: Option<&str>,
     ) -> Result<Result<Vec<String>, String>, CompactError> {
-        let what = AdminAction::Compact { through };
         let answer = self
             .send_order((report.id, peer), what, key, ORDER_TIMEOUT)
             .await;
@@ -113,4 +123,9 @@ impl Groups {
             )),
         })
     }
+}
+
+fn leader_in(report: &GroupReport) -> Result<&MemberReport, CompactError> {
+    let leader = report.best().filter(|_| report.has_leader_with_quorum());
+    leader.ok_or(CompactError::NoLeader)
 }

@@ -12,6 +12,15 @@ pub(super) const WORK_LIMIT: Duration = Duration::from_secs(600);
 /// The most rescue copies that a member names.
 const MAX_COPIES: usize = 100;
 const STOPPED: &str = "its replica does not run; try again";
+const LATE: &str = "it has not finished in time; try again";
+
+/// Executes the leader's part, which precedes the compaction of all members.
+pub(super) async fn drop_results(member: &LocalMember) -> Result<Vec<String>, String> {
+    let replica = member.serving().borrow().clone().ok_or(STOPPED)?;
+    let dropped = rt::timeout(WORK_LIMIT, replica.drop_results()).await;
+    dropped.map_err(|_| LATE)??;
+    Ok(Vec::new())
+}
 
 /// Executes an order to compact, and returns the rescue copies.
 pub(super) async fn execute(
@@ -25,7 +34,7 @@ pub(super) async fn execute(
         () = member.until_replaced(&replica) => return Err(STOPPED.into()),
         compacted = rt::timeout(WORK_LIMIT, replica.compact_through(through)) => compacted,
     };
-    let compacted = compacted.map_err(|_| "it has not finished in time; try again")?;
+    let compacted = compacted.map_err(|_| LATE)?;
     compacted.map_err(|why| why.to_string())?;
     // The directory of the snapshots is beside the log.
     let snapshots = replica.store().shared.dir.as_deref();

@@ -100,6 +100,8 @@ pub(super) enum AdminAction {
     ExportWithReplay { copies_files: bool },
     /// Take the log through this index off the disk.
     Compact { through: u64 },
+    /// On the leader: drop the results that the group caches for idle clients.
+    DropResults,
 }
 
 impl AdminAction {
@@ -115,6 +117,7 @@ impl AdminAction {
             | Self::Repair(_)
             | Self::AcceptWithEffects
             | Self::Steer(_)
+            | Self::DropResults
             | Self::Compact { .. } => End::Recovery,
             Self::Export
             | Self::ExportWithFloor

@@ -201,6 +201,9 @@ pub(super) async fn execute(
         AdminAction::Compact { through } => AdminResponse::Compacted(
             Box::pin(compact_order::execute(peer_table, local_member, through)).await,
         ),
+        AdminAction::DropResults => {
+            AdminResponse::Compacted(Box::pin(compact_order::drop_results(local_member)).await)
+        }
         AdminAction::Repair(from) => verify::repair(local_member, |it| it.repair(from)).await,
         AdminAction::AcceptWithEffects => verify::repair(local_member, |it| it.accept(true)).await,
         AdminAction::Export

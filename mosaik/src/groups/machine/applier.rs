@@ -41,7 +41,7 @@ use crate::{
             journal::{Journal, SavedEvents},
             log_id::LogId,
             panics::{Panic, Place},
-            session::{Request, Verdict},
+            session::{Holder, Request, Verdict},
         },
         schema::Switch,
         snapshot::image::Image,
@@ -73,6 +73,8 @@ pub(crate) struct Applier {
     logged_panics: usize,
     /// The last entry in which this replica has run a command or a timer.
     last_command: Option<u64>,
+    /// The last entry that may have dropped cached results.
+    results_dropped_at: Option<u64>,
     /// The number of timers that have panicked, and a description of the latest.
     timer_panics: (u32, TimerPanic),
     /// The place of that timer.
@@ -169,6 +171,7 @@ impl Applier {
             panicked: Vec::new(),
             logged_panics: 0,
             last_command: None,
+            results_dropped_at: None,
             counted_timer: None,
             timer_panics: Default::default(),
             kept: None,
@@ -307,6 +310,7 @@ impl Applier {
         self.state.now = self.state.now.max(entry.now.min(MAX_TIME));
         for session in self.state.sessions.elapse(entry.uptime) {
             tracing::debug!(?session, "a session expired");
+            self.results_dropped_at = Some(index);
         }
         self.state.imports.elapse(self.state.sessions.uptime());
         answers.replies.reserve(entry.items.len());
@@ -353,6 +357,9 @@ impl Applier {
             Item::Open { .. } if state.superseded.is_some() => ItemReply::Superseded,
             Item::Open { peer } => self.open(id.index, place, peer),
             Item::Close { session } => {
+                if state.sessions.is_holder(session) {
+                    self.results_dropped_at = Some(id.index);
+                }
                 state.sessions.close(session);
                 ItemReply::Closed
             }
@@ -695,6 +702,16 @@ impl Applier {
     /// The last entry in which this replica has run a command or a timer.
     pub(crate) fn last_command(&self) -> Option<u64> {
         self.last_command
+    }
+
+    /// The last entry that may have deleted values, which earlier snapshots then still hold.
+    pub(crate) fn last_deletion(&self) -> Option<u64> {
+        self.last_command.max(self.results_dropped_at)
+    }
+
+    /// See [`Sessions::holders`](crate::groups::proto::session::Sessions::holders).
+    pub(crate) fn holders(&self) -> Vec<Holder> {
+        self.state.sessions.holders()
     }
 
     /// See [`Machine::has_early_values`].

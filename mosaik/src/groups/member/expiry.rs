@@ -38,7 +38,6 @@ pub(crate) enum Kept {
 }
 
 /// The parts of a replica that a removal needs.
-#[derive(Clone)]
 pub(super) struct Expiry {
     pub(super) recorder: Arc<Recorder>,
     pub(super) checker: Arc<dyn Machine>,
@@ -83,6 +82,7 @@ impl Expiry {
         if !self.log.is_volatile() && self.recorder.position().has_history {
             self.check_voters()?;
             self.check().await?;
+            self.store.erase_events_through(index);
             self.store.expire_through(Some(index));
             let is_purged = || {
                 self.log

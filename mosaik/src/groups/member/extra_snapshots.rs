@@ -44,9 +44,9 @@ pub(super) async fn run(
     let mut progress = applied.watch();
     loop {
         let aged = async {
-            let fresh = progress.wait_for(|it| it.last_command >= Some(covered(&store)));
+            let fresh = progress.wait_for(|it| it.last_deletion >= Some(covered(&store)));
             // `applied` keeps the channel open.
-            let command = fresh.await.ok().and_then(|it| it.last_command);
+            let command = fresh.await.ok().and_then(|it| it.last_deletion);
             rt::sleep(OLD.max(applied.snapshot_cost() * OLD_PER_COST)).await;
             command
         };

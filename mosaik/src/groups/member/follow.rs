@@ -31,7 +31,7 @@ use crate::{
         },
         raft::{Contradiction, RaftMachine, can_share_log},
         snapshot::{format::Header as SnapshotHeader, store::SnapshotStore, transfers::Transfer},
-        storage::{GroupLog, Op, Record, WriteError},
+        storage::{GroupLog, Op, Record, WriteError, purged_terms},
     },
     id::{MemberId, PeerId},
     rt::{self, Instant, watch},
@@ -184,7 +184,7 @@ pub(crate) async fn serve(
     loop {
         let seen = replica.progress().get();
         if let Some((theirs, seen)) = unverified.zip(seen) {
-            match entry_near(replica, theirs.index.min(seen)).await? {
+            match entry_to_compare(replica, theirs, seen).await? {
                 Some(ours) if !can_share_log(ours, theirs) => {
                     let committed = status.borrow().committed;
                     return refuse(link, ours, committed.max(Some(ours)) > Some(theirs)).await;
@@ -227,12 +227,20 @@ pub(crate) async fn serve(
     }
 }
 
-/// Returns the id of the entry at `index`. If that entry was purged, returns the last purged entry.
-async fn entry_near(replica: &Replica, index: u64) -> Result<Option<LogId>, LinkError> {
+/// Returns the entry that tells best whether an observer's last entry belongs to the local log, which is applied through `seen`.
+async fn entry_to_compare(
+    replica: &Replica,
+    theirs: LogId,
+    seen: u64,
+) -> Result<Option<LogId>, LinkError> {
+    let index = theirs.index.min(seen);
     let records = replica.log().read(index..index + 1, 1).await;
-    let records = records.map_err(|error| broken(&error))?;
-    let found = records.first().map(|record| record.id);
-    Ok(found.or(replica.log().ends().0))
+    if let Some(record) = records.map_err(|error| broken(&error))?.first() {
+        return Ok(Some(record.id));
+    }
+    let mut starts = purged_terms::read(replica.log(), replica.charter_id()).into_iter();
+    let contradiction = starts.find(|start| !can_share_log(*start, theirs));
+    Ok(contradiction.or(replica.log().ends().0))
 }
 
 /// Ends the stream to an observer of another history. The history with the later term continues, so
@@ -620,6 +628,7 @@ async fn compact(
         .await
         .map_err(io::Error::other)?;
     if let Some(record) = record.first() {
+        purged_terms::remember(log, store.charter_id(), upto).await;
         let purged = log.write(vec![Op::Purge(record.id)]).await;
         purged.map_err(io::Error::other)?;
     }

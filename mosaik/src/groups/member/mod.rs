@@ -2,6 +2,7 @@
 //!
 //! Start with [`driver`], the one task of a group that carries out the decisions of [`proto`](super::proto).
 
+mod cached_results;
 pub(crate) mod client_server;
 pub(crate) mod comparison;
 pub(crate) mod driver;

@@ -5,6 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use futures::FutureExt as _;
 
 use super::{
+    cached_results,
     comparison::Comparison,
     expiry::{Expiry, Kept},
     extra_snapshots::{self, LastSnapshots},
@@ -164,8 +165,21 @@ impl Replica {
         });
         if !replica.log.is_volatile() {
             tasks.spawn(replica.expiry().run());
+            tasks.spawn(replica.clone().expire_results());
         }
         replica
+    }
+
+    async fn expire_results(self: Arc<Self>) {
+        if let Some(node) = self.node() {
+            cached_results::keep_expiring(node, &|item| self.submit(item).boxed(), FENCE).await;
+        }
+    }
+
+    /// Drops the results that the group caches for idle clients. Only the leader can do that.
+    pub(crate) async fn drop_results(&self) -> Result<(), &'static str> {
+        let node = self.node().ok_or("it does not lead; try again")?;
+        cached_results::close_idle(node, &|item| self.submit(item).boxed()).await
     }
 
     /// Replaces the log through `index` with a snapshot, and takes those entries off the disk.

@@ -17,6 +17,9 @@ const LOG_PER_SNAPSHOT: u64 = 3;
 /// The log that is kept for the receiver of a snapshot is at most this multiple of that snapshot, or of [`Limits::every`].
 const LOG_PER_TRANSFER: u64 = 4;
 
+/// While the copies of a costly state have used up their time, the log grows to this multiple of [`Limits::every`].
+const PATIENCE: u64 = 4;
+
 /// The most that one request purges, because a purge delays the writes of all groups.
 const MAX_PURGE: Length = Length {
     entries: 100_000,
@@ -84,6 +87,8 @@ pub(crate) struct Compaction {
     stored: u64,
     /// The first entry that the receiver of a snapshot needs, and the most bytes of log that are kept for it.
     needed: Option<(u64, u64)>,
+    /// Whether a copy of the state would now hold the commands up for too much of their time.
+    is_copy_early: bool,
 }
 
 impl Compaction {
@@ -97,6 +102,7 @@ impl Compaction {
             forced: None,
             stored: 0,
             needed: None,
+            is_copy_early: false,
         }
     }
 
@@ -104,6 +110,11 @@ impl Compaction {
     /// within the limits at any size of the state.
     pub(crate) fn set_stored(&mut self, bytes: u64) {
         self.stored = bytes;
+    }
+
+    /// Sets whether a further copy of the state would exceed its budget of time.
+    pub(crate) fn set_copy_early(&mut self, is_early: bool) {
+        self.is_copy_early = is_early;
     }
 
     /// Keeps the log from the entry `first` on, for the receiver of a snapshot of this size.
@@ -129,8 +140,10 @@ impl Compaction {
     pub(crate) fn snapshot(&mut self, log: &LogSizeIndex, covered: u64, applied: u64) -> bool {
         let from = covered.max(self.requested);
         let every = self.limits.every;
+        let factor = if self.is_copy_early { PATIENCE } else { 1 };
         let is_due = applied > from
-            && (applied - from >= every.entries || log.bytes(from..applied) >= every.bytes)
+            && ((applied - from) / factor >= every.entries
+                || log.bytes(from..applied) / factor >= every.bytes)
             && log.bytes(from..applied) >= self.stored.saturating_mul(LOG_PER_SNAPSHOT);
         // A request is ignored while an earlier snapshot is built, so repeat it after that snapshot.
         let floor = self.floor.max(self.expired);
@@ -182,6 +195,18 @@ mod tests {
             every: length(100, 1000),
             keep: length(10, 300),
         })
+    }
+
+    #[test]
+    fn early_copy_delays_a_snapshot_only_so_far() {
+        for (entries, is_early, expected) in
+            [(100, false, true), (399, true, false), (400, true, true)]
+        {
+            let mut compaction = compaction();
+            compaction.set_copy_early(is_early);
+            let is_due = compaction.snapshot(&log(entries, 1), 0, entries);
+            assert_eq!(is_due, expected, "{entries} {is_early}");
+        }
     }
 
     /// A log of `entries` entries of `kib` KiB each.

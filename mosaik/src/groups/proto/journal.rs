@@ -118,6 +118,11 @@ impl SavedEvents {
         self.runs.iter()
     }
 
+    /// The index of the oldest entry with events.
+    pub(crate) fn first(&self) -> Option<u64> {
+        self.runs.iter().find_map(|(_, run)| Some(run.first()?.0))
+    }
+
     /// Drops the events up to and including the entry at `index`.
     pub(crate) fn drop_through(&mut self, index: u64) {
         self.floor = self.floor.max(index);

@@ -30,6 +30,12 @@ pub(crate) const WINDOW_BYTES: usize = 4 << 20;
 /// Uptime after which an idle session expires, in milliseconds: one hour.
 pub(crate) const EXPIRY: u64 = 60 * 60 * 1000;
 
+/// A cached response of at most this size holds no value of the application, in bytes.
+const EMPTY_RESPONSE: usize = 3;
+
+/// A session that caches values, with the sequence number of its last response.
+pub(crate) type Holder = (SessionId, u64);
+
 /// The log position at which a session was opened: the entry's index combined with the position in
 /// the entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -165,6 +171,20 @@ impl Sessions {
         self.open.get(&session).map(|session| session.peer)
     }
 
+    /// The sessions whose cached responses may hold values that the state has deleted since.
+    pub(crate) fn holders(&self) -> Vec<Holder> {
+        let holder = |(id, session): (&SessionId, &Session)| {
+            let (last, _) = session.answers.last_key_value()?;
+            session.holds_values().then_some((*id, *last))
+        };
+        self.open.iter().filter_map(holder).collect()
+    }
+
+    /// Whether this session is one of the [holders](Self::holders).
+    pub(crate) fn is_holder(&self, session: SessionId) -> bool {
+        self.open.get(&session).is_some_and(Session::holds_values)
+    }
+
     /// Adds time for which the group had a leader, in milliseconds; returns the sessions that expire.
     pub(crate) fn elapse(&mut self, millis: u64) -> Vec<SessionId> {
         self.uptime = self.uptime.saturating_add(millis);
@@ -196,6 +216,12 @@ impl Sessions {
 }
 
 impl Session {
+    fn holds_values(&self) -> bool {
+        self.answers
+            .values()
+            .any(|answer| answer.len() > EMPTY_RESPONSE)
+    }
+
     /// Drops the cached responses that the client has acknowledged.
     fn answered_below(&mut self, unanswered: u64) {
         if unanswered <= self.unanswered {

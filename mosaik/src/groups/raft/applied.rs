@@ -84,8 +84,8 @@ pub(crate) struct Progress {
     pub(crate) timer_panics: (u32, TimerPanic),
     /// Set if another charter has replaced this charter.
     pub(crate) superseded: Option<Superseded>,
-    /// See [`Applier::last_command`].
-    pub(crate) last_command: Option<u64>,
+    /// See [`Applier::last_deletion`].
+    pub(crate) last_deletion: Option<u64>,
     /// Why the last attempt to write a snapshot has failed.
     pub(crate) snapshot_failure: Option<SnapshotFailure>,
     /// The fatal error that stopped the replica.
@@ -217,7 +217,7 @@ impl Applied {
             }
             progress.switched_at = applier.switched_at();
             progress.unrepeatable = applier.unrepeatable();
-            progress.last_command = applier.last_command();
+            progress.last_deletion = applier.last_deletion();
             progress.commands = applier.has_commands();
             progress.timers = applier.timers();
             if progress.timer_panics.0 != applier.timer_panics().0 {

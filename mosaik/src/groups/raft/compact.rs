@@ -8,7 +8,10 @@ use std::{sync::Arc, time::Duration};
 
 use super::{applied::Applied, serve::Server, status::Status};
 use crate::{
-    groups::{proto::compaction::Compaction, storage::LogId},
+    groups::{
+        proto::compaction::Compaction,
+        storage::{LogId, purged_terms},
+    },
     rt::{self, watch},
 };
 
@@ -36,6 +39,10 @@ pub(super) async fn compact(
         compaction.drop_through(unrepeatable());
         compaction.expire_through(*expired.borrow_and_update());
         compaction.set_stored(server.store.bytes_on_disk());
+        let copies = replica
+            .as_ref()
+            .map(|replica| replica.recorder().copy_budget());
+        compaction.set_copy_early(copies.is_some_and(|budget| !budget.allows_copy()));
         let snapshot_bytes = server.store.current().map_or(0, |it| it.header().bytes);
         compaction.keep_from(server.store.transfers().first_needed(), snapshot_bytes);
         let (is_due, purge) = server.log.sizes(|log| {
@@ -50,10 +57,11 @@ pub(super) async fn compact(
             return;
         }
         // The current snapshot covers these entries, so neither a restart nor a follower needs them.
-        if let Some(upto) = purge
-            && server.core.purge(upto).await.is_err()
-        {
-            return;
+        if let Some(upto) = purge {
+            purged_terms::remember(server.log.stored(), server.store.charter_id(), upto).await;
+            if server.core.purge(upto).await.is_err() {
+                return;
+            }
         }
         let has_expired = *expired.borrow() >= Some(server.log.sizes(|log| log.first()));
         let changed = tokio::select! {

@@ -28,7 +28,10 @@ use super::{
     types::{Proposal, RaftLogId, RaftMembership, RaftVote, Types},
 };
 use crate::{
-    groups::snapshot::{format::Snapshot, image::Image},
+    groups::{
+        proto::session::Holder,
+        snapshot::{format::Snapshot, image::Image},
+    },
     id::MemberId,
 };
 
@@ -41,6 +44,11 @@ pub(super) type Read = Result<ReadLogId<Types>, RaftError<Types, LinearizableRea
 pub(crate) trait SnapshotSource {
     /// Returns the current state, or `None` if no entry has been applied.
     fn image(&self) -> Option<Image>;
+
+    /// The sessions that cache values.
+    fn holders(&self) -> Vec<Holder> {
+        Vec::new()
+    }
 
     /// The progress, if the state machine publishes it.
     fn applied(&self) -> Option<Applied> {
@@ -116,6 +124,9 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
 
     /// Takes an image of the state, after all applies that are in flight.
     fn image(&self) -> BoxFuture<'_, Result<Option<Image>, Fatal<Types>>>;
+
+    /// See [`SnapshotSource::holders`].
+    fn holders(&self) -> BoxFuture<'_, Result<Vec<Holder>, Fatal<Types>>>;
 
     /// See `openraft::raft::Trigger::snapshot`.
     fn snapshot(&self) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
@@ -277,6 +288,13 @@ where
         self.scope.boxed(
             self.raft
                 .with_state_machine(|machine| ready(machine.image()).boxed()),
+        )
+    }
+
+    fn holders(&self) -> BoxFuture<'_, Result<Vec<Holder>, Fatal<Types>>> {
+        self.scope.boxed(
+            self.raft
+                .with_state_machine(|machine| ready(machine.holders()).boxed()),
         )
     }
 

@@ -68,6 +68,10 @@ impl RaftLog {
         self
     }
 
+    pub(super) fn stored(&self) -> &GroupLog {
+        &self.log
+    }
+
     /// If the log ends at a lower index but a later term than `last`, returns the first entry with
     /// such a later term.
     pub(super) async fn first_after_term(&self, last: LogId) -> io::Result<Option<LogId>> {

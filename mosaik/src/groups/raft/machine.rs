@@ -28,7 +28,7 @@ use crate::{
             Applier, FatalError, ItemReply, Machine, Superseded, applied_index,
             local_results::LocalResult, replay, stored_panics,
         },
-        proto::panics::Build,
+        proto::{panics::Build, session::Holder},
         snapshot::{format::Snapshot, image::Image, store::SnapshotStore},
         storage::{GroupLog, LogId, Op, Record, log_metadata},
     },
@@ -473,6 +473,10 @@ impl RaftStateMachine<Types> for RaftMachine {
 impl SnapshotSource for RaftMachine {
     fn image(&self) -> Option<Image> {
         self.applier.image()
+    }
+
+    fn holders(&self) -> Vec<Holder> {
+        self.applier.holders()
     }
 
     fn applied(&self) -> Option<Applied> {

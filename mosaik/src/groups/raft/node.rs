@@ -45,6 +45,7 @@ use crate::{
             compaction::{Compaction, Limits},
             founding::charter::CharterId,
             membership::{Change, Step},
+            session::Holder,
             timing::Timing,
         },
         snapshot::{format::Snapshot, image::Image, store::SnapshotStore},
@@ -513,6 +514,12 @@ impl Node {
     pub(crate) async fn image(&self) -> Result<Option<Image>, ReadError> {
         let image = self.core().image().await;
         image.map_err(|_| ReadError::Stopped)
+    }
+
+    /// The sessions whose cached results may hold deleted values.
+    pub(crate) async fn holders(&self) -> Result<Vec<Holder>, ReadError> {
+        let holders = self.core().holders().await;
+        holders.map_err(|_| ReadError::Stopped)
     }
 
     /// Starts a snapshot, unless one is being written.

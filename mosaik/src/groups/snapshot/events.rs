@@ -57,6 +57,16 @@ pub(super) fn read(snapshot: &Path) -> io::Result<Option<SavedEvents>> {
     }
 }
 
+/// Removes the file if it may hold events of the entries through `index`. After a restart, event followers then get a reset.
+pub(super) fn remove_if_any_through(snapshot: &Path, index: u64) -> io::Result<()> {
+    match read(snapshot) {
+        Ok(None) => Ok(()),
+        Ok(Some(events)) if events.first().is_none_or(|first| first > index) => Ok(()),
+        // A damaged file holds its data too.
+        Ok(Some(_)) | Err(_) => fs::remove(&path(snapshot)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;

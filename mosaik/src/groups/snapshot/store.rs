@@ -10,6 +10,7 @@ use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore};
 
 use super::{
+    events,
     file::{Draft, Pointer, SnapshotFile, StaleFiles, others, remove_others},
     format::{Chunker, Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
     receive::{Incoming, Receiving},
@@ -70,6 +71,8 @@ pub(crate) struct State {
     replaced: Vec<Current>,
     /// The number of snapshots that were found damaged.
     damages: u32,
+    /// The last entry whose events an operator has taken off the disk.
+    erased_events: Option<u64>,
     /// An interrupted transfer, kept so that it can be resumed.
     pub(crate) partial: Option<Incoming>,
 }
@@ -191,22 +194,34 @@ impl SnapshotStore {
             .send_modify(|known| *known = index.max(*known));
     }
 
-    /// Removes the files of older snapshots. Returns `false` while another file than the current snapshot is in use.
+    /// Keeps the events through `index` out of later snapshots. [`remove_older`](Self::remove_older) removes the saved events.
+    pub(crate) fn erase_events_through(&self, index: u64) {
+        let mut state = self.shared.state();
+        state.erased_events = state.erased_events.max(Some(index));
+    }
+
+    /// Removes the files of older snapshots, and erased events. Returns `false` while another file than the current snapshot is in use.
     pub(crate) async fn remove_older(&self) -> io::Result<bool> {
         let Some((dir, current)) = self.shared.dir.clone().zip(self.current()) else {
             return Ok(true);
         };
-        drop(
-            self.shared
-                .state()
-                .partial
-                .take_if(|partial| current.outranks(partial.last_index())),
-        );
+        let (partial, erased_events) = {
+            let mut state = self.shared.state();
+            let is_outdated = |partial: &mut Incoming| current.outranks(partial.last_index());
+            (state.partial.take_if(is_outdated), state.erased_events)
+        };
+        drop(partial);
         self.shared.sweep().await;
         let group = self.group();
         rt::blocking(move || {
+            if let Some((path, index)) = current.path().zip(erased_events) {
+                events::remove_if_any_through(path, index)?;
+            }
             let is_alone = others(&dir, group, current.path())?.is_empty();
-            fs::sync_dir(&dir).map(|()| is_alone)
+            if is_alone {
+                fs::sync_dir(&dir)?;
+            }
+            Ok(is_alone)
         })
         .await
     }
@@ -259,7 +274,11 @@ impl SnapshotStore {
     /// # Errors
     /// Fails on a disk error. If the state cannot be encoded or read back, the inner error is an
     /// [`Unencodable`](crate::groups::machine::Unencodable). No file remains.
-    pub(crate) async fn write(&self, frozen: StateImage) -> io::Result<Snapshot> {
+    pub(crate) async fn write(&self, mut frozen: StateImage) -> io::Result<Snapshot> {
+        let erased_events = self.shared.state().erased_events;
+        if let Some((events, index)) = frozen.events.as_mut().zip(erased_events) {
+            events.drop_through(index.min(frozen.last.index));
+        }
         self.shared.sweep().await;
         let shared = self.shared.clone();
         let written = rt::blocking(move || {

@@ -42,6 +42,8 @@ pub(crate) const CONTRADICTED_KEY: u8 = 33;
 pub(crate) const RUNS_KEY: u8 = 35;
 /// The last [declaration](crate::groups::proto::declaration) of each voter.
 pub(crate) const DECLARATIONS_KEY: u8 = 44;
+/// The first entries of purged terms.
+pub(crate) const TERMS_KEY: u8 = 48;
 
 /// Returns the id of the charter that the log belongs to, if recorded.
 pub(crate) fn charter_id(metadata: &VecMap<u8, Bytes>) -> Option<CharterId> {
@@ -115,6 +117,7 @@ mod tests {
             CONTRADICTED_KEY,
             RUNS_KEY,
             DECLARATIONS_KEY,
+            TERMS_KEY,
         ];
         assert_eq!(
             std::collections::BTreeSet::from(metadata).len(),

@@ -26,6 +26,7 @@ mod group;
 mod handle;
 pub(crate) mod kept;
 pub(crate) mod log_metadata;
+pub(crate) mod purged_terms;
 mod recent;
 mod record;
 mod redb;

@@ -1,17 +1,17 @@
-//! Deleted data leaves the disks, and old events share one budget.
+//! Deleted data leaves the disks, old events share one budget, and a large state reaches a new member.
 
 use std::time::Duration;
 
 use mosaik::{
     Ctx, Network,
     groups::{Followed, Version},
-    sim::Host,
+    sim::{Conditions, Host},
 };
 use mosaik_tests::{Fleet, Simulation, simulate, within};
 
 const SECRET: &str = "one-time code";
 
-#[mosaik::group(name = "locker")]
+#[mosaik::group(name = "locker", event = String)]
 #[derive(Default)]
 struct Locker {
     text: String,
@@ -22,6 +22,16 @@ impl Locker {
     #[command]
     fn set(&mut self, text: String) {
         self.text = text;
+    }
+
+    #[command]
+    fn take(&mut self) -> String {
+        std::mem::take(&mut self.text)
+    }
+
+    #[command]
+    fn announce(&mut self, ctx: &Ctx) {
+        ctx.emit(self.text.clone());
     }
 
     #[query]
@@ -66,6 +76,40 @@ fn deleted_value_leaves_the_disk_within_hours() {
         assert!(size(host) < full / 4, "{} of {full}", size(host));
         let node = fleet.restart(0).await;
         assert_eq!(Locker::join(&node).text().await.unwrap(), "kept");
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn removed_value_leaves_the_cached_results_within_hours() {
+    Simulation::lasting(5 * 3600).run(async |world| {
+        let mut fleet = Fleet::new(world, 1, |host, hosts| {
+            host.builder("locker", hosts).data_dir("/data")
+        });
+        fleet.start_all().await;
+        let locker = Locker::join(&fleet.nodes[0]);
+        locker.set(SECRET.into()).await.unwrap();
+        assert_eq!(locker.take().await.unwrap(), SECRET);
+        world.sleep(Duration::from_secs(4 * 3600)).await;
+        assert!(!has_secret(&fleet.hosts[0]));
+        locker.set("kept".into()).await.unwrap();
+    });
+}
+
+#[test]
+fn compaction_erases_cached_results_and_saved_events() {
+    simulate(1, 1, async |fleet| {
+        let locker = Locker::join(&fleet.nodes[0]);
+        // The second round begins with a snapshot.
+        for _ in 0..2 {
+            locker.set(SECRET.into()).await.unwrap();
+            locker.announce().await.unwrap();
+            assert_eq!(locker.take().await.unwrap(), SECRET);
+            assert!(has_secret(&fleet.hosts[0]));
+            let compacted = fleet.nodes[0].groups().compact("locker", None).await;
+            assert!(compacted.unwrap().is_complete());
+            assert!(!has_secret(&fleet.hosts[0]));
+        }
     });
 }
 
@@ -153,5 +197,55 @@ fn keys_with_the_most_events_lose_their_oldest() {
             assert!(!is_reset(key).await);
         }
         assert!(is_reset(0).await);
+    });
+}
+
+#[mosaik::group(name = "shelf of pages", voters = 1)]
+#[derive(Default)]
+struct Shelf {
+    pages: Vec<String>,
+}
+
+#[mosaik::group]
+impl Shelf {
+    #[command]
+    fn fill(&mut self, count: usize, page: String) {
+        self.pages = vec![page; count];
+    }
+
+    #[command]
+    fn replace(&mut self, page: String) {
+        self.pages[0] = page;
+    }
+}
+
+#[test]
+#[ignore = "heavy"]
+fn newcomer_catches_up_while_writes_take_half_of_the_link() {
+    const MIB: usize = 1 << 20;
+    Simulation::DEFAULT.run(async |world| {
+        let mut fleet = Fleet::new(world, 2, |host, hosts| host.builder("shelf", hosts));
+        fleet.start_all().await;
+        let shelf = Shelf::join(&fleet.nodes[0]);
+        let page = "x".repeat(MIB);
+        // The transfer then lasts for more writes than a log usually keeps.
+        shelf.fill(200, page.clone()).await.unwrap();
+        for _ in 0..100 {
+            shelf.replace(page.clone()).await.unwrap();
+        }
+        let link = Conditions {
+            bandwidth: Some(16 * MIB as u64),
+            ..Conditions::default()
+        };
+        world.set_link(&fleet.hosts[0], &fleet.hosts[1], Some(link));
+        let newcomer = Shelf::join(&fleet.nodes[1]);
+        for _ in 0..8 * 45 {
+            shelf.replace(page.clone()).await.unwrap();
+            world.sleep(Duration::from_millis(125)).await;
+        }
+        let version = shelf.version();
+        let caught_up =
+            tokio::time::timeout(Duration::from_secs(2), newcomer.when().reaches(version));
+        caught_up.await.unwrap();
     });
 }

@@ -119,6 +119,46 @@ fn contradicted_observer_takes_the_state_of_the_group() {
 }
 
 #[test]
+#[ignore = "long"]
+fn observer_that_returns_after_a_purge_notices_the_loss() {
+    let world = World::new(1);
+    world.run(async {
+        let hosts = world.make_hosts(3);
+        let watcher = world.host("observer");
+        let groups = founded(&world, &hosts).await;
+        let builder = watcher.builder("rollback", &hosts).data_dir("data");
+        let network = watcher.run(builder.build()).await.unwrap().unwrap();
+        let options = network.groups().builder::<Counter>("counter").founders(3);
+        let observer = watcher.run(async move { options.observe() }).await.unwrap();
+        within(observer.when().online()).await;
+        let groups = [groups, vec![observer.clone()]].concat();
+        let [full, lossy, away] = lose_entries(&hosts, &groups).await;
+        watcher.pause();
+        full.disk().wipe();
+        let early = [join(&world, &lossy).await, join(&world, &away).await];
+        within(early[0].when().online()).await;
+        let _replacement = join(&world, &full).await;
+        // The new history passes the observer's last entry.
+        count(&lossy, &early[0], 40).await;
+        world.sleep(Duration::from_secs(90)).await;
+        let operator = world.host("operator");
+        let desk = operator.run(operator.builder("rollback", &hosts).build());
+        let desk = desk.await.unwrap().unwrap();
+        world.sleep(Duration::from_secs(2)).await;
+        let compacted = desk.groups().compact("counter", None).await.unwrap();
+        let erased = compacted
+            .members
+            .iter()
+            .filter(|(_, result)| result.is_ok());
+        assert_eq!(erased.count(), 3, "{compacted:?}");
+
+        watcher.resume();
+        explained(&world, &observer, "acknowledged commands were lost").await;
+        assert_eq!(value(&watcher, &observer).await, 50);
+    });
+}
+
+#[test]
 fn feed_of_lost_entries_resumes_with_reset() {
     simulate(1, 3, async |mut fleet| {
         let open = |node: &Network| Set::<u64>::builder(node, "ids").founders(3).writer();
