@@ -129,7 +129,10 @@ pub(crate) mod turns {
 pub(crate) mod layer {
     pub use super::machine::layer::Layer;
     pub(crate) use super::{
-        admin::line::{Line, LineError},
+        admin::{
+            LastImport,
+            line::{Line, LineError},
+        },
         api::{caller::Caller, layer_task::LayerTask},
         common::{
             hooks::{Locator, Placer, Reporter, Responder},

@@ -6,8 +6,8 @@ use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
     message::{
-        AdminAction, AdminRequest, AdminResponse, MAX_REPORT, MAX_REQUEST, MAX_RESPONSE,
-        ReportResponse,
+        AdminAction, AdminRequest, AdminResponse, LastImport, MAX_REPORT, MAX_REQUEST,
+        MAX_RESPONSE, ReportResponse,
     },
     own_report::own_report,
     report::{GroupReport, MemberReport, Part, ReportError},
@@ -18,7 +18,7 @@ use crate::{
     groups::{
         Groups,
         common::{
-            error::{NO_OPERATOR, Refusal},
+            error::{GroupError, NO_OPERATOR, Refusal, Unavailable},
             options,
         },
         member::{
@@ -124,6 +124,26 @@ impl Groups {
         let member = self.peer_table().local_member(&group)?;
         let replica = member.serving().borrow().clone()?;
         Some(replica.import())
+    }
+
+    /// Asks a group's leader for its last import. The catalog may still show an earlier import.
+    pub(crate) async fn ask_last_import(
+        &self,
+        leader: (GroupId, PeerId),
+        key: Option<&str>,
+    ) -> Result<LastImport, GroupError> {
+        match self
+            .send_order(leader, AdminAction::LastImport, key, TIMEOUT)
+            .await
+        {
+            Ok(AdminResponse::LastImport(Some(import))) => Ok(import),
+            Ok(AdminResponse::Refused(why)) => Err(GroupError::Refused(why)),
+            Ok(AdminResponse::Busy) => Err(GroupError::Busy),
+            answer => {
+                tracing::debug!(?answer, "a leader does not name its last import");
+                Err(GroupError::Unavailable(Unavailable::NoLeader))
+            }
+        }
     }
 
     /// This node's member of the group, if this node is `peer`.

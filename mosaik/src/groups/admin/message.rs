@@ -102,12 +102,14 @@ pub(super) enum AdminAction {
     Compact { through: u64 },
     /// On the leader: drop the results that the group caches for idle clients.
     DropResults,
+    /// Send the last import and the group's time.
+    LastImport,
 }
 
 impl AdminAction {
     /// Whether the answer holds data of the state.
     pub(super) fn is_export(self) -> bool {
-        self.end() == End::Export && self != Self::Verify
+        self.end() == End::Export && !matches!(self, Self::Verify | Self::LastImport)
     }
 
     /// The role for which the operator must prove the key.
@@ -124,6 +126,7 @@ impl AdminAction {
             | Self::ExportWithFiles
             | Self::ExportWithReplay { .. }
             | Self::Verify
+            | Self::LastImport
             | Self::Timers => End::Export,
             Self::Import => End::Import,
             Self::EndCharter(_) | Self::ResumeCharter(_) => End::Charter,
@@ -173,6 +176,17 @@ pub(super) enum AdminResponse {
     Contradicted,
     /// The rescue copies that a compaction has left, or the reason for its failure.
     Compacted(Result<Vec<String>, String>),
+    /// `None` if the member runs no Raft.
+    LastImport(Option<LastImport>),
+}
+
+/// Tells the present state of a group from its earlier states.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastImport {
+    /// Identifies the last import, and is 0 if there was none.
+    pub(crate) tag: u64,
+    /// The group's time at the answer, in milliseconds since 1970.
+    pub(crate) now: u64,
 }
 
 /// The frames that an operator sends during an import: the offer, the chunks, then the end marker.

@@ -48,5 +48,7 @@ pub use steer::{SteerError, Steered};
 pub use upgrade_order::Upgrade;
 pub use verify::{RepairError, Verification};
 
+pub(crate) use message::LastImport;
+
 pub(super) use ask::is_led;
 pub(super) use serve::serve;

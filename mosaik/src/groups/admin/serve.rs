@@ -9,8 +9,8 @@ use tracing::warn;
 use super::{
     compact_order, deletion, export, import, line,
     message::{
-        AdminAction, AdminRequest, AdminResponse, MAX_REPORT, MAX_REQUEST, MAX_RESPONSE,
-        ReportResponse,
+        AdminAction, AdminRequest, AdminResponse, LastImport, MAX_REPORT, MAX_REQUEST,
+        MAX_RESPONSE, ReportResponse,
     },
     own_report::own_report,
     steer, timers, verify,
@@ -127,7 +127,7 @@ async fn serve_request(
         false => local_member.client_tickets(),
     };
     let needs_operator = match order.what {
-        AdminAction::Verify => false,
+        AdminAction::Verify | AdminAction::LastImport => false,
         AdminAction::Steer(order) => !steer::is_upkeep(order, local_member, conn),
         _ => true,
     };
@@ -201,6 +201,13 @@ pub(super) async fn execute(
         AdminAction::Compact { through } => AdminResponse::Compacted(
             Box::pin(compact_order::execute(peer_table, local_member, through)).await,
         ),
+        AdminAction::LastImport => {
+            let replica = local_member.serving().borrow().clone();
+            AdminResponse::LastImport(replica.and_then(|replica| {
+                let tag = replica.import();
+                replica.time().map(|now| LastImport { tag, now })
+            }))
+        }
         AdminAction::DropResults => {
             AdminResponse::Compacted(Box::pin(compact_order::drop_results(local_member)).await)
         }

@@ -7,11 +7,11 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::view::OperatorError;
 use crate::{
     groups::{
-        DynamicClient, GroupClient, GroupError, GroupSchema, Refusal, decode_all, layer::CharterId,
-        number,
+        DynamicClient, GroupClient, GroupError, GroupSchema, Refusal, Unavailable, decode_all,
+        layer::LastImport, number,
     },
     id::PeerId,
-    operator::Reach,
+    operator::{Reach, Settings},
     outbox::message::{DECLARES, LIST, Listing, ORDER, OTHERWISE, Order},
     rt::Pace,
     wire,
@@ -81,8 +81,26 @@ impl Connection {
         })
     }
 
-    pub(super) fn charter(&self) -> Option<CharterId> {
-        self.client.caller().charter()
+    /// Call this after a query, which the leader answers only once it has applied the last import.
+    pub(super) async fn last_import(
+        &self,
+        settings: &Settings,
+    ) -> Result<LastImport, OperatorError> {
+        let asked = async {
+            let leader = self
+                .leader()
+                .ok_or(GroupError::Unavailable(Unavailable::NoLeader))?;
+            let key = (settings.key_of)(&self.group);
+            let leader = (self.client.caller().shared.id(), leader);
+            settings
+                .groups
+                .ask_last_import(leader, key.as_deref())
+                .await
+        };
+        self.pace
+            .run(Box::pin(asked))
+            .await
+            .map_err(failed(&self.group))
     }
 
     pub(super) fn leader(&self) -> Option<PeerId> {

@@ -31,7 +31,7 @@ use crate::{
             position::{Block, Position},
         },
     },
-    rt::{self, Pace, lock},
+    rt::{Pace, lock},
     status::suggest,
 };
 
@@ -253,10 +253,19 @@ impl Operator {
             )
         })?;
         // The default position would also fit each earlier backup of the sender, whose messages would then be repeated.
-        let is_clean =
-            to.number == 0 && at != Position::default() && self.knows_clean_starts(group);
+        let mut ends = view.to.as_deref().into_iter().chain([group]);
+        let is_clean = to.number == 0
+            && at != Position::default()
+            && ends.all(|end| self.knows_clean_starts(end));
         let start = match is_clean {
-            true => at.started_again(rt::unix_millis(), self.last_import(group).await?),
+            true => {
+                let import = self
+                    .connect(group)
+                    .await?
+                    .last_import(&self.settings)
+                    .await?;
+                at.started_again(import.now, import.tag)
+            }
             false => to,
         };
         self.relocate(group, &view, at, start).await?;
@@ -325,21 +334,6 @@ impl Operator {
         !nodes.any(|node| node.is_before_0_1_4())
     }
 
-    /// Identifies the last import of a group, as its leader announces it. The result is 0 if there was none.
-    async fn last_import(&self, group: &str) -> Result<u64> {
-        let connection = self.connect(group).await?;
-        let peers = self.settings.groups.peer_table();
-        let announced = || {
-            let leader = connection.leader()?;
-            let node = match leader == peers.mesh().me {
-                true => peers.mesh().discovery.me(),
-                false => peers.catalog().get(&leader)?,
-            };
-            node.import_of(*connection.charter()?.as_bytes())
-        };
-        Ok(announced().unwrap_or(0))
-    }
-
     /// See [`Head::interpret`].
     pub(super) async fn interpret(
         &self,
@@ -361,7 +355,16 @@ impl Operator {
         }
         let (outbox, _) = split_lane(lane);
         let (head, _) = self.position(group, outbox, 0).await?;
-        Ok(head.interpret(receiver, self.last_import(group).await?))
+        let position = head.interpret(receiver, 0);
+        if !position.is_clean_start() {
+            return Ok(position);
+        }
+        let import = self
+            .connect(group)
+            .await?
+            .last_import(&self.settings)
+            .await?;
+        Ok(head.interpret(receiver, import.tag))
     }
 
     /// Passes the message after the receiver's position `at` to `otherwise`, and unblocks the receiver.

@@ -20,7 +20,7 @@ impl Position {
     /// The position of a receiver whose link has started again, because its sender was created again or resumed at message 1.
     ///
     /// The default position would also fit an earlier backup of the sender, whose messages the receiver has applied.
-    /// `time` orders the starts of a link, in milliseconds since 1970. `import` identifies the sender's last import, or is 0.
+    /// The sender's `time` orders the starts of a link, in milliseconds since 1970. `import` identifies the sender's last import, or is 0.
     pub(crate) fn clean_start(time: u64, import: u64) -> Self {
         Self {
             number: 0,
