@@ -18,7 +18,7 @@ const LATE: &str = "it has not finished in time; try again";
 pub(super) async fn drop_results(member: &LocalMember) -> Result<Vec<String>, String> {
     let replica = member.serving().borrow().clone().ok_or(STOPPED)?;
     let dropped = rt::timeout(WORK_LIMIT, replica.drop_results()).await;
-    dropped.map_err(|_| LATE)??;
+    dropped.map_err(|_| LATE)?.map_err(|why| why.to_string())?;
     Ok(Vec::new())
 }
 

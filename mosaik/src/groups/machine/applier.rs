@@ -310,7 +310,8 @@ impl Applier {
         self.state.now = self.state.now.max(entry.now.min(MAX_TIME));
         for session in self.state.sessions.elapse(entry.uptime) {
             tracing::debug!(?session, "a session expired");
-            self.results_dropped_at = Some(index);
+            // A snapshot would bind a group without commands to its types.
+            self.results_dropped_at = self.state.commands.then_some(index);
         }
         self.state.imports.elapse(self.state.sessions.uptime());
         answers.replies.reserve(entry.items.len());

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
 
+use super::expiry::Kept;
 use crate::{
     groups::{
-        machine::Item,
         message::result::SubmitResult,
-        proto::session::Holder,
+        proto::session::SessionId,
         raft::{Node, Role},
     },
+    id::GroupId,
     rt,
 };
 
@@ -20,12 +21,16 @@ use crate::{
 const QUIET: Duration = Duration::from_secs(30 * 60);
 /// A client that has sent nothing for this time has received its results, unless it is cut off.
 const IDLE: Duration = Duration::from_secs(2);
+/// The number of sessions that are closed at a time.
+const MAX_CLOSING: usize = 256;
 
-/// Proposes an item, if the replica leads.
-pub(super) type Submit<'a> = &'a (dyn Fn(Item) -> BoxFuture<'a, SubmitResult> + Sync);
+/// Proposes to close a session, if the replica leads.
+pub(super) type Close<'a> = &'a (dyn Fn(SessionId) -> BoxFuture<'a, SubmitResult> + Sync);
 
-/// Sessions expire only with an entry. So the leader of a quiet group proposes the item `nothing` while a session caches values.
-pub(super) async fn keep_expiring(node: &Node, submit: Submit<'_>, nothing: Item) {
+/// Sessions expire only with an entry. So the leader of a quiet group proposes an empty entry while a session caches values.
+pub(super) async fn keep_expiring(group: GroupId, node: &Node, close: Close<'_>) {
+    // A host starts all its keys together, and must not wake them together.
+    rt::sleep(QUIET * u32::from(group.as_bytes()[0]) / 256).await;
     let status = node.status();
     loop {
         let last = status.borrow().last;
@@ -39,7 +44,7 @@ pub(super) async fn keep_expiring(node: &Node, submit: Submit<'_>, nothing: Item
                 .holders()
                 .await
                 .is_ok_and(|holders| !holders.is_empty())
-            && let Err(error) = submit(nothing.clone()).await
+            && let Err(error) = close(SessionId::UNUSED).await
         {
             tracing::debug!(?error, "the sessions of a quiet group expire later");
         }
@@ -49,20 +54,17 @@ pub(super) async fn keep_expiring(node: &Node, submit: Submit<'_>, nothing: Item
 /// Closes the idle sessions that cache values. Their clients open new sessions.
 ///
 /// A client that still waits for a result learns that its session has expired. Its command is never applied twice.
-pub(super) async fn close_idle(node: &Node, submit: Submit<'_>) -> Result<(), &'static str> {
-    let holders = async || node.holders().await.map_err(|_| "its replica has stopped");
-    let earlier: Vec<Holder> = holders().await?;
+pub(super) async fn close_idle(node: &Node, close: Close<'_>) -> Result<(), Kept> {
+    let earlier = node.holders().await.map_err(|_| Kept::Results)?;
     if earlier.is_empty() {
         return Ok(());
     }
     rt::sleep(IDLE).await;
-    let mut idle = holders().await?;
+    let mut idle = node.holders().await.map_err(|_| Kept::Results)?;
     idle.retain(|holder| earlier.binary_search(holder).is_ok());
-    let closings = idle
-        .into_iter()
-        .map(|(session, _)| submit(Item::Close { session }));
-    let closed = try_join_all(closings).await;
-    closed
-        .map(drop)
-        .map_err(|_| "it has lost the lead; try again")
+    for holders in idle.chunks(MAX_CLOSING) {
+        let closed = try_join_all(holders.iter().map(|(session, _)| close(*session))).await;
+        closed.map_err(|_| Kept::Results)?;
+    }
+    Ok(())
 }

@@ -33,6 +33,10 @@ pub(crate) enum Kept {
         "its state has values that no snapshot can hold before the switch; finish the deployment"
     )]
     EarlyValues,
+    #[error(
+        "it cannot drop the results that the group caches for idle clients, since it no longer leads or is busy; try again"
+    )]
+    Results,
     #[error("{0}")]
     Failed(String),
 }
@@ -82,7 +86,9 @@ impl Expiry {
         if !self.log.is_volatile() && self.recorder.position().has_history {
             self.check_voters()?;
             self.check().await?;
-            self.store.erase_events_through(index);
+            let erase_events =
+                async || self.store.erase_events_through(index).await.map_err(failed);
+            erase_events().await?;
             self.store.expire_through(Some(index));
             let is_purged = || {
                 self.log
@@ -93,6 +99,8 @@ impl Expiry {
             while !is_purged() || !self.store.remove_older().await.map_err(failed)? {
                 rt::sleep(POLL).await;
             }
+            // A snapshot that had begun earlier may have saved the events again.
+            erase_events().await?;
         }
         // Writes become durable in order, so this write waits for the purge.
         self.log.write(Vec::new()).await.map_err(failed)?;
@@ -100,7 +108,7 @@ impl Expiry {
     }
 
     /// An absent voter may have commands that the others have lost in a power cut. Only their logs show that to the voter.
-    fn check_voters(&self) -> Result<(), Kept> {
+    pub(super) fn check_voters(&self) -> Result<(), Kept> {
         match self.node.as_ref().and_then(Node::absent_voter) {
             Some(voter) => Err(Kept::Away(voter.peer)),
             None => Ok(()),

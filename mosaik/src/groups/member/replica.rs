@@ -47,9 +47,9 @@ use crate::{
     rt::{self, Tasks},
 };
 
-/// A no-op item. Session 0 never exists, because the first log entry opens no session.
+/// A no-op item.
 const FENCE: Item = Item::Close {
-    session: SessionId(0),
+    session: SessionId::UNUSED,
 };
 
 /// The handle through which a running replica serves requests.
@@ -172,14 +172,20 @@ impl Replica {
 
     async fn expire_results(self: Arc<Self>) {
         if let Some(node) = self.node() {
-            cached_results::keep_expiring(node, &|item| self.submit(item).boxed(), FENCE).await;
+            let close = |session| self.submit(Item::Close { session }).boxed();
+            cached_results::keep_expiring(self.log.group(), node, &close).await;
         }
     }
 
-    /// Drops the results that the group caches for idle clients. Only the leader can do that.
-    pub(crate) async fn drop_results(&self) -> Result<(), &'static str> {
-        let node = self.node().ok_or("it does not lead; try again")?;
-        cached_results::close_idle(node, &|item| self.submit(item).boxed()).await
+    /// Drops the results that the group caches for idle clients, before a compaction. Only the leader can do that.
+    pub(crate) async fn drop_results(&self) -> Result<(), Kept> {
+        if self.log.is_volatile() {
+            return Ok(());
+        }
+        // The compaction would fail, and the clients would lose their sessions in vain.
+        self.expiry().check_voters()?;
+        let close = |session| self.submit(Item::Close { session }).boxed();
+        cached_results::close_idle(self.node().ok_or(Kept::Results)?, &close).await
     }
 
     /// Replaces the log through `index` with a snapshot, and takes those entries off the disk.

@@ -41,6 +41,11 @@ pub(crate) type Holder = (SessionId, u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct SessionId(pub(crate) u64);
 
+impl SessionId {
+    /// No session has this id, because the first log entry opens none.
+    pub(crate) const UNUSED: Self = Self(0);
+}
+
 /// Identifies a command within a session, and acknowledges earlier responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Request {

@@ -12,7 +12,10 @@ use std::{
 
 use crate::{
     groups::proto::journal::SavedEvents,
-    rt::fs::{self, File},
+    rt::{
+        self,
+        fs::{self, File},
+    },
     wire,
 };
 
@@ -57,13 +60,17 @@ pub(super) fn read(snapshot: &Path) -> io::Result<Option<SavedEvents>> {
     }
 }
 
-/// Removes the file if it may hold events of the entries through `index`. After a restart, event followers then get a reset.
+/// Removes the file for good if it may hold events of the entries through `index`. After a restart, event followers then get a reset.
 pub(super) fn remove_if_any_through(snapshot: &Path, index: u64) -> io::Result<()> {
     match read(snapshot) {
         Ok(None) => Ok(()),
         Ok(Some(events)) if events.first().is_none_or(|first| first > index) => Ok(()),
+        Err(error) if rt::is_transient(&error) => Err(error),
         // A damaged file holds its data too.
-        Ok(Some(_)) | Err(_) => fs::remove(&path(snapshot)),
+        Ok(Some(_)) | Err(_) => {
+            fs::remove(&path(snapshot))?;
+            snapshot.parent().map_or(Ok(()), fs::sync_dir)
+        }
     }
 }
 

@@ -194,29 +194,32 @@ impl SnapshotStore {
             .send_modify(|known| *known = index.max(*known));
     }
 
-    /// Keeps the events through `index` out of later snapshots. [`remove_older`](Self::remove_older) removes the saved events.
-    pub(crate) fn erase_events_through(&self, index: u64) {
-        let mut state = self.shared.state();
-        state.erased_events = state.erased_events.max(Some(index));
+    /// Keeps the events through `index` out of later snapshots, and removes those of the current snapshot.
+    pub(crate) async fn erase_events_through(&self, index: u64) -> io::Result<()> {
+        {
+            let mut state = self.shared.state();
+            state.erased_events = state.erased_events.max(Some(index));
+        }
+        let Some(path) = self
+            .current()
+            .and_then(|current| current.path().map(Path::to_path_buf))
+        else {
+            return Ok(());
+        };
+        rt::retry_blocking(move || events::remove_if_any_through(&path, index)).await
     }
 
-    /// Removes the files of older snapshots, and erased events. Returns `false` while another file than the current snapshot is in use.
+    /// Removes the files of older snapshots. Returns `false` while another file than the current snapshot is in use.
     pub(crate) async fn remove_older(&self) -> io::Result<bool> {
         let Some((dir, current)) = self.shared.dir.clone().zip(self.current()) else {
             return Ok(true);
         };
-        let (partial, erased_events) = {
-            let mut state = self.shared.state();
-            let is_outdated = |partial: &mut Incoming| current.outranks(partial.last_index());
-            (state.partial.take_if(is_outdated), state.erased_events)
-        };
-        drop(partial);
+        let is_outdated = |partial: &mut Incoming| current.outranks(partial.last_index());
+        let outdated = self.shared.state().partial.take_if(is_outdated);
+        drop(outdated);
         self.shared.sweep().await;
         let group = self.group();
         rt::blocking(move || {
-            if let Some((path, index)) = current.path().zip(erased_events) {
-                events::remove_if_any_through(path, index)?;
-            }
             let is_alone = others(&dir, group, current.path())?.is_empty();
             if is_alone {
                 fs::sync_dir(&dir)?;

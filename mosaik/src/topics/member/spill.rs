@@ -142,6 +142,8 @@ impl Spilled for Page {
         self.file.read_at(self.at, &mut bytes)?;
         if blake3::hash(&bytes) != self.hash {
             let why = "the disk has damaged a copy of the newest datums; restart this node";
+            // The encoder of a snapshot discards the text of an error.
+            tracing::error!("{why}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
         wire::decode(&bytes).map_err(io::Error::other)
