@@ -18,6 +18,12 @@ fn example(name: &str) -> Command {
     Command::new(path.join("examples").join(name))
 }
 
+/// Returns a program as a page lists it: without its header and visibilities, and with the end of the code block.
+fn listing(source: &str) -> String {
+    let (_header, program) = source.split_once("\n\n").expect("a header");
+    program.replace("pub(crate) ", "") + "```"
+}
+
 /// Returns a network name that no other test on this machine uses.
 fn unique(name: &str) -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -97,6 +103,18 @@ fn check(name: &str, words: &[&str]) {
         "{text}{}",
         String::from_utf8_lossy(&output.stderr)
     );
+}
+
+#[test]
+fn readme_lists_program_of_failover() {
+    let listing = listing(include_str!("../examples/failover/shop.rs"));
+    let readme = include_str!("../../README.md");
+    assert!(readme.contains(&format!("```rust,no_run\n{listing}")));
+}
+
+#[test]
+fn failover_kills_leader_and_loses_nothing() {
+    check("failover", &["killing the leader", "no receipt is lost"]);
 }
 
 #[test]
