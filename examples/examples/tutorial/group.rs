@@ -2,12 +2,6 @@
 
 use mosaik::*;
 
-#[mosaik::stream(name = "sales")]
-struct Sale {
-    buyer: String,
-    seats: u32,
-}
-
 struct Prices {
     per_seat: u64,
 }
@@ -30,11 +24,11 @@ struct Show {
 #[mosaik::group]
 impl Show {
     #[command]
-    fn sell(&mut self, sale: Sale) -> bool {
-        if sale.seats > self.left() {
+    fn sell(&mut self, seats: u32) -> bool {
+        if seats > self.left() {
             return false;
         }
-        self.sold += sale.seats;
+        self.sold += seats;
         true
     }
 
@@ -53,21 +47,11 @@ async fn serve(network: &Network) -> anyhow::Result<()> {
 
 async fn buy(network: &Network, buyer: String, seats: u32) -> anyhow::Result<()> {
     let price = Prices::client(network).quote(seats).await?;
-    let sale = Sale { buyer, seats };
     let show = Show::connect(network); // new
-    if show.sell(sale.clone()).await? {
-        println!("that costs {price}");
-        Sale::producer(network).send(sale).await?;
+    if show.sell(seats).await? {
+        println!("{buyer} pays {price}");
     } else {
         println!("only {} seats are left", show.left().await?);
-    }
-    Ok(())
-}
-
-async fn watch(network: &Network) -> anyhow::Result<()> {
-    let mut sales = Sale::consumer(network);
-    while let Some(sale) = sales.next().await {
-        println!("{} bought {} seats", sale.buyer, sale.seats);
     }
     Ok(())
 }
@@ -78,9 +62,8 @@ pub(crate) async fn main() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["buy", buyer, seats] => buy(&network, buyer.into(), seats.parse()?).await?,
-        ["watch"] => watch(&network).await?,
         ["serve"] => serve(&network).await?,
-        _ => anyhow::bail!("usage: buy NAME SEATS | watch | serve"),
+        _ => anyhow::bail!("usage: buy NAME SEATS | serve"),
     }
     network.shutdown().await;
     Ok(())

@@ -1,6 +1,7 @@
 //! The programs of the book's tutorial, in one executable that is linked once.
 //!
 //! `STEP=3 cargo run --example tutorial -- serve` runs the program of step 3. `STEP=mosaik` runs the `mosaik` command.
+//! The program of steps 6 and 7 is the example `tutorial_release`.
 
 mod group;
 mod outbox;

@@ -2,7 +2,7 @@
 
 use mosaik::{outbox::Outbox, *};
 
-// New: the topic stores its datums.
+// New: a topic that stores its datums.
 #[mosaik::stream(name = "ledger", retain = "7d", founders = 3, join = tag("storage"))]
 #[derive(Debug, PartialEq)]
 struct Sale {
@@ -59,8 +59,8 @@ async fn buy(network: &Network, buyer: String, seats: u32) -> anyhow::Result<()>
     let price = Prices::client(network).quote(seats).await?;
     let sale = Sale { buyer, seats };
     let show = Show::connect(network);
-    if show.sell(sale).await? {
-        println!("that costs {price}");
+    if show.sell(sale.clone()).await? {
+        println!("{} pays {price}", sale.buyer);
     } else {
         println!("only {} seats are left", show.left().await?);
     }

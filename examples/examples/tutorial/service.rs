@@ -29,7 +29,7 @@ async fn serve(network: &Network) -> anyhow::Result<()> {
 
 async fn buy(network: &Network, buyer: String, seats: u32) -> anyhow::Result<()> {
     let price = Prices::client(network).quote(seats).await?; // new
-    println!("that costs {price}");
+    println!("{buyer} pays {price}");
     let sales = Sale::producer(network);
     sales.send(Sale { buyer, seats }).await?;
     Ok(())
