@@ -66,7 +66,7 @@ use proc_macro::TokenStream;
 /// | `retain = "7d"` | | the time for which datums are kept |
 /// | `join = …` | required | the nodes that store the topic: `always` or `tag("…")` |
 /// | `retain_bytes = "50GiB"` | 1 TiB | the most that each member keeps, at least 64 KiB |
-/// | `remember = "…"` | `"2m"` | the least time for which `send_once` knows a key |
+/// | `remember = "…"` | `"2m"` | the least time for which `send_once` knows a request key |
 /// | `queues = ["…"]` | none | the shares that exist from the first datum on, and keep their jobs until a worker starts |
 /// | `bury_unreadable_after = "…"` | never | the time after which a job that no worker can read becomes a dead letter |
 /// | `founders`, `voters`, `key`, `evict_after`, `command_timeout`, `fail_fast`, `heartbeat`, `election_timeout`, `preference` | | as in [`macro@group`] |
@@ -148,25 +148,25 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `voters = N` | 5 | target number of voters: odd, up to 9 |
 /// | `durable = required` | `if_possible` | whether the log is on disk: `required`, `if_possible`, `volatile` |
 /// | `evict_after = "…"` | `"30s"` | how long a voter must be silent before it may be replaced; by default, a volatile group with a learner waits 3 s |
-/// | `recover_after = "…"`, or `recover = after("…")` | never | how long the quorum must be lost before the remaining members found the group again |
+/// | `recover_after = "…"` | never | how long the quorum must be lost before the remaining members found the group again |
 /// | `command_timeout = "…"` | `"10s"` | how long a command or query waits for its answer |
-/// | `fail_fast`, or `fail_fast = true` | `false` | calls fail immediately while too few voters are connected |
+/// | `fail_fast` | `false` | calls fail immediately while too few voters are connected |
 /// | `heartbeat = "…"` | measured | the heartbeat interval of an idle leader |
 /// | `election_timeout = ("…", "…")` | measured | minimum and maximum time without a leader before a follower campaigns |
 /// | `quiesce_after = "…"` | `"5s"` | how long the group must be idle before it quiesces |
 /// | `upgrade_after = "…"` | `"10m"` | how long all members must run newer types before the group switches to them |
-/// | `ignore_stored_types`, or `ignore_stored_types = true` | `false` | opens stored data whose types do not fit; set it for one start only |
+/// | `ignore_stored_types` | `false` | opens stored data whose types do not fit; set it for one start only |
 /// | `per = Type` | none | makes one group for each key of this type, and the functions `keyed` and `key_of`; see `mosaik::keyed`; not for stores |
 /// | `retain_exports = "…"` | `"30d"` | how long a host keeps the export of a deleted key; only with `per` |
 /// | `retain_exports_bytes = "…"` | `"1GiB"` | the room for those exports on each host; only with `per` |
-/// | `event = Type` | none | the type that commands pass to `Ctx::emit`, and that `follow` returns; not for stores |
+/// | `event = Type` | none | the type that commands pass to `Ctx::emit`, and that `follow_from` returns; not for stores |
 /// | `previous = Type` | none | the deployed state, which runs until the switch converts it with `From`; not for stores |
 /// | `revision = 1..=2`, or `revision = 2` | `1` | the revisions of behaviour that the commands can run; see `Ctx::revision`; not for stores |
 /// | `strict` | | makes a clock or a random generator in a command a compile error; not for stores |
 /// | `strict = types` | | like `strict`, and also checks the type of each event, and nested types for a `HashMap` |
-/// | `preference = prefer`, or `leader = prefer` | neutral | this member's leadership preference: `prefer` or `avoid` |
-/// | `key = …` | none | a secret that members must prove they know: any value that converts into a `String` |
-/// | `also_accept_key = …` | none | a second key that is accepted while the key changes; `""` stands for no key |
+/// | `preference = prefer` | neutral | this member's leadership preference: `prefer` or `avoid` |
+/// | `key = …` | none | the group secret, which members must prove they know: any value that converts into a `String` |
+/// | `also_accept_key = …` | none | a second group secret that is accepted while the secret changes; `""` stands for no secret |
 /// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that members and clients must hold; if repeated, all tickets are required |
 /// | `member_ticket = …` | none | like `ticket`, for a further ticket that only members, observers and exporting nodes must hold; clients check it of the members |
 /// | `withdraw_ticket = "…"` | none | a ticket class that this deployment stops requiring; may be repeated |
@@ -176,6 +176,9 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `crate = path` | `::mosaik` | the path of the runtime crate; must be given on the `impl` block too |
 ///
 /// A duration is a number with `ms`, `s`, `m`, `h` or `d`. See `mosaik::groups::Options` for details.
+///
+/// Some options have a second spelling. Prefer the spelling in the table: `recover = after("…")` means `recover_after`,
+/// `leader` means `preference`, and `fail_fast = true` means `fail_fast`.
 ///
 /// A `HashMap` or `HashSet` iterates in a different order on each replica. In a field or a command
 /// argument, these types are errors unless marked with `#[nondeterministic_ok]`. In a command's
@@ -215,7 +218,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// A state has one such block, which must use the state's real name, not an alias. The generated
 /// types below must be in scope under the same path as the state.
 ///
-/// # Outboxes and keys
+/// # Outboxes and request keys
 ///
 /// These attributes go on named fields of a struct without generic parameters. `mosaik::outbox` has the types and an example.
 ///
@@ -226,7 +229,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `#[outbox(topic)]` | `Outbox<T>` | the durable topic of `T` stores each message exactly once, in order |
 /// | `#[outbox(run = function)]` | `Outbox<T>` | the leader calls an `async fn(EffectKey, T, &Resource, …) -> Result<_, _>` for each message, at least once |
 /// | `#[inbox]` | `Inbox` | lets the group receive messages from any number of outboxes |
-/// | `#[remember("24h")]` | `Seen<K, V>` | keeps the answer `V` for each key `K` for this time |
+/// | `#[remember("24h")]` | `Seen<K, V>` | keeps the answer `V` for each request key `K` for this time |
 ///
 /// | option | beside | default | meaning |
 /// |---|---|---|---|
@@ -243,7 +246,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// `to` names a `#[command(inbox)]`, which takes one message and returns nothing.
 ///
-/// A `#[command(once = field[key])]` does not run for a key that the `Seen` field has, and returns the first answer. The key
+/// A `#[command(once = field[key])]` does not run for a request key that the `Seen` field has, and returns the first answer. That key
 /// is an expression of the borrowed arguments, such as `order.id` or `(customer, request)`.
 ///
 /// With `compare = (account, cents), mismatch = Err(…)`, a known key gets the answer `mismatch` if the command or that

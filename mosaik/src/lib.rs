@@ -6,43 +6,48 @@
 //!
 //! ```no_run
 //! use mosaik::*;
-//! # #[expect(unused_imports, reason = "`send` is inherent, so the trait is not needed")]
-//! use futures::SinkExt;
+//!
+//! #[mosaik::stream(name = "sales")]
+//! struct Sale {
+//!     ticket: u64,
+//! }
+//!
+//! #[mosaik::group(name = "till", founders = 3)]
+//! #[derive(Default)]
+//! struct Till {
+//!     sold: u64,
+//! }
+//!
+//! #[mosaik::group]
+//! impl Till {
+//!     #[command]
+//!     fn sell(&mut self) -> u64 {
+//!         self.sold += 1;
+//!         self.sold
+//!     }
+//! }
 //!
 //! #[tokio::main]
 //! async fn main() -> anyhow::Result<()> {
-//!     let network_id: NetworkId = "my-app".into();
-//!     let network = Network::new(network_id).await?;
+//!     let network = Network::builder("my-app").build().await?;
+//!     let mut sales = Sale::consumer(&network);
+//!     let producer = Sale::producer(&network);
 //!
-//!     // The node is now online and discoverable
-//!     println!("Node {} is online", network.local().id());
+//!     // Three processes found the group, and each gets another number.
+//!     let till = Till::join(&network);
+//!     till.when().online().await;
+//!     let ticket = till.sell().await?;
 //!
-//!     // Create a typed producer (most serde types work)
-//!     let producer = network.streams().produce::<String>();
-//!
-//!     // Wait for at least one consumer to connect
-//!     producer.when().online().await;
-//!
-//!     // Send data
-//!     producer.send("hello, world".to_string()).await?;
-//!
+//!     producer.send(Sale { ticket }).await?;
+//!     while let Some(sale) = sales.next().await {
+//!         println!("ticket {} is sold", sale.ticket);
+//!     }
 //!     Ok(())
 //! }
 //! ```
 //!
-//! In another process:
-//!
-//! ```no_run
-//! # use mosaik::*;
-//! # async fn run() -> anyhow::Result<()> {
-//! let network = Network::new("my-app".into()).await?;
-//! let mut lines = network.streams().consume::<String>();
-//! while let Some(line) = lines.next().await {
-//!     println!("{line}");
-//! }
-//! # Ok(())
-//! # }
-//! ```
+//! Begin with a declared type, as in `Sale::producer` and `Till::join`. [`Network::streams`], [`Network::groups`] and
+//! [`Network::services`] serve the cases that an attribute cannot express, such as a name that is known only at run time.
 //!
 //! # Where to look
 //!
@@ -53,6 +58,9 @@
 //! - [`group`](macro@group) declares a group on the state that its members agree on.
 //! - [`groups`] documents groups and their guarantees. Implement [`groups::StateMachine`] to write
 //!   a state machine by hand.
+//! - [`outbox`] documents messages from a group to another group, a durable topic or the outside world. It also
+//!   documents request keys, which make a repeated command harmless.
+//! - [`keyed`] documents keyed groups: one group for each market or tenant, created while the system runs.
 //! - [`replicated`] declares a store of [`collections`]: std-like containers with the same contents
 //!   on every node.
 //! - [`service`] declares methods that other nodes call. [`services`] documents their guarantees.

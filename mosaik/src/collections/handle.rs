@@ -285,21 +285,18 @@ macro_rules! collection {
             }
 
             #[doc = concat!("Streams the changes to ", $what, " on this node, each with its version.")]
-            /// The stream starts with a `Reset` that holds the whole collection. The stream ends
-            /// when this node no longer takes part in the store.
+            /// The stream starts with a `Reset` that holds the whole collection.
             ///
-            /// The node keeps the last 4096 changes. A consumer that falls further behind receives
-            /// another `Reset`.
+            /// Prefer [`changes_from`](Self::changes_from), whose cursors also let you resume after a restart.
             pub fn changes(&self) -> BoxStream<'static, (Version, $Change)> {
                 feed::<$Type<$($($T),+)?>>(&self.0, None)
             }
 
             /// Streams the changes after `version`. If this node does not hold them all, the stream
-            /// starts with a `Reset`. The node records changes from the first call of
-            /// [`changes`](Self::changes) on.
+            /// starts with a `Reset`.
             ///
-            /// A version does not name its charter. To resume after a restart, use
-            /// [`changes_from`](Self::changes_from).
+            /// Prefer [`changes_from`](Self::changes_from). A version does not name its charter, so it is not
+            /// safe for resuming after a restart.
             pub fn changes_since(
                 &self,
                 version: Version,
@@ -311,7 +308,11 @@ macro_rules! collection {
             ///
             /// The stream starts with a `Reset` unless this node holds exactly the later changes of
             /// the same history. So [`START`](crate::groups::Cursor::START)
-            /// always starts with a `Reset`.
+            /// always starts with a `Reset`, which holds the whole collection. The stream ends when this node no
+            /// longer takes part in the store.
+            ///
+            /// The node records changes once a stream of them has been opened, and keeps the last 4096. A
+            /// consumer that falls further behind receives another `Reset`.
             pub fn changes_from(
                 &self,
                 cursor: Cursor,

@@ -17,9 +17,8 @@
 //! seconds, it continues with the remaining members.
 //!
 //! # Where to look
-//! - [`Groups`] are the groups of a node, from [`Network::groups`](crate::Network::groups); its
-//!   [`builder`](Groups::builder) holds the options.
-//! - [`macro@crate::group`] declares a group on its state; [`StateMachine`] is a state written by hand.
+//! - [`macro@crate::group`] declares a group on its state, and generates `join`, `observe` and `connect`. Begin there.
+//! - [`StateMachine`] is a state written by hand. [`Groups::builder`] opens such a group, and holds the options.
 //! - [`Group`] is a handle: commands, queries, conditions, events, and an explanation of what it waits for.
 //! - [`Lead`] is the handle of a task that runs on the leader.
 //! - [`GroupClient`] is the handle for a node that holds no replica.

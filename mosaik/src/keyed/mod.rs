@@ -24,12 +24,12 @@
 //! # fn main() {}
 //! ```
 //!
-//! Each key is a durable group such as `market/7`, on `founders` hosts. The *directory*, the group `keys:market`, lists the keys.
+//! Each key is a durable group such as `market/7`, on `founders` hosts. The *key directory*, the group `keys:market`, lists the keys.
 //!
-//! - Under one directory, at most one history of a key ever serves a call.
+//! - Under one key directory, at most one history of a key ever serves a call.
 //! - Each key has all guarantees of a group. None holds across keys.
 //! - A key whose hosts are gone is unavailable, and is never founded again empty.
-//! - Existing keys work while the directory is down.
+//! - Existing keys work while the key directory is down.
 
 mod access;
 mod deletion;

@@ -99,7 +99,8 @@ pub(super) struct NodeParts {
 }
 
 impl Network {
-    /// Joins the network with this id, with default options.
+    /// Joins the network with this id, with default options. This is short for `Network::builder(id).build()`:
+    /// see [`builder`](Self::builder).
     ///
     /// # Errors
     /// See [`Builder::build`].

@@ -1,4 +1,4 @@
-//! Messages that leave a group, and keys against repeated commands.
+//! Messages that leave a group, and request keys against repeated commands.
 //!
 //! An [`Outbox`] is a field of a group's state. A message is queued if and only if its command is applied. Another group
 //! then applies the message exactly once and in order, or the leader runs an effect for it at least once. A [`Seen`] table

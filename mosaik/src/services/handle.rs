@@ -62,6 +62,9 @@ impl Services {
     }
 
     /// Serves one method, [`Method::DEFAULT`], with the default options.
+    ///
+    /// Use this if the name is known only at run time. Otherwise prefer [`#[mosaik::service]`](macro@crate::service),
+    /// which generates `serve` and a typed client.
     pub fn serve<Req: Message, Res: Message, F: Future<Output = Res> + Send + 'static>(
         &self,
         name: impl Into<String>,
@@ -82,12 +85,14 @@ impl Services {
         builder.call(Method::<Req, Res>::DEFAULT).build().cast()
     }
 
-    /// Returns a builder for a server with several methods, answer streams or options.
+    /// Returns a builder for a server with several methods, answer streams or options. If the names are constants,
+    /// prefer [`#[mosaik::service]`](macro@crate::service).
     pub fn server_builder(&self, name: impl Into<String>) -> ServerBuilder {
         ServerBuilder::new(&self.0, name.into())
     }
 
-    /// Returns a builder for a client with several methods, answer streams or options.
+    /// Returns a builder for a client with several methods, answer streams or options. If the names are constants,
+    /// prefer the client that [`#[mosaik::service]`](macro@crate::service) generates.
     pub fn client_builder(&self, name: impl Into<String>) -> ClientBuilder {
         ClientBuilder::new(&self.0, name.into())
     }

@@ -7,7 +7,16 @@
 //! A datum is encoded once and kept until every consumer has received it. A [`Consumer`] subscribes
 //! to every discovered producer of its topic and merges their datums.
 //!
-//! [`ConsumerBuilder`] selects keys, limits the history, resumes from a [`Position`], or joins a share
+//! # Creating handles
+//!
+//! Declare the topic with [`#[mosaik::stream]`](macro@crate::stream), and call [`Price::producer`](crate::Topic::producer)
+//! or [`Price::consumer`](crate::Topic::consumer). Two cases need another way:
+//!
+//! - If the type cannot have the attribute, as with `String`, use [`Streams::produce`] and [`Streams::consume`].
+//! - If the name or an option is known only at run time, use [`Streams::topic`].
+//!
+//! Each way also has a `producer_builder` and a `consumer_builder`, for the options of one handle.
+//! [`ConsumerBuilder`] selects datum keys, limits the history, resumes from a [`Position`], or joins a share
 //! of [`Worker`]s. [`ProducerBuilder::fence`] shuts out a producer that has lost its lead.
 //!
 //! # Guarantees

@@ -68,6 +68,8 @@ pub trait DeclaredGroup: Sized + 'static {
 
 impl Groups {
     /// Returns a builder for the group that `M` declares, initialized with the declared options.
+    ///
+    /// Prefer the generated `M::group_builder(&network)`, which returns the same builder.
     pub fn declared<M: Application + DeclaredGroup>(&self) -> GroupBuilder<M> {
         self.register(M::declaration(), M::options, M::IS_KEYED)
             .cast()

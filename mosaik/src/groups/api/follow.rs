@@ -84,21 +84,23 @@ impl From<Version> for Cursor {
 }
 
 impl<M: Emits> Group<M> {
-    /// Streams the events after the version `after`, in log order and without duplicates.
-    ///
-    /// The replica keeps up to 128 MiB of events. After a restart, a durable replica has the events of
-    /// its log, with at most 64 MiB from before its snapshot. A slow [`Follower`] never delays the group,
-    /// and gets [`Followed::Reset`] instead. If only other members have the events, the follower takes
-    /// them from there.
+    /// Like [`follow_from`](Self::follow_from), after a version. Prefer `follow_from`.
     ///
     /// A version does not name its charter, so a saved version can skip the events of a new charter.
-    /// Only a version beyond the end of the log is reset. Resume with [`follow_from`](Self::follow_from).
+    /// Only a version beyond the end of the log is reset.
     pub fn follow(&self, after: Version) -> Follower<M::Event> {
         self.follow_from(after.into())
     }
 
-    /// Like [`follow`](Self::follow), from a [saved](Follower::cursor) cursor. If the cursor is of
-    /// another charter or import, the first step is a reset.
+    /// Streams the events after `cursor`, in log order and without duplicates.
+    ///
+    /// Begin with [`Cursor::START`], a [saved](Follower::cursor) cursor, or the result of [`with_cursor`](Self::with_cursor).
+    /// If the cursor is of another charter or import, the first step is a reset.
+    ///
+    /// The replica keeps up to 128 MiB of events. After a restart, a durable replica has the events of
+    /// its log, with at most 64 MiB from before its snapshot. A slow [`Follower`] never delays the group,
+    /// and gets [`Followed::Reset`] instead. If only other members have the events, the event follower takes
+    /// them from there.
     pub fn follow_from(&self, cursor: Cursor) -> Follower<M::Event> {
         Follower::new(self.caller(), self.dialer(), cursor)
     }
@@ -122,13 +124,12 @@ impl<M: Emits> Group<M> {
 }
 
 impl<M: Emits> GroupClient<M> {
-    /// Like [`Group::follow`]. If the serving member fails, another member continues.
+    /// Like [`Group::follow`]. Prefer [`follow_from`](Self::follow_from), whose cursor names its charter.
     pub fn follow(&self, after: Version) -> Follower<M::Event> {
         self.follow_from(after.into())
     }
 
-    /// Like [`follow`](Self::follow), from a [saved](Follower::cursor) cursor. If the cursor is of
-    /// another charter or import, the first step is a reset.
+    /// Like [`Group::follow_from`]. If the serving member fails, another member continues.
     pub fn follow_from(&self, cursor: Cursor) -> Follower<M::Event> {
         let caller = self.caller();
         let dialer = caller.connected.as_ref().map(|it| it.dialer());

@@ -43,6 +43,9 @@ use crate::{
 };
 
 /// The groups of a node, returned by [`Network::groups`](crate::Network::groups).
+///
+/// A type with [`#[mosaik::group]`](macro@crate::group) has its own constructors, such as `Bank::join(&network)`. Prefer those.
+/// The constructors here are for a hand-written [`StateMachine`].
 #[derive(Clone, Debug)]
 pub struct Groups {
     pub(super) inner: Arc<Node>,

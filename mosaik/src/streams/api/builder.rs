@@ -39,6 +39,8 @@ const MAX_SHARE_NAME: usize = 256;
 impl Streams {
     /// Creates a producer of the topic that `T` declares, or else of a topic named after the type.
     ///
+    /// Use this for a type without `#[mosaik::stream]`. For a declared type, prefer [`Topic::producer`](crate::Topic::producer).
+    ///
     /// Producers of one topic share a buffer. If the wire format does not support `T`, or `T` is an
     /// instance of a generic declaration, the handle is *refused*. Calls on a refused handle fail
     /// with the reason.
@@ -47,16 +49,20 @@ impl Streams {
     }
 
     /// Creates a consumer of the topic that `T` declares, or else of a topic named after the type.
+    ///
+    /// Use this for a type without `#[mosaik::stream]`. For a declared type, prefer [`Topic::consumer`](crate::Topic::consumer).
     pub fn consume<T: DeserializeOwned + Send + 'static>(&self) -> Consumer<T> {
         self.consumer_builder().build()
     }
 
-    /// Returns a builder for a consumer of `T`'s topic with custom options.
+    /// Returns a builder for a consumer of `T`'s topic with custom options. For a declared type, prefer
+    /// [`Topic::consumer_builder`](crate::Topic::consumer_builder).
     pub fn consumer_builder<T: DeserializeOwned + Send + 'static>(&self) -> ConsumerBuilder<T> {
         self.builder_of(Topic::of_type::<T>())
     }
 
-    /// Returns a builder for a producer of `T`'s topic with custom options.
+    /// Returns a builder for a producer of `T`'s topic with custom options. For a declared type, prefer
+    /// [`Topic::producer_builder`](crate::Topic::producer_builder).
     pub fn producer_builder<T: Serialize + DeserializeOwned + Send + 'static>(
         &self,
     ) -> ProducerBuilder<T> {

@@ -24,6 +24,8 @@ const MAX_STALL: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 impl Streams {
     /// Returns a handle to the topic `name`, with datums of type `T`.
+    ///
+    /// Use this if the name or an option is known only at run time. Otherwise declare the topic, and use [`Topic`](crate::Topic).
     pub fn topic<T>(&self, name: impl Into<String>) -> NamedTopic<T> {
         NamedTopic {
             streams: self.clone(),
@@ -110,7 +112,8 @@ impl NamedTopic<Bytes> {
 }
 
 impl<T: DeserializeOwned + Send + 'static> NamedTopic<T> {
-    /// Creates a producer of this topic.
+    /// Creates a producer of this topic. If the name and the options are constants, prefer
+    /// [`Topic::producer`](crate::Topic::producer).
     pub fn produce(&self) -> Producer<T>
     where
         T: Serialize,
@@ -118,12 +121,14 @@ impl<T: DeserializeOwned + Send + 'static> NamedTopic<T> {
         self.producer_builder().build()
     }
 
-    /// Returns a builder for a producer with custom options.
+    /// Returns a builder for a producer with a [fencing token](ProducerBuilder::fence). Otherwise use
+    /// [`produce`](Self::produce).
     pub fn producer_builder(&self) -> ProducerBuilder<T> {
         self.streams.producer_of(self.resolved())
     }
 
-    /// Creates a consumer of this topic with default options.
+    /// Creates a consumer of this topic with default options. If the name and the options are constants, prefer
+    /// [`Topic::consumer`](crate::Topic::consumer).
     pub fn consume(&self) -> Consumer<T> {
         self.consumer_builder().build()
     }

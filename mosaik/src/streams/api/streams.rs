@@ -27,6 +27,8 @@ use crate::{
 };
 
 /// Creates producers and consumers. Returned by [`Network::streams`](crate::Network::streams).
+///
+/// A type with `#[mosaik::stream]` has shorter constructors in [`Topic`](crate::Topic).
 #[derive(Clone, Debug)]
 pub struct Streams {
     pub(super) node: Node,

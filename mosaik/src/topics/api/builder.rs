@@ -130,13 +130,14 @@ impl<T: DurableTopic> TopicBuilder<T> {
         TopicMember { group, note }
     }
 
-    /// Creates a producer. Clone it to share its batches.
+    /// Creates a producer. Clone it to share its batches. With the declared options, prefer `Trade::producer(&network)`.
     pub fn producer(self) -> DurableProducer<T> {
         let (builder, codec) = self.group();
         DurableProducer::new(connect(builder), codec, self.limits)
     }
 
-    /// Creates a consumer without a name, which begins with the oldest datum.
+    /// Creates a consumer without a name, which begins with the oldest datum. With the declared options, prefer
+    /// `Trade::consumer(&network)`.
     pub fn consumer(self) -> DurableConsumer<T> {
         self.consumer_builder().build()
     }
