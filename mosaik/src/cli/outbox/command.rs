@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{anyhow, ensure};
+use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 
 use super::{list, mend::Mender};
@@ -18,8 +18,13 @@ use crate::{
     id::{GroupId, keyed::group_name},
     network::Network,
     outbox::operator::{Operator, split_lane},
+    rt,
     status::text::escaped_lines,
 };
+
+/// The number of times that a leader is asked for its status, and the pause between them.
+const SURVEYS: usize = 4;
+const SURVEY_PAUSE: Duration = Duration::from_millis(500);
 
 pub(in crate::cli) const EXAMPLES: &str = "\
 Examples:
@@ -176,16 +181,26 @@ impl One {
             return Ok(());
         }
         let (name, key) = split_lane(&self.outbox);
-        let survey = watcher::survey(network).await;
-        let reports = survey.groups();
-        let reported = reports.get(self.group.as_str());
-        let mut outboxes = reported.into_iter().flat_map(|group| &group.outboxes);
-        let status = outboxes.find(|status| status.name == name);
-        if let Some(to) = status.and_then(|status| status.to.as_ref()) {
-            let to = key.map_or_else(|| to.clone(), |key| group_name(to, key));
-            operator.assume_receiver(&self.group, &self.outbox, to);
+        for _ in 0..SURVEYS {
+            let survey = watcher::survey(network).await;
+            let reports = survey.groups();
+            let reported = reports.get(self.group.as_str());
+            let mut outboxes = reported.into_iter().flat_map(|group| &group.outboxes);
+            let Some(status) = outboxes.find(|status| status.name == name) else {
+                rt::sleep(SURVEY_PAUSE).await;
+                continue;
+            };
+            if let Some(to) = &status.to {
+                let to = key.map_or_else(|| to.clone(), |key| group_name(to, key));
+                operator.assume_receiver(&self.group, &self.outbox, to);
+            }
+            return Ok(());
         }
-        Ok(())
+        // Without its receiver, a waiting link would pass for a link that fits.
+        bail!(
+            "nothing has changed, because only the leader of `{}` knows the outbox's receiver, and that leader gives no status; try again",
+            self.group
+        )
     }
 
     fn mender<'a>(&'a self, operator: &'a Operator) -> Mender<'a> {

@@ -141,6 +141,10 @@ impl Mender<'_> {
                 "the restore no longer holds any outbox of `{}`",
                 self.group
             )));
+            let list = suggest("outbox list {}", &[self.group]);
+            note(format_args!(
+                "its other links and lanes still wait if their ends do not fit; {list} shows them"
+            ));
         }
         result["resumed"] = true.into();
         self.conclude(&result, &text)
