@@ -18,7 +18,7 @@ fn mutated_seeds_do_not_panic() {
         let run = |input: &[u8]| {
             catch_unwind(|| (harness.run)(input)).unwrap_or_else(|_| {
                 panic!(
-                    "{name} fails on {}; repeat with `MOSAIK_FUZZ_SEED={seed} cargo test --workspace --lib fuzz`",
+                    "{name} fails on {}; repeat with `MOSAIK_FUZZ_SEED={seed} cargo unit fuzz`",
                     HEXLOWER.encode(input)
                 )
             })

@@ -92,7 +92,8 @@ impl Groups {
         }
         for place in &leader.members {
             if members.iter().all(|(peer, _)| *peer != place.peer) {
-                members.push((place.peer, Err("it is away".into())));
+                let why = "it is away; try again once it is back, or the group has removed it";
+                members.push((place.peer, Err(why.into())));
             }
         }
         if let Err(why) = results {
