@@ -10,6 +10,9 @@ use crate::{
     topics::{AppendError, operator::OperatorError},
 };
 
+pub(super) const REJECTED: &str =
+    "the program rejects a value in the arguments, and the method did not run";
+
 /// Why an operation has failed. The text may quote peers, so escape it for a terminal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
@@ -99,9 +102,7 @@ impl Error {
 
     pub(super) fn of_method(error: GroupError, is_command: bool) -> Self {
         match error {
-            GroupError::Refused(Refusal::Machine) => ErrorKind::Rejected.because(
-                "the program rejects a value in the arguments, and the method did not run",
-            ),
+            GroupError::Refused(Refusal::Machine) => ErrorKind::Rejected.because(REJECTED),
             // `Encoding` can concern the output or an event of an applied command.
             GroupError::Timeout(_)
             | GroupError::SessionExpired

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{
     client::Client,
     declarer::Declarer,
-    error::{Error, ErrorKind, listed},
+    error::{Error, ErrorKind, REJECTED, listed},
     value::{Answer, Input, Signature},
 };
 use crate::{
@@ -18,6 +18,7 @@ use crate::{
     id::GroupId,
     network::Network,
     schema::Schema,
+    status::suggest,
 };
 
 /// A client of a group, from [`Client::group`].
@@ -163,7 +164,15 @@ impl Group {
             true => Box::pin(typed.command(method.number, arguments)).await,
             false => Box::pin(typed.query(method.number, arguments)).await,
         };
-        result.map_err(|error| Error::of_method(error, method.is_command))
+        result.map_err(|error| match error {
+            GroupError::Refused(Refusal::Machine) if self.schema.is_store() => {
+                let show = suggest("group show {}", &[&self.name]);
+                ErrorKind::Rejected.because(format!(
+                    "{REJECTED}; a new collection rejects all writes until the switch, see {show}"
+                ))
+            }
+            error => Error::of_method(error, method.is_command),
+        })
     }
 
     pub(super) fn find(&self, wanted: &str) -> Result<Method<'_>, Error> {

@@ -154,7 +154,7 @@ impl fmt::Display for Unsupported {
         }
         write!(
             f,
-            "`{command}` is not known to {peer} yet, and was not applied; update that member"
+            "`{command}` is not known to {peer} yet, and was not applied; update that member, or switch the group if the command has come with new types"
         )
     }
 }
