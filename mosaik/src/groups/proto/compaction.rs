@@ -13,6 +13,8 @@ use super::log_size_index::LogSizeIndex;
 /// A log on disk grows to this multiple of the last snapshot before the next snapshot. Snapshots then
 /// add a third of a byte to each byte of log, or four thirds while all writes enlarge the state.
 const LOG_PER_SNAPSHOT: u64 = 3;
+/// The same multiple if the log grows so slowly that its snapshots are rare anyway. The log then takes less of the disk.
+const SLOW_LOG_PER_SNAPSHOT: u64 = 1;
 
 /// The log that is kept for the receiver of a snapshot is at most this multiple of that snapshot, or of [`Limits::every`].
 const LOG_PER_TRANSFER: u64 = 4;
@@ -89,6 +91,8 @@ pub(crate) struct Compaction {
     needed: Option<(u64, u64)>,
     /// Whether a copy of the state would now hold the commands up for too much of their time.
     is_copy_early: bool,
+    /// Whether the last snapshot is long ago, compared with the time that it took.
+    is_rested: bool,
 }
 
 impl Compaction {
@@ -103,6 +107,7 @@ impl Compaction {
             stored: 0,
             needed: None,
             is_copy_early: false,
+            is_rested: false,
         }
     }
 
@@ -115,6 +120,11 @@ impl Compaction {
     /// Sets whether a further copy of the state would exceed its budget of time.
     pub(crate) fn set_copy_early(&mut self, is_early: bool) {
         self.is_copy_early = is_early;
+    }
+
+    /// Sets whether the last snapshot is long ago, compared with the time that it took.
+    pub(crate) fn set_rested(&mut self, is_rested: bool) {
+        self.is_rested = is_rested;
     }
 
     /// Keeps the log from the entry `first` on, for the receiver of a snapshot of this size.
@@ -141,10 +151,14 @@ impl Compaction {
         let from = covered.max(self.requested);
         let every = self.limits.every;
         let factor = if self.is_copy_early { PATIENCE } else { 1 };
+        let per_snapshot = match self.is_rested {
+            true => SLOW_LOG_PER_SNAPSHOT,
+            false => LOG_PER_SNAPSHOT,
+        };
         let is_due = applied > from
             && ((applied - from) / factor >= every.entries
                 || log.bytes(from..applied) / factor >= every.bytes)
-            && log.bytes(from..applied) >= self.stored.saturating_mul(LOG_PER_SNAPSHOT);
+            && log.bytes(from..applied) >= self.stored.saturating_mul(per_snapshot);
         // A request is ignored while an earlier snapshot is built, so repeat it after that snapshot.
         let floor = self.floor.max(self.expired);
         let request = (floor, covered);
@@ -206,6 +220,22 @@ mod tests {
             compaction.set_copy_early(is_early);
             let is_due = compaction.snapshot(&log(entries, 1), 0, entries);
             assert_eq!(is_due, expected, "{entries} {is_early}");
+        }
+    }
+
+    #[test]
+    fn slow_log_grows_only_to_the_size_of_its_snapshot() {
+        for (entries, is_rested, expected) in [
+            (190, true, false),
+            (210, true, true),
+            (590, false, false),
+            (610, false, true),
+        ] {
+            let mut compaction = compaction();
+            compaction.set_stored(2000 * KIB);
+            compaction.set_rested(is_rested);
+            let is_due = compaction.snapshot(&log(entries, 10), 0, entries);
+            assert_eq!(is_due, expected, "{entries} {is_rested}");
         }
     }
 

@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 use super::{applied::Applied, serve::Server, status::Status};
 use crate::{
     groups::{
+        machine::recorder::REST,
         proto::compaction::Compaction,
         storage::{LogId, purged_terms},
     },
@@ -17,6 +18,9 @@ use crate::{
 
 /// The pause between two purges of expired entries. The status of a quiet group does not change after a purge.
 const NEXT_STEP: Duration = Duration::from_millis(250);
+
+/// A snapshot is long ago after this time, or after [`REST`] times its own duration if that is longer.
+const MIN_REST: Duration = Duration::from_secs(60);
 
 /// Runs compaction until the member stops.
 pub(super) async fn compact(
@@ -28,6 +32,8 @@ pub(super) async fn compact(
     let progress = replica.as_ref().map(Applied::watch);
     let unrepeatable = || progress.as_ref()?.borrow().unrepeatable;
     let mut expired = server.store.expired();
+    let mut last_covered = 0;
+    let mut last_snapshot = rt::now();
     loop {
         let (covered, applied) = {
             let status = status.borrow_and_update();
@@ -36,6 +42,13 @@ pub(super) async fn compact(
                 LogId::behind(status.applied),
             )
         };
+        if std::mem::replace(&mut last_covered, covered) != covered {
+            last_snapshot = rt::now();
+        }
+        let cost = replica
+            .as_ref()
+            .map_or(Duration::ZERO, Applied::snapshot_cost);
+        compaction.set_rested(last_snapshot.elapsed() >= MIN_REST.max(cost * REST));
         compaction.drop_through(unrepeatable());
         compaction.expire_through(*expired.borrow_and_update());
         compaction.set_stored(server.store.bytes_on_disk());
