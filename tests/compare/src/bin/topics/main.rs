@@ -10,6 +10,8 @@
 
 #[path = "../common/endpoint.rs"]
 mod endpoint;
+#[path = "../common/isolation.rs"]
+mod isolation;
 mod load;
 mod machine;
 mod plan;
@@ -19,13 +21,12 @@ mod table;
 
 use std::{env, path::Path};
 
-use anyhow::ensure;
-use tokio::process::Command;
-
-use crate::{plan::Plan, systems::mosaik, table::Table};
-
-/// The first argument of the process inside the namespaces.
-const ISOLATED: &str = "--isolated";
+use crate::{
+    isolation::{ISOLATED, isolate},
+    plan::Plan,
+    systems::mosaik,
+    table::Table,
+};
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -36,33 +37,6 @@ async fn main() -> anyhow::Result<()> {
         [role, args @ ..] if role == ISOLATED => tokio::spawn(compare(Plan::parse(args)?)).await?,
         args => isolate(args).await,
     }
-}
-
-async fn isolate(args: &[String]) -> anyhow::Result<()> {
-    let dir = tempfile::tempdir()?;
-    let mut child = Command::new("unshare")
-        .args([
-            "--map-root-user",
-            "--net",
-            "--pid",
-            "--mount-proc",
-            "--kill-child",
-        ])
-        .args([
-            "sh",
-            "-c",
-            r#"PATH="$PATH:/usr/sbin"; ip link set lo up && "$0" "$@""#,
-        ])
-        .arg(env::current_exe()?)
-        .arg(ISOLATED)
-        .args(args)
-        .env("TMPDIR", dir.path())
-        .spawn()?;
-    tokio::select! {
-        status = child.wait() => ensure!(status?.success(), "the comparison has failed"),
-        _ = tokio::signal::ctrl_c() => child.kill().await?,
-    }
-    Ok(dir.close()?)
 }
 
 async fn compare(plan: Plan) -> anyhow::Result<()> {
