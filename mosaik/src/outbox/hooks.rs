@@ -128,7 +128,7 @@ impl Layer for Hooks {
         let (fields, (asked, arguments)) = (&self.fields, Unknown::number(query).ok()?);
         let answered = if asked == const { number(RECEIPT) } || asked == const { number(GLANCE) } {
             let inbox = fields.inbox.as_ref()?.of(state);
-            Unknown::all_arguments(arguments).map(|link| reply.put(&inbox.receipt(&link)))
+            Unknown::all_arguments(arguments).map(|link| reply.put(&inbox.report(&link)))
         } else if asked == const { number(REACHED) } {
             let inbox = fields.inbox.as_ref()?.of(state);
             Unknown::all_arguments(arguments).map(|(link, least): (LinkId, Position)| {

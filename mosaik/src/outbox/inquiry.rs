@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::state::{
     final_ends::KeyRecord,
+    gaps::compared_position,
     inbox::{LinkId, Receipt},
     lanes::lane_name,
     position::Position,
@@ -76,7 +77,7 @@ impl Positions {
                 Some(answer) => {
                     // A key without an inbox has no position.
                     let receipt = wire::decode::<Receipt>(&answer).ok();
-                    let found = receipt.map(|receipt| (key, receipt.progress.position));
+                    let found = receipt.map(|receipt| (key, compared_position(&receipt.progress)));
                     positions.of_keys.extend(found);
                 }
                 None => positions.has_gaps = true,

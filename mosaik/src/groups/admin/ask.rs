@@ -107,11 +107,13 @@ impl Groups {
         replica.time()
     }
 
-    /// The latest time that the clock of each holder of a group can show now. Clocks that this node has not measured are left out.
-    pub(crate) fn clocks_of(&self, group: GroupId) -> Vec<u64> {
+    /// The latest time that the clock of each holder of a group can show now. A silent holder without an earlier reading is left out.
+    pub(crate) async fn clocks_of(&self, group: GroupId) -> Vec<u64> {
         let peers = self.peer_table();
+        let holders = Vec::from_iter(peers.catalog().holders(group));
+        peers.measure_clocks(&holders).await;
         let now = rt::unix_millis();
-        let offsets = peers.clocks().offsets(peers.catalog().holders(group), now);
+        let offsets = peers.clocks().offsets(holders, now);
         let measured = offsets.into_iter().flatten();
         let mut clocks =
             Vec::from_iter(measured.map(|offset| now.saturating_add_signed(offset.most)));

@@ -30,6 +30,8 @@ pub(crate) const EVERY: Duration = Duration::from_secs(10);
 const NEAR: Duration = Duration::from_millis(20);
 /// Maximum number of probes on a new connection to a distant peer.
 const TRIES: u32 = 32;
+/// After a peer has given no first reading, nobody waits for that peer for this time.
+const SILENT_FOR: Duration = Duration::from_secs(60);
 /// Maximum number of tracked peers. The least recently probed peer is evicted first.
 const MAX_PEERS: usize = 4096;
 
@@ -50,6 +52,8 @@ struct PeerClock {
     round_trip: Option<Duration>,
     /// The number of immediate retries left.
     tries: u32,
+    /// When the last wait for a first reading has failed.
+    silent_since: Option<Instant>,
 }
 
 impl Clocks {
@@ -79,6 +83,7 @@ impl Clocks {
             last_reading: None,
             round_trip: None,
             tries: 0,
+            silent_since: None,
         });
         known.question += 1;
         known.asked = asked;
@@ -116,6 +121,24 @@ impl Clocks {
                     question: known.question,
                 }))
             }
+        }
+    }
+
+    /// Whether a peer has no reading, and is worth waiting for.
+    pub(crate) fn awaits_reading(&self, peer: &PeerId) -> bool {
+        lock(&self.known).get(peer).is_none_or(|known| {
+            let silence = known.silent_since.map(|since| since.elapsed());
+            known.last_reading.is_none() && silence.is_none_or(|time| time >= SILENT_FOR)
+        })
+    }
+
+    pub(crate) fn note_silence(&self, peer: PeerId) {
+        if !lock(&self.known).contains_key(&peer) {
+            // The probe only makes the entry.
+            self.ask(peer);
+        }
+        if let Some(known) = lock(&self.known).get_mut(&peer) {
+            known.silent_since = Some(rt::now());
         }
     }
 
@@ -186,6 +209,19 @@ mod tests {
             "the clock advances"
         );
         assert_eq!(clocks.offsets([peer(2)], 0), [None]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_peer_is_awaited_again_only_later() {
+        let clocks = Clocks::default();
+        assert!(clocks.awaits_reading(&peer(1)));
+        clocks.note_silence(peer(1));
+        assert!(!clocks.awaits_reading(&peer(1)));
+        tokio::time::advance(SILENT_FOR).await;
+        assert!(clocks.awaits_reading(&peer(1)));
+        let question = question(&clocks.meet(peer(1)));
+        clocks.received(peer(1), ClockMessage::Tell { question, now: 5 });
+        assert!(!clocks.awaits_reading(&peer(1)));
     }
 
     #[tokio::test(start_paused = true)]

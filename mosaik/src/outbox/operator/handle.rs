@@ -17,21 +17,20 @@ use super::{
 };
 use crate::{
     compact::{VecMap, VecSet},
-    groups::Groups,
-    id::GroupId,
+    groups::{Groups, layer::LastImport},
     operator::Settings,
     outbox::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
         presence::{ABSENT, is_absent},
         state::{
-            gaps::{describe_forgotten, forgotten_before, has_started_again},
+            gaps::{compared_position, describe_forgotten, forgotten_before, has_started_again},
             inbox::{LinkId, Progress, Receipt},
             lanes::split_lane,
             ledger::{Head, Mark},
             position::{Block, Position},
         },
     },
-    rt::{Pace, lock},
+    rt::{self, Pace, lock},
     status::suggest,
 };
 
@@ -252,23 +251,7 @@ impl Operator {
                 &format!("can resume only at a message from {least} to {most}"),
             )
         })?;
-        // The default position would also fit each earlier backup of the sender, whose messages would then be repeated.
-        let mut ends = view.to.as_deref().into_iter().chain([group]);
-        let is_clean = to.number == 0
-            && at != Position::default()
-            && ends.all(|end| self.knows_clean_starts(end));
-        let start = match is_clean {
-            true => {
-                let import = self
-                    .connect(group)
-                    .await?
-                    .last_import(&self.settings)
-                    .await?;
-                at.started_again(import.now, import.tag)
-            }
-            false => to,
-        };
-        self.relocate(group, &view, at, start).await?;
+        self.relocate(group, &view, at, to).await?;
         if let Some(receiver) = view.to.clone().filter(|_| head.former.is_some()) {
             self.accept_forgotten_gaps(group, outbox, &receiver).await?;
             let confirmation = Change::Confirm(receiver);
@@ -326,12 +309,16 @@ impl Operator {
         }
     }
 
-    /// Whether no node of a group takes a clean start for a misfit.
-    fn knows_clean_starts(&self, group: &str) -> bool {
+    /// Whether a group's leader knows clean starts. An earlier version waits at those, and fits the default position instead.
+    async fn knows_clean_starts(&self, group: &str) -> Result<bool> {
+        let leader = self.connect(group).await?.leader();
         let catalog = self.settings.groups.peer_table().catalog();
-        let id = GroupId::from_name(group);
-        let mut nodes = catalog.iter().filter(|node| node.group(id).is_some());
-        !nodes.any(|node| node.is_before_0_1_4())
+        let entry = leader.and_then(|peer| catalog.get(&peer));
+        Ok(!entry.is_some_and(|node| node.is_before_0_1_4()) && !rt::plays_earlier_version())
+    }
+
+    async fn last_import(&self, group: &str) -> Result<LastImport> {
+        self.connect(group).await?.last_import(&self.settings).await
     }
 
     /// See [`Head::interpret`].
@@ -344,14 +331,11 @@ impl Operator {
         if !receiver.is_clean_start() {
             return Ok(receiver);
         }
-        // A leader of an earlier version waits at a clean start, and `resume` must be able to end that.
-        let leader = self.connect(group).await?.leader();
-        let catalog = self.settings.groups.peer_table().catalog();
-        if leader
-            .and_then(|peer| catalog.get(&peer))
-            .is_some_and(|node| node.is_before_0_1_4())
-        {
-            return Ok(receiver);
+        if !self.knows_clean_starts(group).await? {
+            return Ok(match receiver {
+                Position::UNNAMED_START => Position::default(),
+                named => named,
+            });
         }
         let (outbox, _) = split_lane(lane);
         let (head, _) = self.position(group, outbox, 0).await?;
@@ -359,12 +343,7 @@ impl Operator {
         if !position.is_clean_start() {
             return Ok(position);
         }
-        let import = self
-            .connect(group)
-            .await?
-            .last_import(&self.settings)
-            .await?;
-        Ok(head.interpret(receiver, import.tag))
+        Ok(head.interpret(receiver, self.last_import(group).await?.tag))
     }
 
     /// Passes the message after the receiver's position `at` to `otherwise`, and unblocks the receiver.
@@ -488,6 +467,7 @@ impl Operator {
             applied: None,
             is_key_absent: false,
             has_other_history: false,
+            has_used_receiver: false,
             is_restoring: head.is_restoring,
             condition: condition(group, &head, Receipt::default()),
             name: head.name,
@@ -516,7 +496,9 @@ impl Operator {
             // A busy link drops messages between the two queries, which also proves that the link works.
             let has_moved = now.dropped.number > head.dropped.number;
             view.has_other_history = now.inherited > 0 && has_started_again(&receipt.progress);
-            let fits = own == Some(self.interpret(group, &view.name, at).await?);
+            let compared = compared_position(&receipt.progress);
+            view.has_used_receiver = compared != Position::default();
+            let fits = own == Some(self.interpret(group, &view.name, compared).await?);
             view.condition = match now.former.is_none() && (fits || has_moved) {
                 true => condition(group, &now, receipt),
                 false if fits && let Some(condition) = forgotten_gaps(&now, &receipt.progress) => {
@@ -524,16 +506,17 @@ impl Operator {
                 }
                 false if self.may_have_returned(group, &view.name, &now).await? => undecided(
                     &now,
-                    now.misfit(at) + "; some queued messages may have come back since the backup",
+                    now.misfit(compared)
+                        + "; some queued messages may have come back since the backup",
                 ),
                 false
                     if now.former.is_none()
                         && view.has_other_history
                         && now.inherited > now.dropped.number =>
                 {
-                    undecided(&now, now.misfit(at))
+                    undecided(&now, now.misfit(compared))
                 }
-                false => waiting(&now, at),
+                false => waiting(&now, compared),
             };
             view.applied = Some(at.number);
             return Ok((view, at));
@@ -567,8 +550,16 @@ impl Operator {
         group: &str,
         view: &OutboxView,
         from: Position,
-        to: Position,
+        mut to: Position,
     ) -> Result<()> {
+        // The default position would also fit each earlier backup of the sender, whose messages would then be repeated.
+        if to == Position::default() && self.knows_clean_starts(group).await? {
+            to = Position::UNUSED_START;
+            if view.has_used_receiver {
+                let import = self.last_import(group).await?;
+                to = from.started_again(import.now, import.tag);
+            }
+        }
         let receiver = view
             .to
             .as_ref()

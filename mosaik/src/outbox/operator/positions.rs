@@ -11,6 +11,7 @@ use crate::{
         message::{Change, Listing, Order, RECEIPT, TO_KEYS},
         presence::is_absent,
         state::{
+            gaps::compared_position,
             inbox::Receipt,
             lanes::split_lane,
             ledger::Head,
@@ -62,14 +63,14 @@ impl SavedLink {
         }
     }
 
-    /// The receiver's position, if that is a clean start.
+    /// The receiver's position, if that is a clean start for which a restore can vouch.
     fn clean_start(&self) -> Option<Position> {
         let applied = self.receiver.as_ref()?;
         let position = Position {
             number: applied.number,
             stamp: u128::from_str_radix(&applied.stamp, 16).ok()?,
         };
-        position.is_clean_start().then_some(position)
+        (position.is_clean_start() && position != Position::UNNAMED_START).then_some(position)
     }
 
     /// Whether both links are the same outbox, or lanes of the same outbox.
@@ -134,7 +135,7 @@ impl Ends {
             .inbox
             .iter()
             .find(|(id, _)| id.0 == from && id.1 == outbox);
-        found.map(|(_, it)| it.position)
+        found.map(|(_, it)| compared_position(&it.reported()))
     }
 
     /// Leaves out an unused field that has the name of a renamed outbox.
@@ -182,14 +183,15 @@ impl Operator {
         });
         for (to, ends) in groups {
             for ((from, outbox), progress) in &ends.listing.inbox {
+                let at = compared_position(&progress.reported());
                 let sender = match (groups.get(from.as_str()), split_lane(outbox)) {
                     (None, _) if !is_gone(from) => None,
                     // The sender has gone back to a time before this lane.
                     (Some(it), (trunk, Some(_)))
                         if it.backlog(trunk).is_some() && it.backlog(outbox).is_none() =>
                     {
-                        let own = match self.starts_at(from, outbox, progress.position).await? {
-                            true => progress.position,
+                        let own = match self.starts_at(from, outbox, at).await? {
+                            true => at,
                             false => Position::default(),
                         };
                         Some(Sent {
@@ -206,7 +208,7 @@ impl Operator {
                     to: Some((*to).into()),
                     has_lanes: false,
                     sender,
-                    receiver: Some(applied(progress.position)),
+                    receiver: Some(applied(at)),
                 });
             }
         }

@@ -28,6 +28,8 @@ pub struct OutboxView {
     pub(crate) is_key_absent: bool,
     /// Whether the sender was restored, and `applied` may count the messages of another of its histories.
     pub(crate) has_other_history: bool,
+    /// Whether the receiver has applied a message of any history of the sender.
+    pub(super) has_used_receiver: bool,
     /// The condition according to the states of the sender and the receiver. Failed attempts appear only in the leader's status.
     pub condition: Condition,
 }

@@ -68,12 +68,28 @@ pub(crate) fn oldest_restored(ledger: &Ledger, receiver: &Progress) -> Option<Ra
 
 /// Whether a history of the sender has moved the receiver back to the start, after another history had delivered.
 pub(crate) fn has_started_again(receiver: &Progress) -> bool {
-    let histories = receiver
-        .origins
-        .iter()
-        .filter(|origin| *origin >> TAG_SHIFT != TAG);
-    receiver.position.is_clean_start()
-        || histories.count() > usize::from(receiver.position.number > 0)
+    compared_position(receiver).is_clean_start() || has_earlier_history(receiver)
+}
+
+/// The position that a sender compares with its own.
+pub(crate) fn compared_position(receiver: &Progress) -> Position {
+    match receiver.position {
+        Position::UNUSED_START => Position::default(),
+        start if start == Position::default() && has_earlier_history(receiver) => {
+            Position::UNNAMED_START
+        }
+        position => position,
+    }
+}
+
+fn has_earlier_history(receiver: &Progress) -> bool {
+    let origins = receiver.origins.iter();
+    let histories = origins.filter(|origin| *origin >> TAG_SHIFT != TAG);
+    // A panic in message 1 leaves an origin too, although the receiver has not applied that message.
+    let has_own = receiver.position.number > 0
+        || receiver.block.is_some()
+        || receiver.position == Position::UNUSED_START;
+    histories.count() > usize::from(has_own)
 }
 
 /// The last applied message before which the receiver may have forgotten gaps, by its number.
@@ -100,7 +116,7 @@ pub(crate) fn describe_forgotten(head: &Head, receiver: &Progress) -> Option<Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outbox::state::ledger::Mark;
+    use crate::outbox::state::{ledger::Mark, position::Block};
 
     fn position(number: u64) -> Position {
         Position {
@@ -117,6 +133,36 @@ mod tests {
             sent: 0,
         }));
         ledger
+    }
+
+    #[test]
+    fn default_position_counts_only_if_no_history_has_delivered() {
+        let start = Position::default();
+        for (position, is_blocked, origins, expected) in [
+            (start, false, vec![], Position::UNNAMED_START),
+            (start, false, vec![1], Position::UNNAMED_START),
+            (start, true, vec![1], start),
+            (start, true, vec![2, 1], Position::UNNAMED_START),
+            (start, false, vec![Note::new(position(2), 1).0], start),
+            (Position::UNUSED_START, false, vec![1], start),
+            (position(3), false, vec![2, 1], position(3)),
+        ] {
+            let block = is_blocked.then(|| Block {
+                number: 1,
+                panic: String::new(),
+            });
+            let record = Progress {
+                position,
+                block,
+                origins,
+            };
+            assert_eq!(
+                compared_position(&record.reported()),
+                expected,
+                "{record:?}"
+            );
+        }
+        assert_eq!(compared_position(&Progress::default()), start);
     }
 
     #[test]

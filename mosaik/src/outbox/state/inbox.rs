@@ -11,6 +11,8 @@ use super::{
 
 /// The number of histories of a volatile sender that a link remembers.
 pub(super) const MAX_ORIGINS: usize = 8;
+/// Stands for a history whose first message the receiver has not seen.
+const UNKNOWN_ORIGIN: u128 = 0;
 
 /// Remembers the last message that the group has applied from each outbox. Declare it with `#[inbox]`.
 ///
@@ -93,6 +95,15 @@ impl Inbox {
         is_there
     }
 
+    /// The answer to a query. The answer to a delivery is a `receipt`, because replicas of all versions must agree on it.
+    pub(crate) fn report(&self, id: &LinkId) -> Receipt {
+        let mut receipt = self.receipt(id);
+        if let Some(link) = self.links.get(id) {
+            receipt.progress = link.reported();
+        }
+        receipt
+    }
+
     pub(crate) fn receipt(&self, id: &LinkId) -> Receipt {
         let link = self.links.get(id);
         Receipt {
@@ -100,6 +111,17 @@ impl Inbox {
             refusal: self.refusal.clone(),
             is_blank: link.is_none() && !self.is_imported,
         }
+    }
+}
+
+impl Progress {
+    /// A link that has begun after message 1 has no origin. Back at the default position, only its record shows that it was used.
+    pub(crate) fn reported(&self) -> Self {
+        let mut reported = self.clone();
+        if *self == Self::default() {
+            reported.origins.push(UNKNOWN_ORIGIN);
+        }
+        reported
     }
 }
 

@@ -272,6 +272,9 @@ impl Head {
                 "its receiver has changed from `{former}`, which may have applied messages after {dropped}"
             );
         }
+        if self.is_imported && receiver == Position::UNNAMED_START {
+            return "the link has started again under mosaik 0.1.3, which does not record for which backup of the sender; `resume` needs the command of 0.1.4 or later".into();
+        }
         if self.is_imported && receiver.is_clean_start() {
             return "the link has started again since the sender's backup, as after a deletion, and the receiver has applied earlier messages".into();
         }

@@ -17,6 +17,22 @@ pub(crate) struct Position {
 }
 
 impl Position {
+    /// Stands for the default position of a receiver that has had messages before. Version 0.1.3 resumes a link at message 1 so.
+    ///
+    /// This clean start names no import, so no imported sender fits it. No state stores it.
+    pub(crate) const UNNAMED_START: Self = Self {
+        number: 0,
+        stamp: u128::MAX,
+    };
+
+    /// Stands in an inbox for the default position, after an operator has moved a receiver that has applied no message.
+    ///
+    /// The default position itself would pass for an [`UNNAMED_START`](Self::UNNAMED_START).
+    pub(crate) const UNUSED_START: Self = Self {
+        number: 0,
+        stamp: 1,
+    };
+
     /// The position of a receiver whose link has started again, because its sender was created again or resumed at message 1.
     ///
     /// The default position would also fit an earlier backup of the sender, whose messages the receiver has applied.

@@ -36,7 +36,10 @@ use crate::{
                 KeyRecord, continuation, founded_by_sender, has_left_at, is_fresh, last_before,
                 last_served,
             },
-            gaps::{describe_forgotten, may_lack_notes, missing_note, oldest_restored},
+            gaps::{
+                compared_position, describe_forgotten, may_lack_notes, missing_note,
+                oldest_restored,
+            },
             inbox::{Envelope, LinkId, Progress, Receipt},
             ledger::Ledger,
             position::{Block, Position},
@@ -301,9 +304,9 @@ impl<'a> Link<'a> {
     }
 
     async fn interpret(&self, mut receipt: Receipt) -> Receipt {
-        let position = &mut receipt.progress.position;
-        *lock(&self.reported) = *position;
-        *position = self.outbox.interpret(*position).await;
+        *lock(&self.reported) = receipt.progress.position;
+        let compared = compared_position(&receipt.progress);
+        receipt.progress.position = self.outbox.interpret(compared).await;
         receipt
     }
 
@@ -408,7 +411,7 @@ impl<'a> Link<'a> {
         if last != head.dropped && !self.outbox.change(Change::Drop(last)).await? {
             return Err(GroupError::Busy.into());
         }
-        let founded = self.founding_time(charter);
+        let founded = self.founding_time(charter).await?;
         let older = |ledger: &Ledger| last_before(founded, ledger);
         let has_older = self.outbox.peek(older).await.is_some();
         // The other messages may be meant for the deleted history too. Those after `head.last` are younger than the new history.
@@ -446,11 +449,13 @@ impl<'a> Link<'a> {
         };
         // The messages of a backup are older than each restored key.
         let sender = self.outbox.charter()?;
-        let founded = self.founding_time(charter);
-        let find = |ledger: &Ledger| {
-            let is_unused = ledger.head.offered_to.is_none() && !ledger.has_inherited(sender);
-            is_unused.then(|| last_before(founded, ledger))?
-        };
+        let is_unused =
+            |ledger: &Ledger| ledger.head.offered_to.is_none() && !ledger.has_inherited(sender);
+        if !self.outbox.read(|queue| is_unused(queue.ledger())).await {
+            return Ok(false);
+        }
+        let founded = self.founding_time(charter).await?;
+        let find = |ledger: &Ledger| is_unused(ledger).then(|| last_before(founded, ledger))?;
         let Some(last) = self.outbox.peek(find).await else {
             return Ok(false);
         };
@@ -530,11 +535,16 @@ impl<'a> Link<'a> {
     }
 
     /// The sender's time at the founding of this history of the lane's key.
-    fn founding_time(&self, charter: u128) -> u64 {
+    async fn founding_time(&self, charter: u128) -> Result<u64, GroupError> {
         let groups = &self.reach.groups;
+        let hosts = groups.clocks_of(self.client.id()).boxed().await;
+        if hosts.is_empty() {
+            // The charter's time alone would let a fast sender's old messages pass for new messages.
+            return Err(NO_MEMBER);
+        }
         let sender = groups.time_of(self.outbox.turn.group.id());
         let sender = sender.unwrap_or_else(rt::unix_millis);
-        founded_by_sender(charter, sender, &groups.clocks_of(self.client.id()))
+        Ok(founded_by_sender(charter, sender, &hosts))
     }
 
     async fn key_record(&self) -> Result<KeyRecord, Stop> {
@@ -560,10 +570,7 @@ impl<'a> Link<'a> {
             return Ok(false);
         }
         // The receiver has all messages of the deleted history, and none of this history.
-        let founded = epoch_of_id(CharterId::from_bytes(self.outbox.charter()?));
-        let has_moved = self
-            .relocate(from, Position::clean_start(founded, 0))
-            .await?;
+        let has_moved = self.relocate(from, self.clean_start()?).await?;
         if has_moved {
             info!(
                 group = self.id.0,
@@ -572,6 +579,12 @@ impl<'a> Link<'a> {
             );
         }
         Ok(has_moved)
+    }
+
+    /// The position at which the link of a sender that has begun empty starts again.
+    fn clean_start(&self) -> Result<Position, Stop> {
+        let founded = epoch_of_id(CharterId::from_bytes(self.outbox.charter()?));
+        Ok(Position::clean_start(founded, 0))
     }
 
     /// Moves the receiver's position. Returns `false` if the receiver has moved on, or takes that order only from an operator.
@@ -753,11 +766,12 @@ impl<'a> Link<'a> {
         if !sender_is_new && !self.is_new_volatile(receipt) {
             return Err(Stop::Troubled(Trouble::Waiting(head.misfit(from))));
         }
-        let order = Order::Relocate {
-            link: self.id.clone(),
-            from,
-            to: head.dropped,
+        let to = match head.dropped.number {
+            0 => self.clean_start()?,
+            _ => head.dropped,
         };
+        let link = self.id.clone();
+        let order = Order::Relocate { link, from, to };
         if !self.client.call::<_, bool>(number(ORDER), &order).await? {
             return Err(Stop::Troubled(Trouble::Waiting(head.misfit(from))));
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use tracing::debug;
 
 use super::{PeerConnection, PeerTable};
@@ -15,6 +16,8 @@ use crate::{
 
 /// The delay before redialing a peer, with ±50% jitter.
 const REDIAL: Duration = Duration::from_millis(500);
+/// The time that a peer has to give a first reading of its clock.
+const FIRST_READING: Duration = Duration::from_secs(2);
 
 /// Maintains a connection to every wanted peer until the network stops.
 pub(super) async fn run(peer_table: PeerTable) {
@@ -88,5 +91,27 @@ impl PeerTable {
         let conn = self.wait_for_control_stream(&connection).await?.in_use();
         conn.operator.present().await;
         Ok(conn)
+    }
+
+    /// Connects to each of these peers whose clock has no reading, and waits for that reading.
+    pub(crate) async fn measure_clocks(&self, peers: &[PeerId]) {
+        let measure = async |peer: PeerId| {
+            // Each connection begins with a probe, and the replies keep their order.
+            let probed = async {
+                self.connect(peer).await?.flush().await;
+                Ok::<(), ConnectError>(())
+            };
+            if !matches!(rt::timeout(FIRST_READING, probed).await, Ok(Ok(()))) {
+                debug!(peer = %peer.short(), "a peer gives no reading of its clock");
+                self.clocks().note_silence(peer);
+            }
+        };
+        let mut readings = Vec::new();
+        for peer in peers {
+            if self.clocks().awaits_reading(peer) && *peer != self.mesh().me {
+                readings.push(measure(*peer));
+            }
+        }
+        join_all(readings).await;
     }
 }

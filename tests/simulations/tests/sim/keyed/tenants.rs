@@ -254,6 +254,38 @@ fn resume_and_backup_vouch_for_no_other_lane() {
 
 #[test]
 #[ignore = "long"]
+fn resume_of_earlier_version_fits_no_restored_sender() {
+    Simulation::DEFAULT.run(async |world| {
+        let house = House::found(world, 1, 2).await;
+        let desk = &house.engines.desk;
+        house.received(0).await;
+        let before_payment = export(desk, "renter/0").await.unwrap();
+        house.pay(0, 1).await;
+        house.recreate(0, DeleteOptions::default().force()).await;
+        let links = ["`wires/1`", "`fees`"];
+        house.until_waiting(&links).await;
+        let resume_both = async || {
+            house.resume("renter/0", "wires/1", "1").await;
+            house.resume("renter/0", "fees", "1").await;
+            house.until_waiting(&[]).await;
+        };
+        world.host("operator").__play_earlier_version(true);
+        resume_both().await;
+        world.host("operator").__play_earlier_version(false);
+
+        // This state still has the money that the receivers got.
+        import(desk, &before_payment, true).await.unwrap();
+        house.until_waiting(&links).await;
+        house.engines.until_fault("under mosaik 0.1.3").await;
+        check_words(house.back_up("unfit").await.unwrap_err(), "2 link(s)");
+        resume_both().await;
+        house.pay(0, 1).await;
+        assert_eq!(house.received(1).await, 2);
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn links_of_key_that_was_deleted_by_force_wait_and_can_be_resumed() {
     Simulation::DEFAULT.run(async |world| {
         let house = House::found(world, 1, 2).await;
