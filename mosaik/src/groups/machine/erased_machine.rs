@@ -221,6 +221,9 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Drops the checkpoint.
     fn forget(&mut self);
 
+    /// Drops the checkpoint's copy of the state, from any thread. A later [`roll_back`](Self::roll_back) then returns `false`.
+    fn drop_kept_state(&self);
+
     /// The emitter of the program's newest event type, if the program declares events.
     fn emitter(&self) -> Option<&Emitter> {
         None
@@ -757,6 +760,10 @@ impl Machine for ErasedMachine {
     }
 
     fn forget(&mut self) {
+        self.drop_kept_state();
+    }
+
+    fn drop_kept_state(&self) {
         dropping(|| drop(self.local.shared.set_kept(None)));
     }
 }

@@ -15,7 +15,10 @@ use std::{collections::BTreeMap, fmt, sync::Mutex, time::Duration};
 use tokio::sync::Notify;
 
 use self::copies::{CopyBudget, Room};
-pub(crate) use self::{copies::DigestCopy, gates::Gates};
+pub(crate) use self::{
+    copies::{DigestCopy, HeldCopy},
+    gates::Gates,
+};
 use super::{erased_machine::Machine, state::DIGEST_EVERY};
 use crate::{
     groups::proto::{
@@ -63,6 +66,7 @@ struct Inner {
     /// The time that the last digest of the state took. `Duration::MAX` stops these digests.
     cost: Duration,
     copies: CopyBudget,
+    held: HeldCopy,
     /// When the last multiple of `DIGEST_EVERY` was applied.
     last_multiple: Option<Instant>,
     is_copied: bool,
@@ -367,7 +371,7 @@ impl Inner {
         let multiples = 1 << (index / DIGEST_EVERY).trailing_zeros().min(u32::BITS - 1);
         let is_idle = self.captures.iter().all(|held| held.state.is_none());
         is_idle
-            && self.copies.allows_copy()
+            && self.budget().allows_copy()
             && between.saturating_mul(multiples) >= self.cost.saturating_mul(REST)
     }
 

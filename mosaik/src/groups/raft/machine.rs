@@ -446,6 +446,7 @@ impl RaftStateMachine<Types> for RaftMachine {
             self.applier.forget();
         }
         Builder {
+            held: Some(self.applier.recorder().hold_copy()),
             frozen: Mutex::new(self.applier.freeze()),
             store: self.store.clone(),
             log: self.log.clone(),

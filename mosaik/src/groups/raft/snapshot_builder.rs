@@ -16,7 +16,10 @@ use super::{
 use crate::{
     groups::{
         common::status::SnapshotFailure,
-        machine::{StateImage, Unencodable, recorder::Gates},
+        machine::{
+            StateImage, Unencodable,
+            recorder::{Gates, HeldCopy},
+        },
         snapshot::{
             format::{Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
             store::SnapshotStore,
@@ -30,6 +33,7 @@ use crate::{
 pub(crate) struct Builder {
     /// The mutex exists only because `StateImage` need not be `Sync`.
     pub(super) frozen: Mutex<Option<StateImage>>,
+    pub(super) held: Option<HeldCopy>,
     pub(super) store: SnapshotStore,
     pub(super) log: GroupLog,
     pub(super) applied: Applied,
@@ -45,6 +49,8 @@ impl Builder {
             let text = "there is nothing to make a snapshot of";
             io::Error::new(io::ErrorKind::NotFound, text)
         })?;
+        // The check of the file decodes another copy, after the frozen copy is gone.
+        let _held = self.held.take();
         let as_new = |snapshot: &Snapshot| snapshot.outranks(frozen.last.index);
         if let Some(current) = self.store.current().filter(as_new) {
             self.applied.set_snapshot_failure(None);

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
-use super::{REST, Recorder};
+use super::{Inner, REST, Recorder};
 use crate::{
     groups::machine::erased_machine::{FrozenState, Machine},
     rt::{self, Instant, lock},
@@ -12,6 +12,8 @@ use crate::{
 
 /// A state whose copy takes this long is costly. Such a state is not copied just because a peer has made a digest.
 const COSTLY: Duration = Duration::from_millis(10);
+/// The interval at which a comparison checks whether a [`HeldCopy`] is gone.
+const WHILE_HELD: Duration = Duration::from_secs(1);
 
 /// The time that the copies of one replica have taken.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,12 +55,30 @@ pub(crate) struct DigestCopy {
     pub(crate) room: Option<OwnedRwLockReadGuard<()>>,
 }
 
+/// Stands for the copy of a snapshot. While a costly copy is held, the budget allows no further copy.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HeldCopy(Arc<()>);
+
 /// Each costly [`DigestCopy`] holds a read guard.
 pub(super) type Room = Arc<RwLock<()>>;
 
+impl Inner {
+    pub(super) fn budget(&self) -> CopyBudget {
+        let mut budget = self.copies;
+        if budget.is_costly() && Arc::strong_count(&self.held.0) > 1 {
+            budget.due = budget.due.max(Some(rt::now() + WHILE_HELD));
+        }
+        budget
+    }
+}
+
 impl Recorder {
     pub(crate) fn copy_budget(&self) -> CopyBudget {
-        lock(&self.inner).copies
+        lock(&self.inner).budget()
+    }
+
+    pub(crate) fn hold_copy(&self) -> HeldCopy {
+        lock(&self.inner).held.clone()
     }
 
     /// Makes a copy of the state, and charges its time to the budget.
@@ -75,6 +95,10 @@ impl Recorder {
     }
 
     pub(super) fn freeze(&self, machine: &dyn Machine) -> DigestCopy {
+        if self.copy_budget().is_costly() {
+            // The checkpoint only speeds up the undo of a further panic, and must not be a second copy.
+            machine.drop_kept_state();
+        }
         let room = self.room.clone().try_read_owned().ok();
         let state = self.charge(|| machine.freeze());
         let budget = self.copy_budget();
@@ -101,5 +125,18 @@ mod tests {
         assert!(!budget.allows_copy());
         rt::sleep(Duration::from_secs(1)).await;
         assert!(budget.allows_copy());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn held_copy_delays_only_costly_copies() {
+        for (took, is_allowed) in [(COSTLY / 2, true), (COSTLY, false)] {
+            let recorder = Recorder::default();
+            let held = recorder.hold_copy();
+            lock(&recorder.inner).copies.spend(took);
+            rt::sleep(Duration::from_secs(3600)).await;
+            assert_eq!(recorder.copy_budget().allows_copy(), is_allowed);
+            drop(held);
+            assert!(recorder.copy_budget().allows_copy());
+        }
     }
 }
