@@ -40,6 +40,8 @@ const MAGIC: [u8; 8] = *b"mosaik-1";
 const TAIL: usize = 4 + MAGIC.len();
 /// Maximum size of an encoded header in bytes: the membership, plus room for the other fields.
 const MAX_HEADER: usize = MAX_MEMBERSHIP + 1024;
+/// A draft is synced after this number of chunks, 4 MiB, because the syncs of the logs wait for a sync of a whole snapshot.
+const CHUNKS_PER_SYNC: u64 = 16;
 /// The format of [`Pointer`].
 const POINTER_FORMAT: u8 = 1;
 
@@ -253,7 +255,11 @@ impl Draft {
 
     /// Writes a chunk and its checksum.
     pub(crate) fn write(&self, n: u64, chunk: &[u8]) -> io::Result<()> {
-        self.file.write_at(chunk_offset(n), chunk)
+        self.file.write_at(chunk_offset(n), chunk)?;
+        match (n + 1).is_multiple_of(CHUNKS_PER_SYNC) {
+            true => self.file.sync_data(),
+            false => Ok(()),
+        }
     }
 
     /// Writes the file of events, which is durable after [`finish`](Self::finish).
