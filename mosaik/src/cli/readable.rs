@@ -6,6 +6,7 @@ use super::variables::parse_switch;
 use crate::{
     declare::{Described, Description},
     network::Network,
+    schema::Dialect,
 };
 
 #[derive(Debug, Args)]
@@ -24,6 +25,6 @@ impl Readable {
         let description = network
             .description_for_output(None, Described::Topic, topic)
             .await;
-        description.readable(true)
+        description.in_dialect(Dialect::Readable)
     }
 }

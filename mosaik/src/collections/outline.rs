@@ -17,17 +17,27 @@ pub(crate) struct Outline {
     pub(crate) priority: Option<Schema>,
 }
 
-/// The names of the variants are the names of the collections.
+/// The kind of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+#[non_exhaustive]
+pub enum Kind {
+    /// A [`Map`](crate::collections::Map).
     Map,
+    /// A [`SortedMap`](crate::collections::SortedMap).
     SortedMap,
+    /// A [`Set`](crate::collections::Set).
     Set,
+    /// A [`Vec`](crate::collections::Vec).
     Vec,
+    /// A [`Cell`](crate::collections::Cell).
     Cell,
+    /// A [`Once`](crate::collections::Once).
     Once,
+    /// A [`PriorityQueue`](crate::collections::PriorityQueue).
     PriorityQueue,
+    /// A [`Counter`](crate::collections::Counter).
     Counter,
+    /// A [`Lock`](crate::collections::Lock).
     Lock,
 }
 

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::topic::TopicOptions;
 use crate::{
     compact::VecMap,
-    schema::{Forms, FullSchema, Schema, Style},
+    schema::{Dialect, Dropped, Forms, FullSchema, Schema, Style, Transcoder},
+    wire,
 };
 
 /// The kind of a described name.
@@ -47,8 +48,14 @@ pub(crate) struct Description {
     forms: Vec<(Place, Arc<Forms>)>,
     /// The encoded schema of a topic's type, with the names of aliases.
     datum: Option<Vec<u8>>,
+    /// The encoded schema of a group's events.
+    event: Option<Vec<u8>>,
+    /// The type of the datums or the events as an encoded [`FullSchema`], with its defaults. [`Described::Topic`] lacks it.
+    with_defaults: Option<Vec<u8>>,
+    /// The methods of a service whose answer is a `Result` that travels as JSON.
+    json_results: Vec<String>,
     #[serde(skip)]
-    is_readable: bool,
+    dialect: Dialect,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -59,12 +66,9 @@ pub(crate) struct Arguments {
 }
 
 impl Description {
-    /// Chooses whether the schemas from [`apply`](Self::apply) print the forms that people write.
-    pub(crate) fn readable(self, is_readable: bool) -> Self {
-        Self {
-            is_readable,
-            ..self
-        }
+    /// Chooses the JSON of the schemas from [`apply`](Self::apply).
+    pub(crate) fn in_dialect(self, dialect: Dialect) -> Self {
+        Self { dialect, ..self }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -80,7 +84,10 @@ impl Description {
             _ => None,
         };
         let names = arguments.map(|arguments| arguments.names.clone());
-        schema.with_style(Style::new(forms, names, self.is_readable))
+        let mut style = Style::new(forms, names, self.dialect);
+        style.is_json_result =
+            matches!(place, Place::Returns(method) if self.json_results.contains(method));
+        schema.with_style(style)
     }
 
     /// The declared type of a topic, unless the node has sent no valid schema.
@@ -89,8 +96,53 @@ impl Description {
         Some(self.apply(&Place::Datum, &schema))
     }
 
+    /// Lets a portable client show all datums or all events in the declared type, whichever version has written them.
+    pub(crate) fn converter(&self, place: &Place) -> Option<Converter> {
+        let encoded = self.with_defaults.as_ref();
+        let encoded = encoded.filter(|_| self.dialect == Dialect::Portable)?;
+        let full: FullSchema = wire::decode(encoded).ok()?;
+        Some(Converter {
+            described: self.apply(place, &full.schema),
+            full: full.into(),
+        })
+    }
+
+    pub(crate) fn has_events(&self) -> bool {
+        self.event.is_some()
+    }
+
+    /// The declared type of a group's events.
+    pub(crate) fn event(&self) -> Option<Schema> {
+        let schema = Schema::decode(self.event.as_ref()?).ok()?;
+        Some(self.apply(&Place::Event, &schema))
+    }
+
     pub(crate) fn to_json(&self) -> serde_json::Value {
         serde_json::json!({ "key_field": self.key_field, "methods": self.methods, "forms": self.forms })
+    }
+}
+
+/// See [`Description::converter`].
+pub(crate) struct Converter {
+    full: Arc<FullSchema>,
+    described: Schema,
+}
+
+impl Converter {
+    /// Returns `None` if the written type is the declared type, or does not fit it.
+    pub(crate) fn conversion_from(&self, written: &Arc<FullSchema>) -> Option<Transcoder> {
+        let differs = written.differs_from(&self.full);
+        differs.then(|| Transcoder::new(written, &self.full).ok())?
+    }
+
+    /// Returns `None` for a value that keeps its own type, such as one with a variant that the declared type lacks.
+    pub(crate) fn to_json(
+        &self,
+        conversion: &Transcoder,
+        bytes: &[u8],
+    ) -> Option<serde_json::Value> {
+        let converted = conversion.convert(bytes, Dropped::Ignored).ok()?;
+        self.described.to_large_json(&converted).ok()
     }
 }
 
@@ -108,6 +160,7 @@ pub(crate) struct Draft {
     pub(crate) key_field: Option<String>,
     pub(crate) methods: VecMap<String, Arguments>,
     pub(crate) types: Vec<(Place, Schema)>,
+    pub(crate) json_results: Vec<String>,
 }
 
 pub(crate) type MakeDraft = fn() -> Option<Draft>;
@@ -117,8 +170,8 @@ impl Draft {
         let key = options.key.as_ref().filter(|key| !key.field.is_empty());
         Self {
             key_field: key.map(|key| key.field.trim_start_matches("r#").into()),
-            methods: VecMap::new(),
             types: vec![(Place::Datum, datum)],
+            ..Self::default()
         }
     }
 
@@ -134,11 +187,18 @@ impl Draft {
         let mut description = Description {
             key_field: self.key_field,
             methods: self.methods,
+            json_results: self.json_results,
             ..Description::default()
         };
         for (place, schema) in self.types {
-            if place == Place::Datum {
-                description.datum = Some(schema.with_aliases().encode());
+            match place {
+                Place::Datum => description.datum = Some(schema.with_aliases().encode()),
+                Place::Event => description.event = Some(schema.with_aliases().encode()),
+                _ => {}
+            }
+            if kind == Described::TopicInput || place == Place::Event {
+                let full = schema.with_defaults();
+                description.with_defaults = full.and_then(|full| wire::encode(&full).ok());
             }
             if let Some(mut forms) = schema.forms() {
                 if kind == Described::Topic {

@@ -30,7 +30,7 @@ pub use topic::{
 };
 
 pub(crate) use description::{
-    Arguments, Described, Description, Draft, MakeDraft, Place, Unchecked,
+    Arguments, Converter, Described, Description, Draft, MakeDraft, Place, Unchecked,
 };
 pub(crate) use encoder::DatumEncoder;
 pub(crate) use once::{TypeCache, checked, once, traced};

@@ -8,18 +8,19 @@ use crate::{
     groups::Options,
     id::PeerId,
     network::Network,
+    schema::Dialect,
 };
 
 /// Opens the groups, stores, services and topics of other nodes by their names.
 ///
 /// A name that is not in the [catalog](crate::Catalog) yet gives [`NotFound`](super::ErrorKind::NotFound) at once.
-/// A handle that writes keeps the types that it has fetched. Open another handle to use new methods or fields.
+/// A handle that writes keeps the types that it has fetched. Once its `is_current` is `false`, open another handle to use new methods or fields.
 #[derive(Clone)]
 pub struct Client {
     pub(super) network: Network,
     pub(super) key: Option<String>,
     pub(super) timeout: Duration,
-    pub(super) is_readable: bool,
+    pub(super) dialect: Dialect,
 }
 
 impl Client {
@@ -29,7 +30,7 @@ impl Client {
             network: network.clone(),
             key: None,
             timeout: Options::default().command_timeout,
-            is_readable: false,
+            dialect: Dialect::Plain,
         }
     }
 
@@ -50,8 +51,29 @@ impl Client {
     /// Whether bytes, UUIDs, addresses and wide integers are returned as text. Default: `false`. Input may always use text.
     #[must_use]
     pub fn readable(mut self, is_readable: bool) -> Self {
-        self.is_readable = is_readable;
+        self.dialect = match is_readable {
+            true => Dialect::Readable,
+            false => Dialect::Plain,
+        };
         self
+    }
+
+    /// Uses JSON that other languages read without loss, and that [`JsonSchemas`](super::JsonSchemas) describes.
+    ///
+    /// - Output is [readable](Self::readable), and integers of 64 bits or more are strings.
+    /// - Input must have the same forms. Such an integer may also be a number below 2^53.
+    /// - The arguments of a method are one object with their names.
+    /// - A durable topic is written and read in the type that its storing nodes declare. A group's events have the declared type too.
+    ///
+    /// Nodes before version 0.1.4 do not describe their types, and give [`Outdated`](ErrorKind::Outdated).
+    #[must_use]
+    pub fn portable(mut self) -> Self {
+        self.dialect = Dialect::Portable;
+        self
+    }
+
+    pub(super) fn is_portable(&self) -> bool {
+        self.dialect == Dialect::Portable
     }
 
     /// Asks `peer`, or else any node. A late answer is an error, because input could mean something else without it.
@@ -66,7 +88,12 @@ impl Client {
             .description(peer, kind, name, self.timeout)
             .await
         {
-            Some(description) => Ok(description.readable(self.is_readable)),
+            Some(description) if self.is_portable() && description.is_empty() => {
+                Err(ErrorKind::Outdated.because(format!(
+                    "no node describes the types of `{name}`: update its nodes to mosaik 0.1.4 or later, and state no schema by hand"
+                )))
+            }
+            Some(description) => Ok(description.in_dialect(self.dialect)),
             None => Err(ErrorKind::Unavailable.because(format!(
                 "no node has described `{name}` in time: try again, or raise the timeout"
             ))),

@@ -9,14 +9,17 @@ use super::{
     declarer::Declarer,
     error::{Error, ErrorKind},
     group::is_group,
+    hosts::{Hosts, Subject},
+    types::Type,
     value::{Batch, Input, describe_topic},
 };
 use crate::{
     declare::{self, Described, Description},
-    schema::Schema,
+    id::GroupId,
+    schema::{Dialect, Schema},
     topics::{
         CommitError, MAX_DATUM, ReadError, TopicPosition,
-        operator::{Cursor, GROUP_PREFIX, Operator, Place, RawProducer, Schemas},
+        operator::{Connection, Cursor, GROUP_PREFIX, Operator, Place, RawProducer, Schemas},
     },
 };
 
@@ -29,6 +32,15 @@ pub struct DurablePublisher {
     pub(crate) producer: RawProducer,
     schema: Schema,
     description: Description,
+    hosts: Hosts,
+}
+
+/// Opens any number of subscribers of a durable topic over one connection. From [`Client::durable_topic`].
+pub struct DurableTopic {
+    client: Client,
+    connection: Connection,
+    description: Description,
+    hosts: Hosts,
 }
 
 /// Reads each datum by the schema that it was stored in. From [`Client::durable_subscriber`].
@@ -47,6 +59,8 @@ pub struct StoredDatum {
     pub position: TopicPosition,
     /// When the datum was stored, in milliseconds since 1970.
     pub time_ms: u64,
+    /// Whether `value` is the datum itself, and not its undecoded bytes.
+    pub is_decoded: bool,
 }
 
 impl Client {
@@ -68,8 +82,9 @@ impl Client {
         &self,
         topic: &str,
     ) -> Result<DurablePublisher, Error> {
-        let operator = self.operator(topic)?;
-        let producer = Box::pin(operator.producer(topic))
+        let hosts = self.storing_nodes(topic);
+        let connection = self.operator(topic)?.open(topic);
+        let producer = Box::pin(RawProducer::open(connection, self.is_portable()))
             .await
             .map_err(Error::of_topic)?;
         let description = self.description(None, Described::TopicInput, topic).await?;
@@ -79,6 +94,7 @@ impl Client {
             schema: description.apply(&declare::Place::Datum, &producer.schema),
             producer,
             description,
+            hosts,
         })
     }
 
@@ -93,14 +109,34 @@ impl Client {
         keys: &[String],
         name: Option<&str>,
     ) -> Result<DurableSubscriber, Error> {
-        let cursor = self
-            .operator(topic)?
-            .cursor(topic, place, keys, name.map(str::to_owned));
-        let schemas = match self.is_readable {
-            true => Schemas::new(self.description(None, Described::Topic, topic).await?),
-            false => Schemas::default(),
+        let name = name.map(str::to_owned);
+        Ok(self.durable_topic(topic).await?.open(place, keys, name))
+    }
+
+    /// Connects to a durable topic, for many subscribers.
+    ///
+    /// # Errors
+    /// Fails if the topic is unknown.
+    pub async fn durable_topic(&self, topic: &str) -> Result<DurableTopic, Error> {
+        let hosts = self.storing_nodes(topic);
+        let connection = self.operator(topic)?.open(topic);
+        let description = match self.dialect {
+            Dialect::Plain => Description::default(),
+            Dialect::Readable => self.description(None, Described::Topic, topic).await?,
+            // A conversion needs the defaults.
+            Dialect::Portable => self.description(None, Described::TopicInput, topic).await?,
         };
-        Ok(DurableSubscriber { cursor, schemas })
+        Ok(DurableTopic {
+            client: self.clone(),
+            connection,
+            description,
+            hosts,
+        })
+    }
+
+    fn storing_nodes(&self, topic: &str) -> Hosts {
+        let group = GroupId::from_name(&format!("{GROUP_PREFIX}{topic}"));
+        Hosts::note(&self.network, Subject::Group(group))
     }
 
     pub(crate) fn operator(&self, topic: &str) -> Result<Operator, Error> {
@@ -113,7 +149,51 @@ impl Client {
     }
 }
 
+impl DurableTopic {
+    /// Reads from a place on. Without `keys`, reads all datums.
+    pub fn subscriber(&self, place: Place, keys: &[String]) -> DurableSubscriber {
+        self.open(place, keys, None)
+    }
+
+    /// The position after which a subscriber at `place` would continue.
+    ///
+    /// # Errors
+    /// Fails if the topic does not answer, or no subscriber could continue there.
+    pub async fn locate(&self, place: Place) -> Result<TopicPosition, Error> {
+        let located = Box::pin(self.connection.locate(place)).await;
+        located.map_err(Error::of_topic)
+    }
+
+    /// The type that a storing node declares. Only a readable or a portable client has fetched that type.
+    pub fn datum_type(&self) -> Option<Type> {
+        self.description.datum().as_ref().map(Type::of)
+    }
+
+    /// Whether a new handle would have the same type. That ends when a storing node comes or goes.
+    pub fn is_current(&self) -> bool {
+        self.hosts.are_current(&self.client.network)
+    }
+
+    fn open(&self, place: Place, keys: &[String], name: Option<String>) -> DurableSubscriber {
+        let description = self.description.clone();
+        DurableSubscriber {
+            cursor: self.connection.cursor(place, keys, name),
+            schemas: Schemas::new(description),
+        }
+    }
+}
+
 impl DurablePublisher {
+    /// The type of the datums.
+    pub fn datum_type(&self) -> Type {
+        Type::of(&self.schema)
+    }
+
+    /// See [`DurableTopic::is_current`].
+    pub fn is_current(&self) -> bool {
+        self.hosts.are_current(&self.client.network)
+    }
+
     /// Returns an object with the type of a `datum`, and the key field and formats of the `declaration`.
     pub fn describe(&self) -> Value {
         describe_topic(&self.schema, &self.description)
@@ -169,6 +249,27 @@ impl DurableSubscriber {
         }
     }
 
+    /// Like [`recv`](Self::recv), but returns `None` once the subscriber has reached the end that it last saw.
+    ///
+    /// # Errors
+    /// See [`recv`](Self::recv).
+    pub async fn recv_stored(&mut self) -> Result<Option<StoredDatum>, ReadError> {
+        loop {
+            if let Some(stored) = self.take(u64::MAX)? {
+                return Ok(Some(stored));
+            }
+            if self.cursor.is_at_end() {
+                return Ok(None);
+            }
+            poll_fn(|cx| self.cursor.poll_page(cx)).await?;
+        }
+    }
+
+    /// The last datum that was returned, skipped, or passed for its key. `None` until the topic has answered.
+    pub fn position(&self) -> Option<TopicPosition> {
+        self.cursor.position
+    }
+
     /// Continues after datums that are dropped or lost. Returns `false` if the last error was of another kind.
     pub fn skip_gap(&mut self) -> bool {
         self.cursor.skip_gap()
@@ -196,13 +297,21 @@ impl DurableSubscriber {
             position: run.first,
             why: "it is malformed".into(),
         })?;
+        let decoded = self.schemas.try_decode(run.layout, payload);
         let stored = StoredDatum {
-            value: self.schemas.decode(run.layout, payload),
+            is_decoded: decoded.is_ok(),
+            value: decoded.unwrap_or_else(|undecoded| undecoded),
             position: run.first,
             time_ms: run.time,
         };
         self.cursor.advance();
         Ok(Some(stored))
+    }
+}
+
+impl fmt::Debug for DurableTopic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DurableTopic").finish_non_exhaustive()
     }
 }
 

@@ -40,8 +40,7 @@ impl Group {
     /// Fails for a store.
     pub fn follow(&self, after: Cursor) -> Result<Follower, Error> {
         self.check_events()?;
-        let mut events = self.untyped.follow(after);
-        events.description = self.description.clone();
+        let events = self.untyped.follow(after, self.description.clone());
         Ok(Follower {
             group: self.name.clone(),
             events,

@@ -15,7 +15,7 @@ use crate::{
     discovery::Catalog,
     id::{PeerId, TopicId},
     rt::{self, Tasks, watch},
-    schema::{Fingerprint, Schema},
+    schema::{Dialect, Fingerprint, Schema},
     wire,
 };
 
@@ -93,7 +93,7 @@ impl Formats {
     pub(crate) fn follow(client: &Client, topic: &str) -> Self {
         let text = Schema::trace::<String>();
         let text = text.map(|schema| (schema.fingerprint(), Arc::new(Format::Text)));
-        let plain = Description::default().readable(client.is_readable);
+        let plain = Description::default().in_dialect(client.dialect);
         let bytes = Schema::trace::<Vec<u8>>().map(|schema| plain.apply(&Place::Datum, &schema));
         let bytes = bytes.map(|schema| (schema.fingerprint(), Arc::new(Format::Schema(schema))));
         let shared = Arc::new(FormatCache {
@@ -159,14 +159,16 @@ async fn ask(shared: Arc<FormatCache>, peer: PeerId, fingerprint: Option<Fingerp
             .describe(peer, &shared.topic)
             .await;
         match described.map(|description| description.schema) {
-            Ok(Some(schema)) if !shared.client.is_readable => break Format::Schema(schema),
+            Ok(Some(schema)) if shared.client.dialect == Dialect::Plain => {
+                break Format::Schema(schema);
+            }
             Ok(Some(schema)) => {
                 let description = shared
                     .client
                     .network
                     .description_for_output(Some(peer), Described::Topic, &shared.topic)
                     .await
-                    .readable(true);
+                    .in_dialect(shared.client.dialect);
                 // The producer's own answer has numbers in place of the names of members with aliases.
                 let named = description.datum();
                 break Format::Schema(

@@ -9,12 +9,16 @@ use super::{
     client::Client,
     declarer::Declarer,
     error::{Error, ErrorKind, REJECTED, listed},
+    hosts::{Hosts, Subject},
+    types::Type,
     value::{Answer, Input, Signature},
 };
 use crate::{
     collections::outline::Outline,
     declare::{Described, Description, Place},
-    groups::{DynamicClient, GroupError, GroupSchema, Method, Options, Refusal, Unavailable},
+    groups::{
+        Cursor, DynamicClient, GroupError, GroupSchema, Method, Options, Refusal, Unavailable,
+    },
     id::GroupId,
     network::Network,
     schema::Schema,
@@ -33,6 +37,23 @@ pub struct Group {
     pub(super) untyped: DynamicClient,
     /// Connects at the first call of a method.
     typed: OnceLock<Result<DynamicClient, Error>>,
+    hosts: Hosts,
+}
+
+/// A query or a command, from [`Group::list_methods`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct GroupMethod {
+    /// The name of the method.
+    pub name: String,
+    /// Whether the method can change the state.
+    pub is_command: bool,
+    /// The arguments, as one object.
+    pub takes: Type,
+    /// The answer.
+    pub returns: Type,
+    /// The argument that is the whole request key of `once = table[…]`.
+    pub once: Option<String>,
 }
 
 impl Client {
@@ -45,13 +66,14 @@ impl Client {
             let why = format!("no live peer takes part in a group `{name}`");
             return Err(ErrorKind::NotFound.because(why));
         }
+        let hosts = Hosts::note(&self.network, Subject::Group(GroupId::from_name(name)));
         let options = Options {
             key: self.key.clone(),
             command_timeout: self.timeout,
             ..Options::default()
         };
         let connecting = DynamicClient::connect(self.network.groups().clone(), name, options);
-        let (untyped, schema) = Box::pin(connecting).await.map_err(|error| match error {
+        let (untyped, mut schema) = Box::pin(connecting).await.map_err(|error| match error {
             GroupError::Unavailable(Unavailable::Refused {
                 why: Refusal::Machine,
                 ..
@@ -60,6 +82,11 @@ impl Client {
             )),
             error => Error::of_group(error).context(format!("cannot connect to `{name}`")),
         })?;
+        if self.is_portable() {
+            // During a deployment, the leader may have other methods than the first member.
+            untyped.settle().await;
+            schema = untyped.served().unwrap_or(schema);
+        }
         let description = self.description(None, Described::Group, name).await?;
         Ok(Group {
             client: self.clone(),
@@ -68,6 +95,7 @@ impl Client {
             description,
             untyped,
             typed: OnceLock::new(),
+            hosts,
         })
     }
 }
@@ -91,6 +119,39 @@ impl Group {
         })
     }
 
+    /// The queries and commands.
+    pub fn list_methods(&self) -> Vec<GroupMethod> {
+        let describe = |method: Method<'_>| {
+            let arguments = self.description.methods.get(method.name);
+            GroupMethod {
+                name: method.name.into(),
+                is_command: method.is_command,
+                takes: Type::of_request(method.takes, method.number.is_some()),
+                returns: Type::of(method.returns),
+                once: arguments.and_then(|arguments| arguments.once.clone()),
+            }
+        };
+        self.methods().map(describe).collect()
+    }
+
+    /// The type of the events, if the group declares any and a member runs version 0.1.4 or later.
+    pub fn event_type(&self) -> Option<Type> {
+        self.description.event().as_ref().map(Type::of)
+    }
+
+    /// Whether the group is a store. Its commands then include one that clears a whole collection.
+    pub fn is_store(&self) -> bool {
+        self.schema.is_store()
+    }
+
+    /// Whether a new handle would have the same types. That ends with a switch, and when a member comes or goes.
+    pub fn is_current(&self) -> bool {
+        let typed = self.typed.get().and_then(|typed| typed.as_ref().ok());
+        let mut clients = typed.into_iter().chain([&self.untyped]);
+        clients.all(|client| client.is_served_in(&self.schema))
+            && self.hosts.are_current(&self.client.network)
+    }
+
     /// Whether a method can change the state.
     ///
     /// # Errors
@@ -107,6 +168,27 @@ impl Group {
         self.call(method, arguments, false).await
     }
 
+    /// Like [`query`](Self::query). If the group has an [event type](Self::event_type), also returns the cursor of the state that
+    /// has answered. [`follow`](Self::follow) then yields exactly the later events.
+    ///
+    /// # Errors
+    /// Fails as a query does.
+    pub async fn query_with_cursor(
+        &self,
+        method: &str,
+        arguments: &[Input],
+    ) -> Result<(Answer, Option<Cursor>), Error> {
+        if !self.description.has_events() {
+            return Ok((self.query(method, arguments).await?, None));
+        }
+        let (method, arguments) = self.encode(method, arguments, false).await?;
+        let asked = self.typed()?.query_with_cursor(method.number, &arguments);
+        let (result, cursor) = asked
+            .await
+            .map_err(|error| Error::of_method(error, false))?;
+        Ok((Answer::decode(method.returns, &result)?, cursor))
+    }
+
     /// Applies a command once, with arguments as for a [`query`](Self::query).
     ///
     /// # Errors
@@ -121,6 +203,17 @@ impl Group {
         arguments: &[Input],
         is_command: bool,
     ) -> Result<Answer, Error> {
+        let (method, arguments) = self.encode(name, arguments, is_command).await?;
+        let result = self.send(method, &arguments).await?;
+        Answer::decode(method.returns, &result)
+    }
+
+    async fn encode(
+        &self,
+        name: &str,
+        arguments: &[Input],
+        is_command: bool,
+    ) -> Result<(Method<'_>, Bytes), Error> {
         let method = self.find(name)?;
         if method.is_command != is_command {
             let kind = if is_command { "command" } else { "query" };
@@ -133,8 +226,7 @@ impl Group {
         };
         let encode = |takes: &Schema| signature.encode(takes, arguments);
         let arguments = self.declarer(name).arguments(method.takes, &encode).await?;
-        let result = self.send(method, &arguments).await?;
-        Answer::decode(method.returns, &result)
+        Ok((method, arguments))
     }
 
     pub(super) fn declarer(&self, method: &str) -> Declarer<'_> {
@@ -147,19 +239,20 @@ impl Group {
         }
     }
 
-    /// The leader decodes a client's command before it proposes that command, so no rejected value enters the log.
-    pub(super) async fn send(&self, method: Method<'_>, arguments: &[u8]) -> Result<Bytes, Error> {
+    fn typed(&self) -> Result<&DynamicClient, Error> {
         let connect = || {
             self.untyped
                 .clone()
                 .with_types(self.schema.clone())
                 .map_err(Error::of_group)
         };
-        let typed = self
-            .typed
-            .get_or_init(connect)
-            .as_ref()
-            .map_err(Error::clone)?;
+        let typed = self.typed.get_or_init(connect);
+        typed.as_ref().map_err(Error::clone)
+    }
+
+    /// The leader decodes a client's command before it proposes that command, so no rejected value enters the log.
+    pub(super) async fn send(&self, method: Method<'_>, arguments: &[u8]) -> Result<Bytes, Error> {
+        let typed = self.typed()?;
         let result = match method.is_command {
             true => Box::pin(typed.command(method.number, arguments)).await,
             false => Box::pin(typed.query(method.number, arguments)).await,

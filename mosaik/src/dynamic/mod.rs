@@ -1,6 +1,6 @@
 //! Calls, reads, writes and follows programs whose types this program lacks. All values are JSON.
 //!
-//! A [`Client`] fetches the types from the other nodes. The `mosaik` command is built on this module.
+//! A [`Client`] fetches the types from the other nodes. The `mosaik` command and `mosaik-gateway` are built on this module.
 //!
 //! ```no_run
 //! use mosaik::dynamic::{Client, Error};
@@ -36,24 +36,29 @@ mod error;
 mod follow;
 mod formats;
 mod group;
+mod hosts;
 mod reading;
 mod service;
 mod shape;
 mod store;
+mod types;
 mod value;
 mod volatile;
 mod writing;
 
 pub use client::Client;
-pub use durable::{DurablePublisher, DurableSubscriber, StoredDatum};
+pub use durable::{DurablePublisher, DurableSubscriber, DurableTopic, StoredDatum};
 pub use error::{Error, ErrorKind};
 pub use follow::{Followed, Follower};
-pub use group::Group;
+pub use group::{Group, GroupMethod};
 pub use reading::Reading;
 pub use service::{Answers, Method};
-pub use store::Store;
+pub use store::{Collection, Store};
+pub use types::{JsonSchemas, Type};
 pub use value::{Answer, Input};
 pub use volatile::{Publisher, Subscriber};
+
+pub use crate::collections::outline::Kind as CollectionKind;
 
 #[cfg(feature = "cli")]
 pub(crate) use {

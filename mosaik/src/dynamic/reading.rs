@@ -1,6 +1,6 @@
 //! Reads the items of a collection, and its changes, in pages.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use serde_json::Value;
 
@@ -43,7 +43,7 @@ pub struct Reading {
 
 #[derive(Debug)]
 struct Open {
-    shape: Shape,
+    shape: Arc<Shape>,
     request: Request,
     pages: u64,
     has_values: bool,
@@ -96,6 +96,7 @@ impl Reading {
             is_full,
         } = self.store.ask(&open.request).await?
         else {
+            self.store.forget_shapes();
             if open.has_values && !self.watches {
                 return Err(ErrorKind::Unavailable.because(
                     "the output is incomplete, because the member has changed or has waited too long; try again",

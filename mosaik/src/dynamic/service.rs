@@ -7,6 +7,8 @@ use super::{
     client::Client,
     declarer::Declarer,
     error::{Error, ErrorKind, listed},
+    hosts::{Hosts, Subject},
+    types::Type,
     value::{Answer, Input, Signature},
 };
 use crate::{
@@ -16,17 +18,21 @@ use crate::{
     schema::Schema,
     services::{DynamicAnswers, DynamicMethod, Metadata},
     status::text::escaped,
+    wire::trace_context::TraceContext,
 };
 
 /// The most servers that are asked for their methods at once.
 const MAX_ASKED: usize = 4;
 
-/// A method of a service, from [`Client::method`]. All calls go to the server that has described the method.
+/// A method of a service, from [`Client::method`]. Unless it is [balanced](Self::balanced), all calls go to the server that has
+/// described the method.
 #[derive(Debug)]
 pub struct Method {
     fetched: DynamicMethod,
     description: Description,
     client: Client,
+    hosts: Hosts,
+    is_balanced: bool,
 }
 
 /// The answer of a call, or the items of its stream.
@@ -70,6 +76,7 @@ impl Client {
         wanted: Option<&str>,
         at: Option<PeerId>,
     ) -> Result<Vec<Method>, Error> {
+        let hosts = Hosts::note(&self.network, Subject::Service(service.into()));
         let mut servers = servers_of(&self.network, service);
         if let Some(at) = at {
             if !servers.contains(&at) {
@@ -90,6 +97,8 @@ impl Client {
                 fetched,
                 description: description.clone(),
                 client: self.clone(),
+                hosts: hosts.clone(),
+                is_balanced: false,
             }
         });
         Ok(methods.collect())
@@ -112,6 +121,29 @@ impl Method {
         self.fetched.signature.is_stream
     }
 
+    /// The arguments, as one object.
+    pub fn takes(&self) -> Type {
+        Type::of_request(&self.fetched.takes, self.is_list())
+    }
+
+    /// The answer, or each item of the stream.
+    pub fn returns(&self) -> Type {
+        Type::of(&self.fetched.returns)
+    }
+
+    /// Spreads the calls over all servers and repeats them, as a typed client does. The handle keeps its sessions open.
+    #[must_use]
+    pub fn balanced(mut self) -> Self {
+        self.fetched.balance(self.client.timeout);
+        self.is_balanced = true;
+        self
+    }
+
+    /// Whether a new handle would have the same types. That ends when a server comes or goes.
+    pub fn is_current(&self) -> bool {
+        self.hosts.are_current(&self.client.network)
+    }
+
     /// Returns an object with the types that the method `takes` and `returns`, and the formats of the service's `declaration`.
     pub fn describe(&self) -> Value {
         json!({
@@ -126,11 +158,24 @@ impl Method {
     /// # Errors
     /// Fails if the arguments do not fit, or the call fails. Check [`Error::outcome`] before a repetition.
     pub async fn call(&self, arguments: &[Input], metadata: Metadata) -> Result<Answers, Error> {
+        self.call_in_trace(arguments, metadata, "", "").await
+    }
+
+    /// Like [`call`](Self::call), with the HTTP headers of a W3C trace context. An invalid `traceparent` is ignored.
+    ///
+    /// # Errors
+    /// See [`call`](Self::call).
+    pub async fn call_in_trace(
+        &self,
+        arguments: &[Input],
+        metadata: Metadata,
+        traceparent: &str,
+        tracestate: &str,
+    ) -> Result<Answers, Error> {
         let DynamicMethod { takes, returns, .. } = &self.fetched;
         let signature = Signature {
             name: self.name(),
-            // The attribute puts the arguments into a struct with the name of the method.
-            is_list: takes.name() == Some(self.name()),
+            is_list: self.is_list(),
             returns,
         };
         let declarer = Declarer {
@@ -138,15 +183,22 @@ impl Method {
             kind: Described::Service,
             name: &self.fetched.service,
             place: Place::Takes(self.name().into()),
-            peer: Some(self.fetched.server),
+            peer: (!self.is_balanced).then_some(self.fetched.server),
         };
         let encode = |takes: &Schema| signature.encode(takes, arguments);
         let request = declarer.arguments(takes, &encode).await?;
-        let called = Box::pin(self.fetched.call(request, metadata, self.client.timeout)).await;
+        let trace = TraceContext::parse(traceparent, tracestate);
+        let timeout = self.client.timeout;
+        let called = Box::pin(self.fetched.call(request, metadata, trace, timeout)).await;
         Ok(Answers {
             encoded: called.map_err(Error::of_call)?,
             schema: returns.clone(),
         })
+    }
+
+    /// The attribute puts the arguments into a struct with the name of the method.
+    fn is_list(&self) -> bool {
+        self.fetched.takes.name() == Some(self.name())
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{
     },
     groups::GroupSchema,
     id::PeerId,
-    schema::Schema,
+    schema::{Dialect, Schema, Style},
     wire,
 };
 
@@ -28,6 +28,8 @@ pub(super) struct Shape {
     pub(super) index: usize,
     pub(super) outline: Outline,
     pub(super) kind: Kind,
+    /// The type of a vector's indices, of a counter's value, or of a lock's token.
+    number: Option<Schema>,
 }
 
 /// A part of an item.
@@ -39,18 +41,39 @@ pub(super) enum Part {
 }
 
 impl Shape {
+    pub(super) fn new(
+        schema: Arc<GroupSchema>,
+        index: usize,
+        outline: Outline,
+        kind: Kind,
+        dialect: Dialect,
+    ) -> Self {
+        let number = match kind {
+            Kind::Counter => Schema::trace::<i128>(),
+            _ => Schema::trace::<u64>(),
+        };
+        let style = Style::new(Arc::default(), None, dialect);
+        Self {
+            schema,
+            index,
+            outline,
+            kind,
+            number: number.ok().map(|number| number.with_style(style)),
+        }
+    }
+
     /// The type of a part, and its name in errors.
-    pub(super) fn part(&self, part: Part) -> Result<(Schema, &'static str), Error> {
+    pub(super) fn part(&self, part: Part) -> Result<(&Schema, &'static str), Error> {
         let kind = self.kind;
         let (schema, name) = match (part, kind) {
-            (Part::Key, Kind::Vec) => (Schema::trace::<u64>().ok(), "index"),
-            (Part::Key, _) => (self.outline.key.clone(), "key"),
-            (Part::Value, Kind::Counter) => (Schema::trace::<i128>().ok(), "value"),
-            (Part::Value, _) => (self.outline.value.clone(), "value"),
-            (Part::Priority, _) => (self.outline.priority.clone(), "priority"),
+            (Part::Key, Kind::Vec) => (&self.number, "index"),
+            (Part::Key, _) => (&self.outline.key, "key"),
+            (Part::Value, Kind::Counter) => (&self.number, "value"),
+            (Part::Value, _) => (&self.outline.value, "value"),
+            (Part::Priority, _) => (&self.outline.priority, "priority"),
         };
         let lacking = || ErrorKind::Invalid.because(format!("a `{kind:?}` has no {name}s"));
-        Ok((schema.ok_or_else(lacking)?, name))
+        Ok((schema.as_ref().ok_or_else(lacking)?, name))
     }
 
     pub(super) fn key(&self, key: &Input, watches: bool) -> Result<Bytes, Error> {
@@ -58,7 +81,7 @@ impl Shape {
             return Err(ErrorKind::Invalid.because("elements move, so watch the whole `Vec`"));
         }
         let (schema, name) = self.part(Part::Key)?;
-        key.encode(&schema, name)
+        key.encode(schema, name)
     }
 
     /// The line for an item. If the caller has given the key, the line leaves it out.
@@ -124,10 +147,14 @@ impl Shape {
     fn value(&self, bytes: &[u8]) -> Result<Option<Value>, Error> {
         Ok(match (&self.outline.value, self.kind) {
             (Some(schema), _) => Some(decode(schema, bytes)?),
-            (None, Kind::Counter) => Some(decode(&self.part(Part::Value)?.0, bytes)?),
+            (None, Kind::Counter) => Some(decode(self.part(Part::Value)?.0, bytes)?),
             (None, Kind::Lock) => {
                 let (holder, token): (PeerId, u64) =
                     wire::decode(bytes).map_err(Error::unreadable)?;
+                let token = match self.number.as_ref().is_some_and(Schema::is_portable) {
+                    true => json!(token.to_string()),
+                    false => json!(token),
+                };
                 Some(json!({ "holder": holder.to_string(), "token": token }))
             }
             (None, _) => None,

@@ -1,6 +1,6 @@
 //! Connects to a store, and finds its collections.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 
@@ -8,14 +8,17 @@ use super::{
     client::Client,
     error::{Error, ErrorKind, listed},
     group::Group,
-    shape::Shape,
+    shape::{Part, Shape},
+    types::Type,
 };
 use crate::{
     collections::{
-        outline::Outline,
+        outline::{Kind, Outline},
         reading::{READ, Request, Response},
     },
+    compact::VecMap,
     groups::{GroupError, GroupSchema},
+    rt::lock,
     status::suggest,
     wire,
 };
@@ -26,6 +29,24 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Store {
     pub(super) group: Arc<Group>,
+    /// The collections that have been used, until a member has other types.
+    shapes: Arc<Mutex<VecMap<Option<String>, Arc<Shape>>>>,
+}
+
+/// The declaration of one collection, from [`Store::collection`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Collection {
+    /// The name of the field, or empty for a collection that stands alone.
+    pub name: String,
+    /// The kind.
+    pub kind: Kind,
+    /// The keys, the elements of a set, or the indices of a vector.
+    pub key: Option<Type>,
+    /// The values. A set and a lock have none.
+    pub value: Option<Type>,
+    /// The priorities of a priority queue.
+    pub priority: Option<Type>,
 }
 
 impl Client {
@@ -42,7 +63,10 @@ impl Client {
             )));
         }
         group.untyped.settle().await;
-        Ok(Store { group })
+        Ok(Store {
+            group,
+            shapes: Arc::default(),
+        })
     }
 }
 
@@ -61,7 +85,43 @@ impl Store {
         Ok(outlines.into_iter().map(|outline| outline.name).collect())
     }
 
-    pub(super) async fn shape(&self, field: Option<&str>) -> Result<Shape, Error> {
+    /// Returns the kind and the types of one collection.
+    ///
+    /// # Errors
+    /// Fails if the store has no such field, or does not answer.
+    pub async fn collection(&self, field: Option<&str>) -> Result<Collection, Error> {
+        let shape = self.shape(field).await?;
+        let of = |part| shape.part(part).ok().map(|(schema, _)| Type::of(schema));
+        Ok(Collection {
+            name: shape.outline.name.clone(),
+            kind: shape.kind,
+            key: of(Part::Key),
+            value: of(Part::Value),
+            priority: of(Part::Priority),
+        })
+    }
+
+    /// See [`Group::is_current`].
+    pub fn is_current(&self) -> bool {
+        self.group.is_current()
+    }
+
+    pub(super) async fn shape(&self, field: Option<&str>) -> Result<Arc<Shape>, Error> {
+        let name = field.map(str::to_owned);
+        if let Some(known) = lock(&self.shapes).get(&name) {
+            return Ok(known.clone());
+        }
+        let shape = Arc::new(self.fetch_shape(field).await?);
+        lock(&self.shapes).insert(name, shape.clone());
+        Ok(shape)
+    }
+
+    /// Call this when a member may have other types than those of the shapes.
+    pub(super) fn forget_shapes(&self) {
+        lock(&self.shapes).clear();
+    }
+
+    async fn fetch_shape(&self, field: Option<&str>) -> Result<Shape, Error> {
         let store = &self.group.name;
         let schema = self.types().await?;
         let mut outlines = Outline::of(&schema.described(&self.group.description));
@@ -84,12 +144,13 @@ impl Store {
                 "the schema of `{store}` is stated by hand, so its data cannot be decoded"
             ))
         })?;
-        Ok(Shape {
+        Ok(Shape::new(
             schema,
             index,
             outline,
             kind,
-        })
+            self.group.client.dialect,
+        ))
     }
 
     /// The types of the member that serves this client.

@@ -14,7 +14,16 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Input {
     pub(super) text: String,
-    is_word: bool,
+    quoting: Quoting,
+}
+
+/// Whether a string needs its quotes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Quoting {
+    Needed,
+    Optional,
+    /// Quotes would be part of the string.
+    Never,
 }
 
 impl Input {
@@ -22,7 +31,7 @@ impl Input {
     pub fn json(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
-            is_word: false,
+            quoting: Quoting::Needed,
         }
     }
 
@@ -30,15 +39,24 @@ impl Input {
     pub fn word(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
-            is_word: true,
+            quoting: Quoting::Optional,
+        }
+    }
+
+    /// Like [`word`](Self::word), but any text is a string if the type has one, even `"a"` or `null`. Suits a part of a URL.
+    pub fn text(text: impl Into<String>) -> Self {
+        Self {
+            text: text.into(),
+            quoting: Quoting::Never,
         }
     }
 
     /// Errors call the value `name`.
     pub(super) fn encode(&self, schema: &Schema, name: &str) -> Result<Bytes, Error> {
-        let encoded = match self.is_word {
-            true => schema.encode_word(name, &self.text),
-            false => schema.encode_json(name, &self.text),
+        let encoded = match self.quoting {
+            Quoting::Needed => schema.encode_json(name, &self.text),
+            Quoting::Optional => schema.encode_word(name, &self.text),
+            Quoting::Never => schema.encode_text(name, &self.text),
         };
         encoded
             .map(Bytes::from)
@@ -47,11 +65,17 @@ impl Input {
 
     /// Returns one valid JSON value that fits the schema, for use inside a larger text.
     pub(super) fn fitted(&self, schema: &Schema, name: &str) -> Result<String, Error> {
-        if schema.encode_json(name, &self.text).is_ok() {
+        self.encode(schema, name)?;
+        if self.quoting == Quoting::Needed {
             return Ok(self.text.clone());
         }
-        self.encode(schema, name)?;
-        Ok(json!(self.text).to_string())
+        let fits = |json: &str| schema.encode_json(name, json).is_ok();
+        let quoted = json!(self.text).to_string();
+        let is_string = match self.quoting {
+            Quoting::Never => fits(&quoted),
+            _ => !fits(&self.text),
+        };
+        Ok(if is_string { quoted } else { self.text.clone() })
     }
 }
 
@@ -69,9 +93,22 @@ pub struct Answer {
     pub value: Value,
     /// Whether the method returns a `Result`, and has returned `Err`.
     pub is_err: bool,
+    is_ok: bool,
 }
 
 impl Answer {
+    /// Returns the contents of `Ok` or `Err`. The answer of a method without a `Result` counts as `Ok`.
+    ///
+    /// # Errors
+    /// The method's own `Err`.
+    pub fn into_result(mut self) -> Result<Value, Value> {
+        match (self.is_ok, self.is_err) {
+            (true, _) => Ok(self.value["Ok"].take()),
+            (_, true) => Err(self.value["Err"].take()),
+            _ => Ok(self.value),
+        }
+    }
+
     pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Self, Error> {
         let value = schema.to_large_json(bytes).map_err(|error| {
             Error::unreadable(error)
@@ -79,10 +116,15 @@ impl Answer {
                 .with_outcome(Outcome::Ran)
         })?;
         // A schema does not see inside JSON, where only the form reveals a `Result`.
-        let is_variant =
-            schema.is_json() && value.as_object().is_some_and(|object| object.len() == 1);
+        let is_variant = schema.may_be_json_result()
+            && value.as_object().is_some_and(|object| object.len() == 1);
         let is_err = (is_variant || schema.name() == Some("Result")) && value.get("Err").is_some();
-        Ok(Self { value, is_err })
+        let is_ok = (is_variant || schema.is_result()) && value.get("Ok").is_some();
+        Ok(Self {
+            value,
+            is_err,
+            is_ok,
+        })
     }
 }
 
@@ -100,6 +142,7 @@ impl Signature<'_> {
         let texts: Vec<_> = arguments.iter().map(|input| input.text.clone()).collect();
         let encoded = match &texts[..] {
             _ if self.returns.is_stated() => Err(SchemaError::Opaque.to_string()),
+            [object] if self.is_list && takes.is_portable() => takes.encode_named(object),
             arguments if self.is_list => takes.encode_arguments(arguments),
             [] => (takes.encode_json("request", "null"))
                 .or(Err(format!("`request` is missing: give {takes}"))),

@@ -11,6 +11,7 @@ use super::{
     declarer::Declarer,
     error::{Error, ErrorKind},
     formats::Formats,
+    types::Type,
     value::{Batch, Input, describe_topic},
 };
 use crate::{
@@ -79,6 +80,20 @@ impl Client {
             consumer: builder.build_raw(),
             held: None,
         }
+    }
+
+    /// The type that a producer or a consumer of a volatile topic declares.
+    ///
+    /// # Errors
+    /// Fails if no node describes the type.
+    pub async fn datum_type(&self, topic: &str) -> Result<Type, Error> {
+        let description = self.description(None, Described::Topic, topic).await?;
+        let lacking = || ErrorKind::NotFound.because(format!("no live peer declares `{topic}`"));
+        description
+            .datum()
+            .as_ref()
+            .map(Type::of)
+            .ok_or_else(lacking)
     }
 
     pub(crate) async fn consumed_type(&self, topic: &str) -> Result<ConsumedType, Error> {

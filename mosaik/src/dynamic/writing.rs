@@ -103,7 +103,7 @@ fn write_of(shape: &Shape, variant: &str, given: &[(Part, &Input)]) -> Result<In
     let mut texts = Vec::new();
     for (part, input) in given {
         let (schema, name) = shape.part(*part)?;
-        texts.push(input.fitted(&schema, name)?);
+        texts.push(input.fitted(schema, name)?);
     }
     let write = match &texts[..] {
         [] => format!(r#""{variant}""#),

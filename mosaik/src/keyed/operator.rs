@@ -68,6 +68,15 @@ impl Operator {
         Ok(self.0.list().await?.into_iter().map(info).collect())
     }
 
+    /// Whether [`Keyed::keys`](super::Keyed::keys) lists a key. Its hosts may be away.
+    ///
+    /// # Errors
+    /// If the directory is down, or a host has keys of another directory.
+    pub async fn exists(&self, key: &str) -> Result<bool, KeyError> {
+        let found = self.0.find(key).await?;
+        Ok(found.entry.is_some_and(|entry| entry.exists()))
+    }
+
     /// See [`Keyed::create`](super::Keyed::create).
     ///
     /// # Errors

@@ -26,6 +26,15 @@ impl Schema {
         self.origin.is_some()
     }
 
+    /// The schema with the present defaults of its fields. `None` unless this program has traced the schema.
+    pub(crate) fn with_defaults(&self) -> Option<FullSchema> {
+        let origin = self.origin.as_ref()?;
+        let traces = Traces::of(origin);
+        let mut full = None;
+        origin.lend?(&mut |ty| full = Some(traces.full(ty, self)));
+        full
+    }
+
     /// Returns `None` unless this program has traced the schema.
     pub(crate) fn forms(&self) -> Option<Forms> {
         let origin = self.origin.as_ref()?;
@@ -78,6 +87,13 @@ impl Traces {
         );
         rt::lock(&KNOWN).entry(key).or_default().clone()
     }
+
+    fn full(&self, ty: Writable<'_>, schema: &Schema) -> FullSchema {
+        let rules = self
+            .rules
+            .get_or_init(|| Schema::of_writable(ty, Effort::Search).1);
+        FullSchema::of_samples(ty, schema, rules, &self.samples)
+    }
 }
 
 fn written_names(ty: Writable<'_>, is_searched: bool) -> VecSet<wire::Field> {
@@ -121,10 +137,7 @@ struct Owner<'a> {
 
 impl Builder<'_> {
     fn learn(&mut self, ty: Writable<'_>, schema: &Schema, traces: &Traces) {
-        let rules = traces
-            .rules
-            .get_or_init(|| Schema::of_writable(ty, Effort::Search).1);
-        self.full = FullSchema::of_samples(ty, schema, rules, &traces.samples);
+        self.full = traces.full(ty, schema);
         if self.full.has_aliases() {
             self.written.clone_from(
                 traces

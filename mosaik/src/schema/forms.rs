@@ -67,6 +67,18 @@ pub(super) struct Member {
     pub(super) warned: Arc<OnceLock<()>>,
 }
 
+/// The JSON that stands for a value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// Output is as `serde_json` writes a value. Input may use the forms.
+    #[default]
+    Plain,
+    /// Output uses the forms too.
+    Readable,
+    /// Each value has one form, which a [JSON Schema](super::json_schema) describes and JavaScript does not round.
+    Portable,
+}
+
 /// The way in which one schema converts to and from JSON.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Style {
@@ -75,21 +87,19 @@ pub(crate) struct Style {
     root: Option<usize>,
     /// The names of the root's items, if these are the arguments of a group's method.
     pub(super) arguments: Option<Vec<String>>,
-    /// Whether output uses the forms. Input always does.
-    pub(super) is_readable: bool,
+    pub(super) dialect: Dialect,
+    /// Whether the root is a `Result` that travels as JSON, where the schema does not show that.
+    pub(crate) is_json_result: bool,
 }
 
 impl Style {
-    pub(crate) fn new(
-        forms: Arc<Forms>,
-        arguments: Option<Vec<String>>,
-        is_readable: bool,
-    ) -> Self {
+    pub(crate) fn new(forms: Arc<Forms>, arguments: Option<Vec<String>>, dialect: Dialect) -> Self {
         Self {
             forms,
             root: Some(0),
             arguments,
-            is_readable,
+            dialect,
+            is_json_result: false,
         }
     }
 
@@ -125,6 +135,11 @@ pub(super) struct Guide<'a> {
 }
 
 impl<'a> Guide<'a> {
+    /// Tells two uses of one type apart, if their forms differ.
+    pub(super) fn position(self) -> Option<usize> {
+        self.at
+    }
+
     pub(super) fn format(self) -> Option<Format> {
         match self.form()? {
             Form::Leaf(format) => Some(*format),

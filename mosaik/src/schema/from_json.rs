@@ -29,6 +29,11 @@ const MAX_ARGUMENTS: usize = 1024;
 /// The longest excerpt of a value in an error, in characters.
 const MAX_EXCERPT: usize = 60;
 
+/// JavaScript holds each integer up to this one exactly. A greater number may have been rounded on its way.
+pub(super) const MAX_EXACT: u64 = (1 << 53) - 1;
+/// The floats that JSON has no number for.
+pub(super) const NOT_FINITE: [&str; 3] = ["NaN", "inf", "-inf"];
+
 const AMBIGUOUS: &str =
     "the object fits both the argument and the list of arguments: give all fields";
 
@@ -51,6 +56,29 @@ impl Schema {
             let as_text = self.encode_json(name, &quoted);
             as_text.map_err(|other| if is_json { error } else { other })
         })
+    }
+
+    /// Like `encode_word`, but takes the text for a string wherever the type has one.
+    pub(crate) fn encode_text(&self, name: &str, text: &str) -> Result<Vec<u8>, String> {
+        let quoted = serde_json::Value::from(text).to_string();
+        self.encode_json(name, &quoted).or_else(|error| {
+            let json = checked(name, text).map_err(|_| error)?;
+            self.encode_json(name, json)
+        })
+    }
+
+    /// Encodes a tuple or a struct from one object with the names of its members.
+    pub(crate) fn encode_named(&self, object: &str) -> Result<Vec<u8>, String> {
+        let object = checked("arguments", object)?;
+        if !object.starts_with('{') {
+            return Err(misfit("an object", "arguments", object));
+        }
+        match self.root() {
+            Some(Type::Struct {
+                body: Body::Unit, ..
+            }) => self.write(|writer| writer.fields(&[], "", object)),
+            _ => self.write(|writer| writer.root("", object)),
+        }
     }
 
     /// Encodes a tuple or a struct from one JSON value for each member. Members with names may also be given
@@ -103,7 +131,7 @@ impl Schema {
     }
 
     /// The arguments of a group's method, if a description has named them all.
-    fn named_arguments(&self) -> Option<Vec<Field>> {
+    pub(super) fn named_arguments(&self) -> Option<Vec<Field>> {
         argument_fields(self.root()?, self.style.as_ref()?.arguments.as_ref()?)
     }
 
@@ -118,6 +146,7 @@ impl Schema {
             table,
             out: Vec::new(),
             depth: 0,
+            is_portable: self.is_portable(),
             checks_lengths: false,
             quoted_keys: VecDeque::new(),
         };
@@ -142,6 +171,8 @@ struct Writer<'a> {
     argument_names: Option<&'a [String]>,
     out: Vec<u8>,
     depth: usize,
+    /// Whether each value must have the form of [`Dialect::Portable`](super::Dialect::Portable).
+    is_portable: bool,
     /// Whether this is the second pass, whose output lacks the values of a fixed length.
     checks_lengths: bool,
     /// For each map key, whether the first pass took the key as a string.
@@ -198,10 +229,24 @@ impl<'a> Writer<'a> {
 
     /// Writes a value whose forms are at `guide`.
     fn guided(&mut self, guide: Guide<'a>, at: Ref, path: &str, json: &str) -> Written {
+        if self.is_portable {
+            check_portable(guide, self.table.get(at), path, json)?;
+        }
         let plain = self.plain_form(guide, at, path, json)?;
         let outer = std::mem::replace(&mut self.guide, guide);
-        let written = self.value(at, path, plain.as_deref().unwrap_or(json));
+        let written = match &plain {
+            Some(plain) => self.plainly(|writer| writer.value(at, path, plain)),
+            None => self.value(at, path, json),
+        };
         self.guide = outer;
+        written
+    }
+
+    /// Writes JSON that this program or a description has made, and which is plain in any dialect.
+    fn plainly(&mut self, steps: impl FnOnce(&mut Self) -> Written) -> Written {
+        let is_portable = std::mem::take(&mut self.is_portable);
+        let written = steps(self);
+        self.is_portable = is_portable;
         written
     }
 
@@ -228,6 +273,8 @@ impl<'a> Writer<'a> {
             _ => return Ok(None),
         };
         let is_hex = is_bytes && json.starts_with('"');
+        // Portable JSON has a `Vec<u8>` only as an array. The second pass sees no difference between that and bytes.
+        let is_hex = is_hex && (!self.is_portable || self.checks_lengths || *ty == Type::Bytes);
         let Some(format) = guide.format().or(is_hex.then_some(Format::Hex)) else {
             return Ok(None);
         };
@@ -290,13 +337,21 @@ impl<'a> Writer<'a> {
             Type::U32 => self.put(&integer(0, u32::MAX, path, json)?),
             Type::U64 => self.put(&integer(0, u64::MAX, path, json)?),
             Type::U128 => self.put(&integer(0, u128::MAX, path, json)?),
-            Type::F32 => self.put(&float::<f32>(path, json)?),
-            Type::F64 => self.put(&float::<f64>(path, json)?),
+            Type::F32 if let Some(number) = self.not_finite(json) => self.put(&(number as f32)),
+            Type::F64 if let Some(number) = self.not_finite(json) => self.put(&number),
+            Type::F32 => self.put(&float::<f32>(path, json, self.is_portable)?),
+            Type::F64 => self.put(&float::<f64>(path, json, self.is_portable)?),
             Type::Char => self.put(&parsed::<char>("one character in quotes", path, json)?),
             Type::Str => self.put(&parsed::<String>("a string", path, json)?),
             Type::Bytes => self.put(&parsed::<Vec<u8>>("an array of bytes", path, json)?),
             _ => parsed("`null`", path, json),
         }
+    }
+
+    fn not_finite(&self, json: &str) -> Option<f64> {
+        let text = json.strip_prefix('"')?.strip_suffix('"')?;
+        let is_taken = self.is_portable && NOT_FINITE.contains(&text);
+        text.parse().ok().filter(|_| is_taken)
     }
 
     fn body(&mut self, body: &Body, path: &str, json: &str) -> Written {
@@ -327,13 +382,17 @@ impl<'a> Writer<'a> {
                 self.guide.note_omitted_option(&field.name);
             }
             let value = value.or(is_optional.then_some("null"));
-            let (guide, value) = match (value, self.guide.default_of(&field.name)) {
-                (Some(value), _) => (self.guide.field(index, &field.name), value),
-                // A default is complete, so a faulty peer's defaults cannot multiply.
-                (None, Some(default)) => (Guide::default(), checked(&path, default)?),
+            match (value, self.guide.default_of(&field.name)) {
+                (Some(value), _) => {
+                    self.guided(self.guide.field(index, &field.name), field.ty, &path, value)?;
+                }
+                (None, Some(default)) => {
+                    let default = checked(&path, default)?;
+                    // A default is complete, so a faulty peer's defaults cannot multiply.
+                    self.plainly(|it| it.guided(Guide::default(), field.ty, &path, default))?;
+                }
                 (None, None) => return Err(format!("`{path}` is missing")),
-            };
-            self.guided(guide, field.ty, &path, value)?;
+            }
         }
         Ok(())
     }
@@ -389,7 +448,9 @@ impl<'a> Writer<'a> {
         let (entries, mut seen) = (entries(path, json)?, BTreeSet::new());
         self.put(&entries.len())?;
         for (key, value) in entries {
-            let (path, start) = (member(path, &key), self.out.len());
+            // Each nested value copies the path, so a long key must not be part of it.
+            let path = member(path, &excerpt(&key));
+            let start = self.out.len();
             self.key(key_type, &path, &key)?;
             if !self.checks_lengths && !seen.insert(self.out[start..].to_vec()) {
                 return Err(format!("`{path}` is given twice"));
@@ -418,6 +479,27 @@ impl<'a> Writer<'a> {
     fn put(&mut self, value: &impl Serialize) -> Written {
         wire::encode_onto(value, &mut self.out).map_err(|error| error.to_string())
     }
+}
+
+/// Refuses the forms that only the other dialects take, and each number that its sender may have rounded.
+fn check_portable(guide: Guide<'_>, ty: &Type, path: &str, json: &str) -> Written {
+    let text = json.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+    let digits = text.unwrap_or(json).trim_start_matches('-');
+    let is_exact = text.is_some() || digits.parse().is_ok_and(|it: u64| it <= MAX_EXACT);
+    let format = guide
+        .format()
+        .or((*ty == Type::Bytes).then_some(Format::Hex));
+    let is_wide = matches!(ty, Type::I64 | Type::I128 | Type::U64 | Type::U128);
+    let is_decimal = digits.bytes().all(|it| it.is_ascii_digit());
+    let wanted = match format {
+        Some(Format::Integer(_)) if is_exact => return Ok(()),
+        None if !is_wide || (is_exact && is_decimal) => return Ok(()),
+        Some(Format::Integer(_)) | None => "an integer, in a string from 2^53 on".into(),
+        Some(_) if text.is_some() => return Ok(()),
+        Some(Format::Hex) => "\"0x…\" with two digits a byte".into(),
+        Some(format) => format.wanted(),
+    };
+    Err(misfit(wanted, path, json))
 }
 
 /// Pairs the items of a tuple with their names, unless the numbers differ.
@@ -466,9 +548,14 @@ fn integer<T: FromStr + fmt::Display>(min: T, max: T, path: &str, json: &str) ->
     }
 }
 
-/// A fraction is rounded, but not to zero or infinity. An integer is never rounded.
-fn float<T: FromStr + Copy + Into<f64>>(path: &str, json: &str) -> Result<T, String> {
-    let is_integer = !json.contains(['.', 'e', 'E']);
+/// A fraction is rounded, but not to zero or infinity. An integer is never rounded,
+/// except in portable JSON, because JavaScript writes large floats as rounded integers.
+fn float<T: FromStr + Copy + Into<f64>>(
+    path: &str,
+    json: &str,
+    is_portable: bool,
+) -> Result<T, String> {
+    let is_integer = !is_portable && !json.contains(['.', 'e', 'E']);
     let mut mantissa = json.chars().take_while(|it| !matches!(it, 'e' | 'E'));
     let is_zero = !mantissa.any(|it| matches!(it, '1'..='9'));
     let fits = |number: f64| match is_integer {
@@ -548,13 +635,15 @@ fn listed<'a>(names: impl Iterator<Item = &'a String>) -> String {
 }
 
 fn misfit(wanted: impl fmt::Display, path: &str, json: &str) -> String {
-    let excerpt: String = json.chars().take(MAX_EXCERPT).collect();
-    let cut = if excerpt.len() < json.len() {
-        "…"
-    } else {
-        ""
-    };
-    format!("`{path}` must be {wanted}, and is {excerpt}{cut}")
+    format!("`{path}` must be {wanted}, and is {}", excerpt(json))
+}
+
+fn excerpt(text: &str) -> String {
+    let mut start: String = text.chars().take(MAX_EXCERPT).collect();
+    if start.len() < text.len() {
+        start.push('…');
+    }
+    start
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use serde_json::{Map, Number, Value};
 use super::{
     SchemaError, Type,
     format::Format,
-    forms::{Guide, Style},
+    forms::{Dialect, Guide, Style},
     leaf::Node,
     model::{Body, OR, Ref, Table},
 };
@@ -22,6 +22,9 @@ const JSON_PER_BYTE: usize = 256;
 
 /// Memory that a large datum may take as JSON, in bytes, roughly: 2 GiB.
 const MAX_LARGE_JSON: usize = 2 * 1024 * 1024 * 1024;
+
+/// The same limit for [`Dialect::Portable`], whose reader serves many callers at once: 128 MiB.
+const MAX_PORTABLE_JSON: usize = 128 * 1024 * 1024;
 
 /// How deep values may nest.
 const MAX_DEPTH: usize = 128;
@@ -46,7 +49,11 @@ pub(super) fn to_large_json(
     bytes: &[u8],
 ) -> Result<Value, SchemaError> {
     let limit = MAX_JSON.saturating_add(bytes.len().saturating_mul(JSON_PER_BYTE));
-    decode(table, style, bytes, limit.min(MAX_LARGE_JSON), true)
+    let most = match style.map(|style| style.dialect) {
+        Some(Dialect::Portable) => MAX_PORTABLE_JSON,
+        _ => MAX_LARGE_JSON,
+    };
+    decode(table, style, bytes, limit.min(most), true)
 }
 
 fn decode(
@@ -56,7 +63,7 @@ fn decode(
     limit: usize,
     is_readable: bool,
 ) -> Result<Value, SchemaError> {
-    let style = style.filter(|style| style.is_readable);
+    let style = style.filter(|style| style.dialect != Dialect::Plain);
     let mut reader = Reader {
         table,
         rest: bytes,
@@ -64,6 +71,7 @@ fn decode(
         budget: limit,
         is_readable: is_readable || style.is_some(),
         uses_formats: style.is_some(),
+        is_portable: style.is_some_and(|style| style.dialect == Dialect::Portable),
         guide: Guide::default(),
     };
     let guide = style.map(Style::guide).unwrap_or_default();
@@ -72,6 +80,23 @@ fn decode(
         0 => Ok(value),
         extra => Err(SchemaError::Datum(format!("{extra} bytes follow it"))),
     }
+}
+
+/// Picks a member's primary name, or else its first name. A name that was itself
+/// written with " or " stays whole if its first part fits a sibling too.
+pub(super) fn shown_name<'n>(
+    guide: Guide<'_>,
+    names: &'n str,
+    siblings: impl Iterator<Item = &'n String>,
+) -> &'n str {
+    if let Some(primary) = guide.primary(names) {
+        return primary;
+    }
+    let Some((first, _)) = names.split_once(OR) else {
+        return names;
+    };
+    let fitting = siblings.filter(|it| it.split(OR).any(|name| name == first));
+    if fitting.count() == 1 { first } else { names }
 }
 
 struct Reader<'a> {
@@ -83,6 +108,8 @@ struct Reader<'a> {
     /// Whether floats and aliases take a form that can be read again. The released form has `null` and `"a or b"`.
     is_readable: bool,
     uses_formats: bool,
+    /// Whether integers of 64 bits or more are strings.
+    is_portable: bool,
     /// The forms of the current value.
     guide: Guide<'a>,
 }
@@ -174,6 +201,10 @@ impl<'a> Reader<'a> {
 
     fn leaf(&mut self, ty: &Type) -> Result<Value, SchemaError> {
         Ok(match ty {
+            Type::I64 if self.is_portable => self.take::<i64>()?.to_string().into(),
+            Type::I128 if self.is_portable => self.take::<i128>()?.to_string().into(),
+            Type::U64 if self.is_portable => self.take::<u64>()?.to_string().into(),
+            Type::U128 if self.is_portable => self.take::<u128>()?.to_string().into(),
             Type::Bool => Value::Bool(self.take()?),
             Type::I8 => self.take::<i8>()?.into(),
             Type::I16 => self.take::<i16>()?.into(),
@@ -253,17 +284,11 @@ impl<'a> Reader<'a> {
         Ok(Value::Object(object))
     }
 
-    /// Picks a member's primary name, or else its first name. A name that was itself
-    /// written with " or " stays whole if its first part fits a sibling too.
     fn name<'n>(&self, names: &'n str, siblings: impl Iterator<Item = &'n String>) -> &'n str {
-        if let Some(primary) = self.guide.primary(names) {
-            return primary;
+        match self.is_readable {
+            true => shown_name(self.guide, names, siblings),
+            false => names,
         }
-        let Some((first, _)) = names.split_once(OR).filter(|_| self.is_readable) else {
-            return names;
-        };
-        let fitting = siblings.filter(|it| it.split(OR).any(|name| name == first));
-        if fitting.count() == 1 { first } else { names }
     }
 
     fn text(&mut self, text: &str) -> Result<Value, SchemaError> {

@@ -48,6 +48,15 @@ impl Schema {
         }
     }
 
+    /// Whether the whole datum travels as JSON, and may be a `Result`. Only a portable schema knows for sure.
+    pub(crate) fn may_be_json_result(&self) -> bool {
+        let is_described = self
+            .style
+            .as_ref()
+            .is_some_and(|style| style.is_json_result);
+        self.is_json() && (is_described || !self.is_portable())
+    }
+
     /// The fields and variants that hold a leaf.
     pub(crate) fn json_places(&self) -> Vec<String> {
         self.places(Type::is_json)

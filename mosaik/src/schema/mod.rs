@@ -12,6 +12,7 @@ mod forms;
 mod from_json;
 mod given;
 mod json;
+mod json_schema;
 pub(crate) mod leaf;
 mod leaves;
 mod lengths;
@@ -32,9 +33,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::wire::{self, Rules};
 use difference::Purpose;
-pub(crate) use forms::{Forms, Style};
+pub(crate) use forms::{Dialect, Forms, Style};
 pub use given::{DeclaredSamples, Sample, add_samples};
 pub(crate) use given::{sample_count, samples_setter};
+pub(crate) use json_schema::{Definitions, Direction, Selection};
 pub(crate) use lengths::Lengths;
 use model::Table;
 use model::Type;
@@ -231,6 +233,11 @@ impl Schema {
             style: Some(Arc::new(style)),
             ..self.clone()
         }
+    }
+
+    pub(crate) fn is_portable(&self) -> bool {
+        let style = self.style.as_ref();
+        style.is_some_and(|style| style.dialect == Dialect::Portable)
     }
 
     /// The fixed lengths, if there are any and they are known.

@@ -301,6 +301,10 @@ impl Declaration {
             (Place::Returns(name.into()), self.types.written),
         ] {
             let schema = tracer.schema(name, self.options.stated, self.options.codec)?;
+            let is_result = (tracer.origin)().is_result();
+            if schema.is_json() && is_result && matches!(place, Place::Returns(_)) {
+                draft.json_results.push(name.into());
+            }
             draft.types.push((
                 place,
                 schema

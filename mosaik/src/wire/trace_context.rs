@@ -2,6 +2,7 @@
 //!
 //! The type exists in all builds, so nodes with and without the feature `otel` decode the same messages.
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 
 /// The longest `tracestate`, in bytes. The W3C recommendation asks to propagate at least 512.
@@ -22,6 +23,30 @@ pub(crate) struct Headers {
 }
 
 impl TraceContext {
+    /// Reads the two HTTP headers. As the recommendation asks, an invalid parent counts as none, and a long state is dropped.
+    pub(crate) fn parse(parent: &str, state: &str) -> Option<Self> {
+        fn next<const N: usize>(parts: &mut std::str::Split<'_, char>) -> Option<[u8; N]> {
+            let bytes = HEXLOWER.decode(parts.next()?.as_bytes()).ok()?;
+            bytes.try_into().ok()
+        }
+        let mut parts = parent.trim().split('-');
+        let [version] = next(&mut parts)?;
+        let trace_id = next(&mut parts).filter(|id| *id != [0; 16])?;
+        let span_id = next(&mut parts).filter(|id| *id != [0; 8])?;
+        let [flags] = next(&mut parts)?;
+        // A later version may append parts.
+        if version == u8::MAX || (version == 0 && parts.next().is_some()) {
+            return None;
+        }
+        let state = if state.len() <= MAX_STATE { state } else { "" };
+        Some(Self(Box::new(Headers {
+            trace_id,
+            span_id,
+            flags,
+            state: state.into(),
+        })))
+    }
+
     /// The approximate size, in bytes.
     pub(crate) fn size(&self) -> usize {
         size_of::<Headers>() + self.0.state.len()
@@ -39,6 +64,26 @@ fn short_state<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_valid_parent_is_read() {
+        let ids = format!("{}-{}", "0a".repeat(16), "0b".repeat(8));
+        let read = TraceContext::parse(&format!("00-{ids}-01"), "a=1")
+            .unwrap()
+            .0;
+        assert_eq!((read.trace_id, read.span_id), ([10; 16], [11; 8]));
+        assert_eq!((read.flags, &*read.state), (1, "a=1"));
+        assert!(TraceContext::parse(&format!("01-{ids}-01-more"), "").is_some());
+        let zero = format!("00-{}-{}-01", "00".repeat(16), "0b".repeat(8));
+        for parent in [
+            format!("00-{ids}-01-more"),
+            format!("ff-{ids}-01"),
+            ids,
+            zero,
+        ] {
+            assert_eq!(TraceContext::parse(&parent, ""), None, "{parent}");
+        }
+    }
 
     #[test]
     fn long_state_from_peer_is_malformed() {

@@ -88,7 +88,7 @@ impl Storing {
     /// Whether a reader finds the newest datum by its `--key-field`. The stored schemas do not name that field.
     async fn fits_newest(&self, operator: &Operator, topic: &str) -> anyhow::Result<bool> {
         let page = async |place, keys: &[String]| {
-            let mut cursor = operator.cursor(topic, place, keys, None);
+            let mut cursor = operator.open(topic).cursor(place, keys, None);
             match poll_fn(|cx| cursor.poll_page(cx)).await {
                 Ok(()) => Ok(Some(cursor)),
                 Err(ReadError::Dropped { .. } | ReadError::Lost { .. }) => Ok(None),

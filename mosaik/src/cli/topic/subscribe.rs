@@ -111,6 +111,7 @@ impl Reading {
                     value,
                     position,
                     time_ms,
+                    ..
                 }) = subscriber.take(end)?
             {
                 out.print(&match self.positions {

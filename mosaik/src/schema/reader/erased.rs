@@ -58,6 +58,10 @@ impl<'t> Writable<'t> {
 }
 
 impl Origin {
+    pub(crate) fn is_result(&self) -> bool {
+        self.readable.rust_name.starts_with("core::result::Result<")
+    }
+
     pub(crate) fn of<T: Serialize + DeserializeOwned>() -> Self {
         Writable::of::<T>().into()
     }

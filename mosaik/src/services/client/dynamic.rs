@@ -1,8 +1,8 @@
 //! Calls a service whose types are not compiled into this program.
 //!
 //! The client asks one server for its methods, and declares the server's types as its own. The call
-//! then takes the way of any other call, but only to that server. A server with other types could
-//! ignore a field of the request.
+//! then takes the way of any other call. Unless the method is balanced, the call goes only to that
+//! server, because a server with other types could ignore a field of the request.
 
 use std::{future::poll_fn, sync::Arc, time::Duration};
 
@@ -28,6 +28,7 @@ use crate::{
         },
         requirements::Requirements,
     },
+    trace::TraceContext,
 };
 
 /// A method as a server describes it.
@@ -40,6 +41,8 @@ pub(crate) struct DynamicMethod {
     pub(crate) signature: Signature,
     pub(crate) takes: Schema,
     pub(crate) returns: Schema,
+    /// The sessions with all servers, if the calls are balanced.
+    balanced: Option<Arc<Lease>>,
 }
 
 impl DynamicMethod {
@@ -61,18 +64,18 @@ impl DynamicMethod {
                 takes: Declaration::written(&signature)?,
                 returns: Declaration::written(&answer)?,
                 signature,
+                balanced: None,
             })
         };
         methods.into_iter().map(method).collect()
     }
 
-    /// Sends an encoded request to the server that described the method. Waits for the answer or the first item.
-    pub(crate) async fn call(
-        &self,
-        payload: Bytes,
-        metadata: Metadata,
-        timeout: Duration,
-    ) -> Result<DynamicAnswers, CallError> {
+    /// Keeps a session with each server from now on, and lets each call choose among them.
+    pub(crate) fn balance(&mut self, timeout: Duration) {
+        self.balanced = Some(self.connect(timeout));
+    }
+
+    fn connect(&self, timeout: Duration) -> Arc<Lease> {
         let declaration = Declaration::fetched(self.signature.clone(), self.returns.clone());
         let config = Config {
             name: self.service.clone(),
@@ -84,15 +87,30 @@ impl DynamicMethod {
         };
         let routes = Arc::new(Routes::new(config, self.node.clone()));
         connect::start(&routes);
+        Arc::new(Lease(routes))
+    }
+
+    /// Sends an encoded request. Waits for the answer or the first item.
+    pub(crate) async fn call(
+        &self,
+        payload: Bytes,
+        metadata: Metadata,
+        trace: Option<TraceContext>,
+        timeout: Duration,
+    ) -> Result<DynamicAnswers, CallError> {
+        let (lease, target) = match &self.balanced {
+            Some(lease) => (lease.clone(), Target::Any),
+            None => (self.connect(timeout), Target::Peer(self.server)),
+        };
         let awaits_opening = self.signature.is_stream && self.returns.name() == Some("Result");
         let mut request = Request {
-            lease: Arc::new(Lease(routes)),
+            lease,
             method: 0,
             payload,
-            target: Target::Peer(self.server),
+            target,
             deadline: Deadline::after(timeout),
             fail_fast: false,
-            trace: None,
+            trace,
             extras: Extras {
                 metadata,
                 awaits_opening,

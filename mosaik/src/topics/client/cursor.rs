@@ -151,6 +151,11 @@ impl Cursor {
         ))
     }
 
+    /// Whether a page has shown the topic's end, and the cursor has reached that end.
+    pub(crate) fn is_at_end(&self) -> bool {
+        self.through.is_some() && self.position.is_some_and(|at| at.offset >= self.end)
+    }
+
     /// Moves past the next datum.
     pub(crate) fn advance(&mut self) {
         let Some(run) = self.runs.front_mut() else {

@@ -1,29 +1,56 @@
 //! Sends an operator's requests and orders to one topic, each within the operator's timeout.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use serde::de::DeserializeOwned;
 
-use super::view::{MemberView, OperatorError};
+use super::view::{MemberView, OperatorError, Place};
 use crate::{
     groups::GroupError,
     id::PeerId,
     outbox::add_link,
     rt,
+    streams::Key,
     topics::{
-        client::access::{Access, RETRY, call},
+        client::{
+            access::{Access, RETRY, call},
+            cursor::Cursor,
+            holder::Holder,
+        },
         error::{AppendError, ReadError},
         member::declared::link_of,
-        message::{Failure, Request},
-        state::order::{Order, unknown},
+        message::{Failure, Page, Read, Request},
+        state::{
+            order::{Order, unknown},
+            position::TopicPosition,
+        },
         summary::Summary,
     },
 };
 
-pub(super) struct Connection(pub(super) Access);
+/// Clones share one client of the topic's group.
+#[derive(Clone)]
+pub(crate) struct Connection(pub(super) Access);
 
 impl Connection {
+    /// The position after which a consumer at `place` would continue.
+    pub(crate) async fn locate(&self, place: Place) -> Result<TopicPosition, OperatorError> {
+        let read = Read {
+            start: place.start(),
+            keys: Some(BTreeSet::new()),
+            ..Read::default()
+        };
+        Ok(self.ask_any::<Page>(&Request::Read(read)).await?.after)
+    }
+
+    /// Without keys, the cursor reads all datums.
+    pub(crate) fn cursor(&self, place: Place, keys: &[String], name: Option<String>) -> Cursor {
+        let keys = (!keys.is_empty()).then(|| keys.iter().map(|it| Key::of(it)).collect());
+        let holder = name.map(|name| Holder::new(&self.0, name, false));
+        Cursor::open(self.0.clone(), place.start(), keys, holder)
+    }
+
     pub(super) async fn summary(&self) -> Result<Summary, OperatorError> {
         self.ask_any(&Request::Summary).await
     }

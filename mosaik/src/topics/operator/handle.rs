@@ -6,7 +6,6 @@ use super::{
     connection::Connection,
     files,
     json::Schemas,
-    producer::RawProducer,
     view::{
         DeadLetter, FileCheck, MemberFiles, MemberView, OperatorError, Place, PostponedJobs,
         TopicLimits, TopicView, offsets,
@@ -16,11 +15,9 @@ use crate::{
     declare::Description,
     groups::Groups,
     operator::Settings,
-    streams::Key,
     topics::{
         api::builder::reach_topic,
-        client::{cursor::Cursor, holder::Holder},
-        message::{Page, Read, Request},
+        message::Request,
         state::{order::Order, position::TopicPosition},
         summary::LetterPage,
     },
@@ -145,16 +142,7 @@ impl Operator {
     /// # Errors
     /// Fails if no consumer could continue there.
     pub async fn locate(&self, topic: &str, place: Place) -> Result<TopicPosition, OperatorError> {
-        let read = Read {
-            start: place.start(),
-            keys: Some(BTreeSet::new()),
-            ..Read::default()
-        };
-        Ok(self
-            .open(topic)
-            .ask_any::<Page>(&Request::Read(read))
-            .await?
-            .after)
+        self.open(topic).locate(place).await
     }
 
     /// Moves a named consumer. A running consumer loses the name.
@@ -278,29 +266,11 @@ impl Operator {
         Ok(offsets(&lost))
     }
 
-    pub(crate) async fn producer(&self, topic: &str) -> Result<RawProducer, OperatorError> {
-        RawProducer::open(self.open(topic)).await
-    }
-
-    /// Without keys, the cursor reads all datums.
-    pub(crate) fn cursor(
-        &self,
-        topic: &str,
-        place: Place,
-        keys: &[String],
-        name: Option<String>,
-    ) -> Cursor {
-        let keys = (!keys.is_empty()).then(|| keys.iter().map(|it| Key::of(it)).collect());
-        let access = self.open(topic).0;
-        let holder = name.map(|name| Holder::new(&access, name, false));
-        Cursor::open(access, place.start(), keys, holder)
-    }
-
     async fn change(&self, topic: &str, order: Order) -> Result<(), OperatorError> {
         self.open(topic).order(order).await.map(drop)
     }
 
-    fn open(&self, topic: &str) -> Connection {
+    pub(crate) fn open(&self, topic: &str) -> Connection {
         Connection(reach_topic(self.settings.reach(topic), topic))
     }
 }

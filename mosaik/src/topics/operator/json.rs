@@ -1,13 +1,15 @@
 //! Reads as JSON the datums of a topic whose type this program lacks.
 
+use std::sync::Arc;
+
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 use tracing::warn;
 
 use crate::{
     compact::{VecMap, VecSet},
-    declare::{Description, Place},
-    schema::Schema,
+    declare::{Converter, Description, Place},
+    schema::{Schema, Transcoder},
     topics::state::block::Layout,
 };
 
@@ -17,12 +19,16 @@ pub(crate) struct Schemas {
     /// Applies to the layouts that are learned later.
     pub(crate) description: Description,
     known: VecMap<u64, Result<Schema, String>>,
+    converter: Option<Converter>,
+    /// The conversion of each layout that differs from the declared type, and fits it.
+    conversions: VecMap<u64, Transcoder>,
     warned: VecSet<u64>,
 }
 
 impl Schemas {
     pub(crate) fn new(description: Description) -> Self {
         Self {
+            converter: description.converter(&Place::Datum),
             description,
             ..Self::default()
         }
@@ -30,17 +36,33 @@ impl Schemas {
 
     pub(crate) fn learn(&mut self, layouts: Vec<Layout>) {
         for layout in layouts {
-            let schema = layout
-                .decode()
-                .map(|full| self.description.apply(&Place::Datum, &full.schema));
+            let stored = layout.decode().map(Arc::new);
+            if let (Ok(stored), Some(converter)) = (&stored, &self.converter)
+                && let Some(conversion) = converter.conversion_from(stored)
+            {
+                self.conversions.insert(layout.id(), conversion);
+            }
+            let schema = stored.map(|full| self.description.apply(&Place::Datum, &full.schema));
             self.known.insert(layout.id(), schema);
         }
     }
 
     pub(crate) fn decode(&mut self, layout: u64, payload: &[u8]) -> Value {
+        self.try_decode(layout, payload)
+            .unwrap_or_else(|undecoded| undecoded)
+    }
+
+    /// The error is the JSON that stands for a datum which its schema does not describe.
+    pub(crate) fn try_decode(&mut self, layout: u64, payload: &[u8]) -> Result<Value, Value> {
+        if let (Some(converter), Some(conversion)) =
+            (&self.converter, self.conversions.get(&layout))
+            && let Some(value) = converter.to_json(conversion, payload)
+        {
+            return Ok(value);
+        }
         let why = match self.known.get(&layout) {
             Some(Ok(schema)) => match schema.to_large_json(payload) {
-                Ok(value) => return value,
+                Ok(value) => return Ok(value),
                 Err(error) => error.to_string(),
             },
             Some(Err(why)) => why.clone(),
@@ -49,6 +71,6 @@ impl Schemas {
         if self.warned.insert(layout) {
             warn!(why, "a datum cannot be decoded");
         }
-        json!({ "undecoded": HEXLOWER.encode(payload) })
+        Err(json!({ "undecoded": HEXLOWER.encode(payload) }))
     }
 }

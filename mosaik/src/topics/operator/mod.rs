@@ -12,7 +12,7 @@ pub use view::{
     ConsumerView, DeadLetter, FileCheck, MemberFiles, MemberView, OperatorError, Place,
     PostponedJobs, SchemaView, ShareView, TopicLimits, TopicView,
 };
-pub(crate) use {json::Schemas, producer::RawProducer};
+pub(crate) use {connection::Connection, json::Schemas, producer::RawProducer};
 
 #[cfg(feature = "cli")]
 pub(crate) use super::client::{batcher::Queued, cursor::ERROR_PAUSE};

@@ -35,11 +35,13 @@ pub(crate) struct RawProducer {
 }
 
 impl RawProducer {
-    pub(super) async fn open(topic: Connection) -> Result<Self, OperatorError> {
+    /// Writes the type of the newest datum, unless `is_declared` asks for the type of a storing node.
+    pub(crate) async fn open(topic: Connection, is_declared: bool) -> Result<Self, OperatorError> {
         let summary = topic.summary().await?;
         let newest = summary.layouts.into_iter().max_by_key(|(_, last)| *last);
         let newest = newest.map(|(layout, _)| layout);
-        let checked = checked_layout(&topic, newest.clone()).await?;
+        let preferred = newest.clone().filter(|_| !is_declared);
+        let checked = checked_layout(&topic, preferred).await?;
         let is_checked = checked.is_some();
         let Some(layout) = checked.or(newest) else {
             return Err(OperatorError::Refused(

@@ -10,11 +10,14 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 
 use crate::{
-    declare::{Description, Place},
+    declare::{Converter, Description, Place},
     groups::{
         Groups,
         api::{caller::Caller, follow::Reading},
-        client::session::{ClientSession, or_unavailable},
+        client::{
+            session::{ClientSession, or_unavailable},
+            with_cursor,
+        },
         common::{
             error::{GroupError, Refusal, Unavailable},
             options::Options,
@@ -26,7 +29,7 @@ use crate::{
         schema::GroupSchema,
     },
     rt::{self, Instant},
-    schema::Schema,
+    schema::{FullSchema, Schema, Transcoder},
 };
 
 /// How long a client waits to be served by the leader itself.
@@ -119,11 +122,34 @@ impl DynamicClient {
         }
     }
 
-    pub(crate) fn follow(&self, cursor: Cursor) -> DynamicFollower {
+    /// Like `query`, and also returns the cursor of the state that has answered. The group must declare events.
+    pub(crate) async fn query_with_cursor(
+        &self,
+        number: Option<u64>,
+        arguments: &[u8],
+    ) -> Result<(Bytes, Option<Cursor>), GroupError> {
+        let query = self.query(number, arguments).boxed();
+        let (answer, cursor) = with_cursor::scope(self.caller.shared.id(), query).await;
+        Ok((answer?, cursor))
+    }
+
+    /// Whether the client still runs, and no member has served it in another schema than this one.
+    pub(crate) fn is_served_in(&self, schema: &GroupSchema) -> bool {
+        let is_running = self.caller.shared.routes().borrow().is_ok();
+        is_running && self.served().is_none_or(|it| !it.differs_from(schema))
+    }
+
+    /// The schema of the last member that has served the client in other types than its own.
+    pub(crate) fn served(&self) -> Option<Arc<GroupSchema>> {
+        self.caller.shared.program().served()
+    }
+
+    pub(crate) fn follow(&self, cursor: Cursor, description: Description) -> DynamicFollower {
         let dialer = self.caller.connected.as_ref().map(|it| it.dialer());
         DynamicFollower {
             reading: Reading::new(self.caller.clone(), dialer, cursor, None),
-            description: Description::default(),
+            converter: description.converter(&Place::Event),
+            description,
             schema: None,
         }
     }
@@ -142,9 +168,10 @@ fn numbered(number: Option<u64>, arguments: &[u8]) -> Bytes {
 /// Reads events as JSON, each by the schema that it was written in.
 pub(crate) struct DynamicFollower {
     reading: Reading,
-    pub(crate) description: Description,
-    /// The last schema, with its encoding.
-    schema: Option<(Bytes, Schema)>,
+    description: Description,
+    converter: Option<Converter>,
+    /// The last schema, with its encoding and its conversion to the declared type.
+    schema: Option<(Bytes, Schema, Option<Transcoder>)>,
 }
 
 impl DynamicFollower {
@@ -165,17 +192,25 @@ impl DynamicFollower {
 
     fn decode(&mut self, events: &[u8]) -> Result<Vec<serde_json::Value>, String> {
         let encoded = &self.reading.schema;
-        let schema = match self.schema.take().filter(|(known, _)| known == encoded) {
-            Some((_, schema)) => schema,
+        let known = match self.schema.take().filter(|(known, ..)| known == encoded) {
+            Some(known) => known,
             None => {
                 let schema = Schema::decode(encoded).map_err(|error| error.to_string())?;
-                self.description.apply(&Place::Event, &schema)
+                let conversion = (self.converter.as_ref())
+                    .and_then(|it| it.conversion_from(&FullSchema::bare(&schema).into()));
+                let described = self.description.apply(&Place::Event, &schema);
+                (encoded.clone(), described, conversion)
             }
         };
-        let (_, schema) = self.schema.insert((encoded.clone(), schema));
+        let (_, schema, conversion) = self.schema.insert(known);
         each_event(events)
             .map(|event| {
                 let event = event.map_err(|error| error.to_string())?;
+                if let (Some(converter), Some(conversion)) = (&self.converter, &conversion)
+                    && let Some(value) = converter.to_json(conversion, event)
+                {
+                    return Ok(value);
+                }
                 schema
                     .to_large_json(event)
                     .map_err(|error| error.to_string())
