@@ -1,0 +1,196 @@
+//! The command line.
+
+use std::{
+    collections::HashMap,
+    env, fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, ensure};
+use axum::http::{HeaderValue, Uri, uri::Authority};
+use clap::Parser;
+use mosaik::{Builder, Network};
+
+use crate::rules::{Rule, Rules};
+
+/// Serves the groups, stores, services and topics of a mosaik network over HTTP and JSON.
+///
+/// Nothing is exposed without --read, --write or --tokens. The node also reads the variables `MOSAIK_*` of any other node.
+#[derive(Debug, Parser)]
+#[command(name = "mosaik-gateway", version)]
+pub(crate) struct Options {
+    /// The name or the id of the network. MOSAIK_NETWORK does the same
+    #[arg(long, value_name = "NAME")]
+    network: Option<String>,
+    /// A peer to join through. MOSAIK_BOOTSTRAP does the same
+    #[arg(long, value_name = "PEER")]
+    bootstrap: Vec<String>,
+    /// Use no DHT and no relay. MOSAIK_OFFLINE does the same
+    #[arg(long)]
+    offline: bool,
+    /// Serve the node's probes and metrics on this address. MOSAIK_HTTP does the same
+    #[arg(long, value_name = "ADDR")]
+    http: Option<SocketAddr>,
+    /// The address of the API. Any but a loopback address needs --tokens
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8700")]
+    pub(crate) listen: SocketAddr,
+    /// Allow the queries, reads and subscriptions of a name, or of one method or field
+    #[arg(long, value_name = "NAME[.PART]", conflicts_with = "tokens")]
+    read: Vec<Rule>,
+    /// Allow the commands, writes and service calls of a name, or of one method or field
+    #[arg(long, value_name = "NAME[.PART]", conflicts_with = "tokens")]
+    write: Vec<Rule>,
+    /// A JSON file with the bearer tokens and their lists. The gateway reads each change
+    #[arg(long, value_name = "FILE")]
+    pub(crate) tokens: Option<PathBuf>,
+    /// Accept this name in the header Host, besides `localhost` and IP addresses
+    #[arg(long = "host", value_name = "NAME", value_parser = parse_host)]
+    pub(crate) hosts: Vec<String>,
+    /// Accept requests from the web pages of this origin, such as `https://shop.example`
+    #[arg(long = "origin", value_name = "ORIGIN", value_parser = parse_origin)]
+    pub(crate) origins: Vec<HeaderValue>,
+    /// Read the group secret of a group, a store or a durable topic from a file
+    #[arg(long = "key-file", value_name = "NAME=FILE")]
+    key_files: Vec<String>,
+    /// The time that a call may take
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
+    timeout: u16,
+    /// Print the OpenAPI document, and exit
+    #[arg(long)]
+    pub(crate) openapi: bool,
+}
+
+impl Options {
+    pub(crate) fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout.into())
+    }
+
+    /// The lists of a caller without a token.
+    pub(crate) fn rules(&self) -> Rules {
+        Rules {
+            read: self.read.clone(),
+            write: self.write.clone(),
+        }
+    }
+
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.tokens.is_some() || !self.read.is_empty() || !self.write.is_empty(),
+            "nothing is exposed; give --read NAME, --write NAME or --tokens FILE"
+        );
+        ensure!(
+            self.tokens.is_some() || self.listen.ip().is_loopback() || self.openapi,
+            "other machines can reach {}, so the gateway needs --tokens FILE",
+            self.listen
+        );
+        for variable in ["MOSAIK_OPERATOR_SECRET", "MOSAIK_OPERATOR_SECRET_FILE"] {
+            ensure!(
+                env::var_os(variable).is_none(),
+                "the gateway must not have the operator's secret; unset {variable}"
+            );
+        }
+        Ok(())
+    }
+
+    pub(crate) fn node(&self) -> anyhow::Result<Builder> {
+        let is_set = |variable| env::var_os(variable).is_some_and(|value| !value.is_empty());
+        // The builder would prefer the variable, which nobody expects beside a flag.
+        for (is_given, flag, variable) in [
+            (self.network.is_some(), "network", "MOSAIK_NETWORK"),
+            (!self.bootstrap.is_empty(), "bootstrap", "MOSAIK_BOOTSTRAP"),
+            (self.offline, "offline", "MOSAIK_OFFLINE"),
+            (self.http.is_some(), "http", "MOSAIK_HTTP"),
+        ] {
+            ensure!(
+                !is_given || !is_set(variable),
+                "give either --{flag} or {variable}"
+            );
+        }
+        ensure!(
+            self.network.is_some() || is_set("MOSAIK_NETWORK"),
+            "name the network with --network or MOSAIK_NETWORK"
+        );
+        let mut builder = Network::builder(self.network.as_deref().unwrap_or_default())
+            .bootstrap(self.bootstrap.iter().map(String::as_str))
+            .catch_signals(!self.openapi)
+            .env();
+        if self.offline {
+            builder = builder.offline();
+        }
+        if let Some(address) = self.http {
+            builder = builder.http(address);
+        }
+        Ok(builder)
+    }
+
+    /// The group secret of each name that has one.
+    pub(crate) fn secrets(&self) -> anyhow::Result<HashMap<String, String>> {
+        let mut secrets = HashMap::new();
+        for given in &self.key_files {
+            let (name, file) = given
+                .split_once('=')
+                .context("--key-file takes NAME=FILE")?;
+            let text = read_text(Path::new(file))?;
+            let secret = text.trim_end_matches(['\r', '\n']);
+            ensure!(!secret.is_empty(), "{file} is empty");
+            let earlier = secrets.insert(name.to_owned(), secret.to_owned());
+            ensure!(earlier.is_none(), "--key-file names `{name}` twice");
+        }
+        Ok(secrets)
+    }
+}
+
+/// Reads a file without the byte order mark that some editors add.
+pub(crate) fn read_text(file: &Path) -> anyhow::Result<String> {
+    let text = fs::read_to_string(file);
+    let text = text.with_context(|| format!("cannot read {}", file.display()))?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+fn parse_host(text: &str) -> Result<String, &'static str> {
+    match text.parse::<Authority>() {
+        Ok(authority) if authority.host() == text && !text.contains('*') => {
+            Ok(text.to_ascii_lowercase())
+        }
+        _ => Err("give one name without a scheme and a port, such as `api.example`"),
+    }
+}
+
+/// Returns the origin as a browser sends it.
+fn parse_origin(text: &str) -> Result<HeaderValue, &'static str> {
+    const WANTED: &str = "give a scheme and a host without a path, such as `http://localhost:8000`";
+    let uri: Uri = text.to_ascii_lowercase().parse().map_err(|_| WANTED)?;
+    let (Some(scheme), Some(authority), "/" | "") = (uri.scheme_str(), uri.authority(), uri.path())
+    else {
+        return Err(WANTED);
+    };
+    let host = match (scheme, authority.port_u16()) {
+        _ if text.contains('*') => return Err(WANTED),
+        ("http", Some(80)) | ("https", Some(443)) => authority.host(),
+        _ => authority.as_str(),
+    };
+    format!("{scheme}://{host}").parse().map_err(|_| WANTED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn origin_takes_the_form_of_a_browser() {
+        for (given, expected) in [
+            ("https://Shop.example:443/", Some("https://shop.example")),
+            ("http://localhost:8000", Some("http://localhost:8000")),
+            ("shop.example", None),
+            ("https://shop.example/cart", None),
+            ("https://*.example", None),
+            ("*", None),
+            ("null", None),
+        ] {
+            let expected = expected.map(HeaderValue::from_static);
+            assert_eq!(parse_origin(given).ok(), expected, "{given}");
+        }
+    }
+}

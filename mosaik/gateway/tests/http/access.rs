@@ -1,0 +1,143 @@
+//! Who may call what, and the limits on a request.
+
+use std::fs;
+
+use data_encoding::HEXLOWER;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use crate::site::Site;
+
+const NOT_ALLOWED: &str = "403 not_allowed did_not_run";
+const UNAUTHORIZED: &str = "401 unauthorized did_not_run";
+
+#[test]
+fn only_listed_routes_are_served_and_documented() {
+    let site = Site::start();
+    let options =
+        "--read till.balance --read till.note --write till.tip --read shop.motto --read desk";
+    let gateway = site.gateway(&format!(
+        "{options} --origin http://page.example --host api.example"
+    ));
+    let balance = || gateway.till("balance", "");
+    gateway.until_ok(balance);
+    for refused in [
+        gateway.till("note", r#"{"text":"a"}"#),
+        gateway.till("notes", ""),
+        gateway.post("services/desk/call/process", ""),
+        gateway.post("groups/absent/call/balance", ""),
+        gateway.request("GET groups/till/events"),
+        gateway.request("GET stores/shop/stock"),
+        gateway.request("GET stores/shop/-"),
+        gateway.request("DELETE stores/shop/motto"),
+        gateway.request("GET topics/trades"),
+        balance().header("Host", "evil.example"),
+        balance().header("Origin", "http://evil.example"),
+    ] {
+        refused.fails(NOT_ALLOWED);
+    }
+    balance().header("Host", "API.example:443").ok();
+    let answer = balance().header("Origin", "http://page.example").send();
+    assert_eq!(
+        answer.header("access-control-allow-origin"),
+        Some("http://page.example")
+    );
+    balance()
+        .header("Content-Type", "text/plain")
+        .fails("415 not_json did_not_run");
+    balance()
+        .header("Content-Length", "1048577")
+        .fails("413 too_large did_not_run");
+
+    let printed = site
+        .command(&format!("{options} --openapi --timeout 60"))
+        .output()
+        .unwrap();
+    let document: Value = serde_json::from_slice(&printed.stdout).unwrap();
+    assert_eq!(document, gateway.request("GET openapi.json").ok());
+    let expected = [
+        "/v1/groups/till/call/balance",
+        "/v1/groups/till/call/tip",
+        "/v1/stores/shop/motto",
+        "/v1/stores/shop/motto/events",
+    ];
+    assert!(document["paths"].as_object().unwrap().keys().eq(expected));
+}
+
+#[test]
+fn absent_name_fails_the_document_and_keeps_browsers_trying() {
+    let site = Site::start();
+    let gateway = site.gateway("--read till --read absent");
+    gateway.until_ok(|| gateway.till("balance", ""));
+    gateway
+        .request("GET openapi.json")
+        .fails("503 unavailable did_not_run");
+    let answer = gateway.post("groups/absent/call/balance", "").send();
+    assert_eq!(
+        (answer.status, answer.header("retry-after")),
+        (503, Some("1"))
+    );
+    let mut events = gateway.request("GET topics/absent/events").send();
+    assert_eq!(events.status, 200);
+    events.expect("unavailable");
+    assert!(events.event().is_none());
+
+    for (options, cause) in [
+        ("", "nothing is exposed"),
+        ("--read till --listen 0.0.0.0:0", "--tokens"),
+    ] {
+        let output = site.command(options).output().unwrap();
+        assert!(!output.status.success());
+        assert!(String::from_utf8(output.stderr).unwrap().contains(cause));
+    }
+    let mut with_secret = site.command("--read till");
+    let output = with_secret.env("MOSAIK_OPERATOR_SECRET", "a").output();
+    assert!(
+        String::from_utf8(output.unwrap().stderr)
+            .unwrap()
+            .contains("operator's secret")
+    );
+}
+
+#[test]
+fn removed_token_ends_only_its_own_streams() {
+    let site = Site::start();
+    let hash = |token: &str| HEXLOWER.encode(&Sha256::digest(token));
+    let page = json!({ "name": "page", "sha256": hash("p"), "read": ["till"] });
+    let bot =
+        json!({ "name": "bot", "sha256": hash("b"), "read": ["till"], "write": ["till", "desk"] });
+    let file = site.file("tokens.json");
+    fs::write(&file, json!([page, bot]).to_string()).unwrap();
+    let gateway = site.gateway(&format!("--tokens {}", file.display()));
+    let metadata = || gateway.post("services/desk/call/metadata", "");
+    gateway.until_ok(|| metadata().header("Authorization", "Bearer b"));
+    let named = metadata().header("Authorization", "bearer b").ok();
+    assert_eq!(named, json!({ "mosaik.token": "bot" }));
+    metadata().fails(UNAUTHORIZED);
+    metadata()
+        .header("Authorization", "Bearer x")
+        .fails(UNAUTHORIZED);
+    metadata()
+        .header("Authorization", "Bearer p")
+        .fails(NOT_ALLOWED);
+    gateway
+        .till("balance?access_token=p", "")
+        .fails(UNAUTHORIZED);
+
+    let events = |query: &str| gateway.request(&format!("GET groups/till/events{query}"));
+    events("?access_token=b").fails(NOT_ALLOWED);
+    gateway.until_ok(|| {
+        gateway
+            .till("balance", "")
+            .header("Authorization", "Bearer p")
+    });
+    let mut of_page = events("?access_token=p").started();
+    let mut of_bot = events("").header("Authorization", "Bearer b").started();
+    fs::write(&file, json!([bot]).to_string()).unwrap();
+    assert_eq!(of_page.expect("failed").data["code"], "unauthorized");
+    assert!(of_page.event().is_none());
+    events("?access_token=p").fails(UNAUTHORIZED);
+    let deposit = gateway.till("deposit", r#"{"request":"a","cents":1}"#);
+    deposit.header("Authorization", "Bearer b").ok();
+    assert_eq!(of_bot.data(), json!(["1"]));
+}

@@ -1,0 +1,217 @@
+//! Requests with one answer.
+
+use serde_json::{Value, json};
+
+use crate::site::{ALL, Site};
+
+const INVALID: &str = "400 invalid did_not_run";
+const NOT_FOUND: &str = "404 not_found did_not_run";
+const ID: &str = "67e55044-10b1-426f-9247-bb680e5fe0c8";
+
+#[test]
+fn group_says_whether_each_call_has_run() {
+    let mut site = Site::start();
+    let gateway = site.ready_gateway();
+    let deposit = |key| {
+        gateway
+            .till("deposit", r#"{"cents":"5"}"#)
+            .header("Idempotency-Key", key)
+    };
+    for (key, balance) in [("a7", "5"), ("\"a7\"", "5"), ("a8", "10")] {
+        assert_eq!(deposit(key).ok(), balance);
+    }
+    for _ in 0..2 {
+        assert_eq!(
+            gateway.till("tip", "").header("Idempotency-Key", "3").ok(),
+            "11"
+        );
+    }
+    let twice = gateway.till("deposit", r#"{"request":"b","cents":1}"#);
+    twice.header("Idempotency-Key", "c").fails(INVALID);
+    let unkeyed = gateway.till("withdraw", r#"{"cents":1}"#);
+    unkeyed.header("Idempotency-Key", "d").fails(INVALID);
+    for body in [
+        r#"{"cents":9007199254740992}"#,
+        r#"{"cents":1,"x":1}"#,
+        "[1]",
+        "{",
+    ] {
+        gateway.till("withdraw", body).fails(INVALID);
+    }
+    assert_eq!(gateway.till("withdraw", r#"{"cents":1}"#).ok(), "10");
+    let short = gateway
+        .till("withdraw", r#"{"cents":12}"#)
+        .fails("422 method_error ran");
+    assert_eq!(short["error"], json!({ "missing": "2" }));
+    gateway.till("crash", "").fails("500 failed did_not_run");
+    gateway.till("steal", "").fails(NOT_FOUND);
+
+    let mut order =
+        json!({ "id": ID, "cents": u64::MAX.to_string(), "placed": "2027-01-01T10:00:00Z" });
+    assert_eq!(
+        gateway.till("place", json!({ "order": order })).ok(),
+        Value::Null
+    );
+    order["placed"] = "2027-01-01T10:00:00".into();
+    gateway
+        .till("place", json!({ "order": order }))
+        .fails("400 rejected did_not_run");
+    order["placed"] = "2027-01-01T10:00:00Z".into();
+    assert_eq!(gateway.till("order", "").ok(), order);
+
+    let bid = |key: &str| {
+        gateway.post(
+            &format!("groups/market/keys/{key}/call/bid"),
+            r#"{"price":4}"#,
+        )
+    };
+    assert_eq!(bid("7").ok(), 4);
+    bid("8").fails(NOT_FOUND);
+    gateway
+        .request("PUT groups/market/keys/seven")
+        .fails(INVALID);
+    gateway.request("PUT groups/market/keys/8").ok();
+    assert_eq!(bid("8").ok(), 4);
+    assert_eq!(
+        gateway.request("GET groups/market/keys").ok(),
+        json!(["7", "8"])
+    );
+
+    let hasty = site.gateway(&format!("{ALL} --timeout 2"));
+    hasty.until_ok(|| hasty.post("services/desk/call/nap", r#"{"millis":0}"#));
+    let nap = hasty.post("services/desk/call/nap", r#"{"millis":60000}"#);
+    nap.fails("504 in_doubt unknown");
+    site.node.kill();
+    let bid = hasty.post("groups/market/keys/7/call/bid", r#"{"price":4}"#);
+    bid.fails("503 unavailable did_not_run");
+}
+
+#[test]
+fn service_returns_each_kind_of_type_as_it_was_given() {
+    let site = Site::start();
+    let gateway = site.ready_gateway();
+    let call =
+        |method: &str, body: Value| gateway.post(&format!("services/desk/call/{method}"), body);
+    let mut kinds = json!({
+        "flag": true, "small": [255, -1, 7], "wide": ["-1", u128::MAX.to_string(), "0"],
+        "ratio": "NaN", "blob": "0x01ff", "digest": format!("0x{}", "ab".repeat(32)),
+        "list": [1, 2], "five": [1, 2, 3, 4, 5], "by_number": { "7": "Buy", "8": null },
+        "term": { "Sum": ["Zero", { "Number": 0.1 }, { "Pair": [-1, "é"] }] },
+        "nothing": null, "ip": "::1", "socket": "10.0.0.1:80", "peer": null, "day": "2027-01-01",
+    });
+    let echo = call("echo", json!({ "kinds": kinds })).header("Idempotency-Key", "a");
+    kinds["count"] = 0.into();
+    assert_eq!(echo.ok(), kinds);
+    let value = json!({ "any": [1, null] });
+    assert_eq!(call("echo_json", json!({ "value": value })).ok(), value);
+    // Only the method's type decides whether an answer is a `Result`.
+    let value = json!({ "Err": 1 });
+    assert_eq!(call("echo_value", json!({ "value": value })).ok(), value);
+    let tried = call("try_value", json!({ "value": { "inner": value } }));
+    assert_eq!(tried.ok(), value);
+    call("try_value", json!({ "value": 1 })).fails("422 method_error ran");
+
+    let metadata = || call("metadata", json!({}));
+    let tenant = metadata().header("Mosaik-Meta-Tenant", "acme");
+    assert_eq!(tenant.ok(), json!({ "tenant": "acme" }));
+    metadata().header("Idempotency-Key", "a").fails(INVALID);
+    metadata()
+        .header("Mosaik-Meta-mosaik.token", "root")
+        .fails(INVALID);
+
+    let mut counted = call("count", json!({ "to": 2 })).send();
+    assert_eq!([counted.data(), counted.data()], [1, 2]);
+    counted.expect("end");
+    assert!(counted.event().is_none());
+    let refusal = call("count", json!({ "to": 0 })).fails("422 method_error ran");
+    assert_eq!(refusal["error"], "count further");
+}
+
+#[test]
+fn store_writes_single_items_only() {
+    let site = Site::start();
+    let gateway = site.ready_gateway();
+    let shop = |verb: &str, path: &str| gateway.request(&format!("{verb} stores/shop/{path}"));
+    // Each text is a key of its own, whatever it would mean in a path or in JSON.
+    let keys = ["ETH%2FUSD", "%22a%22", "a", "null", "events", ""];
+    for (count, key) in keys.iter().enumerate() {
+        shop("PUT", &format!("stock/items/{key}")).json(count).ok();
+    }
+    for (count, key) in keys.iter().enumerate() {
+        assert_eq!(
+            shop("GET", &format!("stock/items/{key}")).ok(),
+            count.to_string()
+        );
+    }
+    let stock = shop("GET", "stock").ok();
+    assert!(
+        stock
+            .as_array()
+            .unwrap()
+            .contains(&json!({ "key": "ETH/USD", "value": "0" }))
+    );
+    assert_eq!(
+        [(); 2].map(|()| shop("DELETE", "stock/items/a").ok()),
+        [true, false]
+    );
+    shop("GET", "stock/items/a").fails(NOT_FOUND);
+    shop("PUT", "shelves/items/%5B1,%22a%22%5D")
+        .json("\"Buy\"")
+        .ok();
+    assert_eq!(
+        shop("GET", "shelves").ok(),
+        json!([{ "key": [1, "a"], "value": "Buy" }])
+    );
+    shop("PUT", &format!("members/items/{ID}")).ok();
+    assert_eq!(shop("GET", "members").ok(), json!([ID]));
+    shop("PUT", "motto").json("\"figs\"").ok();
+    assert_eq!(shop("GET", "motto").ok(), "figs");
+    assert_eq!(shop("DELETE", "motto").ok(), true);
+    assert_eq!(shop("GET", "motto").ok(), Value::Null);
+    assert_eq!(shop("GET", "visits").ok(), "0");
+
+    shop("PUT", "motto").json("1,2").fails(INVALID);
+    shop("PUT", "motto")
+        .json("\"a\"")
+        .header("Idempotency-Key", "a")
+        .fails(INVALID);
+    shop("DELETE", "stock").fails("405 wrong_method did_not_run");
+    gateway
+        .post("groups/shop/call/stock.write", "\"Clear\"")
+        .fails(NOT_FOUND);
+    assert_eq!(
+        shop("GET", "stock").ok().as_array().unwrap().len(),
+        keys.len() - 1
+    );
+}
+
+#[test]
+fn topic_stores_a_keyed_datum_once_and_gives_pages() {
+    let site = Site::start();
+    let gateway = site.ready_gateway();
+    let page = |query: &str| gateway.request(&format!("GET topics/trades?{query}"));
+    assert_eq!(page("").ok()["datums"], json!([]));
+    let publish = |market: &str, cents: u32| {
+        let trade = gateway.post("topics/trades", json!({ "market": market, "cents": cents }));
+        trade.header("Idempotency-Key", &cents.to_string()).ok()["position"].clone()
+    };
+    let positions = [publish("ETH", 1), publish("BTC", 2), publish("ETH", 3)];
+    assert_eq!(publish("ETH", 1), positions[0]);
+
+    let cents = |page: &Value| {
+        let datums = page["datums"].as_array().unwrap().iter();
+        Value::from_iter(datums.map(|datum| datum["value"]["cents"].clone()))
+    };
+    let first = page("limit=2").ok();
+    assert_eq!(
+        (cents(&first), &first["next"]),
+        (json!(["1", "2"]), &positions[1])
+    );
+    let rest = page(&format!("after={}", positions[1].as_str().unwrap())).ok();
+    assert_eq!((cents(&rest), &rest["gap"]), (json!(["3"]), &json!(false)));
+    assert_eq!(cents(&page("key=BTC").ok()), json!(["2"]));
+    let foreign = format!("after=1-{}", "0".repeat(48));
+    for query in ["afer=oldest", "after=3", "limit=0", &foreign] {
+        page(query).fails(INVALID);
+    }
+}

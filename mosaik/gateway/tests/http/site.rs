@@ -1,0 +1,109 @@
+//! One node of the shop, and the gateways in front of it.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use mosaik_tests::{Child, Wait};
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::client::Request;
+
+const GATEWAY: &str = env!("CARGO_BIN_EXE_mosaik-gateway");
+/// The options that expose the whole shop.
+pub(crate) const ALL: &str = "--read till --write till --read market --write market --read shop --write shop \
+     --write desk --read trades --write trades --read ticks";
+
+pub(crate) struct Site {
+    pub(crate) node: Child,
+    ticket: String,
+    network: String,
+    dir: TempDir,
+}
+
+pub(crate) struct Gateway {
+    process: Child,
+    address: String,
+}
+
+impl Site {
+    pub(crate) fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let network = dir.path().display().to_string();
+        let examples = Path::new(GATEWAY).with_file_name("examples");
+        let mut command = Command::new(examples.join("gateway_shop"));
+        command.args(["1", "1"]).env("MOSAIK_NETWORK", &network);
+        command.env("MOSAIK_DATA_DIR", dir.path().join("data"));
+        let node = Child::command(command);
+        Self {
+            ticket: node.expect("ticket ").replace("ticket ", ""),
+            node,
+            network,
+            dir,
+        }
+    }
+
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    pub(crate) fn command(&self, options: &str) -> Command {
+        let mut command = Command::new(GATEWAY);
+        command.args([
+            "--offline",
+            "--network",
+            &self.network,
+            "--bootstrap",
+            &self.ticket,
+        ]);
+        command.args(options.split_whitespace());
+        command
+    }
+
+    pub(crate) fn gateway(&self, options: &str) -> Gateway {
+        let process = Child::command(self.command(&format!("--listen 127.0.0.1:0 {options}")));
+        let line = process.expect("listening on");
+        Gateway {
+            address: line.split('/').nth(2).unwrap().into(),
+            process,
+        }
+    }
+
+    /// A gateway that has found the whole shop, with the market 7.
+    pub(crate) fn ready_gateway(&self) -> Gateway {
+        let gateway = self.gateway(ALL);
+        gateway.until_ok(|| gateway.request("PUT groups/market/keys/7"));
+        gateway.until_ok(|| gateway.request("GET openapi.json"));
+        gateway
+    }
+}
+
+impl Gateway {
+    pub(crate) fn request(&self, line: &str) -> Request {
+        Request::new(&self.address, line)
+    }
+
+    pub(crate) fn post(&self, path: &str, body: impl ToString) -> Request {
+        self.request(&format!("POST {path}")).json(body)
+    }
+
+    /// Calls a method of the group `till`.
+    pub(crate) fn till(&self, method: &str, body: impl ToString) -> Request {
+        self.post(&format!("groups/till/call/{method}"), body)
+    }
+
+    pub(crate) fn until_ok(&self, request: impl Fn() -> Request) {
+        Wait::DEFAULT.block_until(&|| request().send().status == 200);
+    }
+
+    pub(crate) fn terminate(&self) {
+        let id = Pid::from_raw(self.process.id().cast_signed()).unwrap();
+        kill_process(id, Signal::TERM).unwrap();
+    }
+
+    pub(crate) fn until_exit(&self) {
+        while self.process.line().is_some() {}
+    }
+}

@@ -1,0 +1,132 @@
+//! Server-sent events.
+
+use std::thread;
+
+use serde_json::json;
+
+use crate::site::{Gateway, Site};
+
+fn deposit(gateway: &Gateway, request: &str) {
+    gateway
+        .till("deposit", json!({ "request": request, "cents": 1 }))
+        .ok();
+}
+
+#[test]
+fn events_resume_at_another_gateway() {
+    let site = Site::start();
+    let [first, second] = [(); 2].map(|()| site.ready_gateway());
+    deposit(&first, "a");
+    let balance = first.till("balance", "").send();
+    let cursor = balance.header("mosaik-cursor").unwrap();
+    deposit(&first, "b");
+    let path = format!("GET groups/till/events?after={cursor}");
+    let seen = first.request(&path).started().expect("");
+    assert_eq!(seen.data, json!(["2"]));
+
+    let mut live = second.request("GET groups/till/events").started();
+    deposit(&first, "c");
+    let mut resumed = second
+        .request(&path)
+        .header("Last-Event-ID", &seen.id)
+        .started();
+    deposit(&first, "d");
+    for stream in [&mut live, &mut resumed] {
+        assert_eq!([stream.data(), stream.data()], [json!(["3"]), json!(["4"])]);
+    }
+    first
+        .request("GET groups/till/events?after=7")
+        .fails("400 invalid did_not_run");
+    first
+        .request("GET groups/market/keys/7/events")
+        .fails("404 not_found did_not_run");
+}
+
+#[test]
+fn topics_show_each_possible_loss() {
+    let site = Site::start();
+    let gateway = site.ready_gateway();
+    let publish = |market| {
+        gateway
+            .post("topics/trades", json!({ "market": market, "cents": 1 }))
+            .ok()
+    };
+    publish("BTC");
+    let mut live = gateway.request("GET topics/trades/events?key=ETH").send();
+    let start = live.expect("start").id;
+    publish("BTC");
+    let position = publish("ETH")["position"].clone();
+    assert_eq!(live.expect("").id, position);
+    let resume = |id: &str| {
+        gateway
+            .request("GET topics/trades/events")
+            .header("Last-Event-ID", id)
+    };
+    assert_eq!(resume(&start).started().data()["value"]["market"], "BTC");
+    let mut foreign = resume(&format!("1-{}", "0".repeat(48))).started();
+    foreign.expect("reset");
+    assert_eq!(foreign.data()["value"]["market"], "BTC");
+
+    let mut ticks = gateway.request("GET topics/ticks/events").send();
+    let id = ticks.expect("start").id;
+    assert!(ticks.data()["value"]["number"].is_string());
+    let again = gateway
+        .request("GET topics/ticks/events")
+        .header("Last-Event-ID", &id);
+    again.started().expect("gap");
+}
+
+#[test]
+fn more_watchers_than_a_member_allows_get_the_same_contents() {
+    let site = Site::start();
+    let gateway = site.ready_gateway();
+    let put = |key: &str| {
+        gateway
+            .request(&format!("PUT stores/shop/stock/items/{key}"))
+            .json(1)
+            .ok()
+    };
+    put("figs");
+    let mut watchers = [(); 100].map(|()| gateway.request("GET stores/shop/stock/events").send());
+    for watcher in &mut watchers {
+        watcher.expect("reset");
+        assert_eq!(
+            watcher.data(),
+            json!({ "change": "set", "key": "figs", "value": "1" })
+        );
+        watcher.expect("listed");
+    }
+    put("nuts");
+    gateway.request("DELETE stores/shop/stock/items/figs").ok();
+    for watcher in &mut watchers {
+        assert_eq!(watcher.data()["key"], "nuts");
+        assert_eq!(
+            watcher.data(),
+            json!({ "change": "removed", "key": "figs" })
+        );
+    }
+    let mut late = gateway.request("GET stores/shop/stock/events").send();
+    late.expect("reset");
+    assert_eq!(late.data()["key"], "nuts");
+    late.expect("listed");
+}
+
+#[test]
+fn stop_ends_the_streams_and_finishes_the_calls() {
+    let site = Site::start();
+    let gateway = site.ready_gateway();
+    let mut motto = gateway.request("GET stores/shop/motto/events").send();
+    motto.expect("reset");
+    motto.expect("listed");
+    let mut endless = gateway.post("services/desk/call/forever", "").send();
+    assert_eq!(endless.data(), 1);
+    let nap = gateway.post("services/desk/call/nap", r#"{"millis":1000}"#);
+    let nap = thread::spawn(|| nap.ok());
+    assert_eq!(motto.data()["value"], "napping");
+
+    gateway.terminate();
+    motto.expect("unavailable");
+    assert_eq!(endless.expect("failed").data["outcome"], "ran");
+    assert_eq!(nap.join().unwrap(), true);
+    gateway.until_exit();
+}

@@ -1,0 +1,29 @@
+"""Places an order through the generated Python client in the working directory, and prints the order that comes back."""
+
+import datetime
+import json
+import sys
+import uuid
+
+sys.path.insert(0, ".")
+
+from shop_client import Client
+from shop_client.api.till import till_order, till_place, till_withdraw
+from shop_client.api.trades import trades_page, trades_publish
+from shop_client.models import OrderInput, TillOrderBody, TillPlaceBody, TillWithdrawBody, TradeInput
+
+client = Client(sys.argv[1])
+MOST = str(2**64 - 1)
+given = OrderInput(id=uuid.uuid4(), cents=MOST, placed=datetime.datetime(2027, 1, 1, tzinfo=datetime.UTC).isoformat())
+assert till_place.sync_detailed(client=client, body=TillPlaceBody(given)).status_code == 200
+order = till_order.sync(client=client, body=TillOrderBody())
+assert (order.id, order.cents) == (given.id, MOST), order
+assert datetime.datetime.fromisoformat(order.placed) == datetime.datetime.fromisoformat(given.placed), order
+
+refusal = till_withdraw.sync(client=client, body=TillWithdrawBody(cents=MOST))
+assert (refusal.outcome, refusal.error.missing) == ("ran", MOST), refusal
+
+trades_publish.sync(client=client, body=TradeInput(market="ETH/USD", cents=MOST))
+oldest = trades_page.sync(client=client, key=["ETH/USD"]).datums[0].value
+assert oldest.cents == MOST, oldest
+print(json.dumps([order.to_dict(), oldest.to_dict()]))
