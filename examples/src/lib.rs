@@ -100,6 +100,8 @@ mod book {
     mod stopping {}
     #[doc = include_str!("../../book/src/shell.md")]
     mod shell {}
+    #[doc = include_str!("../../book/src/gateway.md")]
+    mod gateway {}
     #[doc = include_str!("../../book/src/kubernetes.md")]
     mod kubernetes {}
     #[doc = include_str!("../../book/src/placement.md")]
