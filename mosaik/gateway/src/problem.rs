@@ -33,6 +33,7 @@ pub(crate) struct Problem {
 pub(crate) enum Code {
     Invalid,
     Rejected,
+    OtherHistory,
     Unauthorized,
     NotAllowed,
     Refused,
@@ -61,7 +62,7 @@ impl Code {
 
     fn status(self) -> StatusCode {
         match self {
-            Self::Invalid | Self::Rejected => StatusCode::BAD_REQUEST,
+            Self::Invalid | Self::Rejected | Self::OtherHistory => StatusCode::BAD_REQUEST,
             Self::Unauthorized => StatusCode::UNAUTHORIZED,
             Self::NotAllowed | Self::Refused => StatusCode::FORBIDDEN,
             Self::NotFound => StatusCode::NOT_FOUND,
@@ -90,6 +91,9 @@ impl Problem {
     pub(crate) fn of_opening(error: Error) -> Self {
         match error.kind() {
             ErrorKind::NotFound => Code::Unavailable.because(error),
+            ErrorKind::Refused => Code::Refused.because(format!(
+                "{error}; the gateway takes a group secret from `--key-file`, and a ticket from `MOSAIK_ACCESS_TICKET`"
+            )),
             _ => error.into(),
         }
     }

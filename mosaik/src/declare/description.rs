@@ -124,7 +124,7 @@ impl Description {
 
 /// See [`Description::converter`].
 pub(crate) struct Converter {
-    full: Arc<FullSchema>,
+    pub(crate) full: Arc<FullSchema>,
     described: Schema,
 }
 

@@ -89,14 +89,25 @@ impl Client {
             .await
         {
             Some(description) if self.is_portable() && description.is_empty() => {
-                Err(ErrorKind::Outdated.because(format!(
-                    "no node describes the types of `{name}`: update its nodes to mosaik 0.1.4 or later, and state no schema by hand"
-                )))
+                Err(self.why_undescribed(name))
             }
             Some(description) => Ok(description.in_dialect(self.dialect)),
             None => Err(ErrorKind::Unavailable.because(format!(
                 "no node has described `{name}` in time: try again, or raise the timeout"
             ))),
+        }
+    }
+
+    /// A silent node gives no description either.
+    fn why_undescribed(&self, name: &str) -> Error {
+        let catalog = self.network.discovery().catalog();
+        match catalog.iter().any(|entry| entry.is_before_0_1_4()) {
+            true => ErrorKind::Outdated.because(format!(
+                "no node describes the types of `{name}`: update its nodes to mosaik 0.1.4 or later"
+            )),
+            false => ErrorKind::Unavailable.because(format!(
+                "no node describes the types of `{name}`: its nodes are silent, refuse this node, or state its schema by hand"
+            )),
         }
     }
 }

@@ -84,10 +84,20 @@ impl Client {
     ) -> Result<DurablePublisher, Error> {
         let hosts = self.storing_nodes(topic);
         let connection = self.operator(topic)?.open(topic);
-        let producer = Box::pin(RawProducer::open(connection, self.is_portable()))
-            .await
-            .map_err(Error::of_topic)?;
-        let description = self.description(None, Described::TopicInput, topic).await?;
+        let describe = || self.description(None, Described::TopicInput, topic);
+        let mut description = None;
+        if self.is_portable() {
+            description = Some(describe().await?);
+        }
+        let converter = description
+            .as_ref()
+            .and_then(|it| it.converter(&declare::Place::Datum));
+        let opening = RawProducer::open(connection, converter.map(|it| it.full));
+        let producer = Box::pin(opening).await.map_err(Error::of_topic)?;
+        let description = match description {
+            Some(description) => description,
+            None => describe().await?,
+        };
         Ok(DurablePublisher {
             client: self.clone(),
             topic: topic.into(),

@@ -189,7 +189,7 @@ pub(crate) fn datum_json(datum: StoredDatum) -> Value {
 
 pub(crate) fn of_read(error: ReadError) -> Problem {
     let code = match error {
-        ReadError::OtherHistory => Code::Invalid,
+        ReadError::OtherHistory => Code::OtherHistory,
         ReadError::Refused(_) => Code::Refused,
         ReadError::Unreadable { .. } => Code::Failed,
         _ => Code::Unavailable,

@@ -211,7 +211,30 @@ fn topic_stores_a_keyed_datum_once_and_gives_pages() {
     assert_eq!((cents(&rest), &rest["gap"]), (json!(["3"]), &json!(false)));
     assert_eq!(cents(&page("key=BTC").ok()), json!(["2"]));
     let foreign = format!("after=1-{}", "0".repeat(48));
-    for query in ["afer=oldest", "after=3", "limit=0", &foreign] {
+    for query in ["afer=oldest", "after=3", "limit=0"] {
         page(query).fails(INVALID);
     }
+    page(&foreign).fails("400 other_history did_not_run");
+}
+
+#[test]
+fn topic_takes_and_shows_the_field_of_a_new_release() {
+    let mut site = Site::start();
+    let gateway = site.ready_gateway();
+    let mut trade = json!({ "market": "ETH", "cents": 1 });
+    gateway.post("topics/trades", &trade).ok();
+
+    site.deploy_second_release();
+    trade["venue"] = ID.into();
+    gateway.until_ok(|| {
+        gateway
+            .post("topics/trades", &trade)
+            .header("Idempotency-Key", "a")
+    });
+    let datums = gateway.request("GET topics/trades").ok()["datums"].take();
+    assert_eq!(
+        datums[0]["value"]["venue"],
+        "00000000-0000-0000-0000-000000000007"
+    );
+    assert_eq!(datums[1]["value"]["venue"], ID);
 }

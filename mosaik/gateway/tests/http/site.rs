@@ -19,7 +19,6 @@ pub(crate) const ALL: &str = "--read till --write till --read market --write mar
 pub(crate) struct Site {
     pub(crate) node: Child,
     ticket: String,
-    network: String,
     dir: TempDir,
 }
 
@@ -31,18 +30,17 @@ pub(crate) struct Gateway {
 impl Site {
     pub(crate) fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let network = dir.path().display().to_string();
-        let examples = Path::new(GATEWAY).with_file_name("examples");
-        let mut command = Command::new(examples.join("gateway_shop"));
-        command.args(["1", "1"]).env("MOSAIK_NETWORK", &network);
-        command.env("MOSAIK_DATA_DIR", dir.path().join("data"));
-        let node = Child::command(command);
+        let node = start_node(dir.path(), "1");
         Self {
             ticket: node.expect("ticket ").replace("ticket ", ""),
             node,
-            network,
             dir,
         }
+    }
+
+    pub(crate) fn deploy_second_release(&mut self) {
+        self.node.kill();
+        self.node = start_node(self.dir.path(), "2");
     }
 
     pub(crate) fn file(&self, name: &str) -> PathBuf {
@@ -51,13 +49,8 @@ impl Site {
 
     pub(crate) fn command(&self, options: &str) -> Command {
         let mut command = Command::new(GATEWAY);
-        command.args([
-            "--offline",
-            "--network",
-            &self.network,
-            "--bootstrap",
-            &self.ticket,
-        ]);
+        command.arg("--network").arg(self.dir.path());
+        command.args(["--offline", "--bootstrap", &self.ticket]);
         command.args(options.split_whitespace());
         command
     }
@@ -78,6 +71,15 @@ impl Site {
         gateway.until_ok(|| gateway.request("GET openapi.json"));
         gateway
     }
+}
+
+/// The directory is also the name of the network.
+fn start_node(dir: &Path, release: &str) -> Child {
+    let examples = Path::new(GATEWAY).with_file_name("examples");
+    let mut command = Command::new(examples.join("gateway_shop"));
+    command.args(["1", release]).env("MOSAIK_NETWORK", dir);
+    command.env("MOSAIK_DATA_DIR", dir.join("data"));
+    Child::command(command)
 }
 
 impl Gateway {

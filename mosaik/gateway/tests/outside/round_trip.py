@@ -23,7 +23,8 @@ assert datetime.datetime.fromisoformat(order.placed) == datetime.datetime.fromis
 refusal = till_withdraw.sync(client=client, body=TillWithdrawBody(cents=MOST))
 assert (refusal.outcome, refusal.error.missing) == ("ran", MOST), refusal
 
-trades_publish.sync(client=client, body=TradeInput(market="ETH/USD", cents=MOST))
+published = trades_publish.sync_detailed(client=client, body=TradeInput(market="ETH/USD", cents=MOST))
+assert published.status_code == 200, published
 oldest = trades_page.sync(client=client, key=["ETH/USD"]).datums[0].value
 assert oldest.cents == MOST, oldest
 print(json.dumps([order.to_dict(), oldest.to_dict()]))

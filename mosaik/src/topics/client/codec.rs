@@ -29,6 +29,8 @@ pub(crate) struct Codec {
     encoder: Arc<DatumEncoder>,
     /// `None` for a handle without a type.
     own: Option<(Arc<FullSchema>, Resolve)>,
+    /// For a handle without a type, the declared type that its layout stands for.
+    declared: Option<Arc<FullSchema>>,
     /// The way to read each known layout. A layout without a plan equals the own type.
     plans: VecMap<u64, Result<Option<Arc<Plan>>, String>>,
 }
@@ -58,9 +60,19 @@ impl Codec {
                 Arc::new(FullSchema::of::<T>(&schema, encoder.rules())),
                 Schema::resolve::<T>,
             )),
+            declared: None,
             encoder: encoder.with_key(key.clone()),
             plans,
         })
+    }
+
+    /// A codec for datums that are encoded already. Only with `declared` can it send the first datum of a changed type.
+    pub(crate) fn untyped(layout: Layout, declared: Option<Arc<FullSchema>>) -> Self {
+        Self {
+            layout,
+            declared,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn encode<T: Serialize + 'static>(
@@ -80,8 +92,12 @@ impl Codec {
     /// The type may lack or change variants, because no datum need have them. If a datum does, a consumer gets
     /// an error for it. Returns those variants.
     pub(super) fn check_reads(&self, written: &Layout) -> Result<Vec<String>, String> {
-        let (Some(_), Some((own, _))) = (self.plan(written)?, &self.own) else {
-            return Ok(Vec::new());
+        let own = match &self.declared {
+            Some(declared) if written.schema != self.layout.schema => declared,
+            _ => match (self.plan(written)?, &self.own) {
+                (Some(_), Some((own, _))) => own,
+                _ => return Ok(Vec::new()),
+            },
         };
         let written = Transcoder::without_changed_variants(written.decode()?, own);
         let transcoder = Transcoder::new(&Arc::new(written), own)?;

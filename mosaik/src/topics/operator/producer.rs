@@ -9,7 +9,7 @@ use super::{connection::Connection, view::OperatorError};
 use crate::{
     declare::{EncodedDatum, Verdict},
     rt,
-    schema::Schema,
+    schema::{FullSchema, Schema},
     streams::Key,
     topics::{
         client::{
@@ -35,13 +35,24 @@ pub(crate) struct RawProducer {
 }
 
 impl RawProducer {
-    /// Writes the type of the newest datum, unless `is_declared` asks for the type of a storing node.
-    pub(crate) async fn open(topic: Connection, is_declared: bool) -> Result<Self, OperatorError> {
+    /// Writes the `declared` type if a storing node has that type, and otherwise the type of the newest datum.
+    pub(crate) async fn open(
+        topic: Connection,
+        declared: Option<Arc<FullSchema>>,
+    ) -> Result<Self, OperatorError> {
         let summary = topic.summary().await?;
         let newest = summary.layouts.into_iter().max_by_key(|(_, last)| *last);
         let newest = newest.map(|(layout, _)| layout);
-        let preferred = newest.clone().filter(|_| !is_declared);
-        let checked = checked_layout(&topic, preferred).await?;
+        let mut checked = None;
+        if let Some(declared) = &declared {
+            // During a deployment, the member that answers may declare another type.
+            let is_declared = |it: &Layout| it.decode().is_ok_and(|it| !it.differs_from(declared));
+            checked = checked_layout(&topic, None).await?.filter(is_declared);
+        }
+        let declared = declared.filter(|_| checked.is_some());
+        if checked.is_none() {
+            checked = checked_layout(&topic, newest.clone()).await?;
+        }
         let is_checked = checked.is_some();
         let Some(layout) = checked.or(newest) else {
             return Err(OperatorError::Refused(
@@ -49,9 +60,7 @@ impl RawProducer {
             ));
         };
         let schema = layout.decode().map_err(OperatorError::Refused)?.schema;
-        let mut codec = Codec::default();
-        codec.layout = layout;
-        let writer = Writer::new(topic.0.caller.clone(), codec);
+        let writer = Writer::new(topic.0.caller.clone(), Codec::untyped(layout, declared));
         Ok(Self {
             topic,
             batcher: Batcher::new(writer, summary.limits),
