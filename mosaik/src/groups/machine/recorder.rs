@@ -67,6 +67,7 @@ struct Inner {
     cost: Duration,
     copies: CopyBudget,
     held: HeldCopy,
+    is_copying: bool,
     /// When the last multiple of `DIGEST_EVERY` was applied.
     last_multiple: Option<Instant>,
     is_copied: bool,

@@ -65,7 +65,11 @@ pub(super) type Room = Arc<RwLock<()>>;
 impl Inner {
     pub(super) fn budget(&self) -> CopyBudget {
         let mut budget = self.copies;
-        if budget.is_costly() && Arc::strong_count(&self.held.0) > 1 {
+        // The log rests during a slow copy, which invites a digest before the cost of that copy is known.
+        if self.is_copying {
+            budget.last = budget.last.max(COSTLY);
+        }
+        if budget.is_costly() && (self.is_copying || Arc::strong_count(&self.held.0) > 1) {
             budget.due = budget.due.max(Some(rt::now() + WHILE_HELD));
         }
         budget
@@ -84,8 +88,11 @@ impl Recorder {
     /// Makes a copy of the state, and charges its time to the budget.
     pub(crate) fn charge<T>(&self, copy: impl FnOnce() -> T) -> T {
         let began = rt::now();
+        lock(&self.inner).is_copying = true;
         let copy = copy();
-        lock(&self.inner).copies.spend(began.elapsed());
+        let mut inner = lock(&self.inner);
+        inner.is_copying = false;
+        inner.copies.spend(began.elapsed());
         copy
     }
 
@@ -125,6 +132,13 @@ mod tests {
         assert!(!budget.allows_copy());
         rt::sleep(Duration::from_secs(1)).await;
         assert!(budget.allows_copy());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn first_copy_allows_no_other_until_its_cost_is_known() {
+        let recorder = Recorder::default();
+        assert!(!recorder.charge(|| recorder.copy_budget().allows_copy()));
+        assert!(recorder.copy_budget().allows_copy());
     }
 
     #[tokio::test(start_paused = true)]
