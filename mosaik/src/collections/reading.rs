@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    groups::{GroupSchema, number},
+    groups::{GroupSchema, Program, number},
     rt::{self, Instant, Tasks, lock},
     wire::Rules,
 };
@@ -84,6 +84,28 @@ pub(super) enum Step {
     Change(Option<Written>),
 }
 
+/// The types in which a program encodes its rows.
+#[derive(Clone)]
+pub(super) struct RowTypes {
+    pub(super) schema: Arc<GroupSchema>,
+    pub(super) id: [u8; 16],
+    pub(super) rules: Arc<Rules>,
+}
+
+impl RowTypes {
+    pub(super) fn of(program: &Program) -> Self {
+        let mut schema = program.schemas().current().schema.clone();
+        // Released commands would take the clause of a retirement for one more collection.
+        let count = schema.store_commands().len();
+        Arc::make_mut(&mut schema).collections.truncate(count);
+        Self {
+            id: schema.id(),
+            schema,
+            rules: program.rules().clone(),
+        }
+    }
+}
+
 /// The open readings of a replica.
 #[derive(Default)]
 pub(super) struct Readings(Arc<Mutex<Table>>);
@@ -93,6 +115,8 @@ struct Table {
     open: VecMap<u64, Reading>,
     /// Alive while a task ends idle readings.
     sweeper: Weak<()>,
+    /// The types of the last request, with the address of the function that has made its program.
+    types: Option<(usize, RowTypes)>,
 }
 
 struct Reading {
@@ -108,6 +132,20 @@ struct Reading {
 }
 
 impl Readings {
+    /// Traces a program's types once, because that costs more than the read of an item.
+    pub(super) fn types(
+        &self,
+        program: usize,
+        trace: impl FnOnce() -> Result<RowTypes, String>,
+    ) -> Result<RowTypes, String> {
+        if let Some((_, types)) = lock(&self.0).types.as_ref().filter(|it| it.0 == program) {
+            return Ok(types.clone());
+        }
+        let types = trace()?;
+        lock(&self.0).types = Some((program, types.clone()));
+        Ok(types)
+    }
+
     pub(super) fn open(&self, opening: Opening, source: Source, rules: Arc<Rules>) -> Response {
         let reading = Reading {
             source,

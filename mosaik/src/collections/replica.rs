@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{
     published::Published,
-    reading::{READ, Request, Response},
+    reading::{READ, Request, Response, RowTypes},
     slots::{Contents, Slots, Transaction},
     state::{
         State,
@@ -158,18 +158,15 @@ fn read(look: Look<'_>, program: ProgramOf, request: Request) -> Result<Response
         Request::Open(opening) => Some(opening),
         Request::Describe => None,
     };
-    let program = match program() {
-        Ok((program, _)) => program,
+    let trace = || program().map(|(program, _)| RowTypes::of(&program));
+    let types = match published.readings.types(program as usize, trace) {
+        Ok(types) => types,
         Err(error) => return Ok(Response::Failed(error)),
     };
-    let mut schema = program.schemas().current().schema.clone();
-    // Released commands would take the clause of a retirement for one more collection.
-    let count = schema.store_commands().len();
-    Arc::make_mut(&mut schema).collections.truncate(count);
     let Some(opening) = opening else {
-        return Ok(Response::Described(schema));
+        return Ok(Response::Described(types.schema));
     };
-    if opening.schema != schema.id() {
+    if opening.schema != types.id {
         return Ok(Response::Lost);
     }
     let mut source = None;
@@ -178,9 +175,7 @@ fn read(look: Look<'_>, program: ProgramOf, request: Request) -> Result<Response
         source = feed.map(|feed| feed.source(opening.watches));
     })?;
     Ok(match source {
-        Some(source) => published
-            .readings
-            .open(opening, source, program.rules().clone()),
+        Some(source) => published.readings.open(opening, source, types.rules),
         None => Response::Lost,
     })
 }

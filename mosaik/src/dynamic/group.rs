@@ -269,7 +269,11 @@ impl Group {
     }
 
     pub(super) fn find(&self, wanted: &str) -> Result<Method<'_>, Error> {
-        self.methods().find(|method| method.name == wanted).ok_or_else(|| {
+        let found = self
+            .schema
+            .methods_named(Some(wanted))
+            .find(|method| self.offers(method));
+        found.ok_or_else(|| {
             let [queries, commands] = [false, true].map(|is_command| {
                 let methods = self.methods().filter(|method| method.is_command == is_command);
                 listed(methods.map(|method| method.name))
@@ -282,11 +286,12 @@ impl Group {
     }
 
     fn methods(&self) -> impl Iterator<Item = Method<'_>> {
-        // The schema of a store's transaction does not describe its bytes.
-        let is_store = self.schema.is_store();
-        self.schema
-            .methods()
-            .filter(move |method| !is_store || method.name != "transaction")
+        self.schema.methods().filter(|method| self.offers(method))
+    }
+
+    /// The schema of a store's transaction does not describe its bytes.
+    fn offers(&self, method: &Method<'_>) -> bool {
+        method.name != "transaction" || !self.schema.is_store()
     }
 }
 

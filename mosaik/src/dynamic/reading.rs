@@ -137,7 +137,7 @@ impl Reading {
         let shape = self.store.shape(self.field.as_deref()).await?;
         let key = self.key.as_ref().map(|key| shape.key(key, self.watches));
         let opening = Opening {
-            schema: shape.schema.id(),
+            schema: shape.schema_id,
             index: shape.index,
             key: key.transpose()?,
             watches: self.watches,

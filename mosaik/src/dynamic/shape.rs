@@ -24,6 +24,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Shape {
     pub(super) schema: Arc<GroupSchema>,
+    pub(super) schema_id: [u8; 16],
     /// The position of the collection in its store.
     pub(super) index: usize,
     pub(super) outline: Outline,
@@ -54,6 +55,7 @@ impl Shape {
         };
         let style = Style::new(Arc::default(), None, dialect);
         Self {
+            schema_id: schema.id(),
             schema,
             index,
             outline,

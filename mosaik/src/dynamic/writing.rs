@@ -94,7 +94,7 @@ impl Store {
     }
 
     fn writer(&self, shape: &Shape) -> Result<Method<'_>, Error> {
-        self.group.find(&shape.schema.store_commands()[shape.index])
+        self.group.find(&shape.schema.collections[shape.index])
     }
 }
 

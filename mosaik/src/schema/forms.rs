@@ -20,20 +20,21 @@ const EMPTY: [&str; 7] = ["null", "false", "0", "0.0", r#""""#, "[]", "{}"];
 impl Forms {
     /// Keeps only the defaults that are empty or zero. Returns `None` if there are no others.
     pub(crate) fn with_empty_defaults(&self) -> Option<Self> {
-        let mut forms = self.clone();
-        let mut has_others = false;
+        let is_other = |text: &String| !EMPTY.contains(&text.as_str());
+        let has_other = |form: &Form| match form {
+            Form::Members(members) => members.iter().flat_map(|it| &it.default).any(is_other),
+            _ => false,
+        };
+        let mut forms = self.0.iter().any(has_other).then(|| self.clone())?;
         for form in &mut forms.0 {
             let Form::Members(members) = form else {
                 continue;
             };
             for member in members {
-                let other = member
-                    .default
-                    .take_if(|text| !EMPTY.contains(&text.as_str()));
-                has_others |= other.is_some();
+                member.default.take_if(|text| is_other(text));
             }
         }
-        has_others.then_some(forms)
+        Some(forms)
     }
 }
 

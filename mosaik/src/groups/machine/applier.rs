@@ -838,6 +838,9 @@ impl Applier {
     /// Keeps an in-memory checkpoint to roll back to. This is only an optimization, so failure is
     /// ignored.
     pub(super) fn keep(&mut self) {
+        if self.recorder.has_costly_copy() {
+            return self.forget();
+        }
         let is_kept = self.recorder.charge(|| self.machine.keep());
         self.kept = is_kept.then(|| self.state.clone());
     }

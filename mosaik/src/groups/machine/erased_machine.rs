@@ -224,6 +224,9 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Drops the checkpoint's copy of the state, from any thread. A later [`roll_back`](Self::roll_back) then returns `false`.
     fn drop_kept_state(&self);
 
+    /// Frees a state that a panic has torn, so that the undo does not hold two states.
+    fn drop_torn_state(&mut self) -> Result<(), RestoreError>;
+
     /// The emitter of the program's newest event type, if the program declares events.
     fn emitter(&self) -> Option<&Emitter> {
         None
@@ -761,6 +764,10 @@ impl Machine for ErasedMachine {
 
     fn forget(&mut self) {
         self.drop_kept_state();
+    }
+
+    fn drop_torn_state(&mut self) -> Result<(), RestoreError> {
+        self.reset()
     }
 
     fn drop_kept_state(&self) {

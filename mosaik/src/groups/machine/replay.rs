@@ -253,6 +253,10 @@ fn go_back(applier: &mut Applier, end: u64, store: &SnapshotStore) -> Result<(),
 
 /// Goes back to a snapshot. The journal has passed that entry, and needs no saved events.
 fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalError> {
+    if applier.recorder().copy_budget().is_costly() {
+        let dropped = applier.machine().drop_torn_state();
+        dropped.map_err(|error| FatalError::restore(&error))?;
+    }
     let state = decode(snapshot, applier.restoring()).map_err(|error| damaged(&error))??;
     check_header(&state, snapshot)?;
     applier.restored(state, None);

@@ -734,6 +734,10 @@ impl Machine for Translating {
         self.all().for_each(|machine| machine.forget());
     }
 
+    fn drop_torn_state(&mut self) -> Result<(), RestoreError> {
+        self.running().drop_torn_state()
+    }
+
     fn drop_kept_state(&self) {
         self.machine(&self.schemas.get()).drop_kept_state();
     }

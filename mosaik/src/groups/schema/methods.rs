@@ -23,6 +23,11 @@ pub(crate) struct Method<'a> {
 impl GroupSchema {
     /// Leaves out the methods that a layer has added, whose names have a dot, and the writes to retired collections.
     pub(crate) fn methods(&self) -> impl Iterator<Item = Method<'_>> {
+        self.methods_named(None)
+    }
+
+    /// Like `methods`. With a name, returns only that method, and does less work.
+    pub(crate) fn methods_named(&self, wanted: Option<&str>) -> impl Iterator<Item = Method<'_>> {
         let has_layer = !self.settings().is_empty();
         let all = self.parts.iter().filter_map(|(&(role, number), part)| {
             let (result, unnamed) = match role {
@@ -38,7 +43,8 @@ impl GroupSchema {
                 returns: &self.parts.get(&(result, number))?.full.schema,
             })
         });
-        all.filter(move |it| !(has_layer && it.name.contains('.')))
+        all.filter(move |it| wanted.is_none_or(|name| name == it.name))
+            .filter(move |it| !(has_layer && it.name.contains('.')))
             .filter(|it| !self.is_retired(it.name))
     }
 

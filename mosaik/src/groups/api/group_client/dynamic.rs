@@ -4,7 +4,10 @@
 //! A second client takes that schema as its own. Sessions, retries and conversions to other
 //! versions then work as for any client.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -41,6 +44,8 @@ pub(crate) struct DynamicClient {
     groups: Groups,
     options: Options,
     caller: Caller,
+    /// The last served schema that [`is_served_in`](Self::is_served_in) has accepted. A comparison costs more than a call.
+    accepted: Arc<Mutex<Option<Arc<GroupSchema>>>>,
 }
 
 impl DynamicClient {
@@ -81,6 +86,7 @@ impl DynamicClient {
             caller: caller.map_err(GroupError::Refused)?,
             groups,
             options,
+            accepted: Arc::default(),
         })
     }
 
@@ -133,10 +139,17 @@ impl DynamicClient {
         Ok((answer?, cursor))
     }
 
-    /// Whether the client still runs, and no member has served it in another schema than this one.
+    /// Whether the client still runs, and no member has served it in another schema than this one. Always pass the same schema.
     pub(crate) fn is_served_in(&self, schema: &GroupSchema) -> bool {
         let is_running = self.caller.shared.routes().borrow().is_ok();
-        is_running && self.served().is_none_or(|it| !it.differs_from(schema))
+        let Some(served) = self.served() else {
+            return is_running;
+        };
+        let mut accepted = rt::lock(&self.accepted);
+        let is_same = accepted.as_ref().is_some_and(|it| Arc::ptr_eq(it, &served))
+            || !served.differs_from(schema);
+        *accepted = is_same.then_some(served);
+        is_running && is_same
     }
 
     /// The schema of the last member that has served the client in other types than its own.

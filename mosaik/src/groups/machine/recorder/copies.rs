@@ -69,16 +69,27 @@ impl Inner {
         if self.is_copying {
             budget.last = budget.last.max(COSTLY);
         }
-        if budget.is_costly() && (self.is_copying || Arc::strong_count(&self.held.0) > 1) {
+        if budget.is_costly() && (self.is_copying || self.is_held()) {
             budget.due = budget.due.max(Some(rt::now() + WHILE_HELD));
         }
         budget
+    }
+
+    fn is_held(&self) -> bool {
+        Arc::strong_count(&self.held.0) > 1
     }
 }
 
 impl Recorder {
     pub(crate) fn copy_budget(&self) -> CopyBudget {
         lock(&self.inner).budget()
+    }
+
+    /// Whether a snapshot or a digest holds a costly copy.
+    pub(crate) fn has_costly_copy(&self) -> bool {
+        let is_digested = self.room.try_write().is_err();
+        let inner = lock(&self.inner);
+        inner.budget().is_costly() && (is_digested || inner.is_held())
     }
 
     pub(crate) fn hold_copy(&self) -> HeldCopy {

@@ -95,6 +95,26 @@ async fn only_panicked_item_is_undone() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn undo_beside_costly_copy_makes_no_checkpoint() {
+    let (journal, mut replica) = (Journal::default(), fresh());
+    let record = journal.push(vec![open(), batch(0, &[Add(1, 5)])]);
+    replica.apply_any(&record, &journal).await;
+    snapshot(&mut replica).await;
+    let recorder = replica.applier.recorder().clone();
+    let slow_copy = tokio::time::advance(std::time::Duration::from_secs(1));
+    recorder.charge(|| futures::FutureExt::now_or_never(slow_copy));
+
+    for (sequence, is_held) in [(1, true), (3, false)] {
+        let _held = is_held.then(|| recorder.hold_copy());
+        let torn = batch(sequence + 1, &[Add(1, 100), panic("no")]);
+        let record = journal.push(vec![batch(sequence, &[Add(1, 1)]), torn]);
+        replica.apply_any(&record, &journal).await;
+        assert_eq!(replica.applier.kept().is_none(), is_held);
+    }
+    assert_eq!(replica.tally().sums, BTreeMap::from([(1, 7)]));
+}
+
 /// Builds an item of independent calls for the first session.
 fn calls(sequence: u64, commands: &[Command]) -> Item {
     match batch(sequence, commands) {
