@@ -1,6 +1,6 @@
 //! Server-sent events.
 //!
-//! A [feed](feed) reads one source for any number of clients. The three kinds of source differ in what a client gets
+//! A [`feed`] reads one source for any number of clients. The three kinds of source differ in what a client gets
 //! that arrives late, or falls behind:
 //!
 //! | source | module | such a client |
