@@ -4,6 +4,7 @@
 //! The round ends as soon as that position is in doubt: at an error, a hold, or a change of the receiver's leader.
 
 use std::{
+    any::Any,
     convert::Infallible,
     ops::Range,
     sync::{Mutex, atomic::Ordering::Relaxed},
@@ -15,12 +16,13 @@ use tracing::{debug, info, warn};
 
 use super::{
     histories::Histories,
+    old_resumes::Report,
     returns,
     turn::{NO_MEMBER, OwnOutbox, RETRY, Stop, Trouble},
 };
 use crate::{
     groups::{
-        GroupClient, GroupError, Groups, Refusal,
+        GroupClient, GroupError, Groups, Refusal, Unavailable,
         layer::{CharterId, GLANCE, REACHED, epoch_of_id},
         number,
     },
@@ -296,10 +298,83 @@ impl<'a> Link<'a> {
             let charter = caller.charter().ok_or(NO_MEMBER)?;
             caller.shared.sole_charter.get_or_init(|| charter);
         }
-        let receipt = ask().await?;
-        match self.has_other_charter() {
-            true => Err(NO_MEMBER),
-            false => Ok(self.interpret(receipt).await),
+        let import = self.outbox.turn.import();
+        let mut receipt: Receipt = ask().await?;
+        if self.has_other_charter() {
+            return Err(NO_MEMBER);
+        }
+        if import != 0
+            && self
+                .follow_old_resume(import, &receipt.progress)
+                .boxed()
+                .await?
+        {
+            receipt = ask().await?;
+        }
+        Ok(self.interpret(receipt).await)
+    }
+
+    /// Names the start of a link that the command of mosaik 0.1.3 has just resumed. Returns whether that was the case.
+    ///
+    /// `import` is the sender's last import before the receiver's report.
+    async fn follow_old_resume(
+        &self,
+        import: u64,
+        receiver: &Progress,
+    ) -> Result<bool, GroupError> {
+        let reports = &self.outbox.turn.reports;
+        let link = &self.outbox.name;
+        let snapshot = Histories::of(&self.reach.groups)
+            .subscribe()
+            .borrow()
+            .clone();
+        let mut report = Report {
+            import,
+            receiver_version: snapshot.get(self.client.name()).map(|group| group.changed),
+            progress: receiver.clone(),
+        };
+        let moved_from = reports.moved_from(link, &report);
+        if let Some(position) = moved_from {
+            report.progress.position = position.started_again(self.sender_time(), import);
+            self.name_start(report.progress.position).await?;
+        }
+        let position = report.progress.position;
+        let fits = self.outbox.peek(|ledger| ledger.applied(position)).await;
+        // A link that has applied a message of this state cannot be resumed at message 1.
+        match position.number > 0 && fits.is_some() {
+            true => reports.forget(link),
+            false => reports.keep(link, report),
+        }
+        Ok(moved_from.is_some())
+    }
+
+    /// Moves the receiver from the default position to a clean start. Unlike an order, an empty batch needs no operator's secret.
+    async fn name_start(&self, start: Position) -> Result<(), GroupError> {
+        let envelope = Envelope {
+            link: self.id.clone(),
+            after: Position::default(),
+            first: start,
+            last: start,
+            block: None,
+        };
+        // A lane without messages may not be stored, so the whole outbox stands in for that lane.
+        let field = &self.outbox.turn.fields.outboxes[self.outbox.at].field;
+        let send = |state: &dyn Any| {
+            let caller = self.client.caller();
+            Some((self.receiver.deliver)(
+                caller,
+                &envelope,
+                field.of(state),
+                0..0,
+            ))
+        };
+        let sent = self.outbox.turn.until(send).await;
+        match sent.await {
+            Ok(_) => Ok(()),
+            Err(DeliveryError::Failed(error)) => Err(error),
+            Err(DeliveryError::Declined(why)) => {
+                Err(GroupError::Unavailable(Unavailable::NoProgress(why)))
+            }
         }
     }
 
@@ -331,9 +406,10 @@ impl<'a> Link<'a> {
             return Ok(());
         }
         // The mark of a changed receiver also makes a lane wait for forgotten gaps. Only the receiver can tell the two apart.
+        // Other links ask too, so that they notice an old command's resume.
         let mut why = None;
-        if self.outbox.has_otherwise()
-            && let Ok(receipt) = self.receipt().await
+        if let Ok(receipt) = self.receipt().await
+            && self.outbox.has_otherwise()
         {
             let cause = |ledger: &Ledger| {
                 ledger.applied(receipt.progress.position)?;
@@ -542,9 +618,13 @@ impl<'a> Link<'a> {
             // The charter's time alone would let a fast sender's old messages pass for new messages.
             return Err(NO_MEMBER);
         }
-        let sender = groups.time_of(self.outbox.turn.group.id());
-        let sender = sender.unwrap_or_else(rt::unix_millis);
-        Ok(founded_by_sender(charter, sender, &hosts))
+        Ok(founded_by_sender(charter, self.sender_time(), &hosts))
+    }
+
+    /// The time of the sending group, in milliseconds since 1970.
+    fn sender_time(&self) -> u64 {
+        let time = self.reach.groups.time_of(self.outbox.turn.group.id());
+        time.unwrap_or_else(rt::unix_millis)
     }
 
     async fn key_record(&self) -> Result<KeyRecord, Stop> {

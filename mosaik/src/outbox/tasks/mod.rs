@@ -8,6 +8,7 @@ mod effects;
 mod histories;
 mod lanes;
 mod link;
+mod old_resumes;
 pub(super) mod plan;
 mod report;
 mod returns;

@@ -9,6 +9,7 @@ use super::{
     effects::Effects,
     lanes,
     link::Link,
+    old_resumes::Reports,
     turn::{Board, Turn},
     upkeep,
 };
@@ -40,6 +41,7 @@ pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
             body: Box::new(move |group, hold, mut resources, look| {
                 resources.insert(hold.clone());
                 let turn = Turn {
+                    reports: Reports::default(),
                     fields,
                     board: board.clone(),
                     attempts: attempts.clone(),

@@ -286,6 +286,34 @@ fn resume_of_earlier_version_fits_no_restored_sender() {
 
 #[test]
 #[ignore = "long"]
+fn resume_of_earlier_version_releases_restored_sender() {
+    Simulation::DEFAULT.run(async |world| {
+        let house = House::found(world, 1, 2).await;
+        let desk = &house.engines.desk;
+        house.received(0).await;
+        let before_payment = export(desk, "renter/0").await.unwrap();
+        house.pay(0, 1).await;
+        let links = ["`wires/1`", "`fees`"];
+        // The second import has the same state, but needs its own resume.
+        for round in 0..2 {
+            import(desk, &before_payment, true).await.unwrap();
+            house.until_waiting(&links).await;
+            world.host("operator").__play_earlier_version(true);
+            house.resume("renter/0", "wires/1", "1").await;
+            house.resume("renter/0", "fees", "1").await;
+            house.until_waiting(&[]).await;
+            // The earlier command takes a named start for a misfit, so its operator may resume the resting lane again.
+            house.resume("renter/0", "wires/1", "1").await;
+            world.host("operator").__play_earlier_version(false);
+            house.pay(0, 1).await;
+            assert_eq!(house.received(1).await, 2 + round);
+            house.back_up(&format!("fit-{round}")).await.unwrap();
+        }
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn links_of_key_that_was_deleted_by_force_wait_and_can_be_resumed() {
     Simulation::DEFAULT.run(async |world| {
         let house = House::found(world, 1, 2).await;
