@@ -89,7 +89,7 @@ impl Client {
             .await
         {
             Some(description) if self.is_portable() && description.is_empty() => {
-                Err(self.why_undescribed(name))
+                Err(self.why_undescribed(peer, kind, name))
             }
             Some(description) => Ok(description.in_dialect(self.dialect)),
             None => Err(ErrorKind::Unavailable.because(format!(
@@ -99,9 +99,9 @@ impl Client {
     }
 
     /// A silent node gives no description either.
-    fn why_undescribed(&self, name: &str) -> Error {
-        let catalog = self.network.discovery().catalog();
-        match catalog.iter().any(|entry| entry.is_before_0_1_4()) {
+    fn why_undescribed(&self, peer: Option<PeerId>, kind: Described, name: &str) -> Error {
+        let asked = self.network.describers(peer, kind, name);
+        match asked.iter().any(|entry| entry.is_before_0_1_4()) {
             true => ErrorKind::Outdated.because(format!(
                 "no node describes the types of `{name}`: update its nodes to mosaik 0.1.4 or later"
             )),
