@@ -241,8 +241,7 @@ impl Declaration {
             types: *types,
             encoder: (types.encoder)(Some(&writes)).map_err(refused)?,
             // A stated schema has no types.
-            reads_result: reads.is_result()
-                || (types.read_name)().starts_with("core::result::Result<"),
+            reads_result: reads.is_result() || (types.read.origin)().is_result(),
             request_defaults: defaults
                 .map(|find| find().map(Arc::new))
                 .transpose()

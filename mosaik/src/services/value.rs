@@ -3,7 +3,7 @@
 //! The application's crate compiles these few functions for each type. Clients and servers are compiled once.
 
 use std::{
-    any::{Any, TypeId, type_name},
+    any::{Any, TypeId},
     sync::Arc,
 };
 
@@ -82,7 +82,6 @@ pub(super) struct Types {
     pub(super) written: Tracer,
     pub(super) encoder: FindEncoder,
     pub(super) read: Tracer,
-    pub(super) read_name: fn() -> &'static str,
     pub(super) resolve: fn(&Schema, &Schema) -> Result<Plan, String>,
     /// Reads by a plan, or from JSON.
     pub(super) decode_by_name: Read<Incoming>,
@@ -97,7 +96,6 @@ impl Types {
             written: Tracer::of::<W>(),
             encoder: DatumEncoder::of::<W>,
             read: Tracer::of::<R>(),
-            read_name: type_name::<R>,
             resolve: Schema::resolve::<R>,
             decode_by_name: decode_by_name::<R>,
             decode_by_position: decode_by_position::<R>,
