@@ -125,7 +125,8 @@ impl Feeds {
         };
         drop(all);
         let source = tokio::spawn(source(feed.clone()));
-        let (feeds, subject) = (self.clone(), subject.clone());
+        let feeds = self.clone();
+        let subject = subject.clone();
         tokio::spawn(async move { feeds.supervise(&subject, &feed, linger, source).await });
         Ok(reader)
     }
@@ -353,7 +354,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn source_waits_for_the_fastest_client_and_ends_with_the_last() {
+    async fn source_follows_its_clients() {
         let feeds = Arc::default();
         let stalled = start(&feeds, "0");
         let mut fast = start(&feeds, "0");

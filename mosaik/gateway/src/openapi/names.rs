@@ -167,7 +167,8 @@ impl Walk<'_> {
                 true => operation.events(value),
                 false => operation.answer(value),
             };
-            let (service, method) = (escaped(name), escaped(method.name()));
+            let service = escaped(name);
+            let method = escaped(method.name());
             let path = format!("/v1/services/{service}/call/{method}");
             self.builder.add("post", &path, operation.body(arguments));
         }

@@ -1,4 +1,4 @@
-//! Who may call what, and the limits on a request.
+//! Tokens, allow-lists, and the limits on a request.
 
 use std::fs;
 
@@ -65,7 +65,7 @@ fn only_listed_routes_are_served_and_documented() {
 }
 
 #[test]
-fn absent_name_fails_the_document_and_keeps_browsers_trying() {
+fn absent_name_is_a_temporary_error() {
     let site = Site::start();
     let gateway = site.gateway("--read till --read absent");
     gateway.until_ok(|| gateway.till("balance", ""));

@@ -77,7 +77,7 @@ fn topics_show_each_possible_loss() {
 }
 
 #[test]
-fn more_watchers_than_a_member_allows_get_the_same_contents() {
+fn many_watchers_get_the_same_contents() {
     let site = Site::start();
     let gateway = site.ready_gateway();
     let put = |key: &str| {
