@@ -19,6 +19,8 @@ const LINGER: Duration = Duration::from_secs(30 * 60);
 const LARGE: u64 = 16 << 20;
 /// The time between the snapshots that such a replica takes because of old entries.
 const LARGE_EVERY: Duration = Duration::from_secs(24 * 3600);
+/// The time for which an operator's request waits for the verdict on a replay.
+const VERDICT: Duration = Duration::from_secs(120);
 /// The interval at which an operator's request checks the log.
 const POLL: Duration = Duration::from_millis(50);
 
@@ -85,6 +87,9 @@ impl Expiry {
         // A snapshot would bind a group without commands to its types.
         if !self.log.is_volatile() && self.recorder.position().has_history {
             self.check_voters()?;
+            // After a crash, a member is online before it has digested its replay. If the wait fails, `check` says why.
+            let judged = self.recorder.until(|gates| !gates.is_unjudged);
+            _ = rt::timeout(VERDICT, judged).await;
             self.check().await?;
             let erase_events =
                 async || self.store.erase_events_through(index).await.map_err(failed);

@@ -1,4 +1,4 @@
-//! States that take long to clone or to decode. A sleep stands for that work, which a simulation cannot time.
+//! States that take long to clone, to encode or to decode. A sleep stands for that work, which a simulation cannot time.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
@@ -7,18 +7,22 @@ use std::{
 
 use mosaik::{Network, insight::Code};
 use mosaik_tests::{loopback, node, unique, until, within};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use tokio::runtime::Runtime;
 
 static CLONES: AtomicU32 = AtomicU32::new(0);
 static SLOW_DECODINGS: AtomicU32 = AtomicU32::new(0);
 static IS_DECODING_SLOW: AtomicBool = AtomicBool::new(false);
+static SLOW_ENCODINGS: AtomicU32 = AtomicU32::new(0);
+static IS_ENCODING_SLOW: AtomicBool = AtomicBool::new(false);
 
 #[derive(Default, Serialize, Deserialize)]
-struct Rows(#[serde(deserialize_with = "decode")] u64);
+struct Rows(#[serde(serialize_with = "encode", deserialize_with = "decode")] u64);
 
-/// The numbers of rows with which a clone or a decoding is slow.
+/// The numbers of rows with which a clone, a decoding or an encoding is slow.
 const SLOW_TO_CLONE: u64 = 987_654_321;
 const SLOW_TO_DECODE: u64 = 987_654_322;
+const SLOW_TO_ENCODE: u64 = 987_654_323;
 
 impl Clone for Rows {
     fn clone(&self) -> Self {
@@ -28,6 +32,14 @@ impl Clone for Rows {
         }
         Self(self.0)
     }
+}
+
+fn encode<S: Serializer>(rows: &u64, output: S) -> Result<S::Ok, S::Error> {
+    if *rows == SLOW_TO_ENCODE && IS_ENCODING_SLOW.load(Relaxed) {
+        SLOW_ENCODINGS.fetch_add(1, Relaxed);
+        std::thread::sleep(Duration::from_secs(2));
+    }
+    rows.serialize(output)
 }
 
 fn decode<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
@@ -110,4 +122,37 @@ async fn slow_snapshot_is_installed_once() {
     until(|| second.health().to_string().contains("installs a snapshot")).await;
     within(member.when().online()).await;
     assert_eq!(SLOW_DECODINGS.load(Relaxed), 1);
+}
+
+#[test]
+#[ignore = "long"]
+fn compaction_after_crash_waits_for_digest_of_replay() {
+    let name = unique("slow digest");
+    let dir = tempfile::tempdir().unwrap();
+    let start = async || {
+        let builder = loopback(&name).data_dir(dir.path());
+        let network = within(builder.build()).await.unwrap();
+        let table = Table::join(&network);
+        within(table.when().online()).await;
+        (network, table)
+    };
+    // The runtime ends before the node does. An orderly stop would take a snapshot, and leave nothing to replay.
+    let crashed = Runtime::new().unwrap().block_on(async {
+        let (network, table) = start().await;
+        // The member stores the first digest before it makes the second. Its next replay must repeat that digest.
+        for _ in 0..2 {
+            within(table.resize(SLOW_TO_ENCODE)).await.unwrap();
+            let verified = within(network.groups().verify("costly table", None)).await;
+            assert!(verified.unwrap().is_equal());
+        }
+        (network, table)
+    });
+    drop(crashed);
+
+    IS_ENCODING_SLOW.store(true, Relaxed);
+    Runtime::new().unwrap().block_on(async {
+        let (network, _table) = start().await;
+        until(|| SLOW_ENCODINGS.load(Relaxed) > 0).await;
+        take_snapshot(&network).await;
+    });
 }
