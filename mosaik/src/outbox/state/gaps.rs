@@ -82,15 +82,6 @@ pub(crate) fn compared_position(receiver: &Progress) -> Position {
     }
 }
 
-/// Whether the command of mosaik 0.1.3 has moved a receiver to an unnamed start, between two reports.
-///
-/// That command leaves the origins alone. Other origins mean that the receiver was restored.
-pub(crate) fn was_moved_to_unnamed_start(before: &Progress, now: &Progress) -> bool {
-    compared_position(now) == Position::UNNAMED_START
-        && compared_position(before) != Position::UNNAMED_START
-        && now.has_origins_of(before)
-}
-
 fn has_earlier_history(receiver: &Progress) -> bool {
     let origins = receiver.origins.iter();
     let histories = origins.filter(|origin| *origin >> TAG_SHIFT != TAG);
@@ -172,30 +163,6 @@ mod tests {
             );
         }
         assert_eq!(compared_position(&Progress::default()), start);
-    }
-
-    #[test]
-    fn move_to_unnamed_start_differs_from_restore() {
-        let report = |position, origins: &[u128]| {
-            let record = Progress {
-                position,
-                block: None,
-                origins: origins.into(),
-            };
-            record.reported()
-        };
-        let start = Position::default();
-        for (before, now, expected) in [
-            (report(position(3), &[1]), report(start, &[1]), true),
-            (report(position(3), &[]), report(start, &[]), true),
-            (Progress::default(), report(start, &[]), true),
-            (report(start, &[1]), report(start, &[1]), false),
-            (report(position(3), &[2, 1]), report(start, &[1]), false),
-            (report(position(3), &[1]), report(position(4), &[1]), false),
-        ] {
-            let found = was_moved_to_unnamed_start(&before, &now);
-            assert_eq!(found, expected, "{before:?} {now:?}");
-        }
     }
 
     #[test]

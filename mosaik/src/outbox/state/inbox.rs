@@ -123,16 +123,6 @@ impl Progress {
         }
         reported
     }
-
-    /// Whether two reports of a link name the same histories and gaps.
-    pub(crate) fn has_origins_of(&self, other: &Self) -> bool {
-        self.known_origins().eq(other.known_origins())
-    }
-
-    fn known_origins(&self) -> impl Iterator<Item = &u128> {
-        let origins = self.origins.iter();
-        origins.filter(|origin| **origin != UNKNOWN_ORIGIN)
-    }
 }
 
 impl Receipt {

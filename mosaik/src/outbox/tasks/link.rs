@@ -303,13 +303,11 @@ impl<'a> Link<'a> {
         if self.has_other_charter() {
             return Err(NO_MEMBER);
         }
-        if import != 0
-            && self
-                .follow_old_resume(import, &receipt.progress)
-                .boxed()
-                .await?
-        {
-            receipt = ask().await?;
+        if import != 0 {
+            let following = self.follow_old_resume(import, &receipt.progress);
+            if following.boxed().await? {
+                receipt = ask().await?;
+            }
         }
         Ok(self.interpret(receipt).await)
     }
@@ -322,30 +320,48 @@ impl<'a> Link<'a> {
         import: u64,
         receiver: &Progress,
     ) -> Result<bool, GroupError> {
-        let reports = &self.outbox.turn.reports;
+        let turn = self.outbox.turn;
         let link = &self.outbox.name;
-        let snapshot = Histories::of(&self.reach.groups)
-            .subscribe()
-            .borrow()
-            .clone();
+        let position = compared_position(receiver);
+        let flows = |ledger: &Ledger| {
+            ledger
+                .applied(position)
+                .filter(|_| ledger.head.former.is_none())
+        };
+        if position.number > 0 && self.outbox.peek(flows).await.is_some() {
+            // No operator can resume this link at message 1.
+            turn.reports.forget(link);
+            return Ok(false);
+        }
+        // Without its history, a restore of the receiver could pass for a resume.
+        let Some(history) = self.receiver_history().await else {
+            return Ok(false);
+        };
         let mut report = Report {
             import,
-            receiver_version: snapshot.get(self.client.name()).map(|group| group.changed),
-            progress: receiver.clone(),
+            history,
+            position,
         };
-        let moved_from = reports.moved_from(link, &report);
-        if let Some(position) = moved_from {
-            report.progress.position = position.started_again(self.sender_time(), import);
-            self.name_start(report.progress.position).await?;
+        let moved_from = turn.reports.moved_from(link, &report);
+        if let Some(earlier) = moved_from {
+            // A deposed leader sees an old import.
+            turn.group.caller().read().await?;
+            if turn.import() != import {
+                return Ok(false);
+            }
+            report.position = earlier.started_again(self.sender_time(), import);
+            self.name_start(report.position).await?;
         }
-        let position = report.progress.position;
-        let fits = self.outbox.peek(|ledger| ledger.applied(position)).await;
-        // A link that has applied a message of this state cannot be resumed at message 1.
-        match position.number > 0 && fits.is_some() {
-            true => reports.forget(link),
-            false => reports.keep(link, report),
-        }
+        turn.reports.keep(link, report);
         Ok(moved_from.is_some())
+    }
+
+    /// The receiver's charter and its last import. `None` if its leader does not answer, or runs a version before 0.1.4.
+    async fn receiver_history(&self) -> Option<(CharterId, u64)> {
+        let leader = (self.client.id(), self.client.leader()?);
+        let key = self.reach.options.key.as_deref();
+        let import = self.reach.groups.ask_last_import(leader, key).await.ok()?;
+        Some((self.client.caller().charter()?, import.tag))
     }
 
     /// Moves the receiver from the default position to a clean start. Unlike an order, an empty batch needs no operator's secret.
@@ -361,12 +377,8 @@ impl<'a> Link<'a> {
         let field = &self.outbox.turn.fields.outboxes[self.outbox.at].field;
         let send = |state: &dyn Any| {
             let caller = self.client.caller();
-            Some((self.receiver.deliver)(
-                caller,
-                &envelope,
-                field.of(state),
-                0..0,
-            ))
+            let trunk = field.of(state);
+            Some((self.receiver.deliver)(caller, &envelope, trunk, 0..0))
         };
         let sent = self.outbox.turn.until(send).await;
         match sent.await {
@@ -405,12 +417,16 @@ impl<'a> Link<'a> {
         if head.former.is_none() {
             return Ok(());
         }
+        let has_otherwise = self.outbox.has_otherwise();
+        if !has_otherwise && self.outbox.turn.import() != 0 {
+            let trouble = Trouble::Waiting(head.misfit(head.dropped));
+            self.outbox.post(Some(trouble));
+            // The report only serves to notice an old command's resume. The link waits whether or not the receiver answers.
+            _ = self.receipt().await;
+        }
         // The mark of a changed receiver also makes a lane wait for forgotten gaps. Only the receiver can tell the two apart.
-        // Other links ask too, so that they notice an old command's resume.
         let mut why = None;
-        if let Ok(receipt) = self.receipt().await
-            && self.outbox.has_otherwise()
-        {
+        if has_otherwise && let Ok(receipt) = self.receipt().await {
             let cause = |ledger: &Ledger| {
                 ledger.applied(receipt.progress.position)?;
                 describe_forgotten(&ledger.head, &receipt.progress)
@@ -710,6 +726,7 @@ impl<'a> Link<'a> {
             let Some(answer) = self.deliver(&receipt.progress).await? else {
                 return Ok(());
             };
+            self.outbox.turn.reports.forget(&self.outbox.name);
             (receipt, has_delivered) = (answer, true);
         }
     }
