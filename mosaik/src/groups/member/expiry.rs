@@ -86,10 +86,10 @@ impl Expiry {
     pub(super) async fn erase_through(&self, index: u64) -> Result<(), Kept> {
         // A snapshot would bind a group without commands to its types.
         if !self.log.is_volatile() && self.recorder.position().has_history {
-            self.check_voters()?;
             // After a crash, a member is online before it has digested its replay. If the wait fails, `check` says why.
             let judged = self.recorder.until(|gates| !gates.is_unjudged);
             _ = rt::timeout(VERDICT, judged).await;
+            self.check_voters()?;
             self.check().await?;
             let erase_events =
                 async || self.store.erase_events_through(index).await.map_err(failed);
