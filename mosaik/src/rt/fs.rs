@@ -16,6 +16,11 @@ use super::{
 };
 use crate::compact::Order as _;
 
+/// A large file is synced after this number of bytes, 512 KiB, because the syncs of the logs wait for all syncs before them.
+///
+/// Gain in `tests/compare`, row "another group, beside half the rate, p99": 21 ms with these syncs, 45 ms with one sync for each segment.
+pub(crate) const BYTES_PER_SYNC: usize = 512 << 10;
+
 /// The disk of the simulated machine that this runs on.
 #[cfg(any(test, feature = "sim"))]
 fn disk() -> Option<Disk> {
@@ -125,7 +130,12 @@ pub(crate) fn store(dir: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let partial = path.with_added_extension("new");
     let dir = Dir::open(dir)?;
     let mut file = File::create_private(&partial)?;
-    file.write(bytes)?;
+    for (index, piece) in bytes.chunks(BYTES_PER_SYNC).enumerate() {
+        if index > 0 {
+            file.sync_data()?;
+        }
+        file.write_at((index * BYTES_PER_SYNC) as u64, piece)?;
+    }
     file.sync()?;
     rename(&partial, path)?;
     dir.sync()
@@ -365,11 +375,6 @@ impl File {
         .map_err(noted)
     }
 
-    /// Writes all of `bytes` from the start of the file.
-    pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.write_at(0, bytes)
-    }
-
     /// Syncs the data and all metadata.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         match &self.0 {
@@ -464,12 +469,26 @@ mod tests {
         fs::write(&copy, b"kept").unwrap();
         let mut file = File::open_read_only(copy.path()).unwrap();
         // Unlike a permission, this check also holds for root.
-        assert!(file.write(b"lost").is_err());
+        assert!(file.write_at(0, b"lost").is_err());
         file.sync().unwrap();
         file.drop_cache().unwrap();
         let mut bytes = [0; 4];
         file.read_at(0, &mut bytes).unwrap();
         assert_eq!(&bytes, b"kept");
+    }
+
+    #[test]
+    fn stored_file_of_any_length_survives_a_power_cut() {
+        for len in [0, 1, BYTES_PER_SYNC, 2 * BYTES_PER_SYNC + 1] {
+            simulated(len as u64, async |machine| {
+                let dir = Path::new("a");
+                let bytes = Vec::from_iter((0..len).map(|at| (at % 251) as u8));
+                create_dir_all(dir).unwrap();
+                store(dir, &dir.join("file"), &bytes).unwrap();
+                machine.disk().crash();
+                assert!(read(&dir.join("file")).unwrap() == bytes, "{len} bytes");
+            });
+        }
     }
 
     #[test]

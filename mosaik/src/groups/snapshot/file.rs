@@ -40,10 +40,10 @@ const MAGIC: [u8; 8] = *b"mosaik-1";
 const TAIL: usize = 4 + MAGIC.len();
 /// Maximum size of an encoded header in bytes: the membership, plus room for the other fields.
 const MAX_HEADER: usize = MAX_MEMBERSHIP + 1024;
-/// A draft is synced after this number of chunks, 4 MiB, because the syncs of the logs wait for a sync of a whole snapshot.
+/// A draft is synced after this number of chunks.
 ///
-/// The row "snapshot: longest write" of a store with 100 MB is 171 ms with these syncs, and 572 ms without them.
-const CHUNKS_PER_SYNC: u64 = 16;
+/// Gain in `tests/compare`, row "snapshot: longest write" of a store with 300 MB: 435 ms with these syncs, 890 ms without.
+const CHUNKS_PER_SYNC: u64 = (fs::BYTES_PER_SYNC / CHUNK) as u64;
 /// The format of [`Pointer`].
 const POINTER_FORMAT: u8 = 1;
 

@@ -38,7 +38,7 @@ fn opens(history: &History, files: &[Vec<u8>]) -> bool {
         for (name, bytes) in FILES.iter().zip(files) {
             File::create_private(Path::new(name))
                 .unwrap()
-                .write(bytes)
+                .write_at(0, bytes)
                 .unwrap();
         }
         match Run::open(Path::new(DIR)).await {
