@@ -61,6 +61,12 @@ impl Catalog {
             .filter_map(move |entry| entry.group(group).map(|_| entry.peer()))
     }
 
+    /// Whether a peer that announces the group runs version 0.1.3 or earlier.
+    pub(crate) fn has_member_before_0_1_4(&self, group: GroupId) -> bool {
+        self.iter()
+            .any(|entry| entry.group(group).is_some() && entry.is_before_0_1_4())
+    }
+
     /// The charter of each holder of the group.
     pub(crate) fn charters(&self, group: GroupId) -> impl Iterator<Item = [u8; 16]> {
         self.iter()

@@ -328,14 +328,11 @@ impl Operator {
         lane: &str,
         receiver: Position,
     ) -> Result<Position> {
-        if !receiver.is_clean_start() {
-            return Ok(receiver);
+        if receiver == Position::UNNAMED_START {
+            return Ok(Position::default());
         }
-        if !self.knows_clean_starts(group).await? {
-            return Ok(match receiver {
-                Position::UNNAMED_START => Position::default(),
-                named => named,
-            });
+        if !receiver.is_clean_start() || !self.knows_clean_starts(group).await? {
+            return Ok(receiver);
         }
         let (outbox, _) = split_lane(lane);
         let (head, _) = self.position(group, outbox, 0).await?;

@@ -58,10 +58,8 @@ impl Operator {
 
     /// Whether a member may lead that knows only renewals.
     fn has_older_member(&self, group: &str) -> bool {
-        let id = GroupId::from_name(group);
         let catalog = self.settings.groups.peer_table().catalog();
-        let mut nodes = catalog.iter();
-        nodes.any(|node| node.group(id).is_some() && node.is_before_0_1_4())
+        catalog.has_member_before_0_1_4(GroupId::from_name(group))
     }
 
     /// Waits for the release of the holds that were dropped.

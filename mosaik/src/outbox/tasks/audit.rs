@@ -110,6 +110,7 @@ impl Audit<'_> {
         let find = |state: &dyn Any| {
             let mut misfits = Vec::new();
             for (key, position) in &positions.of_keys {
+                let is_unnamed = *position == Position::UNNAMED_START;
                 let position = field
                     .field
                     .of(state)
@@ -128,7 +129,8 @@ impl Audit<'_> {
                     }
                     None => position == Position::default(),
                 };
-                misfits.extend((!fits).then(|| key.clone()));
+                // The comparison gives a start its name.
+                misfits.extend((!fits || is_unnamed).then(|| key.clone()));
             }
             Some(misfits)
         };

@@ -7,7 +7,10 @@ use std::{
     any::Any,
     convert::Infallible,
     ops::Range,
-    sync::{Mutex, atomic::Ordering::Relaxed},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -16,7 +19,6 @@ use tracing::{debug, info, warn};
 
 use super::{
     histories::Histories,
-    old_resumes::Report,
     returns,
     turn::{NO_MEMBER, OwnOutbox, RETRY, Stop, Trouble},
 };
@@ -66,6 +68,8 @@ const IDLE_POLL: Duration = Duration::from_secs(1);
 const IDLE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// The pause while the ends of such a link do not fit. Each comparison wakes both groups.
 const IDLE_MISFIT: Backoff = Backoff::new(POLL, Duration::from_secs(30));
+/// The interval at which such a link compares its ends while an older member keeps its start unnamed.
+const UPGRADE_POLL: Duration = Duration::from_secs(60);
 const NO_DIRECTORY: &str =
     "its key may have been created again, and the directory of that key does not answer";
 /// Stands for a deleted history whose charter a lane has not stored.
@@ -82,6 +86,8 @@ pub(super) struct Link<'a> {
     id: LinkId,
     /// The position in the last receipt, before the outbox has [interpreted](OwnOutbox::interpret) it.
     reported: Mutex<Position>,
+    /// Whether the last receipt has shown an [unnamed start](Position::UNNAMED_START) that fits, and that the receiver can leave.
+    is_unnamed: AtomicBool,
 }
 
 impl<'a> Link<'a> {
@@ -105,7 +111,9 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Returns once the ends of a link without messages fit, or its receiver is away. The caller cancels this at the next message.
+    /// Returns once the ends of a link without messages fit and its start has a name, or its receiver is away.
+    ///
+    /// The caller cancels this at the next message.
     pub(super) async fn until_fit(outbox: &'a OwnOutbox<'a>, receiver: &'static Receiver) {
         let mut poll = IDLE_MISFIT;
         let mut retry = IDLE_RETRY;
@@ -115,9 +123,23 @@ impl<'a> Link<'a> {
                 return;
             }
             let histories = Histories::of(&groups);
-            let comparison = async { Self::open(outbox, receiver, groups).compare().await };
+            let comparison = async {
+                let link = Self::open(outbox, receiver, groups);
+                link.compare().await.map(|()| link)
+            };
             let pause = match histories.pace.run(comparison.boxed()).await {
-                Ok(()) => return outbox.post(None),
+                Ok(link) => {
+                    outbox.post(None);
+                    if !link.is_unnamed.load(Relaxed) {
+                        return;
+                    }
+                    // The receiver may be restored during a long upgrade, so the comparison is repeated.
+                    let end = rt::now() + UPGRADE_POLL;
+                    while !link.can_name_start() && rt::now() < end {
+                        rt::sleep(IDLE_POLL).await;
+                    }
+                    POLL
+                }
                 Err(Stop::Troubled(trouble)) => {
                     outbox.post(Some(trouble));
                     poll.delay()
@@ -145,14 +167,15 @@ impl<'a> Link<'a> {
             client: GroupClient::new(caller),
             id: (turn.group.name().into(), outbox.name.clone()),
             reported: Mutex::default(),
+            is_unnamed: AtomicBool::new(false),
         }
     }
 
-    /// Compares the ends of a link without messages. Only a misfit or a restored key causes a command.
+    /// Compares the ends of a link without messages. Only a misfit, a restored key or an unnamed start causes a command.
     async fn compare(&self) -> Result<(), Stop> {
         let receipt = match self.receipt().await {
             // A receiver without an inbox has no position.
-            Err(GroupError::Unsupported(_)) => return Ok(()),
+            Err(GroupError::Unsupported(it)) if it.command == RECEIPT => return Ok(()),
             answer => answer?,
         };
         let from = receipt.progress.position;
@@ -288,7 +311,7 @@ impl<'a> Link<'a> {
         ended
     }
 
-    /// Asks for the receiver's position. The client of a lane then sends commands only to the history that has answered.
+    /// Asks for the receiver's position, and names an unnamed start. The client of a lane then sends commands only to the history that has answered.
     async fn receipt(&self) -> Result<Receipt, GroupError> {
         let ask = async || self.client.ask(number(RECEIPT), &self.id).await;
         let caller = self.client.caller();
@@ -298,74 +321,40 @@ impl<'a> Link<'a> {
             let charter = caller.charter().ok_or(NO_MEMBER)?;
             caller.shared.sole_charter.get_or_init(|| charter);
         }
-        let import = self.outbox.turn.import();
-        let mut receipt: Receipt = ask().await?;
-        if self.has_other_charter() {
-            return Err(NO_MEMBER);
-        }
-        if import != 0 {
-            let following = self.follow_old_resume(import, &receipt.progress);
-            if following.boxed().await? {
-                receipt = ask().await?;
+        let ask_history = async || {
+            let receipt = ask().await?;
+            match self.has_other_charter() {
+                true => Err(NO_MEMBER),
+                false => Ok(self.interpret(receipt).await),
             }
+        };
+        let receipt = ask_history().await?;
+        if !self.can_name_start() {
+            return Ok(receipt);
         }
-        Ok(self.interpret(receipt).await)
+        self.name_start().boxed().await?;
+        ask_history().await
     }
 
-    /// Names the start of a link that the command of mosaik 0.1.3 has just resumed. Returns whether that was the case.
+    /// At a clean start, an older sender would wait, and an older topic would refuse a reader's mark.
+    fn can_name_start(&self) -> bool {
+        let has_older_member = |group| {
+            let catalog = self.reach.groups.peer_table().catalog();
+            catalog.has_member_before_0_1_4(group)
+        };
+        self.is_unnamed.load(Relaxed)
+            && !has_older_member(self.outbox.turn.group.id())
+            && !has_older_member(self.client.id())
+    }
+
+    /// Replaces an [unnamed start](Position::UNNAMED_START) with a clean start of the sender's present state.
     ///
-    /// `import` is the sender's last import before the receiver's report.
-    async fn follow_old_resume(
-        &self,
-        import: u64,
-        receiver: &Progress,
-    ) -> Result<bool, GroupError> {
+    /// An empty batch moves the receiver, because an order would need the operator's secret.
+    async fn name_start(&self) -> Result<(), GroupError> {
         let turn = self.outbox.turn;
-        let link = &self.outbox.name;
-        let position = compared_position(receiver);
-        let flows = |ledger: &Ledger| {
-            ledger
-                .applied(position)
-                .filter(|_| ledger.head.former.is_none())
-        };
-        if position.number > 0 && self.outbox.peek(flows).await.is_some() {
-            // No operator can resume this link at message 1.
-            turn.reports.forget(link);
-            return Ok(false);
-        }
-        // Without its history, a restore of the receiver could pass for a resume.
-        let Some(history) = self.receiver_history().await else {
-            return Ok(false);
-        };
-        let mut report = Report {
-            import,
-            history,
-            position,
-        };
-        let moved_from = turn.reports.moved_from(link, &report);
-        if let Some(earlier) = moved_from {
-            // A deposed leader sees an old import.
-            turn.group.caller().read().await?;
-            if turn.import() != import {
-                return Ok(false);
-            }
-            report.position = earlier.started_again(self.sender_time(), import);
-            self.name_start(report.position).await?;
-        }
-        turn.reports.keep(link, report);
-        Ok(moved_from.is_some())
-    }
-
-    /// The receiver's charter and its last import. `None` if its leader does not answer, or runs a version before 0.1.4.
-    async fn receiver_history(&self) -> Option<(CharterId, u64)> {
-        let leader = (self.client.id(), self.client.leader()?);
-        let key = self.reach.options.key.as_deref();
-        let import = self.reach.groups.ask_last_import(leader, key).await.ok()?;
-        Some((self.client.caller().charter()?, import.tag))
-    }
-
-    /// Moves the receiver from the default position to a clean start. Unlike an order, an empty batch needs no operator's secret.
-    async fn name_start(&self, start: Position) -> Result<(), GroupError> {
+        // A deposed leader sees an old import.
+        turn.group.caller().read().await?;
+        let start = Position::default().started_again(self.sender_time(), turn.import());
         let envelope = Envelope {
             link: self.id.clone(),
             after: Position::default(),
@@ -374,13 +363,17 @@ impl<'a> Link<'a> {
             block: None,
         };
         // A lane without messages may not be stored, so the whole outbox stands in for that lane.
-        let field = &self.outbox.turn.fields.outboxes[self.outbox.at].field;
+        let field = &turn.fields.outboxes[self.outbox.at].field;
         let send = |state: &dyn Any| {
-            let caller = self.client.caller();
             let trunk = field.of(state);
-            Some((self.receiver.deliver)(caller, &envelope, trunk, 0..0))
+            // A backup relies on positions that stay the same during its hold.
+            let is_free = !trunk.ledger().head.is_held();
+            Some(
+                is_free
+                    .then(|| (self.receiver.deliver)(self.client.caller(), &envelope, trunk, 0..0)),
+            )
         };
-        let sent = self.outbox.turn.until(send).await;
+        let sent = turn.until(send).await.ok_or(GroupError::Busy)?;
         match sent.await {
             Ok(_) => Ok(()),
             Err(DeliveryError::Failed(error)) => Err(error),
@@ -393,6 +386,11 @@ impl<'a> Link<'a> {
     async fn interpret(&self, mut receipt: Receipt) -> Receipt {
         *lock(&self.reported) = receipt.progress.position;
         let compared = compared_position(&receipt.progress);
+        let is_unnamed = compared == Position::UNNAMED_START
+            && receipt.progress.block.is_none()
+            // A sender that does not fit may be about to be restored from the receiver's backup.
+            && self.outbox.head().await.0.dropped.number == 0;
+        self.is_unnamed.store(is_unnamed, Relaxed);
         receipt.progress.position = self.outbox.interpret(compared).await;
         receipt
     }
@@ -417,16 +415,11 @@ impl<'a> Link<'a> {
         if head.former.is_none() {
             return Ok(());
         }
-        let has_otherwise = self.outbox.has_otherwise();
-        if !has_otherwise && self.outbox.turn.import() != 0 {
-            let trouble = Trouble::Waiting(head.misfit(head.dropped));
-            self.outbox.post(Some(trouble));
-            // The report only serves to notice an old command's resume. The link waits whether or not the receiver answers.
-            _ = self.receipt().await;
-        }
         // The mark of a changed receiver also makes a lane wait for forgotten gaps. Only the receiver can tell the two apart.
         let mut why = None;
-        if has_otherwise && let Ok(receipt) = self.receipt().await {
+        if self.outbox.has_otherwise()
+            && let Ok(receipt) = self.receipt().await
+        {
             let cause = |ledger: &Ledger| {
                 ledger.applied(receipt.progress.position)?;
                 describe_forgotten(&ledger.head, &receipt.progress)
@@ -726,18 +719,17 @@ impl<'a> Link<'a> {
             let Some(answer) = self.deliver(&receipt.progress).await? else {
                 return Ok(());
             };
-            self.outbox.turn.reports.forget(&self.outbox.name);
             (receipt, has_delivered) = (answer, true);
         }
     }
 
-    /// Returns once the receiver seems to have left its position. The queries wake neither group.
+    /// Returns once the receiver seems to have left its position, or its start can get a name. The queries wake neither group.
     async fn until_moved(&self) -> Result<(), GroupError> {
         let from = *lock(&self.reported);
         loop {
             rt::sleep(IDLE_POLL).await;
             let receipt: Receipt = self.client.ask(number(GLANCE), &self.id).await?;
-            if receipt.progress.position != from {
+            if receipt.progress.position != from || self.can_name_start() {
                 return Ok(());
             }
         }

@@ -8,7 +8,6 @@ mod effects;
 mod histories;
 mod lanes;
 mod link;
-mod old_resumes;
 pub(super) mod plan;
 mod report;
 mod returns;

@@ -9,7 +9,6 @@ use super::{
     effects::Effects,
     lanes,
     link::Link,
-    old_resumes::Reports,
     turn::{Board, Turn},
     upkeep,
 };
@@ -41,7 +40,6 @@ pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
             body: Box::new(move |group, hold, mut resources, look| {
                 resources.insert(hold.clone());
                 let turn = Turn {
-                    reports: Reports::default(),
                     fields,
                     board: board.clone(),
                     attempts: attempts.clone(),

@@ -4,7 +4,7 @@ use std::{any::Any, collections::BTreeMap, sync::Arc, time::Duration};
 
 use tracing::{info, warn};
 
-use super::{attempts::Attempts, old_resumes::Reports};
+use super::attempts::Attempts;
 use crate::{
     groups::{Group, GroupError, Groups, Resources, TaskControl, Unavailable, layer::Look, number},
     outbox::{
@@ -105,7 +105,6 @@ pub(super) struct Turn {
     pub(super) fields: &'static Fields,
     pub(super) board: Board,
     pub(super) attempts: Arc<Attempts>,
-    pub(super) reports: Reports,
     /// Its commands are confined to the turn.
     pub(super) group: Group<()>,
     pub(super) control: TaskControl,

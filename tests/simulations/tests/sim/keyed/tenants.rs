@@ -254,7 +254,7 @@ fn resume_and_backup_vouch_for_no_other_lane() {
 
 #[test]
 #[ignore = "long"]
-fn resume_of_earlier_version_fits_no_restored_sender() {
+fn resume_of_earlier_version_is_named_and_fits_no_later_restore() {
     Simulation::DEFAULT.run(async |world| {
         let house = House::found(world, 1, 2).await;
         let desk = &house.engines.desk;
@@ -276,7 +276,7 @@ fn resume_of_earlier_version_fits_no_restored_sender() {
         // This state still has the money that the receivers got.
         import(desk, &before_payment, true).await.unwrap();
         house.until_waiting(&links).await;
-        house.engines.until_fault("under mosaik 0.1.3").await;
+        house.engines.until_fault("has started again").await;
         check_words(house.back_up("unfit").await.unwrap_err(), "2 link(s)");
         resume_both().await;
         house.pay(0, 1).await;
@@ -309,6 +309,39 @@ fn resume_of_earlier_version_releases_restored_sender() {
             assert_eq!(house.received(1).await, 2 + round);
             house.back_up(&format!("fit-{round}")).await.unwrap();
         }
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn resume_of_earlier_version_outlasts_the_leader() {
+    Simulation::DEFAULT.run(async |world| {
+        let house = House::found(world, 1, 2).await;
+        let desk = &house.engines.desk;
+        house.received(0).await;
+        let before_payment = export(desk, "renter/0").await.unwrap();
+        house.pay(0, 1).await;
+        let links = ["`wires/1`", "`fees`"];
+        import(desk, &before_payment, true).await.unwrap();
+        house.until_waiting(&links).await;
+        // The links now ask so seldom that no leader sees the resume before the restart.
+        world.sleep(Duration::from_secs(100)).await;
+        world.host("operator").__play_earlier_version(true);
+        house.resume("renter/0", "wires/1", "1").await;
+        house.resume("renter/0", "fees", "1").await;
+        world.host("operator").__play_earlier_version(false);
+        let hosts = world.make_hosts(1);
+        house.engines.crash(&hosts).await;
+        let host = &hosts[0];
+        house.engines.run(host, builder(world, host), ALONE).await;
+        house.received(1).await;
+        house.back_up("fit").await.unwrap();
+        world.sleep(REST).await;
+        house.until_waiting(&[]).await;
+
+        // The new leader has named both starts, although neither link had a message.
+        import(desk, &before_payment, true).await.unwrap();
+        house.until_waiting(&links).await;
     });
 }
 
