@@ -158,6 +158,6 @@ fn transcode(bytes: &[u8]) -> Option<()> {
         assert_eq!(once, twice);
     }
     let transcoder = Transcoder::new(&from, &to).ok()?;
-    drop(transcoder.losses(datum));
+    drop(transcoder.losses(&|to| to.write_all(datum)));
     transcoder.convert(datum, Dropped::Ignored).ok().map(drop)
 }

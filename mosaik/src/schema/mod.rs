@@ -43,7 +43,9 @@ use model::Type;
 use reader::TraceError;
 pub(crate) use reader::{Origin, Read, ReadError, Readable, Reader, Source, Writable};
 pub use resolve::Resolver;
-pub(crate) use resolve::{Dropped, FullSchema, Losses, Plan, Transcoder, ValueChange};
+pub(crate) use resolve::{
+    Conversion, Dropped, FullSchema, Losses, PART, Plan, Transcoder, ValueChange,
+};
 pub(crate) use trace::Effort;
 use trace::Traced;
 

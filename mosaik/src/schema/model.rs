@@ -116,6 +116,11 @@ impl Table {
         Self { types: table }
     }
 
+    /// The positions of all types.
+    pub(super) fn refs(&self) -> std::ops::Range<Ref> {
+        0..self.types.len() as Ref
+    }
+
     /// Checks that every reference has a target and every name is safe to print.
     pub(super) fn check(&self) -> Result<(), String> {
         if self.types.is_empty() {

@@ -17,8 +17,10 @@ const MIN_LOAN: usize = 64 * 1024;
 /// Also stands for a failed fetch, whose error the window keeps.
 const ENDED: postcard::Error = postcard::Error::DeserializeUnexpectedEnd;
 
-/// Appends the next bytes of an encoding, at least the given number.
-type Fetch<'a> = &'a mut dyn FnMut(u64, &mut Vec<u8>) -> io::Result<()>;
+/// Appends the next bytes of an encoding, about the given number. Returns the number of bytes that follow.
+///
+/// The result may be an estimate, but is 0 exactly at the end.
+type Fetch<'a> = &'a mut dyn FnMut(u64, &mut Vec<u8>) -> io::Result<u64>;
 /// Decodes one value, and returns the remaining bytes.
 type Decode<'a> = &'a mut dyn FnMut(&[u8]) -> Result<&[u8], DecodeError>;
 
@@ -27,7 +29,7 @@ pub struct Window<'a> {
     bytes: Cow<'a, [u8]>,
     /// The start of the next value in `bytes`.
     at: usize,
-    /// The number of bytes that follow `bytes`.
+    /// The number of bytes that follow `bytes`, as the last fetch has estimated it.
     unfetched: u64,
     fetch: Option<Fetch<'a>>,
     failure: Option<io::Error>,
@@ -47,7 +49,7 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// Creates a window over `len` bytes that `fetch` supplies.
+    /// Creates a window over about `len` bytes that `fetch` supplies.
     pub(crate) fn fetching(len: u64, fetch: Fetch<'a>) -> Self {
         Self {
             unfetched: len,
@@ -123,9 +125,24 @@ impl<'a> Window<'a> {
         }
     }
 
+    /// Gives `read` up to `most` bytes, and says whether those are the last bytes. `read` returns how many it has used.
+    pub(crate) fn part(
+        &mut self,
+        most: usize,
+        read: impl FnOnce(&[u8], bool) -> Result<usize, String>,
+    ) -> Result<(), String> {
+        if self.bytes.len() - self.at < most {
+            self.fetch(most.max(LOOKAHEAD) as u64)?;
+        }
+        let end = self.bytes.len().min(self.at + most);
+        let is_last = end == self.bytes.len() && self.unfetched == 0;
+        self.at += read(&self.bytes[self.at..end], is_last)?;
+        Ok(())
+    }
+
     /// Brings all remaining bytes into memory.
     pub(crate) fn rest(&mut self) -> Result<&[u8], String> {
-        self.fetch(self.unfetched)?;
+        self.fetch(u64::MAX)?;
         Ok(&self.bytes[self.at..])
     }
 
@@ -138,6 +155,10 @@ impl<'a> Window<'a> {
     }
 
     fn check_end(&mut self) -> Result<(), DecodeError> {
+        // An estimate may promise bytes that do not exist.
+        if self.at == self.bytes.len() && self.fetch(1).is_err() {
+            return Err(DecodeError::Malformed(ENDED));
+        }
         let extra = self.remaining();
         let is_sound = match self.is_trailer {
             Some(is_trailer) => self.rest().is_ok_and(is_trailer),
@@ -152,7 +173,8 @@ impl<'a> Window<'a> {
             .ok_or(DecodeError::Trailing { extra })
     }
 
-    fn remaining(&self) -> usize {
+    /// The number of unread bytes, which may be an estimate.
+    pub(crate) fn remaining(&self) -> usize {
         let unfetched = usize::try_from(self.unfetched).unwrap_or(usize::MAX);
         (self.bytes.len() - self.at).saturating_add(unfetched)
     }
@@ -176,13 +198,15 @@ impl<'a> Window<'a> {
         };
         let bytes = self.bytes.to_mut();
         bytes.drain(..std::mem::take(&mut self.at));
-        let before = bytes.len();
-        let wanted = wanted.min(self.unfetched);
-        bytes.reserve(usize::try_from(wanted).unwrap_or_default());
-        if let Err(error) = fetch(wanted, bytes) {
-            return Err(self.failure.insert(error).to_string());
+        let goal = wanted.saturating_add(bytes.len() as u64);
+        while (bytes.len() as u64) < goal && self.unfetched > 0 {
+            let wanted = self.unfetched.min(goal - bytes.len() as u64);
+            bytes.reserve(usize::try_from(wanted).unwrap_or_default());
+            match fetch(wanted, bytes) {
+                Ok(unfetched) => self.unfetched = unfetched,
+                Err(error) => return Err(self.failure.insert(error).to_string()),
+            }
         }
-        self.unfetched -= (bytes.len() - before) as u64;
         Ok(())
     }
 }
@@ -289,7 +313,7 @@ mod tests {
         let mut fetch = |wanted, bytes: &mut Vec<u8>| {
             (&mut source).take(wanted).read_to_end(bytes)?;
             peak = peak.max(bytes.len());
-            Ok(())
+            Ok(source.len() as u64)
         };
         let mut window = Window::fetching(encoded.len() as u64, &mut fetch);
         assert!(window.end().is_err());
@@ -323,7 +347,7 @@ mod tests {
         let mut fetch = |wanted: u64, bytes: &mut Vec<u8>| {
             bytes.extend_from_slice(rest.split_off(..wanted as usize).unwrap());
             peak = peak.max(bytes.len());
-            Ok(())
+            Ok(rest.len() as u64)
         };
         let decoded = Window::fetching(encoded.len() as u64, &mut fetch).last_value::<T>();
         assert!(decoded.as_ref() == Ok(value));

@@ -44,6 +44,7 @@ pub(crate) mod state;
 mod state_machine;
 mod state_type;
 pub(crate) mod stored_panics;
+mod stored_state;
 
 #[cfg(test)]
 pub(super) mod tests;

@@ -4,7 +4,7 @@ use std::{borrow::Cow, convert::identity, fmt, sync::Arc};
 
 use super::{
     AnyLocal, Ctx, MAX_COMMANDS, Program, StateType,
-    application::{Released, Unencodable, Unknown},
+    application::{Released, Unknown},
     emitter::Emitter,
     erased_machine::{
         CheckError, CommandError, Encode, ErasedMachine, FireError, FrozenState, IndependentCalls,
@@ -13,6 +13,7 @@ use super::{
     layer::{AnyState, Layer},
     outage::Outage,
     previous::PreviousState,
+    stored_state::{UNFIT_STATE, read_state, read_stored, split_timers, with_timers, write_state},
     timers::{Fired, Firing, Scope, SharedTimers, TimerStatus, key_text, trailer},
 };
 use crate::{
@@ -24,17 +25,13 @@ use crate::{
             journal::Journal,
             timers::{AnyKey, Timers},
         },
-        schema::{
-            GroupSchema, Role, Runs, SchemaState, SchemaTag, Selection, Selector, Switch,
-            Translation,
-        },
+        schema::{GroupSchema, Role, Runs, SchemaState, SchemaTag, Selection, Selector, Switch},
     },
     rt::lock,
     schema::{Dropped, Losses},
     wire::{self, Window},
 };
 
-const UNFIT_STATE: &str = "the state does not fit the group's schema";
 /// Maximum number of times that a panic makes a check of the whole state start again. Frequent panics
 /// must not starve a slow check.
 const CHECK_RETRIES: u32 = 3;
@@ -293,17 +290,11 @@ impl Translating {
         let own = encoded(&self.current.snapshot())?;
         // Commands wait meanwhile, so a state without early values is walked only once.
         let written = writer.convert(&own, Dropped::MustBeDefault).or_else(|_| {
-            *reset = writer.losses(&own)?;
+            *reset = writer.losses(&|write| write.write_all(&own))?;
             writer.convert(&own, Dropped::Ignored)
         });
         written.map_err(|why| SwitchError::Failed(format!("{UNFIT_STATE}: {why}")))
     }
-}
-
-/// Returns the translation if the running type needs it. An error says why no type can run.
-fn translation(selection: &Selection) -> Result<Option<&Translation>, String> {
-    let translates = selection.runs.clone()? == Runs::Current && selection.is_pending();
-    Ok(translates.then_some(&selection.translation))
 }
 
 fn read_commands<'a>(
@@ -311,7 +302,7 @@ fn read_commands<'a>(
     count: u32,
     bytes: &'a [u8],
 ) -> Result<Commands<'a>, CheckError> {
-    let Some(translation) = translation(selection).map_err(CheckError::Schema)? else {
+    let Some(translation) = selection.needed_translation().map_err(CheckError::Schema)? else {
         return Ok((bytes.into(), Vec::new()));
     };
     if count > MAX_COMMANDS {
@@ -321,98 +312,6 @@ fn read_commands<'a>(
         .read_commands(count, bytes)
         .map_err(|error| CheckError::Schema(error.why))?;
     Ok((read.bytes.into(), read.methods))
-}
-
-fn read_state<'a>(selection: &Selection, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, String> {
-    let reader = translation(selection)?.map_or(Ok(None), Translation::state_reader)?;
-    let mut state: Cow<'_, [u8]> = match reader {
-        Some(reader) => reader.convert(bytes, Dropped::MustBeDefault)?.into(),
-        None => bytes.into(),
-    };
-    let gained = selection.translation.gained_len();
-    if gained > 0 {
-        state = [&state[..], &vec![0; gained][..]].concat().into();
-    }
-    Ok(state)
-}
-
-/// Gives `read` the user's state in the program's types, and returns the timers that follow that state.
-///
-/// Only a state that must be converted is in memory as a whole.
-fn read_stored<E>(
-    selection: &Selection,
-    window: &mut Window<'_>,
-    read: impl FnOnce(&mut Window<'_>) -> Result<(), E>,
-    unfit: fn(String) -> E,
-) -> Result<Option<Timers>, E> {
-    if keeps_bytes(selection).map_err(unfit)? {
-        if !selection.timers.written.is_empty() {
-            window.expect_trailer(trailer::is_alone);
-        }
-        read(window)?;
-        let trailer = trailer::read(window.rest().map_err(unfit)?);
-        return Ok(trailer.map(|(_, timers)| timers));
-    }
-    let split = split_timers(selection, window.rest().map_err(unfit)?);
-    let (state, timers) = split.map_err(|error| unfit(error.to_string()))?;
-    let state = read_state(selection, state).map_err(unfit)?;
-    read(&mut Window::of(&state)).map(|()| timers)
-}
-
-/// Whether [`read_state`] returns its input.
-fn keeps_bytes(selection: &Selection) -> Result<bool, String> {
-    let reader = translation(selection)?.map_or(Ok(None), Translation::state_reader)?;
-    Ok(reader.is_none() && selection.translation.gained_len() == 0)
-}
-
-/// Makes `encode` write the group's schema.
-fn write_state(selection: Arc<Selection>, encode: Encode) -> Encode {
-    Box::new(move |write| {
-        let failed = |why| Unencodable::state(format!("{UNFIT_STATE}: {why}"));
-        let translation = translation(&selection).map_err(failed)?;
-        let writer = translation
-            .map_or(Ok(None), Translation::state_writer)
-            .map_err(failed)?;
-        let gained = vec![0; selection.translation.gained_len()];
-        if writer.is_none() && gained.is_empty() {
-            return encode(write);
-        }
-        let mut bytes = Vec::new();
-        encode(&mut bytes)?;
-        let bytes = bytes.strip_suffix(&gained[..]);
-        let bytes =
-            bytes.ok_or_else(|| failed("a new collection was written before the switch".into()))?;
-        match writer {
-            Some(writer) => {
-                write.write_all(&writer.convert(bytes, Dropped::Ignored).map_err(failed)?)
-            }
-            None => write.write_all(bytes),
-        }
-    })
-}
-
-/// Makes `encode` append the timers, if there are any.
-fn with_timers(encode: Encode, timers: Option<Timers>) -> Encode {
-    match timers {
-        Some(timers) => Box::new(move |write| {
-            encode(write)?;
-            trailer::write(&timers, write)
-        }),
-        None => encode,
-    }
-}
-
-/// Returns the user's state, and the timers if the group's schema has timer methods.
-fn split_timers<'a>(
-    selection: &Selection,
-    bytes: &'a [u8],
-) -> Result<(&'a [u8], Option<Timers>), RestoreError> {
-    if selection.timers.written.is_empty() {
-        return Ok((bytes, None));
-    }
-    let missing = || RestoreError::Schema("the timers of the state cannot be read".into());
-    let (state, timers) = trailer::read(bytes).ok_or_else(missing)?;
-    Ok((state, Some(timers)))
 }
 
 fn encoded(state: &Encode) -> Result<Vec<u8>, SwitchError> {
@@ -765,7 +664,7 @@ impl Machine for Translating {
             let Some(writer) = selection.early_value_finder() else {
                 return Ok(Losses::new());
             };
-            writer.losses(&encoded(&self.current.snapshot()).map_err(|error| error.to_string())?)
+            writer.losses(&self.current.snapshot())
         })
     }
 

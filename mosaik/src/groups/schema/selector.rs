@@ -437,6 +437,12 @@ impl Selection {
         }
     }
 
+    /// Returns the translation if the running type needs it. An error says why no type can run.
+    pub(crate) fn needed_translation(&self) -> Result<Option<&Translation>, String> {
+        let translates = self.runs.clone()? == Runs::Current && self.is_pending();
+        Ok(translates.then_some(&self.translation))
+    }
+
     /// The conversion of the state for the group, if commands can store values that the conversion loses.
     ///
     /// A store computes no values, and refuses each write that has an early value.

@@ -230,7 +230,8 @@ impl Snapshot {
         let mut fetch = |wanted: u64, bytes: &mut Vec<u8>| {
             let first = next;
             next += wanted.div_ceil(CHUNK as u64);
-            self.append_chunks(first..next, bytes)
+            self.append_chunks(first..next, bytes)?;
+            Ok(self.header().bytes.saturating_sub(next * CHUNK as u64))
         };
         read(Window::fetching(self.header().bytes, &mut fetch))
     }

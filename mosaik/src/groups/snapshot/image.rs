@@ -99,7 +99,7 @@ impl Image {
             // The part is the larger buffer, so it is the one to keep.
             part.splice(..0, bytes.iter().copied());
             *bytes = part;
-            Ok(())
+            Ok(len - next)
         };
         check_readable(read_back, Window::fetching(len, &mut fetch))
     }

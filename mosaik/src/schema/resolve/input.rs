@@ -21,7 +21,9 @@ const MIN_VALUES: usize = 64 * 1024;
 const VALUES_PER_BYTE: usize = 16;
 
 /// The maximum nesting for walks that call no `Deserialize`, and so have small stack frames.
-const MAX_WALK_DEPTH: usize = 1024;
+pub(super) const MAX_WALK_DEPTH: usize = 1024;
+
+pub(super) const TOO_NESTED: &str = "the value nests too deeply, or has too many empty items";
 
 /// A struct or a struct variant: the position of its type, and the index of the variant or 0.
 pub(super) type Owner = (Ref, usize);
@@ -34,10 +36,17 @@ pub(super) type Spans = Vec<(FieldId, Range<usize>)>;
 
 /// Finds the named fields in one encoded value.
 pub(super) fn spans(table: &Table, bytes: &[u8]) -> Result<Spans, Error> {
-    let mut input = Input::for_walk(bytes);
+    let mut input = Input::new(bytes);
+    input.depth_left = MAX_WALK_DEPTH;
     input.spans = Some(Vec::new());
     input.skip(table, [Table::ROOT])?;
     Ok(input.spans.unwrap_or_default())
+}
+
+/// The number of nested values that an input of this size may hold.
+pub(super) fn most_values(len: usize) -> usize {
+    len.saturating_mul(VALUES_PER_BYTE)
+        .saturating_add(MIN_VALUES)
 }
 
 pub(super) struct Input<'de> {
@@ -56,18 +65,7 @@ impl<'de> Input<'de> {
             total: bytes.len(),
             depth_left: MAX_DEPTH,
             spans: None,
-            values_left: bytes
-                .len()
-                .saturating_mul(VALUES_PER_BYTE)
-                .saturating_add(MIN_VALUES),
-        }
-    }
-
-    /// Creates an input for a walk that calls no `Deserialize`.
-    pub(super) fn for_walk(bytes: &'de [u8]) -> Self {
-        Self {
-            depth_left: MAX_WALK_DEPTH,
-            ..Self::new(bytes)
+            values_left: most_values(bytes.len()),
         }
     }
 
@@ -75,11 +73,11 @@ impl<'de> Input<'de> {
         self.bytes
     }
 
-    /// Skips one value, and returns its bytes.
-    pub(super) fn split_off(&mut self, table: &Table, at: Ref) -> Result<&'de [u8], Error> {
-        let before = self.bytes;
-        self.skip_one(table, at)?;
-        Ok(&before[..before.len() - self.len()])
+    pub(super) fn take_bytes(&mut self, count: usize) -> Result<&'de [u8], Error> {
+        let ended = wire::DecodeError::Malformed(postcard::Error::DeserializeUnexpectedEnd);
+        self.bytes
+            .split_off(..count)
+            .ok_or_else(|| Error::custom(ended))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -133,9 +131,7 @@ impl<'de> Input<'de> {
     #[inline]
     pub(super) fn enter(&mut self) -> Result<(), Error> {
         if self.depth_left == 0 || self.values_left == 0 {
-            return Err(Error::custom(
-                "the value nests too deeply, or has too many empty items",
-            ));
+            return Err(Error::custom(TOO_NESTED));
         }
         self.values_left -= 1;
         self.depth_left -= 1;

@@ -29,7 +29,7 @@ pub(crate) use self::{
     accepted::ValueChange,
     full::FullSchema,
     plan::Plan,
-    transcode::{Dropped, Losses, Transcoder},
+    transcode::{Conversion, Dropped, Losses, PART, Transcoder},
 };
 use super::{Kind, Readable, Schema, SchemaError, leaf, trace};
 use crate::compact::VecSet;

@@ -1,27 +1,20 @@
 //! Converts encoded values from one version of a type to another, with only the two schemas.
 
-mod losses;
+mod conversion;
+mod pipe;
 mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::{io, mem, sync::Arc};
 
-use serde::{
-    Serialize,
-    de::{Error as _, value::Error},
+pub(crate) use self::conversion::{Conversion, Dropped, Losses, PART};
+use self::{
+    pipe::Source,
+    plan::{Changes, Plan},
 };
-
-pub(crate) use self::losses::Losses;
-use self::plan::{Changes, Step};
-use super::{full::FullSchema, input::Input, pairing::StepId};
-use crate::{
-    schema::{
-        Kind,
-        model::{Table, Type},
-    },
-    wire,
-};
+use super::{full::FullSchema, input::most_values};
+use crate::schema::Kind;
 
 const STATED: &str = "a stated schema cannot be read by name";
 
@@ -30,17 +23,8 @@ const STATED: &str = "a stated schema cannot be read by name";
 pub(crate) struct Transcoder {
     from: Arc<FullSchema>,
     to: Arc<FullSchema>,
-    steps: Vec<Step>,
+    plan: Plan,
     changes: Changes,
-}
-
-/// The rule for a field that the target lacks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Dropped {
-    /// The field must have its default, so that the conversion back gives the same value.
-    MustBeDefault,
-    /// The value is discarded.
-    Ignored,
 }
 
 impl Transcoder {
@@ -66,11 +50,11 @@ impl Transcoder {
     ) -> Result<Self, String> {
         let (source, target) = from.table().zip(to.table()).ok_or(STATED)?;
         from.schema.keeps_lengths(&to.schema)?;
-        let (steps, changes) = plan::plan((from, source), (to, target), list)?;
+        let (plan, changes) = plan::plan((from, source), (to, target), list)?;
         Ok(Self {
             from: from.clone(),
             to: to.clone(),
-            steps,
+            plan,
             changes,
         })
     }
@@ -111,6 +95,17 @@ impl Transcoder {
         &self.to
     }
 
+    /// Begins the conversion of a value that has at most `len` bytes.
+    pub(crate) fn begin(&self, dropped: Dropped, len: usize) -> Result<Conversion<'_>, String> {
+        let source = self.from.table().ok_or(STATED)?;
+        Ok(Conversion::new(
+            &self.plan,
+            source,
+            dropped,
+            most_values(len),
+        ))
+    }
+
     /// Converts the first value of `bytes` and appends the result to `out`. Returns the other bytes.
     pub(crate) fn convert_first<'a>(
         &self,
@@ -118,131 +113,46 @@ impl Transcoder {
         dropped: Dropped,
         out: &mut Vec<u8>,
     ) -> Result<&'a [u8], String> {
-        let mut input = Input::for_walk(bytes);
-        let mut run = Run {
-            steps: &self.steps,
-            source: self.from.table().ok_or(STATED)?,
-            dropped,
-            out,
-        };
-        run.value(0, &mut input)
-            .map_err(|error| error.to_string())?;
-        Ok(input.rest())
-    }
-
-    /// Counts the fields and variants in one value that the target lacks.
-    pub(crate) fn losses(&self, bytes: &[u8]) -> Result<Losses, String> {
-        let source = self.from.table().ok_or(STATED)?;
-        losses::count(&self.steps, source, bytes).map_err(|error| error.to_string())
+        let mut conversion = self.begin(dropped, bytes.len())?;
+        conversion.out = mem::take(out);
+        let used = conversion.feed(bytes, true);
+        *out = conversion.out;
+        Ok(&bytes[used?..])
     }
 
     /// Converts exactly one value.
     pub(crate) fn convert(&self, bytes: &[u8], dropped: Dropped) -> Result<Vec<u8>, String> {
         let mut out = Vec::with_capacity(bytes.len());
-        match self.convert_first(bytes, dropped, &mut out)?.len() {
-            0 => Ok(out),
-            extra => Err(format!("{extra} bytes left over after a value")),
-        }
+        check_end(self.convert_first(bytes, dropped, &mut out)?.len())?;
+        Ok(out)
+    }
+
+    /// Converts a value of this program while `source` encodes it. The inner error says why the value cannot be converted.
+    pub(crate) fn pipe(
+        &self,
+        source: Source<'_>,
+        dropped: Dropped,
+        to: &mut dyn io::Write,
+    ) -> io::Result<Result<Losses, String>> {
+        let mut conversion = match self.begin(dropped, usize::MAX) {
+            Ok(conversion) => conversion,
+            Err(why) => return Ok(Err(why)),
+        };
+        let piped = pipe::run(&mut conversion, source, to)?;
+        Ok(piped.map(|()| conversion.losses))
+    }
+
+    /// Counts the fields and variants that the target lacks, in the value that `source` encodes.
+    pub(crate) fn losses(&self, source: Source<'_>) -> Result<Losses, String> {
+        self.pipe(source, Dropped::Counted, &mut io::sink())
+            .map_err(|error| error.to_string())?
     }
 }
 
-/// The conversion of one value.
-struct Run<'a> {
-    steps: &'a [Step],
-    source: &'a Table,
-    dropped: Dropped,
-    out: &'a mut Vec<u8>,
-}
-
-impl Run<'_> {
-    fn value(&mut self, step: StepId, input: &mut Input<'_>) -> Result<(), Error> {
-        input.nested(|input| match &self.steps[step] {
-            Step::Each(steps) => self.repeat(1, steps, input),
-            Step::Counted(steps) => {
-                let count = input.take::<usize>()?;
-                self.put(count)?;
-                self.repeat(count, steps, input)
-            }
-            Step::Reorder { steps, order } => self.reorder(steps, order, input),
-            Step::Enum { variants, .. } => {
-                let (index, body) = input.variant(variants)?.as_ref().map_err(Error::custom)?;
-                self.put(index)?;
-                self.value(*body, input)
-            }
-            leaf => self.leaf(leaf, input),
-        })
-    }
-
-    fn repeat(
-        &mut self,
-        count: usize,
-        steps: &[StepId],
-        input: &mut Input<'_>,
-    ) -> Result<(), Error> {
-        for _ in 0..count {
-            for step in steps {
-                self.value(*step, input)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn reorder(
-        &mut self,
-        steps: &[StepId],
-        order: &[usize],
-        input: &mut Input<'_>,
-    ) -> Result<(), Error> {
-        let mut bounds = vec![self.out.len()];
-        for step in steps {
-            self.value(*step, input)?;
-            bounds.push(self.out.len());
-        }
-        for at in order {
-            self.out.extend_from_within(bounds[*at]..bounds[at + 1]);
-        }
-        self.out.drain(bounds[0]..bounds[steps.len()]);
-        Ok(())
-    }
-
-    /// Runs a step without nested steps. A separate function keeps the recursive frames small.
-    fn leaf(&mut self, step: &Step, input: &mut Input<'_>) -> Result<(), Error> {
-        match step {
-            Step::Copy(ty) => self.out.extend(input.split_off(self.source, *ty)?),
-            Step::Fill(default) => self.out.extend(default),
-            Step::Drop { ty, default, path } => {
-                let value = input.split_off(self.source, *ty)?;
-                if self.dropped == Dropped::MustBeDefault && default.as_deref() != Some(value) {
-                    return Err(Error::custom(format_args!(
-                        "`{path}` has a value, and the other schema lacks that field"
-                    )));
-                }
-            }
-            Step::Integer { from, to, error } => {
-                self.integer(from, to, input)
-                    .map_err(|_| Error::custom(error))?;
-            }
-            Step::Each(_) | Step::Counted(_) | Step::Reorder { .. } | Step::Enum { .. } => {}
-        }
-        Ok(())
-    }
-
-    fn integer(&mut self, from: &Type, to: &Type, input: &mut Input<'_>) -> Result<(), Error> {
-        match to {
-            Type::U8 => self.put(input.integer::<u8>(from)?),
-            Type::U16 => self.put(input.integer::<u16>(from)?),
-            Type::U32 => self.put(input.integer::<u32>(from)?),
-            Type::U64 => self.put(input.integer::<u64>(from)?),
-            Type::U128 => self.put(input.integer::<u128>(from)?),
-            Type::I8 => self.put(input.integer::<i8>(from)?),
-            Type::I16 => self.put(input.integer::<i16>(from)?),
-            Type::I32 => self.put(input.integer::<i32>(from)?),
-            Type::I64 => self.put(input.integer::<i64>(from)?),
-            _ => self.put(input.integer::<i128>(from)?),
-        }
-    }
-
-    fn put(&mut self, value: impl Serialize) -> Result<(), Error> {
-        wire::encode_onto(&value, self.out).map_err(Error::custom)
+/// Refuses the bytes that follow a value.
+fn check_end(extra: usize) -> Result<(), String> {
+    match extra {
+        0 => Ok(()),
+        _ => Err(format!("{extra} bytes left over after a value")),
     }
 }

@@ -1,6 +1,6 @@
 //! Plans the conversion between two schemas, and records how they differ.
 
-use std::slice;
+use std::{mem, slice};
 
 use crate::{
     compact::VecSet,
@@ -15,7 +15,15 @@ use crate::{
     },
 };
 
-/// The instruction for one value. The first step converts the root.
+#[derive(Debug)]
+pub(super) struct Plan {
+    /// The first step converts the root.
+    pub(super) steps: Vec<Step>,
+    /// See [`bodies_of`](Self::bodies_of). Empty if only primitives are copied.
+    bodies: Vec<Vec<Vec<StepId>>>,
+}
+
+/// The instruction for one value.
 #[derive(Debug)]
 pub(super) enum Step {
     /// Copies a value of this type of the source.
@@ -76,8 +84,9 @@ pub(super) fn plan(
     from: Side<'_>,
     to: Side<'_>,
     mut list: Option<&[bool]>,
-) -> Result<(Vec<Step>, Changes), String> {
+) -> Result<(Plan, Changes), String> {
     let mut planner = Planner::new(from, to);
+    let is_list = list.is_some();
     while let Some(pair) = planner.pairs.next_pair()? {
         // The first pair holds the roots.
         let step = match list.take() {
@@ -86,7 +95,44 @@ pub(super) fn plan(
         };
         planner.pairs.set(&pair, step);
     }
-    Ok((planner.pairs.finish(), planner.changes))
+    let mut plan = Plan {
+        steps: planner.pairs.finish(),
+        bodies: Vec::new(),
+    };
+    let changes = planner.changes;
+    if is_list || !changes.lost_fields.is_empty() || !changes.lost_variants.is_empty() {
+        plan.add_bodies(from.1);
+    }
+    Ok((plan, changes))
+}
+
+impl Plan {
+    /// The steps that copy the parts of a type of the source. An enum has one list for each variant.
+    pub(super) fn bodies_of(&self, ty: Ref) -> &[Vec<StepId>] {
+        self.bodies.get(ty as usize).map_or(&[], Vec::as_slice)
+    }
+
+    fn add_bodies(&mut self, source: &Table) {
+        let first = self.steps.len();
+        self.steps.extend(source.refs().map(Step::Copy));
+        let copy = |ty: Ref| first + ty as usize;
+        let fields = |body: &Body| body.types().map(copy).collect();
+        for ty in source.refs() {
+            self.bodies.push(match source.get(ty) {
+                Type::Option(item) | Type::Seq(item) | Type::Array { item, .. } => {
+                    vec![vec![copy(*item)]]
+                }
+                Type::Map { key, value } => vec![vec![copy(*key), copy(*value)]],
+                Type::Tuple(items) => vec![items.iter().copied().map(copy).collect()],
+                Type::Struct { body, .. } => vec![fields(body)],
+                Type::Enum { variants, .. } => variants
+                    .iter()
+                    .map(|variant| fields(&variant.body))
+                    .collect(),
+                _ => Vec::new(),
+            });
+        }
+    }
 }
 
 /// The variant of the source that contains the first type which the target cannot read.
@@ -242,10 +288,38 @@ impl<'a> Planner<'a> {
                 steps.push(self.pairs.push(Step::Fill(default.clone())));
             }
         }
-        Ok(match order.is_sorted() {
-            true => Step::Each(steps),
-            false => Step::Reorder { steps, order },
-        })
+        Ok(self.arrange(&steps, from.len(), &order))
+    }
+
+    /// Lists the steps of a struct. Only the fields that pass each other are reordered, because they wait in memory.
+    ///
+    /// The first `read` steps read the source, and so keep their order. `order` has the steps of the target's fields.
+    fn arrange(&mut self, steps: &[StepId], read: usize, order: &[usize]) -> Step {
+        let mut listed = Vec::new();
+        let mut next = 0;
+        // The steps that have run since the last time that no field waited, and the order of their fields.
+        let mut ran = Vec::new();
+        let mut placed = Vec::new();
+        for (done, &wanted) in order.iter().enumerate() {
+            if wanted >= read {
+                ran.push(wanted);
+            } else if wanted >= next {
+                ran.extend(next..=wanted);
+                next = wanted + 1;
+            }
+            placed.extend(ran.iter().position(|step| *step == wanted));
+            if order[done + 1..].iter().any(|later| *later < next) {
+                continue;
+            }
+            let steps = Vec::from_iter(ran.drain(..).map(|at| steps[at]));
+            let order = mem::take(&mut placed);
+            match order.is_sorted() {
+                true => listed.extend(steps),
+                false => listed.push(self.pairs.push(Step::Reorder { steps, order })),
+            }
+        }
+        listed.extend(&steps[next..read]);
+        Step::Each(listed)
     }
 
     fn variants(

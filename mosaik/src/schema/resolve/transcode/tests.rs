@@ -88,6 +88,94 @@ fn converted_value_equals_cbor_value_and_converts_back() {
     });
 }
 
+/// Feeds a value in parts of this size. Returns the result, and the most output that had to wait.
+fn in_parts(
+    transcoder: &Transcoder,
+    bytes: &[u8],
+    dropped: Dropped,
+    size: usize,
+) -> Result<(Vec<u8>, usize), String> {
+    let mut conversion = transcoder.begin(dropped, bytes.len())?;
+    let mut out = Vec::new();
+    let mut part = 0..0;
+    let mut waiting = 0;
+    while !conversion.is_done() {
+        part.end = bytes.len().min(part.end + size);
+        part.start += conversion.feed(&bytes[part.clone()], part.end == bytes.len())?;
+        conversion.release(&mut out).unwrap();
+        waiting = waiting.max(conversion.out.len());
+    }
+    assert_eq!(part.start, bytes.len());
+    Ok((out, waiting))
+}
+
+#[test]
+fn parts_of_any_size_give_the_same_value() {
+    let [forward, back] = both_ways();
+    proptest!(|(order in orders(), size in 1..40_usize)| {
+        let old = wire::encode(&order).unwrap();
+        let new = forward.convert(&old, Dropped::MustBeDefault).unwrap();
+        let convert = |way, bytes| in_parts(way, bytes, Dropped::MustBeDefault, size);
+        prop_assert_eq!(&convert(&forward, &old).unwrap().0, &new);
+        prop_assert_eq!(&convert(&back, &new).unwrap().0, &old);
+        prop_assert!(convert(&back, &new[..new.len() - 1]).is_err());
+    });
+}
+
+#[test]
+fn large_fields_do_not_wait_in_memory() {
+    types! {
+        struct Before { a: u8, b: u8, rows: Vec<(u128, String)>, text: String, c: u8, d: u8 }
+        enum Shape { Dot, Line([u16; 3], Option<char>) }
+        struct After {
+            b: u8,
+            a: u8,
+            #[serde(default)]
+            shapes: BTreeMap<u32, Shape>,
+            rows: Vec<(u128, String)>,
+            text: String,
+            d: u8,
+            #[serde(default)]
+            memo: String,
+            c: u8,
+        }
+    }
+    let before = Before {
+        a: 1,
+        b: 2,
+        rows: vec![(u128::MAX, "row".into()); 10_000],
+        text: "x".repeat(100_000),
+        c: 3,
+        d: 4,
+    };
+    let (old, new) = (full::<Before>(), full::<After>());
+    let forward = Transcoder::new(&old, &new).unwrap();
+    let back = Transcoder::new(&new, &old).unwrap();
+    let old = wire::encode(&before).unwrap();
+    let (new, waiting) = in_parts(&forward, &old, Dropped::MustBeDefault, 100).unwrap();
+    assert!(waiting < 10, "{waiting}");
+    let mut after: After = wire::decode(&new).unwrap();
+    assert_eq!([after.a, after.b, after.c, after.d], [1, 2, 3, 4]);
+
+    let line = |at| (at, Shape::Line([1, 300, 2], Some('é')));
+    after.shapes.extend((0..10_000).map(line));
+    after.shapes.insert(7, Shape::Dot);
+    after.memo = "y".repeat(100_000);
+    let new = wire::encode(&after).unwrap();
+    let (returned, waiting) = in_parts(&back, &new, Dropped::Ignored, 100).unwrap();
+    assert!(returned == old && waiting < 10, "{waiting}");
+    let error = in_parts(&back, &new, Dropped::MustBeDefault, 100).unwrap_err();
+    assert!(error.contains("`After.shapes` has a value"), "{error}");
+
+    let source = |to: &mut dyn std::io::Write| to.write_all(&new);
+    let mut piped = Vec::new();
+    let result = back.pipe(&source, Dropped::Ignored, &mut piped);
+    assert!(result.unwrap().is_ok() && piped == old);
+    let losses = back.losses(&source).unwrap();
+    let losses = Vec::from_iter(losses.iter().map(|(path, count)| (&**path, *count)));
+    assert_eq!(losses, [("After.memo", 1), ("After.shapes", 1)]);
+}
+
 #[test]
 fn value_that_would_not_return_is_refused() {
     let [_, back] = both_ways();
@@ -145,6 +233,31 @@ fn omitted_fields_give_released_bytes() {
         [2, 0, 1, 0, 7]
     );
     assert!(!sparse.is_irregular && full::<Gapped>().is_irregular);
+}
+
+/// A switch must fail on the members of all versions alike.
+#[test]
+fn limits_are_those_of_released_versions() {
+    types! {
+        enum Chain { End, Link(Box<Chain>) }
+        struct Lost { id: u8, chain: Chain }
+        struct Short { id: u8 }
+        struct Pair { a: (), b: () }
+        struct Swapped { b: (), a: () }
+    }
+    let check =
+        |transcoder: Result<Transcoder, _>, most: usize, value: &dyn Fn(usize) -> Vec<u8>| {
+            let transcoder: Transcoder = transcoder.unwrap();
+            let fits = |count| transcoder.convert(&value(count), Dropped::Ignored).is_ok();
+            assert!(fits(most) && !fits(most + 1), "{most}");
+        };
+    let chain = |links| [vec![1; links], vec![0]].concat();
+    let kept = Transcoder::new(&full::<Chain>(), &full::<Chain>());
+    check(kept, 511, &chain);
+    let dropped = Transcoder::new(&full::<Lost>(), &full::<Short>());
+    check(dropped, 1022, &|links| [vec![7], chain(links)].concat());
+    let swapped = Transcoder::new(&full::<Vec<Pair>>(), &full::<Vec<Swapped>>());
+    check(swapped, 21_861, &|rows| wire::encode(&rows).unwrap());
 }
 
 #[test]
