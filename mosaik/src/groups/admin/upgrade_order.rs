@@ -52,6 +52,9 @@ impl Upgrade {
         let show = suggest("group show {}", &[group]);
         let deposed =
             &format!("it has lost the lead or its quorum; {show} lists the voters that answer");
+        let in_doubt = &format!(
+            "it has lost the lead or its quorum, but the order may still take effect; see {show}"
+        );
         let index = replica.read_index().await.map_err(|_| deposed)?;
         replica.progress().wait_for(index.unwrap_or(0)).await;
         let asked = local_member
@@ -76,7 +79,7 @@ impl Upgrade {
             replica
                 .submit(Item::Hold(self == Self::Hold))
                 .await
-                .map_err(|_| deposed)?;
+                .map_err(|_| in_doubt)?;
             return Ok(());
         }
         let own = local_member.schema_status(false);
@@ -98,8 +101,8 @@ impl Upgrade {
         let mut status = local_member.shared().status().subscribe();
         tokio::select! {
             biased;
-            result = local_member.order_switch() => result.map_err(|_| deposed)?,
-            _ = status.wait_for(|now| now.leader != Some(replica.me())) => Err(deposed.into()),
+            result = local_member.order_switch() => result.map_err(|_| in_doubt)?,
+            _ = status.wait_for(|now| now.leader != Some(replica.me())) => Err(in_doubt.into()),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Converts between the program's state and its stored form, which has the group's schema and ends with the timers.
 
-use std::{borrow::Cow, io, sync::Arc};
+use std::{borrow::Cow, cell::Cell, io, sync::Arc};
 
 use super::{
     application::Unencodable,
@@ -12,11 +12,11 @@ use crate::{
         proto::timers::Timers,
         schema::{Selection, Translation},
     },
-    schema::{Conversion, Dropped, PART, Transcoder},
+    schema::{Conversion, Dropped, Losses, PART, Transcoder},
     wire::Window,
 };
 
-pub(super) const UNFIT_STATE: &str = "the state does not fit the group's schema";
+const UNFIT_STATE: &str = "the state does not fit the group's schema";
 const UNREADABLE_TIMERS: &str = "the timers of the state cannot be read";
 const EARLY_COLLECTION: &str = "a new collection was written before the switch";
 
@@ -137,19 +137,45 @@ pub(super) fn split_timers<'a>(
 
 /// Makes `encode` write the group's schema.
 pub(super) fn write_state(selection: Arc<Selection>, encode: Encode) -> Encode {
-    Box::new(move |write| {
-        let translation = selection.needed_translation().map_err(unfit_state)?;
-        let writer = translation.map_or(Ok(None), Translation::state_writer);
-        let gained = selection.translation.gained_len();
-        let encode = |to: &mut dyn io::Write| without_gained(&encode, gained, to);
-        match writer.map_err(unfit_state)? {
-            Some(writer) => {
-                let converted = writer.pipe(&encode, Dropped::Ignored, write)?;
-                converted.map(drop).map_err(unfit_state)
-            }
-            None => encode(write),
-        }
-    })
+    Box::new(move |to| write_converted(&selection, &encode, to).map(drop))
+}
+
+/// Encodes the state in the schema after a switch, and counts the early values that the result lacks.
+///
+/// A command may have filled a new field early, but not on a replica that was restored since. The way through the group's
+/// present schema resets such fields.
+pub(super) fn switched_state(
+    now: &Selection,
+    encode: &Encode,
+    forward: Option<&Transcoder>,
+) -> Result<(Vec<u8>, Losses), String> {
+    let reset = Cell::default();
+    let written =
+        |to: &mut dyn io::Write| write_converted(now, encode, to).map(|lost| reset.set(lost));
+    let mut state = Vec::new();
+    let result = match forward {
+        Some(forward) => forward.pipe(&written, Dropped::MustBeDefault, &mut state),
+        None => written(&mut state).map(|()| Ok(Losses::new())),
+    };
+    result.map_err(|error| error.to_string())??;
+    Ok((state, reset.into_inner()))
+}
+
+fn write_converted(
+    selection: &Selection,
+    encode: &Encode,
+    to: &mut dyn io::Write,
+) -> io::Result<Losses> {
+    let translation = selection.needed_translation().map_err(unfit_state)?;
+    let writer = translation.map_or(Ok(None), Translation::state_writer);
+    let gained = selection.translation.gained_len();
+    let encode = |to: &mut dyn io::Write| without_gained(encode, gained, to);
+    match writer.map_err(unfit_state)? {
+        Some(writer) => writer
+            .pipe(&encode, Dropped::Ignored, to)?
+            .map_err(unfit_state),
+        None => encode(to).map(|()| Losses::new()),
+    }
 }
 
 /// Writes a state without the zero bytes of its gained collections.

@@ -13,7 +13,9 @@ use super::{
     layer::{AnyState, Layer},
     outage::Outage,
     previous::PreviousState,
-    stored_state::{UNFIT_STATE, read_state, read_stored, split_timers, with_timers, write_state},
+    stored_state::{
+        read_state, read_stored, split_timers, switched_state, with_timers, write_state,
+    },
     timers::{Fired, Firing, Scope, SharedTimers, TimerStatus, key_text, trailer},
 };
 use crate::{
@@ -28,7 +30,7 @@ use crate::{
         schema::{GroupSchema, Role, Runs, SchemaState, SchemaTag, Selection, Selector, Switch},
     },
     rt::lock,
-    schema::{Dropped, Losses},
+    schema::Losses,
     wire::{self, Window},
 };
 
@@ -243,8 +245,7 @@ impl Translating {
             .map(|(old, new)| now.written.transcoder(Role::State, old, new))
             .transpose()
             .map_err(SwitchError::Unfit)?;
-        // A command may have filled a new field early, but not on a replica that was restored since.
-        // The way through the old schema resets such fields. A store computes no values.
+        // A store computes no values, so it has no early values to reset.
         let is_uniform = forward
             .as_ref()
             .is_none_or(|forward| !forward.changes().rewrites)
@@ -252,12 +253,10 @@ impl Translating {
         if runs == Runs::Current && is_target && is_uniform {
             return Ok((next, None));
         }
-        let mut state = self.written_state(&now, reset)?;
-        if let Some(forward) = forward {
-            state = forward
-                .convert(&state, Dropped::MustBeDefault)
-                .map_err(SwitchError::Failed)?;
-        }
+        let own = self.machine(&now).snapshot();
+        let (mut state, lost) =
+            switched_state(&now, &own, forward.as_ref()).map_err(SwitchError::Failed)?;
+        *reset = lost;
         let gained = now
             .translation
             .gained_len()
@@ -276,24 +275,6 @@ impl Translating {
             &filled.map_err(|error| error.to_string())?,
             encoded.is_some(),
         )
-    }
-
-    /// Encodes the state in the group's schema. `reset` receives the early values that the result lacks.
-    fn written_state(
-        &self,
-        now: &Arc<Selection>,
-        reset: &mut Losses,
-    ) -> Result<Vec<u8>, SwitchError> {
-        let Some(writer) = now.early_value_finder() else {
-            return encoded(&write_state(now.clone(), self.machine(now).snapshot()));
-        };
-        let own = encoded(&self.current.snapshot())?;
-        // Commands wait meanwhile, so a state without early values is walked only once.
-        let written = writer.convert(&own, Dropped::MustBeDefault).or_else(|_| {
-            *reset = writer.losses(&|write| write.write_all(&own))?;
-            writer.convert(&own, Dropped::Ignored)
-        });
-        written.map_err(|why| SwitchError::Failed(format!("{UNFIT_STATE}: {why}")))
     }
 }
 

@@ -35,9 +35,9 @@ pub(crate) type Losses = VecMap<String, u64>;
 pub(crate) enum Dropped {
     /// The field must have its default, so that the conversion back gives the same value.
     MustBeDefault,
-    /// The value is discarded.
+    /// The value is discarded, and is one of the [`Losses`].
     Ignored,
-    /// The value is one of the [`Losses`], and so is a variant that the target lacks. The conversion has no output.
+    /// Like `Ignored`, and a variant that the target lacks is a loss too. The output has no meaning.
     Counted,
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct Conversion<'a> {
     /// The number of bytes of a string that are still to be copied.
     uncopied: usize,
     /// The number of values that may still begin. Values such as `()` take no bytes.
-    values_left: usize,
+    pub(super) values_left: usize,
     pub(super) out: Vec<u8>,
     /// The start in `out` of each field that has yet to be moved or dropped, in ascending order.
     marks: Vec<usize>,
@@ -303,7 +303,7 @@ impl<'a> Conversion<'a> {
                     "`{path}` has a value, and the other schema lacks that field"
                 )));
             }
-            Dropped::Counted if !is_default => self.count(path),
+            Dropped::Ignored | Dropped::Counted if !is_default => self.count(path),
             _ => {}
         }
         Ok(())

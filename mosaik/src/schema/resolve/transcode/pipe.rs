@@ -3,6 +3,7 @@
 use std::io;
 
 use super::conversion::{Conversion, PART};
+use crate::schema::resolve::input::{TOO_NESTED, most_values};
 
 /// Writes exactly one value.
 pub(crate) type Source<'a> = &'a dyn Fn(&mut dyn io::Write) -> io::Result<()>;
@@ -13,8 +14,10 @@ pub(super) fn run(
     source: Source<'_>,
     to: &mut dyn io::Write,
 ) -> io::Result<Result<(), String>> {
+    let allowed = conversion.values_left;
     let mut pipe = Pipe {
         conversion,
+        len: 0,
         pending: Vec::new(),
         to,
         failure: None,
@@ -23,11 +26,18 @@ pub(super) fn run(
     if let Some(why) = pipe.failure {
         return Ok(Err(why));
     }
-    written.map(|()| super::check_end(pipe.pending.len()))
+    written?;
+    // The limit is that of a value in memory, whose length is known only now.
+    if allowed - pipe.conversion.values_left > most_values(pipe.len) {
+        return Ok(Err(TOO_NESTED.into()));
+    }
+    Ok(super::check_end(pipe.pending.len()))
 }
 
 struct Pipe<'a, 'p> {
     conversion: &'a mut Conversion<'p>,
+    /// The number of bytes that the source has written.
+    len: usize,
     pending: Vec<u8>,
     to: &'a mut dyn io::Write,
     failure: Option<String>,
@@ -53,6 +63,7 @@ impl io::Write for Pipe<'_, '_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let count = bytes.len().min(PART);
         self.pending.extend_from_slice(&bytes[..count]);
+        self.len += count;
         if self.pending.len() >= PART {
             self.convert(false)?;
         }

@@ -250,6 +250,8 @@ fn limits_are_those_of_released_versions() {
             let transcoder: Transcoder = transcoder.unwrap();
             let fits = |count| transcoder.convert(&value(count), Dropped::Ignored).is_ok();
             assert!(fits(most) && !fits(most + 1), "{most}");
+            let pipes = |count| transcoder.losses(&|to| to.write_all(&value(count))).is_ok();
+            assert!(pipes(most) && !pipes(most + 1), "{most}");
         };
     let chain = |links| [vec![1; links], vec![0]].concat();
     let kept = Transcoder::new(&full::<Chain>(), &full::<Chain>());
