@@ -68,8 +68,6 @@ const IDLE_POLL: Duration = Duration::from_secs(1);
 const IDLE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// The pause while the ends of such a link do not fit. Each comparison wakes both groups.
 const IDLE_MISFIT: Backoff = Backoff::new(POLL, Duration::from_secs(30));
-/// The interval at which such a link compares its ends while an older member keeps its start unnamed.
-const UPGRADE_POLL: Duration = Duration::from_secs(60);
 const NO_DIRECTORY: &str =
     "its key may have been created again, and the directory of that key does not answer";
 /// Stands for a deleted history whose charter a lane has not stored.
@@ -123,6 +121,8 @@ impl<'a> Link<'a> {
                 return;
             }
             let histories = Histories::of(&groups);
+            let snapshots = histories.subscribe();
+            let seen = snapshots.borrow().version;
             let comparison = async {
                 let link = Self::open(outbox, receiver, groups);
                 link.compare().await.map(|()| link)
@@ -133,9 +133,14 @@ impl<'a> Link<'a> {
                     if !link.is_unnamed.load(Relaxed) {
                         return;
                     }
-                    // The receiver may be restored during a long upgrade, so the comparison is repeated.
-                    let end = rt::now() + UPGRADE_POLL;
-                    while !link.can_name_start() && rt::now() < end {
+                    // An older member keeps the start unnamed. The receiver may be restored meanwhile.
+                    let has_changed = || {
+                        let snapshot = snapshots.borrow();
+                        snapshot
+                            .get(link.client.name())
+                            .is_none_or(|group| group.changed > seen)
+                    };
+                    while !link.can_name_start() && !has_changed() {
                         rt::sleep(IDLE_POLL).await;
                     }
                     POLL
