@@ -4,6 +4,7 @@ use std::{ops::Range, time::Instant};
 
 use anyhow::ensure;
 use bytes::Bytes;
+use futures::Stream;
 use tokio::process::Child;
 
 pub(crate) const DATUM_BYTES: usize = 1024;
@@ -21,6 +22,18 @@ pub(crate) trait Cluster {
 
     /// Takes, checks and acknowledges the first `count` datums as jobs.
     async fn work(&mut self, count: u64) -> anyhow::Result<()>;
+}
+
+/// A cluster whose servers also run a small durable group.
+pub(crate) trait Shared {
+    /// Like [`Cluster::append`], for datums that arrive over time.
+    fn send_all<S: Stream<Item = Bytes> + Send>(
+        &self,
+        datums: S,
+    ) -> impl Future<Output = anyhow::Result<()>> + Send + use<Self, S>;
+
+    /// Applies one command to that group.
+    async fn command(&self) -> anyhow::Result<()>;
 }
 
 /// Yields numbered datums, until the numbers or the time end.

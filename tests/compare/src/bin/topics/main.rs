@@ -1,4 +1,4 @@
-//! Compares durable topics with JetStream and with RabbitMQ's quorum queues in one run. Linux only.
+//! Compares durable topics with JetStream, RabbitMQ's quorum queues and bare servers in one run. Linux only.
 //!
 //! Run `cargo run --release --no-default-features --features topics --bin topics` in `tests/compare`. Add names
 //! such as `-- mosaik jetstream replay` to select systems and rows, and `-- --quick` for one short round with a
@@ -24,7 +24,7 @@ use std::{env, path::Path};
 use crate::{
     isolation::{ISOLATED, isolate},
     plan::Plan,
-    systems::mosaik,
+    systems::{bare, mosaik},
     table::Table,
 };
 
@@ -33,6 +33,9 @@ async fn main() -> anyhow::Result<()> {
     let args: Vec<_> = env::args().skip(1).collect();
     match args.as_slice() {
         [role, dir, name] if role == mosaik::MEMBER => mosaik::serve(Path::new(dir), name).await,
+        [role, dir, addr] if role == bare::server::ROLE => {
+            bare::server::serve(Path::new(dir), addr.parse()?).await
+        }
         // On the main thread, every wake-up would cost an additional thread switch.
         [role, args @ ..] if role == ISOLATED => tokio::spawn(compare(Plan::parse(args)?)).await?,
         args => isolate(args).await,

@@ -6,7 +6,7 @@ use anyhow::ensure;
 
 use crate::{endpoint, systems::rabbitmq};
 
-const SYSTEMS: [&str; 4] = ["mosaik", "jetstream", "jetstream-sync", "rabbitmq"];
+const SYSTEMS: [&str; 5] = ["mosaik", "bare", "jetstream", "jetstream-sync", "rabbitmq"];
 /// `appends` includes the written bytes. Each round measures that row, because it fills the topic.
 const ROWS: [&str; 6] = ["appends", "send", "replay", "jobs", "neighbour", "sizes"];
 const QUICK: &str = "--quick";

@@ -10,10 +10,10 @@ use futures::{StreamExt as _, stream};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::{
-    load::{Cluster, DATUM_BYTES, Datums, datum},
+    load::{Cluster, DATUM_BYTES, Datums, Shared, datum},
     machine,
     plan::Plan,
-    systems::{jetstream::JetStream, mosaik::Mosaik, rabbitmq::RabbitMq},
+    systems::{bare::Bare, jetstream::JetStream, mosaik::Mosaik, rabbitmq::RabbitMq},
     table::Table,
 };
 
@@ -33,6 +33,7 @@ pub(crate) async fn run_all(plan: &Plan, table: &mut Table) -> anyhow::Result<()
     } else {
         plan.rounds
     };
+    let mut pace = None;
     for system in plan.systems.repeat(rounds) {
         table.system = system;
         let dir = tempfile::tempdir()?;
@@ -42,7 +43,7 @@ pub(crate) async fn run_all(plan: &Plan, table: &mut Table) -> anyhow::Result<()
             dir: dir.path(),
             stored: 0,
         };
-        timeout(DEADLINE, Box::pin(round.run()))
+        timeout(DEADLINE, Box::pin(round.run(&mut pace)))
             .await
             .context(system)?
             .context(system)?;
@@ -76,7 +77,8 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    async fn run(mut self) -> anyhow::Result<()> {
+    /// `pace` is the rate of the appends beside the other group. The bare servers get the rate of mosaik's last round.
+    async fn run(mut self, pace: &mut Option<f64>) -> anyhow::Result<()> {
         match self.table.system {
             system @ ("jetstream" | "jetstream-sync") => {
                 let mut cluster = JetStream::start(self.dir, system == "jetstream-sync").await?;
@@ -85,6 +87,13 @@ impl Round<'_> {
                 self.read("replay", REPLAY, cluster.replay(self.stored))
                     .await?;
                 self.jobs(&mut cluster).await?;
+                stop(&mut cluster).await
+            }
+            "bare" => {
+                let mut cluster = Bare::start(self.dir).await?;
+                let rate = self.appends(&mut cluster).await?;
+                self.sends(&mut cluster).await?;
+                self.neighbour(&cluster, pace.unwrap_or(rate / 2.0)).await?;
                 stop(&mut cluster).await
             }
             "rabbitmq" => {
@@ -98,7 +107,7 @@ impl Round<'_> {
                 let mut cluster = Mosaik::start(self.dir).await?;
                 let rate = self.appends(&mut cluster).await?;
                 self.sends_and_commands(&cluster).await?;
-                self.neighbour(&cluster, rate / 2.0).await?;
+                self.neighbour(&cluster, *pace.insert(rate / 2.0)).await?;
                 self.read("replay", REPLAY, cluster.replay(self.stored))
                     .await?;
                 self.jobs(&mut cluster).await?;
@@ -175,7 +184,11 @@ impl Round<'_> {
         Ok(())
     }
 
-    async fn neighbour(&mut self, cluster: &Mosaik, rate: f64) -> anyhow::Result<()> {
+    async fn neighbour(
+        &mut self,
+        cluster: &(impl Shared + 'static),
+        rate: f64,
+    ) -> anyhow::Result<()> {
         if !self.plan.has("neighbour") {
             return Ok(());
         }

@@ -14,7 +14,7 @@ use tokio::{
     process::{Child, Command},
 };
 
-use crate::load::{Cluster, Datums, PREFETCH, check};
+use crate::load::{Cluster, Datums, PREFETCH, Shared, check};
 
 /// The first argument of a member's process.
 pub(crate) const MEMBER: &str = "--member";
@@ -87,22 +87,6 @@ impl Mosaik {
         Ok(())
     }
 
-    pub(crate) fn send_all<S: Stream<Item = Bytes>>(
-        &self,
-        datums: S,
-    ) -> impl Future<Output = anyhow::Result<()>> + use<S> {
-        let producer = self.producer.clone();
-        async move {
-            Ok(producer
-                .send_all(datums.map(|bytes| Datum { bytes }))
-                .await?)
-        }
-    }
-
-    pub(crate) async fn command(&self) -> anyhow::Result<()> {
-        Ok(self.counter.increment().await?)
-    }
-
     pub(crate) async fn replay(&self, count: u64) -> anyhow::Result<()> {
         let mut consumer = Datum::consumer(&self.network);
         for number in 0..count {
@@ -140,6 +124,24 @@ impl Cluster for Mosaik {
             job.ack();
         }
         Ok(())
+    }
+}
+
+impl Shared for Mosaik {
+    fn send_all<S: Stream<Item = Bytes> + Send>(
+        &self,
+        datums: S,
+    ) -> impl Future<Output = anyhow::Result<()>> + Send + use<S> {
+        let producer = self.producer.clone();
+        async move {
+            Ok(producer
+                .send_all(datums.map(|bytes| Datum { bytes }))
+                .await?)
+        }
+    }
+
+    async fn command(&self) -> anyhow::Result<()> {
+        Ok(self.counter.increment().await?)
     }
 }
 

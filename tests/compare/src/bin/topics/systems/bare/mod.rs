@@ -1,0 +1,109 @@
+//! The floor that the machine sets: three servers that only move and sync the same bytes as a durable topic.
+//!
+//! A batch goes to the first server, and from there to the two others. Each server syncs the batch in its log, and writes it to a
+//! segment later. The batch is acknowledged once two logs have it. There are no elections, no checksums and no readers.
+
+mod connection;
+pub(crate) mod server;
+
+use std::{net::SocketAddr, path::Path, pin::pin, process::Stdio, sync::Arc};
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, stream};
+use tokio::{
+    io::AsyncReadExt as _,
+    process::{Child, Command},
+    sync::Mutex,
+};
+
+use self::connection::{Connection, connect, write_batch};
+use crate::{
+    endpoint,
+    load::{Cluster, Datums, IN_FLIGHT, Shared},
+};
+
+/// The ports of the leader and of its followers.
+const PORTS: [u16; 3] = [14201, 14202, 14203];
+const BATCH_DATUMS: usize = 1000;
+/// A command of the other group.
+const COMMAND: [u8; 100] = [7; 100];
+
+pub(crate) struct Bare {
+    servers: Vec<Child>,
+    topic: Arc<Mutex<Connection>>,
+    /// Has logs of its own.
+    other_group: Mutex<Connection>,
+}
+
+impl Bare {
+    pub(crate) async fn start(dir: &Path) -> anyhow::Result<Self> {
+        let ip = endpoint::prepare(dir)?.ip();
+        let mut servers = Vec::new();
+        for port in PORTS {
+            let mut server = Command::new(std::env::current_exe()?)
+                .arg(server::ROLE)
+                .arg(dir)
+                .arg(SocketAddr::new(ip, port).to_string())
+                .stdout(Stdio::piped())
+                .kill_on_drop(true)
+                .spawn()?;
+            let output = server.stdout.as_mut().context("no stdout")?;
+            output.read_u8().await.context("a server has exited")?;
+            servers.push(server);
+        }
+        let leader = SocketAddr::new(ip, PORTS[0]);
+        Ok(Self {
+            servers,
+            topic: Arc::new(connect(dir, leader).await?.into()),
+            other_group: connect(dir, leader).await?.into(),
+        })
+    }
+}
+
+impl Cluster for Bare {
+    fn servers(&mut self) -> &mut [Child] {
+        &mut self.servers
+    }
+
+    async fn append(&mut self, datums: &mut Datums) -> anyhow::Result<()> {
+        self.send_all(stream::iter(datums)).await
+    }
+
+    async fn work(&mut self, _: u64) -> anyhow::Result<()> {
+        bail!("the bare servers have no readers")
+    }
+}
+
+impl Shared for Bare {
+    fn send_all<S: Stream<Item = Bytes> + Send>(
+        &self,
+        datums: S,
+    ) -> impl Future<Output = anyhow::Result<()>> + Send + use<S> {
+        let topic = self.topic.clone();
+        async move {
+            let mut topic = topic.lock().await;
+            let mut batches = pin!(datums.ready_chunks(BATCH_DATUMS));
+            let mut in_flight = 0;
+            while let Some(batch) = batches.next().await {
+                write_batch(&mut *topic, &batch.concat()).await?;
+                in_flight += 1;
+                if in_flight == IN_FLIGHT / BATCH_DATUMS as u64 {
+                    topic.read_u8().await?;
+                    in_flight -= 1;
+                }
+            }
+            for _ in 0..in_flight {
+                topic.read_u8().await?;
+            }
+            Ok(())
+        }
+    }
+
+    async fn command(&self) -> anyhow::Result<()> {
+        let mut group = self.other_group.lock().await;
+        write_batch(&mut *group, &COMMAND).await?;
+        group.read_u8().await?;
+        Ok(())
+    }
+}
