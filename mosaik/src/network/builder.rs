@@ -399,6 +399,8 @@ impl Builder {
     ///
     /// The node listens only while it expects a peer. If the port is in use, streams stay on
     /// QUIC. Bootstrap by host name uses the port of [`bind`](Self::bind), so choose another port.
+    ///
+    /// Between a group and its clients, a node with a fixed port sends only over QUIC.
     pub fn tcp_port(mut self, port: u16) -> Self {
         self.tcp_port = port;
         self

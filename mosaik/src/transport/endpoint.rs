@@ -68,7 +68,7 @@ impl Alpn {
     pub(super) fn newer_names(self) -> impl Iterator<Item = &'static str> {
         let names: &[&str] = match self {
             Self::Streams => &Self::NEWER_STREAMS,
-            // Version 2 adds the frames of TCP to the streams of entries and of forwarded calls.
+            // Version 2 adds the frames of TCP to the streams of entries, of forwarded calls and of `CarriedClient`.
             Self::Groups => &["mosaik/groups/2"],
             Self::Discovery | Self::Services | Self::Status => &[],
         };

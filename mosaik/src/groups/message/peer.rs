@@ -62,6 +62,8 @@ pub(crate) enum Header {
     Operator { proof: Option<[u8; 32]> },
     /// A request of an operator that deletes a group. Versions up to 0.1.3 drop this stream.
     Deletion,
+    /// Like `Client` or `TranslatingClient`, on a stream that may move to TCP. Versions up to 0.1.3 drop this stream.
+    CarriedClient { group: GroupId, translates: bool },
 }
 
 impl Header {

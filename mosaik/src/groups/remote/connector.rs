@@ -603,14 +603,23 @@ impl Connector {
         refusal: Option<Refusal>,
     ) -> Result<Served, Unserved> {
         let group = self.shared.id();
-        let header = match refusal {
-            Some(_) => Header::TranslatingClient { group },
-            None => Header::Client { group },
-        };
         let connected = self.peer_table.connect(peer).await;
         let peer_connection = connected.map_err(|error| Unserved::away(&error))?;
+        // After a rollback, the catalog may still show the version of an earlier incarnation.
+        let is_carried = self.peer_table.catalog().get(&peer).is_some_and(|member| {
+            member.boot() == peer_connection.connection.boot() && !member.is_before_0_1_4()
+        });
+        let translates = refusal.is_some();
+        let header = match (is_carried, translates) {
+            (true, _) => Header::CarriedClient { group, translates },
+            (false, true) => Header::TranslatingClient { group },
+            (false, false) => Header::Client { group },
+        };
         let halves = header.open(&peer_connection.connection).await;
-        let halves = halves.map_err(|error| Unserved::away(&error))?;
+        let mut halves = halves.map_err(|error| Unserved::away(&error))?;
+        if is_carried {
+            halves = peer_connection.carry_client(halves);
+        }
         let tickets = rt::lock(&self.dialer.tickets).clone();
         let admitted = peer_connection.admissions.admit_soon(group, &tickets);
         admitted.await.map_err(|why| match why {

@@ -59,10 +59,18 @@ impl TcpCarrier {
         }
     }
 
-    /// Returns a carrier that takes no socket from the last half, so that its many streams cannot use them all.
+    /// Returns a carrier that may take only half as many sockets, so that its many streams cannot use them all.
     pub(crate) fn leaving_half(self) -> Self {
-        let reserve = MAX_SOCKETS / 2;
+        let reserve = self.reserve.midpoint(MAX_SOCKETS);
         Self { reserve, ..self }
+    }
+
+    /// Returns a carrier that makes no offers on a fixed port, because an offer that is ignored blocks that port for seconds.
+    pub(crate) fn leaving_port(mut self) -> Self {
+        if self.port != 0 {
+            self.listeners = Semaphore::new(0).into();
+        }
+        self
     }
 
     /// Lets both directions of a stream move to TCP. The peer must do the same at the same bytes, and both ends must

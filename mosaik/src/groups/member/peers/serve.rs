@@ -102,6 +102,12 @@ async fn stream(
             let translates = header != Header::Client { group };
             Box::pin(member.serve_client(conn, halves, translates)).await
         }
+        Header::CarriedClient { group, translates }
+            if let (Some(member), Some(conn)) = (member(group), conn.clone()) =>
+        {
+            let halves = conn.carry_client(halves);
+            Box::pin(member.serve_client(conn, halves, translates)).await
+        }
         Header::Schema { group, is_full } if let Some(member) = member(group) => {
             Box::pin(member.serve_schema(is_full, halves)).await
         }

@@ -1,22 +1,30 @@
-//! The entries and forwarded calls of a busy group move to TCP.
+//! The entries and the calls of a busy group move to TCP.
 
 use std::{fs, net::TcpListener};
 
 use futures::future::join_all;
 use mosaik::Network;
-use mosaik_tests::{loopback, unique, within};
+use mosaik_tests::{loopback, machines::Counter, unique, within};
 
-use super::counter;
+use super::{counter, three};
+
+/// The number of established connections whose local address fits. The kernel writes that address in hexadecimal.
+fn sockets(fits: impl Fn(&str) -> bool) -> usize {
+    let table = fs::read_to_string("/proc/net/tcp").unwrap();
+    let established = table.lines().filter(|line| {
+        let fields: Vec<_> = line.split_whitespace().collect();
+        fields[3] == "01" && fits(fields[1])
+    });
+    established.count()
+}
 
 /// The number of established connections that were accepted on `ports`.
 fn sockets_on(ports: &[u16]) -> usize {
-    let table = fs::read_to_string("/proc/net/tcp").unwrap();
-    let accepted = table.lines().filter(|line| {
-        let fields: Vec<_> = line.split_whitespace().collect();
-        let is_on = |port| fields[1].ends_with(&format!(":{port:04X}"));
-        fields[3] == "01" && ports.iter().any(is_on)
-    });
-    accepted.count()
+    sockets(|addr| {
+        ports
+            .iter()
+            .any(|port| addr.ends_with(&format!(":{port:04X}")))
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -54,4 +62,36 @@ async fn group_on_tcp_loses_nothing_when_leader_stops() {
     for member in &members {
         assert_eq!(within(member.query(())).await.unwrap(), sum + 100);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn client_on_tcp_loses_nothing_when_leader_stops() {
+    let name = unique("tcp-client");
+    let nodes = three(&name).await;
+    let members = nodes.each_ref().map(counter);
+    // An address of its own tells the client's sockets from all others.
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let ip = [127, 77, high, low];
+    let builder = Network::builder(&name).offline().local_rendezvous(false);
+    let builder = builder.bootstrap(nodes.iter().map(|it| it.local().addr()));
+    let outside = builder.bind((ip, 0).into()).build().await.unwrap();
+    let client = outside.groups().connect::<Counter>("counter");
+    let own = format!("{:08X}:", u32::from_ne_bytes(ip));
+    let mut sum = 0;
+    within(async {
+        while sockets(|addr| addr.starts_with(&own)) == 0 {
+            client.execute(1).await.unwrap();
+            sum += 1;
+        }
+    })
+    .await;
+
+    let leader = members.iter().position(|it| it.is_leader()).unwrap_or(0);
+    let writes = async {
+        for _ in 0..100 {
+            client.execute(1).await.unwrap();
+        }
+    };
+    within(futures::future::join(writes, nodes[leader].shutdown())).await;
+    assert_eq!(within(client.query(())).await.unwrap(), sum + 100);
 }
