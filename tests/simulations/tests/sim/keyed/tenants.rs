@@ -254,7 +254,7 @@ fn resume_and_backup_vouch_for_no_other_lane() {
 
 #[test]
 #[ignore = "long"]
-fn resume_of_earlier_version_is_named_and_fits_no_later_restore() {
+fn old_resume_before_restore_makes_link_wait() {
     Simulation::DEFAULT.run(async |world| {
         let house = House::found(world, 1, 2).await;
         let desk = &house.engines.desk;
