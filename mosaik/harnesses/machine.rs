@@ -95,7 +95,8 @@ fn save(replica: &Applier) -> Option<Vec<u8>> {
 
 fn restore(content: &[u8]) -> Option<Applier> {
     let mut replica = replica();
-    let state = replica.restoring()(&mut wire::Window::of(content)).ok()?;
+    let (state, replace) = replica.restoring()(&mut wire::Window::of(content)).ok()?;
+    replace();
     replica.restored(state, None);
     Some(replica)
 }

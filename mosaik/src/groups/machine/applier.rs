@@ -15,7 +15,7 @@ use super::{
     emitter::EventType,
     entry::{Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
     erased_machine::{
-        CheckError, CommandError, Encode, FireError, IndependentCalls, Machine, ReadBack,
+        CheckError, CommandError, Encode, FireError, IndependentCalls, Machine, ReadBack, Replace,
         SwitchError,
     },
     import::{ImportContext, ImportReply, Step},
@@ -647,7 +647,7 @@ impl Applier {
         let restore = self.machine.restore();
         let mut is_new = false;
         let taken = state.imports.take(step, context, |bytes| {
-            let restored = restore(&mut Window::of(bytes));
+            let restored = restore(&mut Window::of(bytes)).map(|replace| replace());
             if let Err(error) = &restored {
                 tracing::error!(%error, "a state that was imported cannot be read");
             }
@@ -786,11 +786,12 @@ impl Applier {
         Some(image)
     }
 
-    /// Returns a closure that restores the content of a snapshot. The closure is slow and may run
-    /// on another thread. Pass its result to [`restored`](Self::restored).
+    /// Returns a closure that decodes the content of a snapshot. The closure is slow and may run
+    /// on another thread. Run the resulting [`Replace`], and then call [`restored`](Self::restored).
     pub(super) fn restoring(
         &mut self,
-    ) -> impl FnOnce(&mut Window<'_>) -> Result<State, FatalError> + Send + 'static + use<> {
+    ) -> impl FnOnce(&mut Window<'_>) -> Result<(State, Replace), FatalError> + Send + 'static + use<>
+    {
         self.set_settled(None);
         self.recorder.begin();
         let restore = self.machine.restore_in();

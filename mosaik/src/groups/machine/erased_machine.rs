@@ -42,12 +42,14 @@ pub(super) const MAX_MESSAGE: usize = 1024;
 pub(crate) type Encode = Box<dyn Fn(&mut dyn io::Write) -> io::Result<()> + Send>;
 /// Checks that this program can restore the bytes that an [`Encode`] wrote.
 pub(crate) type ReadBack = Box<dyn FnOnce(&mut Window<'_>) -> Result<(), String> + Send>;
-/// Replaces the current state with the state in an encoded snapshot.
-pub(crate) type Restore = Box<dyn FnOnce(&mut Window<'_>) -> Result<(), RestoreError> + Send>;
+/// Decodes the state in a snapshot, and changes nothing.
+pub(crate) type Restore = Box<dyn FnOnce(&mut Window<'_>) -> Result<Replace, RestoreError> + Send>;
+/// Replaces the current state with a decoded state.
+pub(crate) type Replace = Box<dyn FnOnce() + Send>;
 
 /// Like [`Restore`], for a state in the given schema.
 pub(crate) type RestoreIn =
-    Box<dyn FnOnce(&SchemaState, &mut Window<'_>) -> Result<(), RestoreError> + Send>;
+    Box<dyn FnOnce(&SchemaState, &mut Window<'_>) -> Result<Replace, RestoreError> + Send>;
 
 /// A callback that receives the method number of each named command, in order.
 pub(crate) type Numbers<'a> = &'a mut dyn FnMut(u64);
@@ -174,7 +176,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Clones the state for a digest. Commands are blocked during the clone.
     fn freeze(&self) -> FrozenState;
 
-    /// Returns a closure that restores the state. The closure is slow and may run on another
+    /// Returns a closure that decodes a state. The closure is slow and may run on another
     /// thread.
     fn restore(&mut self) -> Restore;
 
@@ -658,8 +660,8 @@ impl Machine for ErasedMachine {
         let shared = self.local.shared.clone();
         let of = self.of;
         Box::new(move |window| {
-            replace(&shared, state_in(of, window)?);
-            Ok(())
+            let state = state_in(of, window)?;
+            Ok(Box::new(move || replace(&shared, state)))
         })
     }
 

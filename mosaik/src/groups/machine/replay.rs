@@ -27,7 +27,7 @@ use crate::{
         snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{GroupLog, Record},
     },
-    rt,
+    rt::{self, Tasks},
     wire::Window,
 };
 
@@ -99,10 +99,18 @@ pub(crate) async fn restore(applier: &mut Applier, snapshot: &Snapshot) -> Resul
         let snapshot = snapshot.clone();
         rt::blocking(move || decode(&snapshot, restore))
     };
-    let state = rt::retry(attempt)
+    let (state, replace) = rt::retry(attempt)
         .await
         .map_err(|error| damaged(&error))??;
     check_header(&state, snapshot)?;
+    // A thread outlives a replica that stops, and the next replica shares the state. So the decoding
+    // has changed nothing, and a stop waits for the replacement.
+    let running = Tasks::current().map(|tasks| tasks.token());
+    let replaced = rt::compute(move || {
+        replace();
+        drop(running);
+    });
+    replaced.await;
     let events = match applier.lacking_events(snapshot.header().last.index) {
         Some(event_type) => saved_events(snapshot, event_type).await,
         None => None,
@@ -257,8 +265,10 @@ fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalError> {
         let dropped = applier.machine().drop_torn_state();
         dropped.map_err(|error| FatalError::restore(&error))?;
     }
-    let state = decode(snapshot, applier.restoring()).map_err(|error| damaged(&error))??;
+    let decoded = decode(snapshot, applier.restoring());
+    let (state, replace) = decoded.map_err(|error| damaged(&error))??;
     check_header(&state, snapshot)?;
+    replace();
     applier.restored(state, None);
     Ok(())
 }

@@ -344,10 +344,12 @@ impl Replica {
         let image = self.applier.freeze().ok_or("the replica has stopped")?;
         let mut content = Vec::new();
         (image.encode)(&mut content).map_err(text)?;
-        let restored = self.applier.restoring()(&mut Window::of(&content)).map(|state| {
-            self.applier.restored(state, image.events);
-            self.applier.keep();
-        });
+        let restored =
+            self.applier.restoring()(&mut Window::of(&content)).map(|(state, replace)| {
+                replace();
+                self.applier.restored(state, image.events);
+                self.applier.keep();
+            });
         self.applier.settle();
         restored.map_err(text)
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     entry::Check,
-    erased_machine::{ReadBack, RestoreIn},
+    erased_machine::{ReadBack, Replace, RestoreIn},
     import::Imports,
     used_commands::UsedCommands,
 };
@@ -109,10 +109,11 @@ impl State {
     pub(super) fn restore(
         content: &mut Window<'_>,
         restore: RestoreIn,
-    ) -> Result<Self, FatalError> {
+    ) -> Result<(Self, Replace), FatalError> {
         let state = Self::read(content).map_err(|why| FatalError::restore(&why))?;
-        restore(&state.schema, content).map_err(|error| FatalError::restore(&error))?;
-        Ok(state)
+        let replace =
+            restore(&state.schema, content).map_err(|error| FatalError::restore(&error))?;
+        Ok((state, replace))
     }
 
     /// Extends the check of the user's state to the whole content of a snapshot.

@@ -20,13 +20,13 @@ const UNFIT_STATE: &str = "the state does not fit the group's schema";
 const UNREADABLE_TIMERS: &str = "the timers of the state cannot be read";
 const EARLY_COLLECTION: &str = "a new collection was written before the switch";
 
-/// Gives `read` the user's state in the program's types, and returns the timers that follow that state.
-pub(super) fn read_stored<E>(
+/// Gives `read` the user's state in the program's types. Returns its result, and the timers that follow that state.
+pub(super) fn read_stored<T, E>(
     selection: &Selection,
     window: &mut Window<'_>,
-    read: impl FnOnce(&mut Window<'_>) -> Result<(), E>,
+    read: impl FnOnce(&mut Window<'_>) -> Result<T, E>,
     unfit: fn(String) -> E,
-) -> Result<Option<Timers>, E> {
+) -> Result<(T, Option<Timers>), E> {
     let reader = state_reader(selection).map_err(unfit)?;
     let gained = selection.translation.gained_len();
     let has_timers = !selection.timers.written.is_empty();
@@ -34,9 +34,9 @@ pub(super) fn read_stored<E>(
         if has_timers {
             window.expect_trailer(trailer::is_alone);
         }
-        read(window)?;
+        let value = read(window)?;
         let trailer = trailer::read(window.rest().map_err(unfit)?);
-        return Ok(trailer.map(|(_, timers)| timers));
+        return Ok((value, trailer.map(|(_, timers)| timers)));
     }
     let len = window.remaining();
     let conversion = reader.map(|reader| reader.begin(Dropped::MustBeDefault, len));
@@ -52,7 +52,7 @@ pub(super) fn read_stored<E>(
     let result = read(&mut converted);
     match converted.into_failure() {
         Some(why) => Err(unfit(why.to_string())),
-        None => result.map(|()| converter.timers),
+        None => result.map(|value| (value, converter.timers)),
     }
 }
 
@@ -88,7 +88,6 @@ impl Converter<'_, '_> {
         if !is_done {
             return Ok(self.stored.remaining().max(1) as u64);
         }
-        // A reader replaces the state once it has seen the end, so all checks come first.
         if self.has_timers {
             let trailer = trailer::read(self.stored.rest()?);
             let trailer = trailer.filter(|(extra, _)| extra.is_empty());

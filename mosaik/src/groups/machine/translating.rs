@@ -8,7 +8,8 @@ use super::{
     emitter::Emitter,
     erased_machine::{
         CheckError, CommandError, Encode, ErasedMachine, FireError, FrozenState, IndependentCalls,
-        Machine, Numbers, QueryError, ReadBack, Restore, RestoreError, RestoreIn, SwitchError,
+        Machine, Numbers, QueryError, ReadBack, Replace, Restore, RestoreError, RestoreIn,
+        SwitchError,
     },
     layer::{AnyState, Layer},
     outage::Outage,
@@ -185,16 +186,19 @@ impl Translating {
     /// Returns a closure that restores a state and its timers, in the schema of any selection.
     fn restorer(
         &mut self,
-    ) -> impl FnOnce(&Selection, &mut Window<'_>) -> Result<(), RestoreError> + Send + use<> {
+    ) -> impl FnOnce(&Selection, &mut Window<'_>) -> Result<Replace, RestoreError> + Send + use<>
+    {
         let restore_of = self.state_restorer();
         let timers = self.timers.clone();
         move |selection, window| {
             let restore = restore_of(selection);
-            let pending = read_stored(selection, window, restore, RestoreError::Schema)?;
-            if let Some(timers) = timers {
-                *lock(&timers.pending) = pending.unwrap_or_default();
-            }
-            Ok(())
+            let (replace, pending) = read_stored(selection, window, restore, RestoreError::Schema)?;
+            Ok(Box::new(move || {
+                replace();
+                if let Some(timers) = timers {
+                    *lock(&timers.pending) = pending.unwrap_or_default();
+                }
+            }))
         }
     }
 
@@ -496,9 +500,12 @@ impl Machine for Translating {
         let restore = self.restorer();
         let schemas = self.schemas.clone();
         Box::new(move |state, window| {
-            restore(&schemas.preview(&schemas.get().base, state), window)?;
-            schemas.set_state(state);
-            Ok(())
+            let replace = restore(&schemas.preview(&schemas.get().base, state), window)?;
+            let state = state.clone();
+            Ok(Box::new(move || {
+                replace();
+                schemas.set_state(&state);
+            }))
         })
     }
 
@@ -669,7 +676,8 @@ impl Machine for Translating {
             let restore = self.state_restorer()(&next);
             let state = read_state(&next, &state).map_err(RestoreError::Schema);
             let restored = state.and_then(|state| restore(&mut Window::of(&state)));
-            restored.map_err(|error| SwitchError::Failed(error.to_string()))?;
+            let replace = restored.map_err(|error| SwitchError::Failed(error.to_string()))?;
+            replace();
         }
         self.set_timers(timers);
         for (path, count) in reset {

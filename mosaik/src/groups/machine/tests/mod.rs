@@ -5,6 +5,7 @@ mod crash;
 mod imports;
 mod panics;
 mod properties;
+mod restores;
 mod snapshots;
 mod values;
 pub(in crate::groups) mod versions;

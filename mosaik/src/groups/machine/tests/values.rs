@@ -79,7 +79,8 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
     let mut snapshot = Vec::new();
     erased.snapshot()(&mut snapshot).unwrap();
     let mut restored = ErasedMachine::with::<Sides>(rules.clone());
-    restored.restore()(&mut wire::Window::of(&snapshot)).unwrap();
+    let replace = restored.restore()(&mut wire::Window::of(&snapshot)).unwrap();
+    replace();
     let answer = restored.query(&encode(&Side::Cancel).unwrap()).unwrap();
     let expected = [&sides[..], &[Side::Cancel]].concat();
     assert_eq!(wire::decode(&answer), Ok(expected));

@@ -163,7 +163,8 @@ fn used_commands_survive_snapshot_and_panic() {
     let frozen = replica.freeze().unwrap();
     (frozen.encode)(&mut content).unwrap();
     let mut other = applier::<2>();
-    let state = other.restoring()(&mut wire::Window::of(&content)).unwrap();
+    let (state, replace) = other.restoring()(&mut wire::Window::of(&content)).unwrap();
+    replace();
     other.restored(state, None);
     assert_eq!(used(&other), used(&replica));
     // A panicked command is undone, but stays in the log and so counts as used.

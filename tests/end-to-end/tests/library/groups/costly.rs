@@ -1,8 +1,11 @@
 //! States that take long to clone, to encode or to decode. A sleep stands for that work, which a simulation cannot time.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
-    time::Duration,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
 };
 
 use mosaik::{Network, insight::Code};
@@ -11,7 +14,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tokio::runtime::Runtime;
 
 static CLONES: AtomicU32 = AtomicU32::new(0);
-static SLOW_DECODINGS: AtomicU32 = AtomicU32::new(0);
+/// The start of each slow decoding.
+static SLOW_DECODINGS: Mutex<Vec<Instant>> = Mutex::new(Vec::new());
 static IS_DECODING_SLOW: AtomicBool = AtomicBool::new(false);
 static SLOW_ENCODINGS: AtomicU32 = AtomicU32::new(0);
 static IS_ENCODING_SLOW: AtomicBool = AtomicBool::new(false);
@@ -45,7 +49,7 @@ fn encode<S: Serializer>(rows: &u64, output: S) -> Result<S::Ok, S::Error> {
 fn decode<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
     let rows = u64::deserialize(input)?;
     if rows == SLOW_TO_DECODE && IS_DECODING_SLOW.load(Relaxed) {
-        SLOW_DECODINGS.fetch_add(1, Relaxed);
+        SLOW_DECODINGS.lock().unwrap().push(Instant::now());
         // Longer than a learner waits for a silent leader, and than the leader waits for that learner.
         std::thread::sleep(Duration::from_secs(13));
     }
@@ -121,7 +125,13 @@ async fn slow_snapshot_is_installed_once() {
     let member = Table::join(&second);
     until(|| second.health().to_string().contains("installs a snapshot")).await;
     within(member.when().online()).await;
-    assert_eq!(SLOW_DECODINGS.load(Relaxed), 1);
+    // A node follows the log until the leader admits it, and may begin a decoding in that time too. An
+    // installation that is given up begins again after `evict_after` at the earliest.
+    match SLOW_DECODINGS.lock().unwrap()[..] {
+        [_] => {}
+        [as_follower, as_member] if as_member - as_follower < Duration::from_secs(8) => {}
+        ref starts => panic!("{starts:?}"),
+    }
 }
 
 #[test]
