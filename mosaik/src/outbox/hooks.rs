@@ -22,6 +22,7 @@ use crate::{
         },
         number,
     },
+    id::GroupId,
     rt,
 };
 
@@ -73,9 +74,8 @@ impl Command for Orders {
             Ok(Order::Relocate { link, .. }) => Right::VolatileLink(link.0.into()),
             _ => Right::Operator,
         };
-        interface.guard(ORDER, right, |it| {
-            Unknown::arguments::<Order>(it).ok()?.0.action()
-        });
+        let action = |order: &[u8]| Unknown::arguments::<Order>(order).ok()?.0.action();
+        interface.guard(ORDER, right, action).outdated = unnamed_starts;
     }
 
     fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
@@ -86,6 +86,22 @@ impl Command for Orders {
         });
         Ok((run, rest))
     }
+}
+
+/// The senders for which a batch of orders would leave an [unnamed start](Position::UNNAMED_START).
+fn unnamed_starts(mut batch: &[u8]) -> Vec<GroupId> {
+    let mut senders = Vec::new();
+    while let Some(arguments) = batch.strip_prefix(&number(ORDER).to_le_bytes())
+        && let Ok((order, rest)) = Unknown::arguments(arguments)
+    {
+        if let Order::Relocate { link, to, .. } = order
+            && to == Position::default()
+        {
+            senders.push(GroupId::from_name(&link.0));
+        }
+        batch = rest;
+    }
+    senders
 }
 
 impl Layer for Hooks {

@@ -233,7 +233,7 @@ impl Host {
         self.inner.machine.set_skew(ahead);
     }
 
-    /// Lets this host's group members greet new peers and workers as version 0.1.3 does. For the tests of mosaik only.
+    /// Lets this host announce itself, and greet new peers and workers, as version 0.1.3 does. For the tests of mosaik only.
     #[doc(hidden)]
     pub fn __play_earlier_version(&self, plays: bool) {
         self.inner.machine.replicas().play_earlier_version(plays);

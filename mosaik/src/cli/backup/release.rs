@@ -54,9 +54,17 @@ impl Release<'_> {
     /// Lets the links that had started again before the backup continue without an operator.
     pub(super) async fn vouch_for_links(&self) -> anyhow::Result<()> {
         for link in &self.links.outboxes {
-            if self.restored.contains(&&link.from) {
-                let vouched = self.operator.vouch_for(link, &self.links.outboxes);
-                vouched.await.context(STILL_HELD)?;
+            if !self.restored.contains(&&link.from) {
+                continue;
+            }
+            let vouched = self.operator.vouch_for(link, &self.links.outboxes);
+            vouched.await.context(STILL_HELD)?;
+            if link
+                .to
+                .as_ref()
+                .is_some_and(|to| self.restored.contains(&to))
+            {
+                self.operator.name_start(link).await.context(STILL_HELD)?;
             }
         }
         Ok(())

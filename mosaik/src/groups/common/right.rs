@@ -22,4 +22,9 @@ pub(crate) struct GuardedCommand {
     pub(crate) right: fn(&[u8]) -> Right,
     /// Describes the command for the log, from its encoded arguments. Returns `None` for upkeep and for the holds of backups.
     pub(crate) action: fn(&[u8]) -> Option<String>,
+    pub(crate) outdated: Outdated,
 }
+
+/// Finds the orders of version 0.1.3 that only a link with a member of that version can follow. Takes a batch that begins with
+/// the guarded command, and returns the senders of the concerned links.
+pub(crate) type Outdated = fn(&[u8]) -> Vec<GroupId>;

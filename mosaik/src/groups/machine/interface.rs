@@ -173,13 +173,13 @@ impl Interface {
         command: &str,
         right: fn(&[u8]) -> Right,
         action: fn(&[u8]) -> Option<String>,
-    ) {
-        let number = number(command);
-        self.guarded.push(GuardedCommand {
-            number,
+    ) -> &mut GuardedCommand {
+        self.guarded.push_mut(GuardedCommand {
+            number: number(command),
             right,
             action,
-        });
+            outdated: |_| Vec::new(),
+        })
     }
 
     /// Creates the interface of a store. The fingerprint covers `Layout`, snapshots have the form of

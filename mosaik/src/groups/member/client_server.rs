@@ -60,6 +60,9 @@ const MAX_WAITS: u32 = 10;
 /// Polling interval while the state is being restored.
 const RESTORE_POLL: Duration = Duration::from_millis(2);
 
+const OUTDATED: &str =
+    "both groups are upgraded, so this order needs the command of 0.1.4 or later";
+
 /// Limits the number of concurrent clients.
 #[derive(Clone, Debug)]
 pub(crate) struct Clients(Arc<Semaphore>);
@@ -180,17 +183,31 @@ impl Gateway {
             return Err(SubmitError::Malformed);
         }
         if let Some(conn) = &self.conn {
-            let guarded = &self.local_member.shared().program().guarded;
-            self.replica
-                .check_right(item, conn, guarded, || self.local_member.is_member(conn))?;
-            if let Some(action) = rights::action(item, guarded)
-                && self.route().is_some()
-            {
-                let (operator, name) = (&conn.operator, self.local_member.shared().name());
-                operator.log.accepted(name, &action, operator.is_proved());
-            }
+            self.check_guarded(item, conn)?;
         }
         self.route().ok_or(SubmitError::NotLeader { leader: None })
+    }
+
+    /// Checks and logs the item of a client on another node, if that item is an operator's order.
+    fn check_guarded(&self, item: &Item, conn: &PeerConnection) -> Result<(), SubmitError> {
+        let shared = self.local_member.shared();
+        let guarded = &shared.program().guarded;
+        let is_member = || self.local_member.is_member(conn);
+        self.replica.check_right(item, conn, guarded, is_member)?;
+        let Some(action) = rights::action(item, guarded) else {
+            return Ok(());
+        };
+        let log = &conn.operator.log;
+        if let Some(command) = rights::outdated(item, shared.program(), shared.id(), conn) {
+            log.refused(shared.name(), &action, OUTDATED);
+            // The client's error advises to update this peer.
+            let peer = self.client;
+            return Err(SubmitError::Unsupported { command, peer });
+        }
+        if self.route().is_some() {
+            log.accepted(shared.name(), &action, conn.operator.is_proved());
+        }
+        Ok(())
     }
 
     /// Returns the route to the leader, if it leads the charter that the client's session belongs

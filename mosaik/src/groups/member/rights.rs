@@ -1,13 +1,16 @@
-//! Decides which items a peer without the operator's secret may submit.
+//! Decides which of the library's guarded commands a peer may submit.
 
 use super::peers::PeerConnection;
-use crate::groups::{
-    common::right::{GuardedCommand, Right},
-    machine::{Item, Machine},
-    proto::founding::charter::CharterId,
+use crate::{
+    groups::{
+        common::right::{GuardedCommand, Right},
+        machine::{Item, Machine, Program},
+        proto::founding::charter::CharterId,
+    },
+    id::GroupId,
 };
 
-/// The right that an item needs.
+/// The right that an item needs on a node with an operator's secret.
 ///
 /// A batch of several commands with a guarded command needs an operator. After that refusal, a caller sends each of its calls alone.
 pub(super) fn needed(item: &Item, guarded: &[GuardedCommand], machine: &dyn Machine) -> Right {
@@ -51,6 +54,25 @@ pub(super) fn action(item: &Item, guarded: &[GuardedCommand]) -> Option<String> 
         0 | 1 => action,
         count => format!("{action}, and {} more", count - 1),
     })
+}
+
+/// The number of an [outdated](GuardedCommand::outdated) command that `group` must refuse, because its link has no older member left.
+///
+/// The order would succeed, but a restored sender would continue to wait.
+pub(super) fn outdated(
+    item: &Item,
+    program: &Program,
+    group: GroupId,
+    conn: &PeerConnection,
+) -> Option<u64> {
+    let commands = item.batch()?.commands;
+    let (command, _) = first(commands, &program.guarded)?;
+    let has_older = |group| conn.admissions.has_member_before_0_1_4(group);
+    // A topic has no outbox. It records its queues as links to itself.
+    let is_record = |sender| program.keeps_files && sender == group;
+    let mut senders = (command.outdated)(commands).into_iter();
+    let is_refused = senders.any(|sender| !is_record(sender) && !has_older(sender));
+    (is_refused && !has_older(group)).then_some(command.number)
 }
 
 /// The first command of a batch, if it is guarded, and the bytes after its number.

@@ -21,7 +21,7 @@ use crate::{
     operator::Settings,
     outbox::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
-        presence::{ABSENT, is_absent},
+        presence::{ABSENT, is_absent, is_mixed},
         state::{
             gaps::{compared_position, describe_forgotten, forgotten_before, has_started_again},
             inbox::{LinkId, Progress, Receipt},
@@ -321,14 +321,15 @@ impl Operator {
         self.connect(group).await?.last_import(&self.settings).await
     }
 
-    /// See [`Head::interpret`].
+    /// See [`Head::interpret`]. `receiver` is the position of the group `to`.
     pub(super) async fn interpret(
         &self,
         group: &str,
         lane: &str,
+        to: &str,
         receiver: Position,
     ) -> Result<Position> {
-        if receiver == Position::UNNAMED_START {
+        if receiver == Position::UNNAMED_START && is_mixed(&self.settings.groups, group, to) {
             return Ok(Position::default());
         }
         if !receiver.is_clean_start() || !self.knows_clean_starts(group).await? {
@@ -418,7 +419,7 @@ impl Operator {
         to.is_some_and(|to| is_absent(&self.settings.groups, to))
     }
 
-    async fn find(&self, group: &str, outbox: &str) -> Result<(OutboxView, Position)> {
+    pub(super) async fn find(&self, group: &str, outbox: &str) -> Result<(OutboxView, Position)> {
         if split_lane(outbox).1.is_some() {
             let (head, page) = self.read(group, marks(outbox, 0, 1)).await?;
             let oldest = page.first().map(|(it, _)| *it);
@@ -495,7 +496,7 @@ impl Operator {
             view.has_other_history = now.inherited > 0 && has_started_again(&receipt.progress);
             let compared = compared_position(&receipt.progress);
             view.has_used_receiver = compared != Position::default();
-            let fits = own == Some(self.interpret(group, &view.name, compared).await?);
+            let fits = own == Some(self.interpret(group, &view.name, to, compared).await?);
             view.condition = match now.former.is_none() && (fits || has_moved) {
                 true => condition(group, &now, receipt),
                 false if fits && let Some(condition) = forgotten_gaps(&now, &receipt.progress) => {
@@ -542,7 +543,7 @@ impl Operator {
         page.ok_or_else(|| absent(group, &read.outbox))
     }
 
-    async fn relocate(
+    pub(super) async fn relocate(
         &self,
         group: &str,
         view: &OutboxView,

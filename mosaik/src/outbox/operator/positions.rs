@@ -3,7 +3,10 @@
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-use super::{handle::Operator, view::OperatorError};
+use super::{
+    handle::Operator,
+    view::{Condition, OperatorError},
+};
 use crate::{
     compact::VecMap,
     id::keyed::group_name,
@@ -190,7 +193,7 @@ impl Operator {
                     (Some(it), (trunk, Some(_)))
                         if it.backlog(trunk).is_some() && it.backlog(outbox).is_none() =>
                     {
-                        let own = match self.starts_at(from, outbox, at).await? {
+                        let own = match self.starts_at(from, outbox, to, at).await? {
                             true => at,
                             false => Position::default(),
                         };
@@ -236,7 +239,9 @@ impl Operator {
         let own = match at.filter(|_| head.former.is_none()) {
             Some(at) if at == head.dropped => Some(at),
             Some(at)
-                if head.dropped.number == 0 && self.starts_at(from, &head.name, at).await? =>
+                if let Some(to) = to
+                    && head.dropped.number == 0
+                    && self.starts_at(from, &head.name, to, at).await? =>
             {
                 Some(at)
             }
@@ -262,9 +267,10 @@ impl Operator {
         &self,
         group: &str,
         lane: &str,
+        to: &str,
         receiver: Position,
     ) -> Result<bool, OperatorError> {
-        Ok(self.interpret(group, lane, receiver).await? == Position::default())
+        Ok(self.interpret(group, lane, to, receiver).await? == Position::default())
     }
 
     /// If a link has fitted a [clean start](Position::clean_start) in its backup, lets the restored sender fit that position again.
@@ -275,7 +281,8 @@ impl Operator {
         link: &SavedLink,
         all: &[SavedLink],
     ) -> Result<(), OperatorError> {
-        let Some(start) = link.clean_start().filter(|_| link.fits()) else {
+        let start = link.clean_start().filter(|_| link.fits());
+        let Some((start, to)) = start.zip(link.to.as_ref()) else {
             return Ok(());
         };
         // An outbox then fits all earlier starts too. A lane that has waited for an operator must still wait.
@@ -286,7 +293,7 @@ impl Operator {
         if waiting.any(|other| other.stamp <= start.stamp) {
             return Ok(());
         }
-        match self.interpret(&link.from, &link.outbox, start).await {
+        match self.interpret(&link.from, &link.outbox, to, start).await {
             Ok(position) if position.is_clean_start() => {}
             // The program may have dropped the outbox since the backup.
             Ok(_) | Err(OperatorError::Unfit(_)) => return Ok(()),
@@ -301,6 +308,29 @@ impl Operator {
             .await
     }
 
+    /// If a link has fitted an [unnamed start](Position::UNNAMED_START) in its backup, lets the restored sender fit again.
+    ///
+    /// Both groups must have the states of that backup.
+    pub(crate) async fn name_start(&self, link: &SavedLink) -> Result<(), OperatorError> {
+        // The manifest of 0.1.3 shows such a start as the default position.
+        let is_at_start = link.receiver.as_ref().is_some_and(|it| it.number == 0);
+        if !is_at_start || !link.fits() || link.clean_start().is_some() {
+            return Ok(());
+        }
+        let (view, at) = match self.find(&link.from, &link.outbox).await {
+            Ok(found) => found,
+            // The program may have dropped the outbox since the backup.
+            Err(OperatorError::Unfit(_)) => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        let waits = matches!(view.condition, Condition::Waiting { .. });
+        // The imported receiver keeps its position, unless the program has given the outbox another receiver.
+        if waits && view.has_used_receiver && view.to == link.to && at == Position::default() {
+            self.relocate(&link.from, &view, at, at).await?;
+        }
+        Ok(())
+    }
+
     /// Whether the release of a restored sender would spoil a later restore of the receiver `to`.
     pub(crate) async fn spoils_restore(
         &self,
@@ -313,7 +343,7 @@ impl Operator {
             return Ok(true);
         }
         let at = ends.applied(&link.from, &link.outbox).unwrap_or_default();
-        let at = self.interpret(&link.from, &link.outbox, at).await?;
+        let at = self.interpret(&link.from, &link.outbox, to, at).await?;
         let (head, own) = self.position(&link.from, &link.outbox, at.number).await?;
         let saved = link
             .receiver

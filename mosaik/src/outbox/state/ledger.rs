@@ -233,11 +233,9 @@ impl Head {
     /// A receiver's position as this outbox and its lanes compare it. `import` identifies the sender's last import.
     ///
     /// An imported state fits a clean start only if an operator has resumed that very state, or if a restore vouches for the start.
-    /// Each state fits an [unnamed start](Position::UNNAMED_START).
     pub(crate) fn interpret(&self, receiver: Position, import: u64) -> Position {
         let is_vouched = self.offered_to >= Some(receiver.stamp);
-        let is_resumed = receiver.is_start_of(import) || receiver == Position::UNNAMED_START;
-        match !self.is_imported || is_vouched || is_resumed {
+        match !self.is_imported || is_vouched || receiver.is_start_of(import) {
             true => receiver.plain(),
             false => receiver,
         }
@@ -273,6 +271,9 @@ impl Head {
             return format!(
                 "its receiver has changed from `{former}`, which may have applied messages after {dropped}"
             );
+        }
+        if self.is_imported && receiver == Position::UNNAMED_START {
+            return "mosaik 0.1.3 has started the link again, perhaps before the sender's restore; only the command of a later version can resume it".into();
         }
         if self.is_imported && receiver.is_clean_start() {
             return "the link has started again since the sender's backup, as after a deletion, and the receiver has applied earlier messages".into();

@@ -110,7 +110,6 @@ impl Audit<'_> {
         let find = |state: &dyn Any| {
             let mut misfits = Vec::new();
             for (key, position) in &positions.of_keys {
-                let is_unnamed = *position == Position::UNNAMED_START;
                 let position = field
                     .field
                     .of(state)
@@ -129,8 +128,7 @@ impl Audit<'_> {
                     }
                     None => position == Position::default(),
                 };
-                // The comparison gives a start its name.
-                misfits.extend((!fits || is_unnamed).then(|| key.clone()));
+                misfits.extend((!fits).then(|| key.clone()));
             }
             Some(misfits)
         };

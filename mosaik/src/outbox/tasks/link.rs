@@ -4,13 +4,9 @@
 //! The round ends as soon as that position is in doubt: at an error, a hold, or a change of the receiver's leader.
 
 use std::{
-    any::Any,
     convert::Infallible,
     ops::Range,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Mutex, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -24,7 +20,7 @@ use super::{
 };
 use crate::{
     groups::{
-        GroupClient, GroupError, Groups, Refusal, Unavailable,
+        GroupClient, GroupError, Groups, Refusal,
         layer::{CharterId, GLANCE, REACHED, epoch_of_id},
         number,
     },
@@ -34,7 +30,7 @@ use crate::{
         fields::{DeliveryError, Receiver},
         inquiry::key_record,
         message::{Change, ORDER, Order, RECEIPT, culprit},
-        presence::{is_absent, is_announced},
+        presence::{is_absent, is_announced, is_mixed},
         state::{
             final_ends::{
                 KeyRecord, continuation, founded_by_sender, has_left_at, is_fresh, last_before,
@@ -84,8 +80,6 @@ pub(super) struct Link<'a> {
     id: LinkId,
     /// The position in the last receipt, before the outbox has [interpreted](OwnOutbox::interpret) it.
     reported: Mutex<Position>,
-    /// Whether the last receipt has shown an [unnamed start](Position::UNNAMED_START) that fits, and that the receiver can leave.
-    is_unnamed: AtomicBool,
 }
 
 impl<'a> Link<'a> {
@@ -109,9 +103,7 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Returns once the ends of a link without messages fit and its start has a name, or its receiver is away.
-    ///
-    /// The caller cancels this at the next message.
+    /// Returns once the ends of a link without messages fit, or its receiver is away. The caller cancels this at the next message.
     pub(super) async fn until_fit(outbox: &'a OwnOutbox<'a>, receiver: &'static Receiver) {
         let mut poll = IDLE_MISFIT;
         let mut retry = IDLE_RETRY;
@@ -121,30 +113,9 @@ impl<'a> Link<'a> {
                 return;
             }
             let histories = Histories::of(&groups);
-            let snapshots = histories.subscribe();
-            let seen = snapshots.borrow().version;
-            let comparison = async {
-                let link = Self::open(outbox, receiver, groups);
-                link.compare().await.map(|()| link)
-            };
+            let comparison = async { Self::open(outbox, receiver, groups).compare().await };
             let pause = match histories.pace.run(comparison.boxed()).await {
-                Ok(link) => {
-                    outbox.post(None);
-                    if !link.is_unnamed.load(Relaxed) {
-                        return;
-                    }
-                    // An older member keeps the start unnamed. The receiver may be restored meanwhile.
-                    let has_changed = || {
-                        let snapshot = snapshots.borrow();
-                        snapshot
-                            .get(link.client.name())
-                            .is_none_or(|group| group.changed > seen)
-                    };
-                    while !link.can_name_start() && !has_changed() {
-                        rt::sleep(IDLE_POLL).await;
-                    }
-                    POLL
-                }
+                Ok(()) => return outbox.post(None),
                 Err(Stop::Troubled(trouble)) => {
                     outbox.post(Some(trouble));
                     poll.delay()
@@ -172,11 +143,10 @@ impl<'a> Link<'a> {
             client: GroupClient::new(caller),
             id: (turn.group.name().into(), outbox.name.clone()),
             reported: Mutex::default(),
-            is_unnamed: AtomicBool::new(false),
         }
     }
 
-    /// Compares the ends of a link without messages. Only a misfit, a restored key or an unnamed start causes a command.
+    /// Compares the ends of a link without messages. Only a misfit or a restored key causes a command.
     async fn compare(&self) -> Result<(), Stop> {
         let receipt = match self.receipt().await {
             // A receiver without an inbox has no position.
@@ -316,7 +286,7 @@ impl<'a> Link<'a> {
         ended
     }
 
-    /// Asks for the receiver's position, and names an unnamed start. The client of a lane then sends commands only to the history that has answered.
+    /// Asks for the receiver's position. The client of a lane then sends commands only to the history that has answered.
     async fn receipt(&self) -> Result<Receipt, GroupError> {
         let ask = async || self.client.ask(number(RECEIPT), &self.id).await;
         let caller = self.client.caller();
@@ -326,77 +296,23 @@ impl<'a> Link<'a> {
             let charter = caller.charter().ok_or(NO_MEMBER)?;
             caller.shared.sole_charter.get_or_init(|| charter);
         }
-        let ask_history = async || {
-            let receipt = ask().await?;
-            match self.has_other_charter() {
-                true => Err(NO_MEMBER),
-                false => Ok(self.interpret(receipt).await),
-            }
-        };
-        let receipt = ask_history().await?;
-        if !self.can_name_start() {
-            return Ok(receipt);
-        }
-        self.name_start().boxed().await?;
-        ask_history().await
-    }
-
-    /// At a clean start, an older sender would wait, and an older topic would refuse a reader's mark.
-    fn can_name_start(&self) -> bool {
-        let has_older_member = |group| {
-            let catalog = self.reach.groups.peer_table().catalog();
-            catalog.has_member_before_0_1_4(group)
-        };
-        self.is_unnamed.load(Relaxed)
-            && !has_older_member(self.outbox.turn.group.id())
-            && !has_older_member(self.client.id())
-    }
-
-    /// Replaces an [unnamed start](Position::UNNAMED_START) with a clean start of the sender's present state.
-    ///
-    /// An empty batch moves the receiver, because an order would need the operator's secret.
-    async fn name_start(&self) -> Result<(), GroupError> {
-        let turn = self.outbox.turn;
-        // A deposed leader sees an old import.
-        turn.group.caller().read().await?;
-        let start = Position::default().started_again(self.sender_time(), turn.import());
-        let envelope = Envelope {
-            link: self.id.clone(),
-            after: Position::default(),
-            first: start,
-            last: start,
-            block: None,
-        };
-        // A lane without messages may not be stored, so the whole outbox stands in for that lane.
-        let field = &turn.fields.outboxes[self.outbox.at].field;
-        let send = |state: &dyn Any| {
-            let trunk = field.of(state);
-            // A backup relies on positions that stay the same during its hold.
-            let is_free = !trunk.ledger().head.is_held();
-            Some(
-                is_free
-                    .then(|| (self.receiver.deliver)(self.client.caller(), &envelope, trunk, 0..0)),
-            )
-        };
-        let sent = turn.until(send).await.ok_or(GroupError::Busy)?;
-        match sent.await {
-            Ok(_) => Ok(()),
-            Err(DeliveryError::Failed(error)) => Err(error),
-            Err(DeliveryError::Declined(why)) => {
-                Err(GroupError::Unavailable(Unavailable::NoProgress(why)))
-            }
+        let receipt = ask().await?;
+        match self.has_other_charter() {
+            true => Err(NO_MEMBER),
+            false => Ok(self.interpret(receipt).await),
         }
     }
 
     async fn interpret(&self, mut receipt: Receipt) -> Receipt {
         *lock(&self.reported) = receipt.progress.position;
-        let compared = compared_position(&receipt.progress);
-        let is_unnamed = compared == Position::UNNAMED_START
-            && receipt.progress.block.is_none()
-            // A sender that does not fit may be about to be restored from the receiver's backup.
-            && self.outbox.head().await.0.dropped.number == 0;
-        self.is_unnamed.store(is_unnamed, Relaxed);
-        receipt.progress.position = self.outbox.interpret(compared).await;
+        receipt.progress.position = match compared_position(&receipt.progress) {
+            Position::UNNAMED_START
+                if is_mixed(&self.reach.groups, &self.id.0, self.client.name()) =>
+            {
+                Position::default()
+            }
+            compared => self.outbox.interpret(compared).await,
+        };
         receipt
     }
 
@@ -728,13 +644,13 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Returns once the receiver seems to have left its position, or its start can get a name. The queries wake neither group.
+    /// Returns once the receiver seems to have left its position. The queries wake neither group.
     async fn until_moved(&self) -> Result<(), GroupError> {
         let from = *lock(&self.reported);
         loop {
             rt::sleep(IDLE_POLL).await;
             let receipt: Receipt = self.client.ask(number(GLANCE), &self.id).await?;
-            if receipt.progress.position != from || self.can_name_start() {
+            if receipt.progress.position != from {
                 return Ok(());
             }
         }

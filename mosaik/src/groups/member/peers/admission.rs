@@ -119,6 +119,10 @@ impl Admissions {
             .charter
     }
 
+    pub(crate) fn has_member_before_0_1_4(&self, group: GroupId) -> bool {
+        self.mesh.discovery.catalog().has_member_before_0_1_4(group)
+    }
+
     /// Whether the members of a charter that was founded in memory have got disks.
     pub(crate) fn is_on_disk(&self, charter: [u8; 16]) -> bool {
         self.mesh.discovery.is_on_disk(charter)
