@@ -21,15 +21,38 @@ use super::rules::Unwritable;
 /// Types that serialize as their content.
 const WRAPPERS: [&str; 7] = ["Arc", "Rc", "Box", "Cow", "Mutex", "RwLock", "RefCell"];
 
+/// Marks a unit under [`Order::Any`].
+const UNIT: u64 = u64::from_be_bytes(*b"\0\0\0\0unit");
+
+/// Decides where the order of items counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// In all sequences but the known sets and heaps. Nodes compare these digests.
+    OfType,
+    /// In no sequence and no text, because an unknown type may list its items in any order. Units count too.
+    /// These digests never leave the process.
+    Any,
+}
+
 /// Returns the digest of a value without the `ignored` fields, which are given as `Type.field` or
 /// `Type::Variant.field`.
 pub(crate) fn digest<T: Serialize + ?Sized>(
     value: &T,
     ignored: &[String],
 ) -> Result<u64, Unwritable> {
+    digest_in(value, ignored, Order::OfType)
+}
+
+/// Like [`digest`], with a choice of the order that counts.
+pub(crate) fn digest_in<T: Serialize + ?Sized>(
+    value: &T,
+    ignored: &[String],
+    order: Order,
+) -> Result<u64, Unwritable> {
     let mut hasher = Hasher {
         state: 0,
         ignored,
+        order,
         type_name: "",
     };
     hasher.value(value)?;
@@ -51,6 +74,7 @@ pub(crate) fn mix(digest: u64, word: u64) -> u64 {
 struct Hasher<'a> {
     state: u64,
     ignored: &'a [String],
+    order: Order,
     /// The Rust type of the value that is being serialized. serde does not distinguish sets from lists.
     type_name: &'static str,
 }
@@ -158,7 +182,13 @@ impl<'b, 'a> Serializer for &'b mut Hasher<'a> {
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Unwritable> {
-        self.bytes(value);
+        match self.order {
+            Order::OfType => self.bytes(value),
+            Order::Any => {
+                let words = value.iter().map(|byte| mix(0, u64::from(*byte)));
+                self.word(words.fold(0, u64::wrapping_add));
+            }
+        }
         Ok(())
     }
 
@@ -172,11 +202,14 @@ impl<'b, 'a> Serializer for &'b mut Hasher<'a> {
     }
 
     fn serialize_unit(self) -> Result<(), Unwritable> {
+        if self.order == Order::Any {
+            self.word(UNIT);
+        }
         Ok(())
     }
 
     fn serialize_unit_struct(self, _: &'static str) -> Result<(), Unwritable> {
-        Ok(())
+        self.serialize_unit()
     }
 
     /// A variant counts by its name, because a skipped variant shifts the indices.
@@ -186,7 +219,8 @@ impl<'b, 'a> Serializer for &'b mut Hasher<'a> {
         _: u32,
         variant: &'static str,
     ) -> Result<(), Unwritable> {
-        self.serialize_str(variant)
+        self.bytes(variant.as_bytes());
+        Ok(())
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
@@ -209,7 +243,8 @@ impl<'b, 'a> Serializer for &'b mut Hasher<'a> {
     }
 
     fn serialize_seq(self, len: Option<usize>) -> Result<Items<'b, 'a>, Unwritable> {
-        let is_unordered = len.is_none_or(|len| len > 1) && is_unordered(self.type_name);
+        let is_unordered = len.is_none_or(|len| len > 1)
+            && (self.order == Order::Any || is_unordered(self.type_name));
         Ok(self.items(len, is_unordered))
     }
 

@@ -759,7 +759,7 @@ impl Applier {
     pub(crate) fn freeze(&self) -> Option<StateImage> {
         let last = self.state.last.filter(|_| !self.broken)?;
         let state = self.state.clone();
-        let encode = self.recorder.charge(|| self.machine.snapshot());
+        let captured = self.recorder.charge(|| self.machine.snapshot());
         Some(StateImage {
             last,
             membership: state.membership.clone(),
@@ -768,9 +768,9 @@ impl Applier {
                 // An encoder of types that are all our own fails only where the writer does.
                 let encoded = state.encode().map_err(std::io::Error::other)?;
                 write.write_all(&encoded)?;
-                encode(write)
+                (captured.encode)(write)
             }),
-            read_back: State::read_back(self.machine.read_back()),
+            read_back: State::read_back(captured.read_back),
             events: self
                 .journal()
                 .and_then(|journal| journal.save(self.charter_id, last.index)),
@@ -780,9 +780,10 @@ impl Applier {
     /// Like `freeze`, but captures only the user's state, for an export.
     pub(crate) fn image(&self) -> Option<Image> {
         let last = self.state.last.filter(|_| !self.broken)?;
-        let mut image = Image::new(last, self.machine.export(self.state.sessions.uptime()));
+        let captured = self.machine.export(self.state.sessions.uptime());
+        let mut image = Image::new(last, captured.encode);
         image.floor = self.floor();
-        image.read_back = Some(self.machine.read_back());
+        image.read_back = Some(captured.read_back);
         Some(image)
     }
 

@@ -7,14 +7,14 @@ use super::{Application, Local};
 use super::{
     Ctx,
     application::{AskError, Released, Reply, Unencodable, Unknown},
+    captured::Captured,
     decoded::{DecodedBatch, Queue},
     emitter::Emitter,
     entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},
-    interface::number,
     layer::{AnyState, Layer},
     local::{AnyLocal, SharedState, StateSlot},
     outage::{Outage, StateCopy},
-    state_type::{DynImage, DynState, Sink, StateType},
+    state_type::{DynImage, DynState, StateType},
     timers::{Fired, Firing, TimerStatus},
 };
 use crate::{
@@ -30,7 +30,7 @@ use crate::{
     },
     rt,
     schema::{Losses, Transcoder},
-    wire::{self, DecodeError, Rules, Window},
+    wire::{self, DecodeError, Order, Rules, Window},
 };
 
 /// Maximum number of commands to preallocate when decoding a batch.
@@ -156,13 +156,10 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     fn is_rebuilt(&self) -> bool;
 
     /// Captures a snapshot. Commands are blocked during the capture, but not during encoding.
-    fn snapshot(&self) -> Encode;
+    fn snapshot(&self) -> Captured;
 
     /// Like `snapshot`, for a state that leaves the group at this uptime.
-    fn export(&self, uptime: u64) -> Encode;
-
-    /// Returns the check for a snapshot or an export that is captured now.
-    fn read_back(&self) -> ReadBack;
+    fn export(&self, uptime: u64) -> Captured;
 
     /// Converts an exported state from an older schema to the current types, as a switch does.
     fn convert_export(&self, _from: &Selection, _bytes: &[u8]) -> Result<Vec<u8>, String> {
@@ -171,7 +168,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 
     /// Adapts an exported state to this group's time and uptime. Returns `None` if the state can be
     /// imported as it is.
-    fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Encode>, RestoreError>;
+    fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Captured>, RestoreError>;
 
     /// Clones the state for a digest. Commands are blocked during the clone.
     fn freeze(&self) -> FrozenState;
@@ -424,6 +421,30 @@ impl ErasedMachine {
         }
     }
 
+    /// Like [`Machine::snapshot`], for a stored form that may lack the `ignored` fields.
+    pub(super) fn snapshot_without(&self, ignored: Vec<String>) -> Captured {
+        self.captured(guarded(|| self.local.shared.read().state.image()), ignored)
+    }
+
+    /// The same for [`Machine::export`].
+    pub(super) fn export_without(&self, uptime: u64, ignored: Vec<String>) -> Captured {
+        if self.local.is_lost() {
+            let mut captured = self.captured(Err(String::new()), ignored);
+            captured.encode = Box::new(|_| Err(io::Error::other("a panic has not been undone")));
+            return captured;
+        }
+        let taken = guarded(|| {
+            let mut image = self.local.shared.read().state.image();
+            image.exported(uptime);
+            image
+        });
+        self.captured(taken, ignored)
+    }
+
+    fn captured(&self, taken: Result<Box<dyn DynImage>, String>, ignored: Vec<String>) -> Captured {
+        Captured::new(self.of, self.rules.clone(), taken, ignored)
+    }
+
     /// Applies a decoded batch. See [`Machine::apply`].
     fn run(
         &mut self,
@@ -584,50 +605,22 @@ impl Machine for ErasedMachine {
         answered.unwrap_or_else(|message| Err(QueryError::Panicked { message }))
     }
 
-    fn snapshot(&self) -> Encode {
-        let taken = guarded(|| self.local.shared.read().state.image());
-        encoder(self.rules.clone(), taken)
+    fn snapshot(&self) -> Captured {
+        self.snapshot_without(Vec::new())
     }
 
-    fn read_back(&self) -> ReadBack {
-        let of = self.of;
-        Box::new(move |window| {
-            if let Some(read_items) = of.read_items {
-                read_items(window)?;
-                return window.end();
-            }
-            let name = (of.image_name)();
-            match state_in(of, window) {
-                Ok(state) => {
-                    dropping(|| drop(state));
-                    Ok(())
-                }
-                Err(RestoreError::Unknown(error)) => Err(wire::undecodable(name, &error)),
-                Err(error) => Err(format!("`{name}`: {error}")),
-            }
-        })
+    fn export(&self, uptime: u64) -> Captured {
+        self.export_without(uptime, Vec::new())
     }
 
-    fn export(&self, uptime: u64) -> Encode {
-        if self.local.is_lost() {
-            return Box::new(|_| Err(io::Error::other("a panic has not been undone")));
-        }
-        let taken = guarded(|| {
-            let mut image = self.local.shared.read().state.image();
-            image.exported(uptime);
-            image
-        });
-        encoder(self.rules.clone(), taken)
-    }
-
-    fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Encode>, RestoreError> {
+    fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Captured>, RestoreError> {
         let Some(rebase) = self.local.shared.read().state.rebase() else {
             return Ok(None);
         };
         let image = guarded(|| (self.of.decode_image)(&mut Window::of(bytes)));
         let mut image = image.map_err(|message| RestoreError::Panicked { message })??;
         rebase(&mut *image, now);
-        Ok(Some(encoder(self.rules.clone(), Ok(image))))
+        Ok(Some(self.captured(Ok(image), Vec::new())))
     }
 
     fn freeze(&self) -> FrozenState {
@@ -646,7 +639,9 @@ impl Machine for ErasedMachine {
                 copy = state.image();
                 image = &copy;
             }
-            image.digest(ignored).map_err(|error| error.to_string())
+            image
+                .digest(ignored, Order::OfType)
+                .map_err(|error| error.to_string())
         };
         FrozenState {
             schema: 0,
@@ -795,50 +790,6 @@ impl fmt::Debug for ErasedMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ErasedMachine").finish_non_exhaustive()
     }
-}
-
-/// `taken` is an image, or the message of a panic during its capture.
-pub(super) fn encoder(rules: Arc<Rules>, taken: Result<Box<dyn DynImage>, String>) -> Encode {
-    Box::new(move |write| {
-        let panicked =
-            |message: &String| Unencodable::state(format!("taking a snapshot panicked: {message}"));
-        let snapshot = taken.as_ref().map_err(panicked)?;
-        let number = number(snapshot.type_name());
-        let mut sink = Sink {
-            write,
-            error: None,
-            copy: rules.reads_back_type(number, 0).then(Vec::new),
-        };
-        let encoded = guarded(|| {
-            let units = snapshot.write_to(&rules, &mut sink)?.units;
-            let write = |rules: &Rules, out: &mut Vec<u8>| snapshot.write(rules, out);
-            if sink.copy.is_none() && rules.reads_back_type(number, units) {
-                write(&rules, sink.copy.insert(Vec::new()))?;
-            }
-            let bytes = sink.copy.as_deref().unwrap_or_default();
-            rules.check_written(number, bytes, units, &write)
-        });
-        match encoded.map_err(|message| panicked(&message))? {
-            Ok(()) => Ok(()),
-            Err(error) => Err(sink.error.unwrap_or_else(|| {
-                Unencodable::state(format!(
-                    "the state cannot be encoded: {error}; if a part is meant for JSON, wrap it as \
-                     `mosaik::json::Json<T>`"
-                ))
-            })),
-        }
-    })
-}
-
-/// Runs a [`ReadBack`]. Unless the bytes cannot be fetched, an error holds an [`Unencodable`].
-pub(crate) fn check_readable(read_back: ReadBack, mut window: Window<'_>) -> io::Result<()> {
-    let why = match guarded(|| read_back(&mut window)) {
-        Ok(Ok(())) => return Ok(()),
-        Ok(Err(why)) => why,
-        Err(message) => format!("`Deserialize` panicked: {message}"),
-    };
-    let unreadable = || Unencodable::state(format!("the state cannot be read back: {why}"));
-    Err(window.into_failure().unwrap_or_else(unreadable))
 }
 
 fn replace(shared: &SharedState, mut state: Box<dyn DynState>) {

@@ -16,6 +16,7 @@
 mod application;
 pub(crate) mod applied_index;
 pub(crate) mod applier;
+pub(crate) mod captured;
 mod converted;
 mod ctx;
 mod decoded;

@@ -4,8 +4,9 @@ use std::{any::Any, marker::PhantomData, sync::Arc};
 
 use super::{
     Application,
+    captured::Captured,
     converted::Converted,
-    erased_machine::{Encode, ErasedMachine, IntoCurrent, Machine, encoder, guarded, state_of},
+    erased_machine::{ErasedMachine, IntoCurrent, guarded, state_of},
     layer::{Content, Worth},
     outage::Outage,
     state_type::{DynState, StateType, typed, wrong_type},
@@ -89,19 +90,19 @@ impl PreviousState {
     }
 
     /// Returns a machine that shares the state.
-    pub(super) fn machine(&self) -> Box<dyn Machine> {
-        Box::new(self.old.clone())
+    pub(super) fn machine(&self) -> ErasedMachine {
+        self.old.clone()
     }
 
     /// Converts a copy of the state to the current type. An error says why the switch fails.
-    pub(super) fn convert(&self) -> Result<Encode, String> {
+    pub(super) fn convert(&self) -> Result<Captured, String> {
         // During a replay the state is hidden from readers, but complete.
         let old = guarded(|| (self.of.copy)(&self.old.local.shared.read().state));
         self.convert_state(old.map_err(|message| format!("`Clone` panicked: {message}"))?)
     }
 
     /// Like `convert`, for an encoded state of the previous type.
-    pub(super) fn convert_encoded(&self, bytes: &[u8]) -> Result<Encode, String> {
+    pub(super) fn convert_encoded(&self, bytes: &[u8]) -> Result<Captured, String> {
         self.convert_state(state_of(self.of.state, bytes).map_err(|error| error.to_string())?)
     }
 
@@ -110,12 +111,18 @@ impl PreviousState {
         self.converted.invalidate();
     }
 
-    fn convert_state(&self, old: Box<dyn DynState>) -> Result<Encode, String> {
+    fn convert_state(&self, old: Box<dyn DynState>) -> Result<Captured, String> {
         let before = contents(self.of.state, &*old);
         let new = guarded(|| (self.of.convert)(old));
         let new = new.map_err(|message| format!("`From` panicked: {message}"))?;
         check_kept(&before, contents(self.current, &*new))?;
-        Ok(encoder(self.rules.clone(), guarded(|| new.image())))
+        let taken = guarded(|| new.image());
+        Ok(Captured::new(
+            self.current,
+            self.rules.clone(),
+            taken,
+            Vec::new(),
+        ))
     }
 }
 

@@ -15,6 +15,7 @@ use super::{
     Applier, Batch, ENTRY_FORMAT, Entry, FatalError, Item, ItemReply, Machine, Program, QueryError,
     Unknown,
     applied_index::AppliedIndex,
+    captured::check_readable,
     entry::MAX_ITEMS,
     replay::{self, Records},
 };
@@ -344,14 +345,16 @@ impl Replica {
         let image = self.applier.freeze().ok_or("the replica has stopped")?;
         let mut content = Vec::new();
         (image.encode)(&mut content).map_err(text)?;
-        let restored =
-            self.applier.restoring()(&mut Window::of(&content)).map(|(state, replace)| {
-                replace();
-                self.applier.restored(state, image.events);
-                self.applier.keep();
-            });
+        let decoded = self.applier.restoring()(&mut Window::of(&content));
+        let restored = decoded.map_err(text).and_then(|(state, replace)| {
+            check_readable(image.read_back, Window::of(&content)).map_err(text)?;
+            replace();
+            self.applier.restored(state, image.events);
+            self.applier.keep();
+            Ok(())
+        });
         self.applier.settle();
-        restored.map_err(text)
+        restored
     }
 
     fn digest(&self) -> Result<Typed, String> {

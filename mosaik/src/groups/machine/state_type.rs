@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     groups::proto::{cursor::Cursor, timers::AnyKey},
-    wire::{self, DecodeError, Remarks, Rules, Unwritable, Window},
+    wire::{self, DecodeError, Order, Remarks, Rules, Unwritable, Window},
 };
 
 /// The functions of an application that a client needs.
@@ -181,7 +181,7 @@ pub(super) trait DynImage: Send {
 
     fn write_to(&self, rules: &Rules, sink: &mut Sink<'_>) -> Result<Remarks, Unwritable>;
 
-    fn digest(&self, ignored: &[String]) -> Result<u64, Unwritable>;
+    fn digest(&self, ignored: &[String], order: Order) -> Result<u64, Unwritable>;
 
     /// See [`Application::exported`].
     fn exported(&mut self, uptime: u64);
@@ -208,8 +208,8 @@ impl<M: Application> DynImage for ImageOf<M> {
         wire::write_to(&self.0, rules, sink)
     }
 
-    fn digest(&self, ignored: &[String]) -> Result<u64, Unwritable> {
-        wire::digest(&self.0, ignored)
+    fn digest(&self, ignored: &[String], order: Order) -> Result<u64, Unwritable> {
+        wire::digest_in(&self.0, ignored, order)
     }
 
     fn exported(&mut self, uptime: u64) {
@@ -245,25 +245,15 @@ pub(super) fn wrong_type() -> ! {
 pub(super) struct Sink<'a> {
     pub(super) write: &'a mut dyn io::Write,
     pub(super) error: Option<io::Error>,
-    /// A copy of the written bytes, if they must be verified by decoding.
-    pub(super) copy: Option<Vec<u8>>,
 }
 
 impl io::Write for Sink<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self.write.write(bytes) {
-            Ok(written) => {
-                if let Some(copy) = &mut self.copy {
-                    copy.extend_from_slice(&bytes[..written]);
-                }
-                Ok(written)
-            }
-            Err(error) => {
-                let kind = error.kind();
-                self.error = Some(error);
-                Err(kind.into())
-            }
-        }
+        self.write.write(bytes).map_err(|error| {
+            let kind = error.kind();
+            self.error = Some(error);
+            kind.into()
+        })
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -1,9 +1,10 @@
 //! Converts between the program's state and its stored form, which has the group's schema and ends with the timers.
 
-use std::{borrow::Cow, cell::Cell, io, sync::Arc};
+use std::{borrow::Cow, cell::Cell, convert::identity, io, sync::Arc};
 
 use super::{
     application::Unencodable,
+    captured::Captured,
     erased_machine::{Encode, RestoreError},
     timers::trailer,
 };
@@ -134,23 +135,53 @@ pub(super) fn split_timers<'a>(
     Ok((state, Some(timers)))
 }
 
-/// Makes `encode` write the group's schema.
-pub(super) fn write_state(selection: Arc<Selection>, encode: Encode) -> Encode {
-    Box::new(move |to| write_converted(&selection, &encode, to).map(drop))
+/// Makes a captured state write and read the stored form.
+pub(super) fn stored(selection: Arc<Selection>, own: Captured, timers: Option<Timers>) -> Captured {
+    let writing = selection.clone();
+    Captured {
+        encode: Box::new(move |to| {
+            write_converted(&writing, &own.encode, to)?;
+            timers
+                .as_ref()
+                .map_or(Ok(()), |timers| trailer::write(timers, to))
+        }),
+        read_back: Box::new(move |window| {
+            read_stored(&selection, window, own.read_back, identity).map(drop)
+        }),
+        expected: own.expected,
+    }
 }
 
-/// Encodes the state in the schema after a switch, and counts the early values that the result lacks.
+/// The fields of the program's state that the group's schema lacks. A restored state has no values in these fields.
+pub(super) fn unstored_fields(selection: &Selection) -> Vec<String> {
+    let Some(running) = selection.running.schema.state() else {
+        return Vec::new();
+    };
+    let mut fields = Vec::new();
+    let written = selection.written.state();
+    if let Some(written) = written.filter(|written| written.schema != running.schema) {
+        let known = written.members();
+        fields = running.members();
+        fields.retain(|path| !known.contains(path));
+    }
+    // A stated schema does not show that this state has more collections than the states of older members.
+    fields.extend_from_slice(selection.running.schema.gained_since(&selection.written));
+    fields
+}
+
+/// Converts the program's encoded state to the schema after a switch, and counts the early values that the result lacks.
 ///
 /// A command may have filled a new field early, but not on a replica that was restored since. The way through the group's
 /// present schema resets such fields.
 pub(super) fn switched_state(
     now: &Selection,
-    encode: &Encode,
+    own: Vec<u8>,
     forward: Option<&Transcoder>,
 ) -> Result<(Vec<u8>, Losses), String> {
+    let encode: Encode = Box::new(move |to| to.write_all(&own));
     let reset = Cell::default();
     let written =
-        |to: &mut dyn io::Write| write_converted(now, encode, to).map(|lost| reset.set(lost));
+        |to: &mut dyn io::Write| write_converted(now, &encode, to).map(|lost| reset.set(lost));
     let mut state = Vec::new();
     let result = match forward {
         Some(forward) => forward.pipe(&written, Dropped::MustBeDefault, &mut state),
@@ -217,15 +248,4 @@ impl io::Write for Trimmer<'_> {
 
 fn unfit_state(why: String) -> io::Error {
     Unencodable::state(format!("{UNFIT_STATE}: {why}"))
-}
-
-/// Makes `encode` append the timers, if there are any.
-pub(super) fn with_timers(encode: Encode, timers: Option<Timers>) -> Encode {
-    match timers {
-        Some(timers) => Box::new(move |write| {
-            encode(write)?;
-            trailer::write(&timers, write)
-        }),
-        None => encode,
-    }
 }

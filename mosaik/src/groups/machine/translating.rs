@@ -1,21 +1,21 @@
 //! A machine that reads and writes the group's schema, whichever types the program has.
 
-use std::{borrow::Cow, convert::identity, fmt, sync::Arc};
+use std::{borrow::Cow, fmt, sync::Arc};
 
 use super::{
     AnyLocal, Ctx, MAX_COMMANDS, Program, StateType,
     application::{Released, Unknown},
+    captured::Captured,
     emitter::Emitter,
     erased_machine::{
-        CheckError, CommandError, Encode, ErasedMachine, FireError, FrozenState, IndependentCalls,
-        Machine, Numbers, QueryError, ReadBack, Replace, Restore, RestoreError, RestoreIn,
-        SwitchError,
+        CheckError, CommandError, ErasedMachine, FireError, FrozenState, IndependentCalls, Machine,
+        Numbers, QueryError, Replace, Restore, RestoreError, RestoreIn, SwitchError,
     },
     layer::{AnyState, Layer},
     outage::Outage,
     previous::PreviousState,
     stored_state::{
-        read_state, read_stored, split_timers, switched_state, with_timers, write_state,
+        read_state, read_stored, split_timers, stored, switched_state, unstored_fields,
     },
     timers::{Fired, Firing, Scope, SharedTimers, TimerStatus, key_text, trailer},
 };
@@ -66,7 +66,7 @@ pub(crate) fn host(
         Translating::boxed(
             &schemas,
             emitters.clone(),
-            Box::new(current.clone()),
+            current.clone(),
             previous.clone(),
             timers.clone(),
             seated_name.clone(),
@@ -78,8 +78,8 @@ struct Translating {
     /// The emitters of the current type and of the previous type.
     emitters: [Option<Arc<Emitter>>; 2],
     schemas: Arc<Selector>,
-    current: Box<dyn Machine>,
-    previous: Option<(Box<dyn Machine>, Arc<PreviousState>)>,
+    current: ErasedMachine,
+    previous: Option<(ErasedMachine, Arc<PreviousState>)>,
     /// `None` if neither type has timer methods.
     timers: Option<Arc<SharedTimers>>,
     seated_name: Option<Arc<str>>,
@@ -92,7 +92,7 @@ impl Translating {
     fn boxed(
         schemas: &Arc<Selector>,
         emitters: [Option<Arc<Emitter>>; 2],
-        current: Box<dyn Machine>,
+        current: ErasedMachine,
         previous: Option<Arc<PreviousState>>,
         timers: Option<Arc<SharedTimers>>,
         seated_name: Option<Arc<str>>,
@@ -107,21 +107,21 @@ impl Translating {
         })
     }
 
-    fn machine(&self, selection: &Selection) -> &dyn Machine {
+    fn machine(&self, selection: &Selection) -> &ErasedMachine {
         match &self.previous {
-            Some((machine, _)) if selection.runs == Ok(Runs::Previous) => &**machine,
-            _ => &*self.current,
+            Some((machine, _)) if selection.runs == Ok(Runs::Previous) => machine,
+            _ => &self.current,
         }
     }
 
-    fn running(&mut self) -> &mut dyn Machine {
+    fn running(&mut self) -> &mut ErasedMachine {
         match &mut self.previous {
-            Some((machine, _)) if self.schemas.get().runs == Ok(Runs::Previous) => &mut **machine,
-            _ => &mut *self.current,
+            Some((machine, _)) if self.schemas.get().runs == Ok(Runs::Previous) => machine,
+            _ => &mut self.current,
         }
     }
 
-    fn all(&mut self) -> impl Iterator<Item = &mut Box<dyn Machine>> {
+    fn all(&mut self) -> impl Iterator<Item = &mut ErasedMachine> {
         self.previous
             .iter_mut()
             .map(|(machine, _)| machine)
@@ -175,12 +175,12 @@ impl Translating {
     }
 
     /// Captures the state with `capture`, and the timers. The result writes the group's schema.
-    fn captured(&self, capture: impl FnOnce(&dyn Machine) -> Encode) -> Encode {
+    fn captured(&self, capture: impl FnOnce(&ErasedMachine, Vec<String>) -> Captured) -> Captured {
         let _in_step = self.timers.as_ref().map(|it| lock(&it.applying));
         let selection = self.schemas.get();
         let timers = self.pending_timers(&selection);
-        let encode = capture(self.machine(&selection));
-        with_timers(write_state(selection, encode), timers)
+        let own = capture(self.machine(&selection), unstored_fields(&selection));
+        stored(selection, own, timers)
     }
 
     /// Returns a closure that restores a state and its timers, in the schema of any selection.
@@ -238,7 +238,7 @@ impl Translating {
                 SwitchError::Unfit("it lacks the conversion from the previous type".into())
             })?;
             let state = previous.convert().map_err(SwitchError::Failed)?;
-            return Ok((next, Some(encoded(&state)?)));
+            return Ok((next, Some(encoded(state)?)));
         }
         let changed = now
             .written
@@ -257,9 +257,9 @@ impl Translating {
         if runs == Runs::Current && is_target && is_uniform {
             return Ok((next, None));
         }
-        let own = self.machine(&now).snapshot();
+        let own = encoded(self.machine(&now).snapshot())?;
         let (mut state, lost) =
-            switched_state(&now, &own, forward.as_ref()).map_err(SwitchError::Failed)?;
+            switched_state(&now, own, forward.as_ref()).map_err(SwitchError::Failed)?;
         *reset = lost;
         let gained = now
             .translation
@@ -299,10 +299,9 @@ fn read_commands<'a>(
     Ok((read.bytes.into(), read.methods))
 }
 
-fn encoded(state: &Encode) -> Result<Vec<u8>, SwitchError> {
-    let mut bytes = Vec::new();
-    state(&mut bytes).map_err(|error| SwitchError::Failed(error.to_string()))?;
-    Ok(bytes)
+fn encoded(state: Captured) -> Result<Vec<u8>, SwitchError> {
+    let bytes = state.into_bytes();
+    bytes.map_err(|error| SwitchError::Failed(error.to_string()))
 }
 
 impl Machine for Translating {
@@ -310,7 +309,7 @@ impl Machine for Translating {
         Self::boxed(
             &self.schemas,
             self.emitters.clone(),
-            self.current.share(),
+            self.current.clone(),
             self.previous.as_ref().map(|(_, state)| state.clone()),
             self.timers.clone(),
             self.seated_name.clone(),
@@ -424,26 +423,21 @@ impl Machine for Translating {
         self.current.is_rebuilt()
     }
 
-    fn snapshot(&self) -> Encode {
-        self.captured(|machine| machine.snapshot())
+    fn snapshot(&self) -> Captured {
+        self.captured(ErasedMachine::snapshot_without)
     }
 
-    fn export(&self, uptime: u64) -> Encode {
+    fn export(&self, uptime: u64) -> Captured {
+        let export = |machine: &ErasedMachine, ignored| machine.export_without(uptime, ignored);
         self.outage()
-            .between_undos(u32::MAX, || self.captured(|machine| machine.export(uptime)))
-    }
-
-    fn read_back(&self) -> ReadBack {
-        let selection = self.schemas.get();
-        let read_back = self.machine(&selection).read_back();
-        Box::new(move |window| read_stored(&selection, window, read_back, identity).map(drop))
+            .between_undos(u32::MAX, || self.captured(export))
     }
 
     fn convert_export(&self, from: &Selection, bytes: &[u8]) -> Result<Vec<u8>, String> {
         let (state, timers) = split_timers(from, bytes).map_err(|error| error.to_string())?;
         let mut state = match &self.previous {
             Some((_, previous)) if from.runs == Ok(Runs::Previous) => {
-                encoded(&previous.convert_encoded(state)?).map_err(|error| error.to_string())?
+                encoded(previous.convert_encoded(state)?).map_err(|error| error.to_string())?
             }
             _ => read_state(from, state)?.into_owned(),
         };
@@ -458,13 +452,13 @@ impl Machine for Translating {
         Ok(state)
     }
 
-    fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Encode>, RestoreError> {
+    fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Captured>, RestoreError> {
         self.outage().between_undos(CHECK_RETRIES, || {
             let selection = self.schemas.get();
             let (bytes, timers) = split_timers(&selection, bytes)?;
             let bytes = read_state(&selection, bytes).map_err(RestoreError::Schema)?;
             let rebased = self.machine(&selection).rebase(&bytes, now)?;
-            Ok(rebased.map(|encode| with_timers(write_state(selection, encode), timers)))
+            Ok(rebased.map(|own| stored(selection, own, timers)))
         })
     }
 
@@ -475,15 +469,7 @@ impl Machine for Translating {
         let Some(running) = selection.running.schema.state() else {
             return frozen;
         };
-        let written = selection.written.state();
-        if let Some(written) = written.filter(|written| written.schema != running.schema) {
-            let known = written.members();
-            frozen.ignored = running.members();
-            frozen.ignored.retain(|path| !known.contains(path));
-        }
-        // A stated schema does not show that this state has more collections than the states of older members.
-        let gained = selection.running.schema.gained_since(&selection.written);
-        frozen.ignored.extend_from_slice(gained);
+        frozen.ignored = unstored_fields(&selection);
         // Strings and bytes always have a digest.
         let schema = wire::digest(&(running.schema.encode(), &frozen.ignored), &[]);
         frozen.schema = schema.unwrap_or_default();
@@ -652,7 +638,7 @@ impl Machine for Translating {
             let Some(writer) = selection.early_value_finder() else {
                 return Ok(Losses::new());
             };
-            writer.losses(&self.current.snapshot())
+            writer.losses(&self.current.snapshot().unchecked())
         })
     }
 

@@ -300,7 +300,7 @@ impl Replica {
 
     /// Returns an image of the current state, and names `last` as its last entry.
     pub(crate) fn image_at(&self, last: LogId) -> Image {
-        let mut image = Image::new(last, self.checker.export(self.uptime()));
+        let mut image = Image::new(last, self.checker.export(self.uptime()).unchecked());
         image.floor = self.epoch();
         image
     }
@@ -479,13 +479,10 @@ impl Replica {
     /// imported as it is.
     pub(crate) fn rebase(&self, bytes: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let clock = self.applied.time().map_or(0, |(clock, _)| clock);
-        let encode = self.checker.rebase(bytes, (clock, self.uptime()));
-        let Some(encode) = encode.map_err(|error| error.to_string())? else {
-            return Ok(None);
-        };
-        let mut rebased = Vec::new();
-        encode(&mut rebased).map_err(|error| error.to_string())?;
-        Ok(Some(rebased))
+        let rebased = self.checker.rebase(bytes, (clock, self.uptime()));
+        let rebased = rebased.map_err(|error| error.to_string())?;
+        let bytes = rebased.map(|state| state.into_bytes()).transpose();
+        bytes.map_err(|error| error.to_string())
     }
 
     /// Waits until the published status covers the entry at `index`, or the replica has stopped.

@@ -6,7 +6,10 @@ use bytes::Bytes;
 
 use crate::{
     groups::{
-        machine::erased_machine::{Encode, ReadBack, check_readable},
+        machine::{
+            captured::check_readable,
+            erased_machine::{Encode, ReadBack},
+        },
         proto::log_id::LogId,
     },
     rt,

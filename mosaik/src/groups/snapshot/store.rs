@@ -18,10 +18,7 @@ use super::{
 };
 use crate::{
     groups::{
-        machine::{
-            applier::StateImage,
-            erased_machine::{check_readable, dropping},
-        },
+        machine::{applier::StateImage, captured::check_readable, erased_machine::dropping},
         proto::{founding::charter::CharterId, log_id::LogId},
         storage::{
             GroupLog, Op, OpenError, ReadError, WriteError,

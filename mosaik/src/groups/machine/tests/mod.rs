@@ -1,6 +1,7 @@
 //! Tests that replicas under faults either agree on the state or report divergence.
 
 mod applier;
+mod captures;
 mod crash;
 mod imports;
 mod panics;

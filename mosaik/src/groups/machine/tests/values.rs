@@ -1,6 +1,6 @@
 //! Tests of types that serde serializes and deserializes asymmetrically.
 
-use std::{any::type_name, io, sync::Arc, time::Duration};
+use std::{any::type_name, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -12,14 +12,14 @@ use crate::{
         api::caller::append,
         machine::{
             Applier, Ctx, ErasedMachine, Interface, Item, ItemReply, Machine, Program,
-            StateMachine, Unencodable,
+            StateMachine,
             erased_machine::{IndependentCalls, QueryError},
             number,
             state::State,
         },
     },
     schema::Schema,
-    wire::{self, Rules, Unwritable},
+    wire::{self, Rules},
 };
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -77,7 +77,7 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
         assert_eq!(wire::decode(&output), Ok(side.clone()));
     }
     let mut snapshot = Vec::new();
-    erased.snapshot()(&mut snapshot).unwrap();
+    (erased.snapshot().encode)(&mut snapshot).unwrap();
     let mut restored = ErasedMachine::with::<Sides>(rules.clone());
     let replace = restored.restore()(&mut wire::Window::of(&snapshot)).unwrap();
     replace();
@@ -213,19 +213,6 @@ fn command_with_unsendable_answer_is_applied() {
     );
     assert_eq!(independent.ends, [2, 2, 4]);
     assert!(matches!(erased.query(&[0]), Err(QueryError::Answer(_))));
-}
-
-#[test]
-fn unencodable_state_reports_cause() {
-    let mut rules = Rules::default().partial();
-    rules.add_read_back(number(type_name::<Vec<Side>>()), |_, _| {
-        Err(Unwritable::new("a field is left out".into()))
-    });
-    let erased = ErasedMachine::with::<Sides>(Arc::new(rules));
-    let error = erased.snapshot()(&mut Vec::new()).unwrap_err();
-    assert_eq!(error.kind(), io::ErrorKind::InvalidData);
-    assert!(error.get_ref().unwrap().is::<Unencodable>());
-    assert!(error.to_string().contains("a field is left out"), "{error}");
 }
 
 #[test]

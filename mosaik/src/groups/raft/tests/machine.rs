@@ -1,7 +1,6 @@
 //! Tests of a replica under openraft: writes, compaction and restarts.
 
 use std::{
-    any::type_name,
     collections::BTreeSet,
     future::Future,
     path::Path,
@@ -16,7 +15,7 @@ use openraft::{
     network::RPCOption,
     raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse},
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::*;
 use crate::{
@@ -24,7 +23,7 @@ use crate::{
     groups::{
         machine::{
             Ctx, DIGEST_EVERY, ENTRY_FORMAT, Entry, ErasedMachine, FatalError, Item, ItemReply,
-            Local, MAX_ITEMS, StateMachine, applied_index::AppliedIndex, number,
+            Local, MAX_ITEMS, StateMachine, applied_index::AppliedIndex,
         },
         proto::{
             founding::charter::CharterId,
@@ -35,7 +34,7 @@ use crate::{
         storage::{GroupLog, Kind, Op, Record},
     },
     rt::{self, simulated, watch},
-    wire::{self, Rules, Unwritable},
+    wire,
 };
 
 const CHARTER_ID: CharterId = CharterId::from_bytes([3; 16]);
@@ -43,7 +42,17 @@ const CHARTER_ID: CharterId = CharterId::from_bytes([3; 16]);
 const LIMIT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Sums(VecMap<u8, u64>);
+struct Sums(#[serde(serialize_with = "encode_sums")] VecMap<u8, u64>);
+
+/// A state with this key cannot be encoded.
+const UNENCODABLE: u8 = u8::MAX;
+
+fn encode_sums<S: Serializer>(sums: &VecMap<u8, u64>, output: S) -> Result<S::Ok, S::Error> {
+    match sums.contains_key(&UNENCODABLE) {
+        true => Err(serde::ser::Error::custom("a field is left out")),
+        false => sums.serialize(output),
+    }
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Command {
@@ -445,16 +454,11 @@ fn full_disk_delays_snapshot() {
 async fn unencodable_state_keeps_the_log_and_says_why() {
     let storage = Storage::volatile(&tasks());
     let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
-    let mut rules = Rules::default().partial();
-    rules.add_read_back(number(type_name::<Sums>()), |_, _| {
-        Err(Unwritable::new("a field is left out".into()))
-    });
-    let member = Member::start(
-        &storage,
-        &store,
-        &ErasedMachine::with::<Sums>(Arc::new(rules)),
-    )
-    .await;
+    let member = Member::start(&storage, &store, &ErasedMachine::new::<Sums>()).await;
+    let (index, _) = member.write(vec![Item::Open { peer: me().peer }]).await;
+    let session = SessionId(index * MAX_ITEMS as u64);
+    let add = Command::Add(UNENCODABLE, 1);
+    member.write(vec![batch(session, 0, &[add])]).await;
     member.raft.trigger().snapshot().await.unwrap();
     let full = seen(member.applied.watch(), |progress| {
         progress.snapshot_failure.is_some()

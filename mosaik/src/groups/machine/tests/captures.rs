@@ -1,0 +1,191 @@
+//! Tests of the comparison between a state and the state that its snapshot decodes to.
+
+use std::{
+    cell::Cell,
+    collections::{HashMap, HashSet},
+    io,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned};
+
+use crate::groups::machine::{
+    Ctx, ErasedMachine, Machine, Program, StateMachine, Unencodable, captured::Captured,
+};
+
+/// Refuses most texts, as a decimal or a date does. So no sample proves a type that holds it.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+struct Price(String);
+
+impl TryFrom<String> for Price {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let is_number = text.parse::<f64>().is_ok();
+        is_number.then_some(Self(text)).ok_or("no number")
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Book<T> {
+    prices: HashMap<u8, Price>,
+    part: T,
+}
+
+trait Part: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static {}
+
+impl<T: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static> Part for T {}
+
+impl<T: Part> StateMachine for Book<T> {
+    type Command = ();
+    type Output = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = Self;
+
+    fn apply(&mut self, _: &Ctx, (): ()) {}
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) -> Self {
+        self.clone()
+    }
+
+    fn restore(snapshot: Self) -> Self {
+        snapshot
+    }
+}
+
+fn machine_with<T: Part>(part: T) -> ErasedMachine {
+    let (program, _) = Program::of::<Book<T>>().unwrap();
+    let machine = ErasedMachine::with::<Book<T>>(program.rules().clone());
+    let prices = (0..50).map(|n| (n, Price(format!("{n}.5")))).collect();
+    let mut book = Book { prices, part };
+    machine.local.shared.write().state.hand_over(&mut book);
+    machine
+}
+
+fn check(captured: Captured, is_same: bool) {
+    match captured.into_bytes() {
+        Ok(_) => assert!(is_same),
+        Err(error) => {
+            assert!(!is_same, "{error}");
+            assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+            assert!(error.get_ref().unwrap().is::<Unencodable>());
+            assert!(error.to_string().contains("another value"), "{error}");
+        }
+    }
+}
+
+/// Deserializes its fields in a different order than it serializes them.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(from = "Swapped")]
+struct Fill {
+    price: u64,
+    size: u64,
+}
+
+#[derive(Deserialize)]
+struct Swapped {
+    size: u64,
+    price: u64,
+}
+
+impl From<Swapped> for Fill {
+    fn from(Swapped { size, price }: Swapped) -> Self {
+        Self { price, size }
+    }
+}
+
+#[test]
+fn swapped_fields_fail_unless_they_are_not_stored() {
+    let fill = |size| machine_with(Fill { price: 5, size });
+    check(fill(5).snapshot(), true);
+    check(fill(7).snapshot(), false);
+    check(fill(7).export(0), false);
+    check(fill(7).snapshot_without(vec!["Book.part".into()]), true);
+}
+
+#[test]
+fn variant_that_is_read_as_another_fails() {
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    #[serde(from = "u8")]
+    enum Side {
+        #[default]
+        BuySell,
+        SellBuy,
+    }
+    impl From<u8> for Side {
+        fn from(_: u8) -> Self {
+            Self::BuySell
+        }
+    }
+    check(machine_with(Side::BuySell).snapshot(), true);
+    check(machine_with(Side::SellBuy).snapshot(), false);
+}
+
+#[test]
+fn items_in_another_order_are_the_same() {
+    /// Neither the list nor the text shows that it holds a set.
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    #[serde(from = "(Vec<char>, String)", into = "(Vec<char>, String)")]
+    struct Flags(HashSet<char>);
+    impl From<Flags> for (Vec<char>, String) {
+        fn from(Flags(flags): Flags) -> Self {
+            (flags.iter().copied().collect(), flags.iter().collect())
+        }
+    }
+    impl From<(Vec<char>, String)> for Flags {
+        fn from((flags, _): (Vec<char>, String)) -> Self {
+            Self(flags.into_iter().collect())
+        }
+    }
+    check(machine_with(Flags(('a'..='z').collect())).snapshot(), true);
+}
+
+#[test]
+fn value_that_changes_by_itself_is_not_compared() {
+    static NOW: AtomicU64 = AtomicU64::new(0);
+    fn elapsed<S: Serializer>(_: &u64, output: S) -> Result<S::Ok, S::Error> {
+        output.serialize_u64(NOW.fetch_add(1, Relaxed))
+    }
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct Age(#[serde(serialize_with = "elapsed")] u64);
+    check(machine_with(Age(0)).snapshot(), true);
+}
+
+#[test]
+fn comparison_holds_one_copy_at_a_time() {
+    thread_local! {
+        static LIVE: Cell<u32> = const { Cell::new(0) };
+        static PEAK: Cell<u32> = const { Cell::new(0) };
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(from = "u8")]
+    struct Counted(u8);
+    impl From<u8> for Counted {
+        fn from(byte: u8) -> Self {
+            LIVE.set(LIVE.get() + 1);
+            PEAK.set(PEAK.get().max(LIVE.get()));
+            Self(byte)
+        }
+    }
+    impl Clone for Counted {
+        fn clone(&self) -> Self {
+            self.0.into()
+        }
+    }
+    impl Drop for Counted {
+        fn drop(&mut self) {
+            LIVE.set(LIVE.get() - 1);
+        }
+    }
+    let machine = machine_with(Some(Counted::from(1)));
+    PEAK.set(LIVE.get());
+    let captured = machine.snapshot();
+    let expected = captured.expected.clone();
+    check(captured, true);
+    assert!(expected.get().is_some());
+    assert_eq!([LIVE.get(), PEAK.get()], [1, 2]);
+}
