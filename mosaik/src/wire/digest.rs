@@ -21,17 +21,17 @@ use super::rules::Unwritable;
 /// Types that serialize as their content.
 const WRAPPERS: [&str; 7] = ["Arc", "Rc", "Box", "Cow", "Mutex", "RwLock", "RefCell"];
 
-/// Marks a unit under [`Order::Any`].
+/// Stands for a unit in a digest of a round trip.
 const UNIT: u64 = u64::from_be_bytes(*b"\0\0\0\0unit");
 
-/// Decides where the order of items counts.
+/// The purpose of a digest, which decides what counts as equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
-    /// In all sequences but the known sets and heaps. Nodes compare these digests.
-    OfType,
-    /// In no sequence and no text, because an unknown type may list its items in any order. Units count too.
-    /// These digests never leave the process.
-    Any,
+pub(crate) enum DigestKind {
+    /// Nodes compare these digests. The order counts in all sequences but the known sets and heaps.
+    Replica,
+    /// A process compares a value with its decoded copy. The order counts in no sequence and no text, because an unknown
+    /// type may list its items in any order. Units count, because a reader may take other bytes for them.
+    RoundTrip,
 }
 
 /// Returns the digest of a value without the `ignored` fields, which are given as `Type.field` or
@@ -40,19 +40,19 @@ pub(crate) fn digest<T: Serialize + ?Sized>(
     value: &T,
     ignored: &[String],
 ) -> Result<u64, Unwritable> {
-    digest_in(value, ignored, Order::OfType)
+    digest_of_kind(value, ignored, DigestKind::Replica)
 }
 
-/// Like [`digest`], with a choice of the order that counts.
-pub(crate) fn digest_in<T: Serialize + ?Sized>(
+/// Like [`digest`], for either purpose.
+pub(crate) fn digest_of_kind<T: Serialize + ?Sized>(
     value: &T,
     ignored: &[String],
-    order: Order,
+    kind: DigestKind,
 ) -> Result<u64, Unwritable> {
     let mut hasher = Hasher {
         state: 0,
         ignored,
-        order,
+        kind,
         type_name: "",
     };
     hasher.value(value)?;
@@ -74,7 +74,7 @@ pub(crate) fn mix(digest: u64, word: u64) -> u64 {
 struct Hasher<'a> {
     state: u64,
     ignored: &'a [String],
-    order: Order,
+    kind: DigestKind,
     /// The Rust type of the value that is being serialized. serde does not distinguish sets from lists.
     type_name: &'static str,
 }
@@ -182,9 +182,9 @@ impl<'b, 'a> Serializer for &'b mut Hasher<'a> {
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Unwritable> {
-        match self.order {
-            Order::OfType => self.bytes(value),
-            Order::Any => {
+        match self.kind {
+            DigestKind::Replica => self.bytes(value),
+            DigestKind::RoundTrip => {
                 let words = value.iter().map(|byte| mix(0, u64::from(*byte)));
                 self.word(words.fold(0, u64::wrapping_add));
             }
@@ -202,7 +202,7 @@ impl<'b, 'a> Serializer for &'b mut Hasher<'a> {
     }
 
     fn serialize_unit(self) -> Result<(), Unwritable> {
-        if self.order == Order::Any {
+        if self.kind == DigestKind::RoundTrip {
             self.word(UNIT);
         }
         Ok(())
@@ -244,7 +244,7 @@ impl<'b, 'a> Serializer for &'b mut Hasher<'a> {
 
     fn serialize_seq(self, len: Option<usize>) -> Result<Items<'b, 'a>, Unwritable> {
         let is_unordered = len.is_none_or(|len| len > 1)
-            && (self.order == Order::Any || is_unordered(self.type_name));
+            && (self.kind == DigestKind::RoundTrip || is_unordered(self.type_name));
         Ok(self.items(len, is_unordered))
     }
 

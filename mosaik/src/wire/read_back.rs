@@ -75,11 +75,11 @@ fn check(decode: Decode<'_>, sent: Sent<'_>, rules: &Rules) -> Result<(), Unwrit
         }
         return Ok(());
     }
-    unless_unsteady(rules, || write_again(&*read).as_ref() == Ok(&again))
+    fail_if_steady(rules, || write_again(&*read).as_ref() == Ok(&again))
 }
 
 /// Fails for a value that was read as another value. `repeats` says whether a further encoding of the read value is the same.
-pub(crate) fn unless_unsteady(rules: &Rules, repeats: impl Fn() -> bool) -> Result<(), Unwritable> {
+pub(crate) fn fail_if_steady(rules: &Rules, repeats: impl Fn() -> bool) -> Result<(), Unwritable> {
     // A value that encodes differently each time, such as an elapsed time, cannot be checked.
     if (0..TIMES).any(|_| !repeats()) {
         return Ok(());

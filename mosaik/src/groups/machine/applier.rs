@@ -781,9 +781,8 @@ impl Applier {
     pub(crate) fn image(&self) -> Option<Image> {
         let last = self.state.last.filter(|_| !self.broken)?;
         let captured = self.machine.export(self.state.sessions.uptime());
-        let mut image = Image::new(last, captured.encode);
+        let mut image = Image::of(last, captured);
         image.floor = self.floor();
-        image.read_back = Some(captured.read_back);
         Some(image)
     }
 

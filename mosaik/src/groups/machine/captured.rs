@@ -1,11 +1,11 @@
 //! Encodes a copy of a state, and checks that the program reads the same state back.
 //!
-//! The copy is dropped before its encoding is decoded, so a replica holds one copy at a time. If the samples of a type
-//! do not prove that its values round-trip, a digest of the copy is compared with a digest of the decoded state.
+//! The samples of some types do not prove that their values round-trip. A digest of the copy is then compared with a digest of
+//! the decoded state. So the copy can be dropped before its encoding is decoded.
 
 use std::{
     io,
-    sync::{Arc, OnceLock, Weak},
+    sync::{Arc, OnceLock},
 };
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
     interface::number,
     state_type::{DynImage, Sink, StateType},
 };
-use crate::wire::{self, Order, Rules, Unwritable, Window};
+use crate::wire::{self, DigestKind, Rules, Unwritable, Window};
 
 /// A copy of a state, for a snapshot, an export or a switch.
 pub(crate) struct Captured {
@@ -22,47 +22,57 @@ pub(crate) struct Captured {
     pub(crate) encode: Encode,
     /// Takes the bytes that `encode` has written.
     pub(crate) read_back: ReadBack,
-    pub(super) expected: Arc<Expected>,
+    /// `encode` holds only a weak reference, and computes no digest once the other fields are dropped.
+    pub(crate) round_trip: Arc<RoundTrip>,
 }
 
-/// The digest of a copy whose type needs a comparison. The first complete encoding sets it.
-type Expected = OnceLock<u64>;
+/// The facts that the first complete encoding of a copy leaves for the read-back.
+pub(crate) struct RoundTrip {
+    of: &'static StateType,
+    rules: Arc<Rules>,
+    /// The digest of the copy, if its type needs a comparison.
+    expected: OnceLock<u64>,
+    /// The encoding in the program's types, if the stored form lacks early values.
+    unconverted: OnceLock<Vec<u8>>,
+}
 
 impl Captured {
-    /// `taken` is an image, or the message of a panic during its capture. The stored form may lack the `ignored` fields.
+    /// `taken` is an image, or the message of a panic during its capture.
     pub(super) fn new(
         of: &'static StateType,
         rules: Arc<Rules>,
         taken: Result<Box<dyn DynImage>, String>,
-        ignored: Vec<String>,
     ) -> Self {
-        let expected = Arc::<Expected>::default();
-        let check = Arc::new(Check {
-            rules,
-            ignored,
-            expected: Arc::downgrade(&expected),
+        let round_trip = Arc::new(RoundTrip {
+            of,
+            rules: rules.clone(),
+            expected: OnceLock::new(),
+            unconverted: OnceLock::new(),
         });
-        let encoding = check.clone();
-        let awaited = expected.clone();
+        let of_writer = Arc::downgrade(&round_trip);
+        let of_reader = round_trip.clone();
         Self {
-            encode: Box::new(move |write| encoding.encode(&taken, write)),
-            read_back: Box::new(move |window| check.read_back(of, window, awaited.get())),
-            expected,
+            encode: Box::new(move |write| {
+                let image = taken.as_deref().map_err(|message| panicked(message))?;
+                encode(image, &rules, of_writer.upgrade().as_deref(), write)
+            }),
+            read_back: Box::new(move |window| of_reader.read_back(window)),
+            round_trip,
         }
     }
 
-    /// Drops the check, so that the encoding computes no digest.
-    pub(crate) fn unchecked(self) -> Encode {
+    /// Returns the encoder, without any check.
+    pub(super) fn unchecked(self) -> Encode {
         self.encode
     }
 
-    /// Encodes the state in memory. Reads it back only for a comparison, because the caller's user decodes it anyway.
+    /// Encodes the state in memory, for a caller that decodes it next. So the state is read back only for a comparison.
     pub(crate) fn into_bytes(self) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         let encoded = (self.encode)(&mut bytes);
         dropping(|| drop(self.encode));
         encoded?;
-        if self.expected.get().is_some() {
+        if self.round_trip.is_compared() {
             check_readable(self.read_back, Window::of(&bytes))?;
         }
         Ok(bytes)
@@ -80,83 +90,96 @@ pub(crate) fn check_readable(read_back: ReadBack, mut window: Window<'_>) -> io:
     Err(window.into_failure().unwrap_or_else(unreadable))
 }
 
-struct Check {
-    rules: Arc<Rules>,
-    ignored: Vec<String>,
-    /// Gone if nothing reads the state back.
-    expected: Weak<Expected>,
+fn encode(
+    image: &dyn DynImage,
+    rules: &Rules,
+    round_trip: Option<&RoundTrip>,
+    write: &mut dyn io::Write,
+) -> io::Result<()> {
+    let mut sink = Sink { write, error: None };
+    let encoded = guarded(|| match round_trip.filter(|it| !it.is_compared()) {
+        Some(round_trip) => round_trip.write_and_digest(image, &mut sink),
+        None => image.write_to(rules, &mut sink).map(drop),
+    });
+    let Err(error) = encoded.map_err(|message| panicked(&message))? else {
+        return Ok(());
+    };
+    Err(sink.error.unwrap_or_else(|| {
+        Unencodable::state(format!(
+            "the state cannot be encoded: {error}; if a part is meant for JSON, wrap it as `mosaik::json::Json<T>`"
+        ))
+    }))
 }
 
-impl Check {
-    fn encode(
-        &self,
-        taken: &Result<Box<dyn DynImage>, String>,
-        write: &mut dyn io::Write,
-    ) -> io::Result<()> {
-        let panicked =
-            |message: &String| Unencodable::state(format!("taking a snapshot panicked: {message}"));
-        let image = taken.as_ref().map_err(panicked)?;
-        let mut sink = Sink { write, error: None };
-        let encoded = guarded(|| self.write(&**image, &mut sink));
-        encoded
-            .map_err(|message| panicked(&message))?
-            .map_err(|error| {
-                sink.error.unwrap_or_else(|| {
-                Unencodable::state(format!(
-                    "the state cannot be encoded: {error}; if a part is meant for JSON, wrap it as \
-                     `mosaik::json::Json<T>`"
-                ))
-            })
-            })
+fn panicked(message: &str) -> io::Error {
+    Unencodable::state(format!("taking a snapshot panicked: {message}"))
+}
+
+impl RoundTrip {
+    /// Whether the read-back compares the decoded state with the copy. Known after the first complete encoding.
+    pub(crate) fn is_compared(&self) -> bool {
+        self.expected.get().is_some()
     }
 
-    fn write(&self, image: &dyn DynImage, sink: &mut Sink<'_>) -> Result<(), Unwritable> {
-        let expected = self.expected.upgrade().filter(|it| it.get().is_none());
-        let digest_if_needed = |units| {
-            let is_needed = self.rules.reads_back_type(number(image.type_name()), units);
-            (is_needed && expected.is_some()).then(|| self.digest(image))
-        };
-        let before = digest_if_needed(0).transpose()?;
-        let units = image.write_to(&self.rules, sink)?.units;
-        let after = digest_if_needed(units).transpose()?;
-        // A value that changes by itself, such as an elapsed time, cannot be compared.
-        if let Some((expected, digest)) = expected.zip(after)
-            && before.is_none_or(|before| before == digest)
-        {
-            expected.get_or_init(|| digest);
+    /// Lets the comparison use the bytes of `own`, because the stored form decodes to a state without the early values.
+    pub(super) fn keep_unconverted(&self, own: &Encode) -> io::Result<()> {
+        if self.is_compared() && self.unconverted.get().is_none() {
+            let mut bytes = Vec::new();
+            own(&mut bytes)?;
+            self.unconverted.get_or_init(|| bytes);
         }
         Ok(())
     }
 
-    fn read_back(
-        &self,
-        of: &StateType,
-        window: &mut Window<'_>,
-        expected: Option<&u64>,
-    ) -> Result<(), String> {
-        if let Some(read_items) = of.read_items {
+    fn write_and_digest(&self, image: &dyn DynImage, sink: &mut Sink<'_>) -> Result<(), Unwritable> {
+        let digest_if_needed = |units| {
+            let is_needed = self.rules.reads_back_type(number(image.type_name()), units);
+            is_needed.then(|| digest(image)).transpose()
+        };
+        let before = digest_if_needed(0)?;
+        let units = image.write_to(&self.rules, sink)?.units;
+        // A value that changes by itself, such as an elapsed time, cannot be compared.
+        if let Some(after) = digest_if_needed(units)?
+            && before.is_none_or(|before| before == after)
+        {
+            self.expected.get_or_init(|| after);
+        }
+        Ok(())
+    }
+
+    fn read_back(&self, window: &mut Window<'_>) -> Result<(), String> {
+        if let Some(read_items) = self.of.read_items {
             read_items(window)?;
             return window.end();
         }
-        let name = (of.image_name)();
+        let expected = self.expected.get().copied();
+        let Some(unconverted) = self.unconverted.get() else {
+            return self.decode(window, expected);
+        };
+        self.decode(window, None)?;
+        self.decode(&mut Window::of(unconverted), expected)
+    }
+
+    fn decode(&self, window: &mut Window<'_>, expected: Option<u64>) -> Result<(), String> {
+        let name = (self.of.image_name)();
         let panicked = |message| format!("`{name}`: restoring the state panicked: {message}");
-        let image = guarded(|| (of.decode_image)(window)).map_err(panicked)?;
+        let image = guarded(|| (self.of.decode_image)(window)).map_err(panicked)?;
         let image = image.map_err(|error| wire::undecodable(name, &error))?;
-        let compared = expected.map_or(Ok(()), |expected| self.compare(&*image, *expected));
+        let compared = expected.map_or(Ok(()), |expected| self.compare(&*image, expected));
         let state = guarded(|| image.into_state()).map_err(panicked)?;
         dropping(|| drop(state));
         compared.map_err(|error| format!("`{name}`: {error}"))
     }
 
     fn compare(&self, decoded: &dyn DynImage, expected: u64) -> Result<(), Unwritable> {
-        let found = self.digest(decoded)?;
+        let found = digest(decoded)?;
         match found == expected {
             true => Ok(()),
-            false => wire::unless_unsteady(&self.rules, || self.digest(decoded) == Ok(found)),
+            false => wire::fail_if_steady(&self.rules, || digest(decoded) == Ok(found)),
         }
     }
+}
 
-    fn digest(&self, image: &dyn DynImage) -> Result<u64, Unwritable> {
-        image.digest(&self.ignored, Order::Any)
-    }
+fn digest(image: &dyn DynImage) -> Result<u64, Unwritable> {
+    image.digest(&[], DigestKind::RoundTrip)
 }

@@ -30,7 +30,7 @@ use crate::{
     },
     rt,
     schema::{Losses, Transcoder},
-    wire::{self, DecodeError, Order, Rules, Window},
+    wire::{self, DecodeError, DigestKind, Rules, Window},
 };
 
 /// Maximum number of commands to preallocate when decoding a batch.
@@ -421,28 +421,8 @@ impl ErasedMachine {
         }
     }
 
-    /// Like [`Machine::snapshot`], for a stored form that may lack the `ignored` fields.
-    pub(super) fn snapshot_without(&self, ignored: Vec<String>) -> Captured {
-        self.captured(guarded(|| self.local.shared.read().state.image()), ignored)
-    }
-
-    /// The same for [`Machine::export`].
-    pub(super) fn export_without(&self, uptime: u64, ignored: Vec<String>) -> Captured {
-        if self.local.is_lost() {
-            let mut captured = self.captured(Err(String::new()), ignored);
-            captured.encode = Box::new(|_| Err(io::Error::other("a panic has not been undone")));
-            return captured;
-        }
-        let taken = guarded(|| {
-            let mut image = self.local.shared.read().state.image();
-            image.exported(uptime);
-            image
-        });
-        self.captured(taken, ignored)
-    }
-
-    fn captured(&self, taken: Result<Box<dyn DynImage>, String>, ignored: Vec<String>) -> Captured {
-        Captured::new(self.of, self.rules.clone(), taken, ignored)
+    fn captured(&self, taken: Result<Box<dyn DynImage>, String>) -> Captured {
+        Captured::new(self.of, self.rules.clone(), taken)
     }
 
     /// Applies a decoded batch. See [`Machine::apply`].
@@ -606,11 +586,18 @@ impl Machine for ErasedMachine {
     }
 
     fn snapshot(&self) -> Captured {
-        self.snapshot_without(Vec::new())
+        self.captured(guarded(|| self.local.shared.read().state.image()))
     }
 
     fn export(&self, uptime: u64) -> Captured {
-        self.export_without(uptime, Vec::new())
+        if self.local.is_lost() {
+            return self.captured(Err("the panic of a command has not been undone".into()));
+        }
+        self.captured(guarded(|| {
+            let mut image = self.local.shared.read().state.image();
+            image.exported(uptime);
+            image
+        }))
     }
 
     fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Captured>, RestoreError> {
@@ -620,7 +607,7 @@ impl Machine for ErasedMachine {
         let image = guarded(|| (self.of.decode_image)(&mut Window::of(bytes)));
         let mut image = image.map_err(|message| RestoreError::Panicked { message })??;
         rebase(&mut *image, now);
-        Ok(Some(self.captured(Ok(image), Vec::new())))
+        Ok(Some(self.captured(Ok(image))))
     }
 
     fn freeze(&self) -> FrozenState {
@@ -640,7 +627,7 @@ impl Machine for ErasedMachine {
                 image = &copy;
             }
             image
-                .digest(ignored, Order::OfType)
+                .digest(ignored, DigestKind::Replica)
                 .map_err(|error| error.to_string())
         };
         FrozenState {

@@ -117,12 +117,7 @@ impl PreviousState {
         let new = new.map_err(|message| format!("`From` panicked: {message}"))?;
         check_kept(&before, contents(self.current, &*new))?;
         let taken = guarded(|| new.image());
-        Ok(Captured::new(
-            self.current,
-            self.rules.clone(),
-            taken,
-            Vec::new(),
-        ))
+        Ok(Captured::new(self.current, self.rules.clone(), taken))
     }
 }
 

@@ -103,8 +103,8 @@ pub(crate) async fn restore(applier: &mut Applier, snapshot: &Snapshot) -> Resul
         .await
         .map_err(|error| damaged(&error))??;
     check_header(&state, snapshot)?;
-    // A thread outlives a replica that stops, and the next replica shares the state. So the decoding
-    // has changed nothing, and a stop waits for the replacement.
+    // A thread outlives a replica that stops, and the next replica shares the state. So a stop must wait
+    // for this step. It need not wait for the decoding, which changes nothing.
     let running = Tasks::current().map(|tasks| tasks.token());
     let replaced = rt::compute(move || {
         replace();

@@ -345,16 +345,16 @@ impl Replica {
         let image = self.applier.freeze().ok_or("the replica has stopped")?;
         let mut content = Vec::new();
         (image.encode)(&mut content).map_err(text)?;
+        drop(image.encode);
+        check_readable(image.read_back, Window::of(&content)).map_err(text)?;
         let decoded = self.applier.restoring()(&mut Window::of(&content));
-        let restored = decoded.map_err(text).and_then(|(state, replace)| {
-            check_readable(image.read_back, Window::of(&content)).map_err(text)?;
+        let restored = decoded.map(|(state, replace)| {
             replace();
             self.applier.restored(state, image.events);
             self.applier.keep();
-            Ok(())
         });
         self.applier.settle();
-        restored
+        restored.map_err(text)
     }
 
     fn digest(&self) -> Result<Typed, String> {

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     groups::proto::{cursor::Cursor, timers::AnyKey},
-    wire::{self, DecodeError, Order, Remarks, Rules, Unwritable, Window},
+    wire::{self, DecodeError, DigestKind, Remarks, Rules, Unwritable, Window},
 };
 
 /// The functions of an application that a client needs.
@@ -181,7 +181,7 @@ pub(super) trait DynImage: Send {
 
     fn write_to(&self, rules: &Rules, sink: &mut Sink<'_>) -> Result<Remarks, Unwritable>;
 
-    fn digest(&self, ignored: &[String], order: Order) -> Result<u64, Unwritable>;
+    fn digest(&self, ignored: &[String], kind: DigestKind) -> Result<u64, Unwritable>;
 
     /// See [`Application::exported`].
     fn exported(&mut self, uptime: u64);
@@ -208,8 +208,8 @@ impl<M: Application> DynImage for ImageOf<M> {
         wire::write_to(&self.0, rules, sink)
     }
 
-    fn digest(&self, ignored: &[String], order: Order) -> Result<u64, Unwritable> {
-        wire::digest_in(&self.0, ignored, order)
+    fn digest(&self, ignored: &[String], kind: DigestKind) -> Result<u64, Unwritable> {
+        wire::digest_of_kind(&self.0, ignored, kind)
     }
 
     fn exported(&mut self, uptime: u64) {

@@ -138,9 +138,13 @@ pub(super) fn split_timers<'a>(
 /// Makes a captured state write and read the stored form.
 pub(super) fn stored(selection: Arc<Selection>, own: Captured, timers: Option<Timers>) -> Captured {
     let writing = selection.clone();
+    let round_trip = Arc::downgrade(&own.round_trip);
     Captured {
         encode: Box::new(move |to| {
-            write_converted(&writing, &own.encode, to)?;
+            let losses = write_converted(&writing, &own.encode, to)?;
+            if let Some(round_trip) = round_trip.upgrade().filter(|_| !losses.is_empty()) {
+                round_trip.keep_unconverted(&own.encode)?;
+            }
             timers
                 .as_ref()
                 .map_or(Ok(()), |timers| trailer::write(timers, to))
@@ -148,7 +152,7 @@ pub(super) fn stored(selection: Arc<Selection>, own: Captured, timers: Option<Ti
         read_back: Box::new(move |window| {
             read_stored(&selection, window, own.read_back, identity).map(drop)
         }),
-        expected: own.expected,
+        round_trip: own.round_trip,
     }
 }
 

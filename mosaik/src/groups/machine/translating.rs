@@ -175,11 +175,11 @@ impl Translating {
     }
 
     /// Captures the state with `capture`, and the timers. The result writes the group's schema.
-    fn captured(&self, capture: impl FnOnce(&ErasedMachine, Vec<String>) -> Captured) -> Captured {
+    fn captured(&self, capture: impl FnOnce(&ErasedMachine) -> Captured) -> Captured {
         let _in_step = self.timers.as_ref().map(|it| lock(&it.applying));
         let selection = self.schemas.get();
         let timers = self.pending_timers(&selection);
-        let own = capture(self.machine(&selection), unstored_fields(&selection));
+        let own = capture(self.machine(&selection));
         stored(selection, own, timers)
     }
 
@@ -424,11 +424,11 @@ impl Machine for Translating {
     }
 
     fn snapshot(&self) -> Captured {
-        self.captured(ErasedMachine::snapshot_without)
+        self.captured(ErasedMachine::snapshot)
     }
 
     fn export(&self, uptime: u64) -> Captured {
-        let export = |machine: &ErasedMachine, ignored| machine.export_without(uptime, ignored);
+        let export = |machine: &ErasedMachine| machine.export(uptime);
         self.outage()
             .between_undos(u32::MAX, || self.captured(export))
     }

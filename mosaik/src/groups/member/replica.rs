@@ -300,7 +300,7 @@ impl Replica {
 
     /// Returns an image of the current state, and names `last` as its last entry.
     pub(crate) fn image_at(&self, last: LogId) -> Image {
-        let mut image = Image::new(last, self.checker.export(self.uptime()).unchecked());
+        let mut image = Image::of(last, self.checker.export(self.uptime()));
         image.floor = self.epoch();
         image
     }

@@ -1,13 +1,13 @@
 //! Images: the user's state as of one log entry, for readers outside the replica.
 
-use std::{fmt, io};
+use std::{fmt, io, sync::Arc};
 
 use bytes::Bytes;
 
 use crate::{
     groups::{
         machine::{
-            captured::check_readable,
+            captured::{Captured, RoundTrip, check_readable},
             erased_machine::{Encode, ReadBack},
         },
         proto::log_id::LogId,
@@ -33,8 +33,8 @@ pub(crate) struct Image {
     encode: Encode,
     /// The floor for fencing tokens that the last import has set, or 0.
     pub(crate) floor: u64,
-    /// The check for [`read_importable`](Self::read_importable).
-    pub(crate) read_back: Option<ReadBack>,
+    /// The check before the first part is read.
+    check: Option<(ReadBack, Arc<RoundTrip>)>,
 }
 
 /// Reads an image part by part.
@@ -47,13 +47,21 @@ pub(crate) struct ImageReader {
 }
 
 impl Image {
-    /// `encode` must write the state as of `last`, with identical output on every call.
-    pub(crate) fn new(last: LogId, encode: Encode) -> Self {
+    /// `state` must be the state as of `last`.
+    pub(crate) fn of(last: LogId, state: Captured) -> Self {
+        Self {
+            check: Some((state.read_back, state.round_trip)),
+            ..Self::new(last, state.encode)
+        }
+    }
+
+    /// `encode` must give identical output on every call.
+    fn new(last: LogId, encode: Encode) -> Self {
         Self {
             last,
             encode,
             floor: 0,
-            read_back: None,
+            check: None,
         }
     }
 
@@ -62,25 +70,30 @@ impl Image {
         self.last
     }
 
-    /// Returns a reader, even if this program cannot decode the state. That suits the last copy of a
-    /// state, which a corrected program can import.
+    /// Returns a reader, and reads the state back only if its type needs a comparison. That suits the last
+    /// copy of a state, which a corrected program can import.
     ///
     /// # Errors
-    /// Fails if the state cannot be encoded.
-    pub(crate) async fn read(mut self) -> io::Result<ImageReader> {
-        self.read_back = None;
-        self.read_importable().await
+    /// Fails if the state cannot be encoded, or fails that comparison.
+    pub(crate) async fn read(self) -> io::Result<ImageReader> {
+        self.into_reader(false).await
     }
 
     /// Returns a reader. Encodes the state once to measure its length, and again to read it back.
     ///
     /// # Errors
     /// Fails if the state cannot be encoded or read back.
-    pub(crate) async fn read_importable(mut self) -> io::Result<ImageReader> {
+    pub(crate) async fn read_importable(self) -> io::Result<ImageReader> {
+        self.into_reader(true).await
+    }
+
+    async fn into_reader(mut self, must_decode: bool) -> io::Result<ImageReader> {
         rt::blocking(move || {
             let mut part = Part::at(0, 0);
             (self.encode)(&mut part)?;
-            if let Some(read_back) = self.read_back.take() {
+            if let Some((read_back, round_trip)) = self.check.take()
+                && (must_decode || round_trip.is_compared())
+            {
                 self.check(read_back, part.seen)?;
             }
             Ok(ImageReader {
@@ -204,10 +217,7 @@ impl io::Write for Part {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    };
+    use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
 

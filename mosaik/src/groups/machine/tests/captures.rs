@@ -99,12 +99,11 @@ impl From<Swapped> for Fill {
 }
 
 #[test]
-fn swapped_fields_fail_unless_they_are_not_stored() {
+fn swapped_fields_beside_a_hash_map_fail() {
     let fill = |size| machine_with(Fill { price: 5, size });
     check(fill(5).snapshot(), true);
     check(fill(7).snapshot(), false);
     check(fill(7).export(0), false);
-    check(fill(7).snapshot_without(vec!["Book.part".into()]), true);
 }
 
 #[test]
@@ -184,8 +183,8 @@ fn comparison_holds_one_copy_at_a_time() {
     let machine = machine_with(Some(Counted::from(1)));
     PEAK.set(LIVE.get());
     let captured = machine.snapshot();
-    let expected = captured.expected.clone();
+    let round_trip = captured.round_trip.clone();
     check(captured, true);
-    assert!(expected.get().is_some());
+    assert!(round_trip.is_compared());
     assert_eq!([LIVE.get(), PEAK.get()], [1, 2]);
 }

@@ -2,34 +2,60 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, Barrier},
+    sync::Barrier,
 };
 
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{CHARTER_ID, Journal, group, open};
-use crate::groups::{
+use crate::{groups::{
     machine::{Applier, Ctx, ErasedMachine, Machine, StateMachine, replay},
-    snapshot::store::SnapshotStore,
-};
+    snapshot::{format::Snapshot, store::SnapshotStore},
+}, rt::{self, Tasks}};
 
-/// The test and the decoding meet here twice: when the decoding has begun, and when it may end.
-static DECODING: Barrier = Barrier::new(2);
+/// The steps of a restore at which a test can hold it up.
+const DECODING: usize = 0;
+const REPLACING: usize = 1;
 
-/// Says whether the state was decoded.
+/// A test and its step meet here twice: when the step has begun, and when it may end.
+static MEETINGS: [Barrier; 2] = [Barrier::new(2), Barrier::new(2)];
+
+#[derive(Clone, Copy, Default, PartialEq, Serialize)]
+enum Origin {
+    #[default]
+    Default,
+    Decoded,
+    /// The drop of this state is the step [`REPLACING`].
+    Held,
+}
+
 #[derive(Clone, Default, Serialize)]
-struct Marked(bool);
+struct Marked<const STEP: usize>(Origin);
 
-impl<'de> Deserialize<'de> for Marked {
+fn hold_up(step: usize) {
+    MEETINGS[step].wait();
+    MEETINGS[step].wait();
+}
+
+impl<'de, const STEP: usize> Deserialize<'de> for Marked<STEP> {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        bool::deserialize(input)?;
-        DECODING.wait();
-        DECODING.wait();
-        Ok(Self(true))
+        u8::deserialize(input)?;
+        if STEP == DECODING {
+            hold_up(STEP);
+        }
+        Ok(Self(Origin::Decoded))
     }
 }
 
-impl StateMachine for Marked {
+impl<const STEP: usize> Drop for Marked<STEP> {
+    fn drop(&mut self) {
+        if self.0 == Origin::Held {
+            hold_up(STEP);
+        }
+    }
+}
+
+impl<const STEP: usize> StateMachine for Marked<STEP> {
     type Command = ();
     type Output = ();
     type Query = ();
@@ -49,30 +75,62 @@ impl StateMachine for Marked {
     }
 }
 
+fn replica(machine: &ErasedMachine) -> Applier {
+    Applier::new(machine.share(), CHARTER_ID, None).unwrap()
+}
+
+/// Returns a replica that has applied one entry.
+fn started(machine: &ErasedMachine) -> Applier {
+    let mut replica = replica(machine);
+    replica.apply(&Journal::default().push(vec![open()])).unwrap();
+    replica.settle();
+    replica
+}
+
+async fn snapshot(machine: &ErasedMachine) -> Snapshot {
+    let mut image = started(machine).freeze().unwrap();
+    image.read_back = Box::new(|_| Ok(()));
+    let store = SnapshotStore::memory(group(), CHARTER_ID);
+    store.write(image).await.unwrap()
+}
+
 #[test]
 fn abandoned_restore_leaves_state_of_next_replica() {
-    let machine = ErasedMachine::with::<Marked>(Arc::default());
-    let replica = || Applier::new(machine.share(), CHARTER_ID, None).unwrap();
-    let record = Journal::default().push(vec![open()]);
+    let machine = ErasedMachine::new::<Marked<DECODING>>();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let mut source = replica();
-        source.apply(&record).unwrap();
-        let mut image = source.freeze().unwrap();
-        image.read_back = Box::new(|_| Ok(()));
-        let store = SnapshotStore::memory(group(), CHARTER_ID);
-        let snapshot = store.write(image).await.unwrap();
-
-        let mut stopped = replica();
+        let snapshot = snapshot(&machine).await;
+        let mut stopped = replica(&machine);
         let restoring = pin!(replay::restore(&mut stopped, &snapshot));
         assert!(futures::poll!(restoring).is_pending());
-        DECODING.wait();
+        MEETINGS[DECODING].wait();
     });
-    let mut next = replica();
-    next.apply(&record).unwrap();
-    next.settle();
-    DECODING.wait();
+    let _next = started(&machine);
+    MEETINGS[DECODING].wait();
     // The runtime waits for its blocking threads.
     drop(runtime);
-    assert!(!machine.local::<Marked>().read(|state| state.0).unwrap());
+    let local = machine.local::<Marked<DECODING>>();
+    assert!(local.read(|state| state.0 == Origin::Default).unwrap());
+}
+
+#[tokio::test]
+async fn stop_waits_for_replacement_of_state() {
+    let machine = ErasedMachine::new::<Marked<REPLACING>>();
+    let snapshot = snapshot(&machine).await;
+    let mut replica = started(&machine);
+    let mut held = Marked::<REPLACING>(Origin::Held);
+    machine.local.shared.write().state.hand_over(&mut held);
+    let tasks = Tasks::new(tracing::Span::none());
+    let (running, ended) = tokio::sync::oneshot::channel::<()>();
+    tasks.spawn(async move {
+        let _running = running;
+        replay::restore(&mut replica, &snapshot).await.unwrap();
+    });
+    rt::blocking(|| MEETINGS[REPLACING].wait()).await;
+    tasks.cancel();
+    ended.await.unwrap_err();
+    let has_stopped = futures::poll!(pin!(tasks.wait())).is_ready();
+    MEETINGS[REPLACING].wait();
+    assert!(!has_stopped);
+    tasks.wait().await;
 }
