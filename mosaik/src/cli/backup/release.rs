@@ -78,7 +78,13 @@ impl Release<'_> {
                 continue;
             }
             let view = self.operator.get(&link.from, &link.outbox).await;
-            match view.context(STILL_HELD)?.condition {
+            let view = view.context(STILL_HELD)?;
+            match view.condition {
+                // A receiver without a message has got no delivery.
+                Condition::Waiting { why, .. } if view.applied == Some(0) => warn(&format!(
+                    "the outbox `{}` of `{}` now waits: {why}",
+                    link.outbox, link.from
+                )),
                 Condition::Waiting { why, .. } => bail!(
                     "`{}` has delivered during the restore, so run the command again: {why}",
                     printable(&link.from)

@@ -22,9 +22,7 @@ pub(crate) struct GuardedCommand {
     pub(crate) right: fn(&[u8]) -> Right,
     /// Describes the command for the log, from its encoded arguments. Returns `None` for upkeep and for the holds of backups.
     pub(crate) action: fn(&[u8]) -> Option<String>,
-    pub(crate) outdated: Outdated,
+    /// Finds the orders that version 0.1.3 gives in a form which upgraded links ignore. Takes a batch that begins with this
+    /// command, and returns the senders of those links.
+    pub(crate) outdated: fn(&[u8]) -> Vec<GroupId>,
 }
-
-/// Finds the orders of version 0.1.3 that only a link with a member of that version can follow. Takes a batch that begins with
-/// the guarded command, and returns the senders of the concerned links.
-pub(crate) type Outdated = fn(&[u8]) -> Vec<GroupId>;

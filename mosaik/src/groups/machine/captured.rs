@@ -131,7 +131,11 @@ impl RoundTrip {
         Ok(())
     }
 
-    fn write_and_digest(&self, image: &dyn DynImage, sink: &mut Sink<'_>) -> Result<(), Unwritable> {
+    fn write_and_digest(
+        &self,
+        image: &dyn DynImage,
+        sink: &mut Sink<'_>,
+    ) -> Result<(), Unwritable> {
         let digest_if_needed = |units| {
             let is_needed = self.rules.reads_back_type(number(image.type_name()), units);
             is_needed.then(|| digest(image)).transpose()

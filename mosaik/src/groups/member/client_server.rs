@@ -200,7 +200,7 @@ impl Gateway {
         let log = &conn.operator.log;
         if let Some(command) = rights::outdated(item, shared.program(), shared.id(), conn) {
             log.refused(shared.name(), &action, OUTDATED);
-            // The client's error advises to update this peer.
+            // The client's error advises to update the named peer, so the client itself is named.
             let peer = self.client;
             return Err(SubmitError::Unsupported { command, peer });
         }

@@ -68,7 +68,7 @@ pub(super) fn outdated(
     let commands = item.batch()?.commands;
     let (command, _) = first(commands, &program.guarded)?;
     let has_older = |group| conn.admissions.has_member_before_0_1_4(group);
-    // A topic has no outbox. It records its queues as links to itself.
+    // Only a topic keeps files. A topic has no outbox, and records its queues as links to itself.
     let is_record = |sender| program.keeps_files && sender == group;
     let mut senders = (command.outdated)(commands).into_iter();
     let is_refused = senders.any(|sender| !is_record(sender) && !has_older(sender));

@@ -310,14 +310,14 @@ impl Operator {
     }
 
     /// Whether a group's leader knows clean starts. An earlier version waits at those, and fits the default position instead.
-    async fn knows_clean_starts(&self, group: &str) -> Result<bool> {
+    pub(super) async fn knows_clean_starts(&self, group: &str) -> Result<bool> {
         let leader = self.connect(group).await?.leader();
         let catalog = self.settings.groups.peer_table().catalog();
         let entry = leader.and_then(|peer| catalog.get(&peer));
         Ok(!entry.is_some_and(|node| node.is_before_0_1_4()) && !rt::plays_earlier_version())
     }
 
-    async fn last_import(&self, group: &str) -> Result<LastImport> {
+    pub(super) async fn last_import(&self, group: &str) -> Result<LastImport> {
         self.connect(group).await?.last_import(&self.settings).await
     }
 
@@ -419,7 +419,7 @@ impl Operator {
         to.is_some_and(|to| is_absent(&self.settings.groups, to))
     }
 
-    pub(super) async fn find(&self, group: &str, outbox: &str) -> Result<(OutboxView, Position)> {
+    async fn find(&self, group: &str, outbox: &str) -> Result<(OutboxView, Position)> {
         if split_lane(outbox).1.is_some() {
             let (head, page) = self.read(group, marks(outbox, 0, 1)).await?;
             let oldest = page.first().map(|(it, _)| *it);
@@ -543,7 +543,7 @@ impl Operator {
         page.ok_or_else(|| absent(group, &read.outbox))
     }
 
-    pub(super) async fn relocate(
+    async fn relocate(
         &self,
         group: &str,
         view: &OutboxView,

@@ -3,10 +3,7 @@
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    handle::Operator,
-    view::{Condition, OperatorError},
-};
+use super::{handle::Operator, view::OperatorError};
 use crate::{
     compact::VecMap,
     id::keyed::group_name,
@@ -66,14 +63,18 @@ impl SavedLink {
         }
     }
 
-    /// The receiver's position, if that is a clean start for which a restore can vouch.
-    fn clean_start(&self) -> Option<Position> {
+    fn position(&self) -> Option<Position> {
         let applied = self.receiver.as_ref()?;
-        let position = Position {
+        Some(Position {
             number: applied.number,
             stamp: u128::from_str_radix(&applied.stamp, 16).ok()?,
-        };
-        (position.is_clean_start() && position != Position::UNNAMED_START).then_some(position)
+        })
+    }
+
+    /// The receiver's position, if that is a clean start for which a restore can vouch.
+    fn clean_start(&self) -> Option<Position> {
+        let is_named = |at: &Position| at.is_clean_start() && *at != Position::UNNAMED_START;
+        self.position().filter(is_named)
     }
 
     /// Whether both links are the same outbox, or lanes of the same outbox.
@@ -310,25 +311,30 @@ impl Operator {
 
     /// If a link has fitted an [unnamed start](Position::UNNAMED_START) in its backup, lets the restored sender fit again.
     ///
-    /// Both groups must have the states of that backup.
+    /// Both groups must have the states of that backup. A manifest of 0.1.3 shows no such start, and its command has taken a
+    /// waiting link for a fitting link. So the link of such a backup waits.
     pub(crate) async fn name_start(&self, link: &SavedLink) -> Result<(), OperatorError> {
-        // The manifest of 0.1.3 shows such a start as the default position.
-        let is_at_start = link.receiver.as_ref().is_some_and(|it| it.number == 0);
-        if !is_at_start || !link.fits() || link.clean_start().is_some() {
+        let is_unnamed = link.position() == Some(Position::UNNAMED_START) && link.fits();
+        let Some(to) = link.to.as_ref().filter(|_| is_unnamed) else {
+            return Ok(());
+        };
+        // The program may have dropped an end since the backup. The query also makes the leader apply the import.
+        let receiver = self.connect(to).await?;
+        let outboxes = self.ends(&link.from).await?.listing.outboxes;
+        if outboxes.is_empty()
+            || !receiver.fields.receives
+            || !self.knows_clean_starts(&link.from).await?
+        {
             return Ok(());
         }
-        let (view, at) = match self.find(&link.from, &link.outbox).await {
-            Ok(found) => found,
-            // The program may have dropped the outbox since the backup.
-            Err(OperatorError::Unfit(_)) => return Ok(()),
-            Err(error) => return Err(error),
+        let import = self.last_import(&link.from).await?;
+        let order = Order::Relocate {
+            link: (link.from.clone(), link.outbox.clone()),
+            from: Position::default(),
+            to: Position::clean_start(import.now, import.tag),
         };
-        let waits = matches!(view.condition, Condition::Waiting { .. });
-        // The imported receiver keeps its position, unless the program has given the outbox another receiver.
-        if waits && view.has_used_receiver && view.to == link.to && at == Position::default() {
-            self.relocate(&link.from, &view, at, at).await?;
-        }
-        Ok(())
+        // If the receiver has left the position, an earlier run has named the start.
+        receiver.order(order).await.map(drop)
     }
 
     /// Whether the release of a restored sender would spoil a later restore of the receiver `to`.

@@ -1,17 +1,17 @@
 //! Tests of a restore whose replica stops. The next replica shares the state.
 
-use std::{
-    pin::pin,
-    sync::Barrier,
-};
+use std::{pin::pin, sync::Barrier};
 
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{CHARTER_ID, Journal, group, open};
-use crate::{groups::{
-    machine::{Applier, Ctx, ErasedMachine, Machine, StateMachine, replay},
-    snapshot::{format::Snapshot, store::SnapshotStore},
-}, rt::{self, Tasks}};
+use crate::{
+    groups::{
+        machine::{Applier, Ctx, ErasedMachine, Machine, StateMachine, replay},
+        snapshot::{format::Snapshot, store::SnapshotStore},
+    },
+    rt::{self, Tasks},
+};
 
 /// The steps of a restore at which a test can hold it up.
 const DECODING: usize = 0;
@@ -82,7 +82,9 @@ fn replica(machine: &ErasedMachine) -> Applier {
 /// Returns a replica that has applied one entry.
 fn started(machine: &ErasedMachine) -> Applier {
     let mut replica = replica(machine);
-    replica.apply(&Journal::default().push(vec![open()])).unwrap();
+    replica
+        .apply(&Journal::default().push(vec![open()]))
+        .unwrap();
     replica.settle();
     replica
 }

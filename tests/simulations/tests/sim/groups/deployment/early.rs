@@ -93,6 +93,33 @@ version!(late, "early 6", { at: Option<u64> }, { Open, Closed }, |id| Order {
 });
 version!(middle, "early 4", {}, { Open, Held, Closed }, |id| Order { id, status: Status::Held });
 version!(last, "early 5", {}, { Open, Closed, Held }, |id| Order { id, status: Status::Held });
+version!(priced, "early 7", { price: Price }, { Open, Closed }, |id| Order {
+    id,
+    status: Status::Open,
+    price: Price("1.5".into()),
+});
+version!(priced_field, "early 8", { price: Price, at: Option<u64> }, { Open, Closed }, |id| Order {
+    id,
+    status: Status::Open,
+    price: Price(if id == MISREAD { "1.50" } else { "1.5" }.into()),
+    at: Some(id),
+});
+
+/// The id of an order whose price is decoded as another price.
+const MISREAD: u64 = 999;
+
+/// Refuses most texts, so each snapshot of a state with a price is compared with that state.
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[serde(try_from = "String")]
+struct Price(String);
+
+impl TryFrom<String> for Price {
+    type Error = std::num::ParseFloatError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        Ok(Self(text.parse::<f64>()?.to_string()))
+    }
+}
 
 impl Deployment {
     /// Checks that the switch does not come, and that each member explains the reason with `words`.
@@ -188,6 +215,33 @@ fn early_value_just_before_the_switch_is_kept() {
         number
     });
     assert_eq!(numbers, [0, 0, 1]);
+}
+
+#[test]
+#[ignore = "long"]
+fn early_value_neither_fails_nor_hides_comparison_of_export() {
+    with_deployment(11, false, [priced::PROGRAMS[0]; 3], async |deployment| {
+        deployment.upgrade(0, Upgrade::Hold).await.unwrap();
+        deployment.start(2, priced_field::PROGRAMS[0]).await;
+        deployment.until_all_vote(2).await;
+        let export = async |(node, _): Node| {
+            let exporting = node.groups().export("desk", Some(node.local().id()), None);
+            exporting.await?.collect().await.map(drop)
+        };
+        deployment.place(2).await;
+        assert!(deployment.memos(2).await > 0);
+        deployment.on(2, export).await.unwrap();
+
+        // With two programs, the next order would make the replicas differ.
+        for at in 0..2 {
+            deployment.start(at, priced_field::PROGRAMS[0]).await;
+            deployment.until_all_vote(at).await;
+        }
+        let placed = deployment.on(2, |(_, desk)| desk.place(MISREAD, None));
+        placed.await.unwrap();
+        let refused = deployment.on(2, export).await.unwrap_err();
+        check_words(&refused.to_string(), "another value");
+    });
 }
 
 #[test]
