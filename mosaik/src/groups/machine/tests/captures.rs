@@ -13,18 +13,12 @@ use crate::groups::machine::{
     Ctx, ErasedMachine, Machine, Program, StateMachine, Unencodable, captured::Captured,
 };
 
-/// Refuses most texts, as a decimal or a date does. So no sample proves a type that holds it.
+/// One sample cannot be written, so the samples prove no type that holds a price.
 #[derive(Clone, Serialize, Deserialize)]
-#[serde(try_from = "String")]
-struct Price(String);
-
-impl TryFrom<String> for Price {
-    type Error = &'static str;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        let is_number = text.parse::<f64>().is_ok();
-        is_number.then_some(Self(text)).ok_or("no number")
-    }
+enum Price {
+    Cents(u64),
+    #[serde(skip_serializing)]
+    Legacy,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -59,8 +53,9 @@ impl<T: Part> StateMachine for Book<T> {
 
 fn machine_with<T: Part>(part: T) -> ErasedMachine {
     let (program, _) = Program::of::<Book<T>>().unwrap();
+    assert!(program.rules().reads_back());
     let machine = ErasedMachine::with::<Book<T>>(program.rules().clone());
-    let prices = (0..50).map(|n| (n, Price(format!("{n}.5")))).collect();
+    let prices = (0..50).map(|n| (n, Price::Cents(n.into()))).collect();
     let mut book = Book { prices, part };
     machine.local.shared.write().state.hand_over(&mut book);
     machine

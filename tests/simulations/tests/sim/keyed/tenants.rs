@@ -7,7 +7,7 @@ use mosaik::{
     Ctx,
     insight::OutboxFlow,
     keyed::{DeleteOptions, KeyError, Keyed},
-    outbox::{Inbox, KeyedOutbox, Outbox},
+    outbox::{Inbox, KeyedOutbox, Outbox, operator::Operator},
     sim::{Conditions, World},
 };
 use mosaik_tests::{Simulation, Wait};
@@ -320,6 +320,8 @@ fn start_of_earlier_version_fits_only_its_own_backup() {
         import(desk, &before_payment, true).await.unwrap();
         let restore_receivers = [&restore[..], &["renter/1", LANDLORD]].concat();
         house.command(&restore_receivers).await.unwrap();
+        let operator = Operator::new(desk.groups());
+        operator.end_restore("renter/1").await.unwrap();
         house
             .engines
             .until_fault("0.1.3 has started the link")

@@ -96,29 +96,29 @@ version!(last, "early 5", {}, { Open, Closed, Held }, |id| Order { id, status: S
 version!(priced, "early 7", { price: Price }, { Open, Closed }, |id| Order {
     id,
     status: Status::Open,
-    price: Price("1.5".into()),
+    price: Price::Text("1.5".into()),
 });
 version!(priced_field, "early 8", { price: Price, at: Option<u64> }, { Open, Closed }, |id| Order {
     id,
     status: Status::Open,
-    price: Price(if id == MISREAD { "1.50" } else { "1.5" }.into()),
+    price: Price::Text(if id == MISREAD { "1.5 " } else { "1.5" }.into()),
     at: Some(id),
 });
 
 /// The id of an order whose price is decoded as another price.
 const MISREAD: u64 = 999;
 
-/// Refuses most texts, so each snapshot of a state with a price is compared with that state.
+/// One sample cannot be written, so each snapshot of a state with a price is compared with that state.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
-#[serde(try_from = "String")]
-struct Price(String);
+enum Price {
+    Text(#[serde(deserialize_with = "trim")] String),
+    #[serde(skip_serializing)]
+    Legacy,
+}
 
-impl TryFrom<String> for Price {
-    type Error = std::num::ParseFloatError;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        Ok(Self(text.parse::<f64>()?.to_string()))
-    }
+fn trim<'de, D: serde::Deserializer<'de>>(input: D) -> Result<String, D::Error> {
+    let text: String = serde::Deserialize::deserialize(input)?;
+    Ok(text.trim().into())
 }
 
 impl Deployment {
