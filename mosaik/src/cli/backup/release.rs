@@ -79,9 +79,11 @@ impl Release<'_> {
             }
             let view = self.operator.get(&link.from, &link.outbox).await;
             let view = view.context(STILL_HELD)?;
+            let saved = link.receiver.as_ref().map(|it| it.number);
+            let is_at_start = saved == Some(0) && view.applied == saved;
             match view.condition {
-                // A receiver without a message has got no delivery.
-                Condition::Waiting { why, .. } if view.applied == Some(0) => warn(&format!(
+                // A receiver that is still at its start has got no delivery.
+                Condition::Waiting { why, .. } if is_at_start => warn(&format!(
                     "the outbox `{}` of `{}` now waits: {why}",
                     link.outbox, link.from
                 )),

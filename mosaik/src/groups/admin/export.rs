@@ -625,7 +625,7 @@ impl Chunks {
         let image = image.map_err(ExportRefused::Image)?;
         let image = image.ok_or(ExportRefused::NoState)?;
         let (shared, version, floor) = (&stopped.shared, image.last().index, image.floor);
-        // This may be the last copy, and a corrected program may be able to read it.
+        // This may be the last copy, so it gets only the checks of `read`.
         let parts = image.read().await;
         let parts = parts.map_err(|error| ExportRefused::Image(error.to_string()))?;
         let header = ExportHeader {

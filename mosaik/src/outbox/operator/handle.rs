@@ -310,7 +310,7 @@ impl Operator {
     }
 
     /// Whether a group's leader knows clean starts. An earlier version waits at those, and fits the default position instead.
-    pub(super) async fn knows_clean_starts(&self, group: &str) -> Result<bool> {
+    async fn knows_clean_starts(&self, group: &str) -> Result<bool> {
         let leader = self.connect(group).await?.leader();
         let catalog = self.settings.groups.peer_table().catalog();
         let entry = leader.and_then(|peer| catalog.get(&peer));

@@ -321,10 +321,11 @@ impl Operator {
         // The program may have dropped an end since the backup. The query also makes the leader apply the import.
         let receiver = self.connect(to).await?;
         let outboxes = self.ends(&link.from).await?.listing.outboxes;
-        if outboxes.is_empty()
-            || !receiver.fields.receives
-            || !self.knows_clean_starts(&link.from).await?
-        {
+        if outboxes.is_empty() || !receiver.fields.receives {
+            return Ok(());
+        }
+        // An older leader fits the start as it is, and would wait at a named start.
+        if self.has_older_member(&link.from) {
             return Ok(());
         }
         let import = self.last_import(&link.from).await?;
