@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use super::lock;
 
 /// The stack of the thread: 64 MiB. The work may run user code, for which the runtime has large stacks.
-const STACK: usize = 64 * 1024 * 1024;
+pub(super) const STACK: usize = 64 * 1024 * 1024;
 
 /// Runs `work` on another thread, while `stand_in` takes the place of `value`.
 ///

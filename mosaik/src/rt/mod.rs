@@ -11,6 +11,7 @@
 mod aside;
 mod awake;
 mod backoff;
+mod copy_threads;
 mod deadline;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod disk;
@@ -48,6 +49,7 @@ use rand::{Rng as _, RngExt as _, TryRng, rngs::SysRng};
 pub(crate) use aside::{poll_aside, worker_threads};
 pub(crate) use awake::timeout_awake;
 pub(crate) use backoff::Backoff;
+pub(crate) use copy_threads::{LARGE_ENCODING, copying};
 pub(crate) use deadline::{inherited_deadline, with_deadline};
 pub(crate) use executable::executable_digest;
 pub(crate) use join::join_all;

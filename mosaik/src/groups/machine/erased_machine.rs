@@ -1,6 +1,13 @@
 //! A type-erased state machine whose commands, queries and snapshots are bytes.
 
-use std::{any::Any, fmt, io, sync::Arc};
+use std::{
+    any::Any,
+    fmt, io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 #[cfg(test)]
 use super::{Application, Local};
@@ -14,6 +21,7 @@ use super::{
     layer::{AnyState, Layer},
     local::{AnyLocal, SharedState, StateSlot},
     outage::{Outage, StateCopy},
+    recorder::COSTLY,
     state_type::{DynImage, DynState, StateType},
     timers::{Fired, Firing, TimerStatus},
 };
@@ -389,6 +397,8 @@ pub(crate) struct ErasedMachine {
     released: Option<Released>,
     transcoders: Vec<Option<Arc<Transcoder>>>,
     has_stray_completion: bool,
+    /// Whether the last copy was costly, or the last restored snapshot was large.
+    is_large: Arc<AtomicBool>,
 }
 
 #[cfg(test)]
@@ -418,7 +428,21 @@ impl ErasedMachine {
             released: None,
             transcoders: Vec::new(),
             has_stray_completion: false,
+            is_large: Arc::default(),
         }
+    }
+
+    /// Copies the state. An error is the message of a panic.
+    fn image(&self) -> Result<Box<dyn DynImage>, String> {
+        let shared = self.local.shared.clone();
+        let is_large = self.is_large.clone();
+        rt::copying(is_large.load(Relaxed), move || {
+            let slot = shared.read();
+            let began = rt::now();
+            let image = guarded(|| slot.state.image());
+            is_large.store(began.elapsed() >= COSTLY, Relaxed);
+            image
+        })
     }
 
     fn captured(&self, taken: Result<Box<dyn DynImage>, String>) -> Captured {
@@ -586,18 +610,16 @@ impl Machine for ErasedMachine {
     }
 
     fn snapshot(&self) -> Captured {
-        self.captured(guarded(|| self.local.shared.read().state.image()))
+        self.captured(self.image())
     }
 
     fn export(&self, uptime: u64) -> Captured {
         if self.local.is_lost() {
             return self.captured(Err("the panic of a command has not been undone".into()));
         }
-        self.captured(guarded(|| {
-            let mut image = self.local.shared.read().state.image();
-            image.exported(uptime);
-            image
-        }))
+        let exported =
+            |mut image: Box<dyn DynImage>| guarded(|| image.exported(uptime)).map(|()| image);
+        self.captured(self.image().and_then(exported))
     }
 
     fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Captured>, RestoreError> {
@@ -611,7 +633,7 @@ impl Machine for ErasedMachine {
     }
 
     fn freeze(&self) -> FrozenState {
-        let taken = guarded(|| self.local.shared.read().state.image());
+        let taken = self.image();
         let rules = self.rules.clone();
         let of = self.of;
         let digest = move |ignored: &[String], is_copied: bool| {
@@ -641,7 +663,9 @@ impl Machine for ErasedMachine {
     fn restore(&mut self) -> Restore {
         let shared = self.local.shared.clone();
         let of = self.of;
+        let is_large = self.is_large.clone();
         Box::new(move |window| {
+            is_large.store(window.remaining() as u64 >= rt::LARGE_ENCODING, Relaxed);
             let state = state_in(of, window)?;
             Ok(Box::new(move || replace(&shared, state)))
         })
@@ -729,7 +753,7 @@ impl Machine for ErasedMachine {
     }
 
     fn keep(&mut self) -> bool {
-        let kept = guarded(|| self.local.shared.read().state.image()).ok();
+        let kept = self.image().ok();
         let is_kept = kept.is_some();
         dropping(|| drop(self.local.shared.set_kept(kept)));
         is_kept
@@ -769,6 +793,7 @@ impl Clone for ErasedMachine {
             released: None,
             transcoders: Vec::new(),
             has_stray_completion: false,
+            is_large: self.is_large.clone(),
         }
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use self::copies::{CopyBudget, Room};
 pub(crate) use self::{
-    copies::{DigestCopy, HeldCopy},
+    copies::{COSTLY, DigestCopy, HeldCopy},
     gates::Gates,
 };
 use super::{erased_machine::Machine, state::DIGEST_EVERY};

@@ -121,8 +121,11 @@ pub(crate) async fn restore(applier: &mut Applier, snapshot: &Snapshot) -> Resul
 }
 
 /// The outer error is a failed read, which says nothing about the encoding.
-fn decode<T>(snapshot: &Snapshot, restore: impl FnOnce(&mut Window<'_>) -> T) -> io::Result<T> {
-    snapshot.stream(|mut window| {
+fn decode<T: Send + 'static>(
+    snapshot: &Snapshot,
+    restore: impl FnOnce(&mut Window<'_>) -> T + Send + 'static,
+) -> io::Result<T> {
+    snapshot.decode(|mut window| {
         let restored = restore(&mut window);
         window.into_failure().map_or(Ok(restored), Err)
     })

@@ -224,8 +224,18 @@ impl Snapshot {
         Ok(content)
     }
 
-    /// Lets `read` take the payload part by part, on the calling thread.
-    pub(crate) fn stream<T>(&self, read: impl FnOnce(Window<'_>) -> T) -> T {
+    /// Lets `decode` take the payload part by part, and waits for the result. A large state is decoded on a
+    /// [copy thread](rt::copying).
+    pub(crate) fn decode<T: Send + 'static>(
+        &self,
+        decode: impl FnOnce(Window<'_>) -> T + Send + 'static,
+    ) -> T {
+        let snapshot = self.clone();
+        let is_large = self.header().bytes >= rt::LARGE_ENCODING;
+        rt::copying(is_large, move || snapshot.stream(decode))
+    }
+
+    fn stream<T>(&self, read: impl FnOnce(Window<'_>) -> T) -> T {
         let mut next = 0;
         let mut fetch = |wanted: u64, bytes: &mut Vec<u8>| {
             let first = next;

@@ -94,7 +94,9 @@ impl Image {
             if let Some((read_back, round_trip)) = self.check.take()
                 && (must_decode || round_trip.is_compared())
             {
-                self.check(read_back, part.seen)?;
+                let len = part.seen;
+                let check = move || self.check(read_back, len).map(|()| self);
+                self = rt::copying(len >= rt::LARGE_ENCODING, check)?;
             }
             Ok(ImageReader {
                 len: part.seen,

@@ -286,7 +286,7 @@ impl SnapshotStore {
             // The decoded state takes the place of the clone in memory.
             dropping(|| drop(frozen.encode));
             let snapshot = written?;
-            snapshot.stream(|window| check_readable(frozen.read_back, window))?;
+            snapshot.decode(|window| check_readable(frozen.read_back, window))?;
             Ok(snapshot)
         })
         .await;

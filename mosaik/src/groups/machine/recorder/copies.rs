@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// A state whose copy takes this long is costly. Such a state is not copied just because a peer has made a digest.
-const COSTLY: Duration = Duration::from_millis(10);
+pub(crate) const COSTLY: Duration = Duration::from_millis(10);
 /// The interval at which a comparison checks whether a [`HeldCopy`] is gone.
 const WHILE_HELD: Duration = Duration::from_secs(1);
 
