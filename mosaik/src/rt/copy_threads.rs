@@ -9,12 +9,15 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     sync::{Mutex, mpsc},
     thread,
+    time::Duration,
 };
 
 use tokio::runtime::Handle;
 
 use super::lend::STACK;
 
+/// A state whose copy takes this long is costly, and counts as large.
+pub(crate) const COSTLY_COPY: Duration = Duration::from_millis(10);
 /// A state with an encoding of this size is large: 8 MiB.
 pub(crate) const LARGE_ENCODING: u64 = 8 << 20;
 /// The most threads of a process. A further copy runs on its caller's thread.

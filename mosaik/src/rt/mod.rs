@@ -49,7 +49,7 @@ use rand::{Rng as _, RngExt as _, TryRng, rngs::SysRng};
 pub(crate) use aside::{poll_aside, worker_threads};
 pub(crate) use awake::timeout_awake;
 pub(crate) use backoff::Backoff;
-pub(crate) use copy_threads::{LARGE_ENCODING, copying};
+pub(crate) use copy_threads::{COSTLY_COPY, LARGE_ENCODING, copying};
 pub(crate) use deadline::{inherited_deadline, with_deadline};
 pub(crate) use executable::executable_digest;
 pub(crate) use join::join_all;

@@ -21,7 +21,6 @@ use super::{
     layer::{AnyState, Layer},
     local::{AnyLocal, SharedState, StateSlot},
     outage::{Outage, StateCopy},
-    recorder::COSTLY,
     state_type::{DynImage, DynState, StateType},
     timers::{Fired, Firing, TimerStatus},
 };
@@ -440,7 +439,7 @@ impl ErasedMachine {
             let slot = shared.read();
             let began = rt::now();
             let image = guarded(|| slot.state.image());
-            is_large.store(began.elapsed() >= COSTLY, Relaxed);
+            is_large.store(began.elapsed() >= rt::COSTLY_COPY, Relaxed);
             image
         })
     }

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use self::copies::{CopyBudget, Room};
 pub(crate) use self::{
-    copies::{COSTLY, DigestCopy, HeldCopy},
+    copies::{DigestCopy, HeldCopy},
     gates::Gates,
 };
 use super::{erased_machine::Machine, state::DIGEST_EVERY};

@@ -7,11 +7,9 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use super::{Inner, REST, Recorder};
 use crate::{
     groups::machine::erased_machine::{FrozenState, Machine},
-    rt::{self, Instant, lock},
+    rt::{self, COSTLY_COPY, Instant, lock},
 };
 
-/// A state whose copy takes this long is costly. Such a state is not copied just because a peer has made a digest.
-pub(crate) const COSTLY: Duration = Duration::from_millis(10);
 /// The interval at which a comparison checks whether a [`HeldCopy`] is gone.
 const WHILE_HELD: Duration = Duration::from_secs(1);
 
@@ -27,8 +25,9 @@ pub(crate) struct CopyBudget {
 }
 
 impl CopyBudget {
+    /// A costly state is not copied just because a peer has made a digest.
     pub(crate) fn is_costly(&self) -> bool {
-        self.last >= COSTLY
+        self.last >= COSTLY_COPY
     }
 
     /// Whether a comparison that no operator and no panic needs may copy the state now.
@@ -67,7 +66,7 @@ impl Inner {
         let mut budget = self.copies;
         // The log rests during a slow copy, which invites a digest before the cost of that copy is known.
         if self.is_copying {
-            budget.last = budget.last.max(COSTLY);
+            budget.last = budget.last.max(COSTLY_COPY);
         }
         if budget.is_costly() && (self.is_copying || self.is_held()) {
             budget.due = budget.due.max(Some(rt::now() + WHILE_HELD));
@@ -135,10 +134,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_costly_copy_must_wait_for_the_budget() {
         let mut budget = CopyBudget::default();
-        budget.spend(COSTLY / 2);
+        budget.spend(COSTLY_COPY / 2);
         assert!(budget.allows_copy());
         budget.spend(Duration::from_secs(2));
-        assert_eq!(budget.usual(), COSTLY / 2);
+        assert_eq!(budget.usual(), COSTLY_COPY / 2);
         rt::sleep(Duration::from_secs(99)).await;
         assert!(!budget.allows_copy());
         rt::sleep(Duration::from_secs(1)).await;
@@ -154,7 +153,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn held_copy_delays_only_costly_copies() {
-        for (took, is_allowed) in [(COSTLY / 2, true), (COSTLY, false)] {
+        for (took, is_allowed) in [(COSTLY_COPY / 2, true), (COSTLY_COPY, false)] {
             let recorder = Recorder::default();
             let held = recorder.hold_copy();
             lock(&recorder.inner).copies.spend(took);
