@@ -26,10 +26,3 @@ pub(super) fn is_absent(groups: &Groups, group: &str) -> bool {
         .is_none_or(|it| it.charter.is_none())
         && !discovery.catalog().has_holder(id)
 }
-
-/// Whether either group of a link has a member before version 0.1.4.
-pub(super) fn is_mixed(groups: &Groups, sender: &str, receiver: &str) -> bool {
-    let catalog = groups.peer_table().catalog();
-    let has_older = |name| catalog.has_member_before_0_1_4(GroupId::from_name(name));
-    has_older(sender) || has_older(receiver)
-}

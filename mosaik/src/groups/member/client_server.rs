@@ -60,8 +60,7 @@ const MAX_WAITS: u32 = 10;
 /// Polling interval while the state is being restored.
 const RESTORE_POLL: Duration = Duration::from_millis(2);
 
-const OUTDATED: &str =
-    "both groups are upgraded, so this order needs the command of 0.1.4 or later";
+const OUTDATED: &str = "the sender has an upgraded member, so this order needs version 0.1.4 in the command and in the sender's leader";
 
 /// Limits the number of concurrent clients.
 #[derive(Clone, Debug)]

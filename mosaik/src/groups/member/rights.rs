@@ -56,7 +56,7 @@ pub(super) fn action(item: &Item, guarded: &[GuardedCommand]) -> Option<String> 
     })
 }
 
-/// The number of an [outdated](GuardedCommand::outdated) command that `group` must refuse, because its link has no older member left.
+/// The number of an [outdated](GuardedCommand::outdated) command that `group` must refuse, because its sender may have an upgraded leader.
 ///
 /// The order would succeed, but a restored sender would continue to wait.
 pub(super) fn outdated(
@@ -67,12 +67,12 @@ pub(super) fn outdated(
 ) -> Option<u64> {
     let commands = item.batch()?.commands;
     let (command, _) = first(commands, &program.guarded)?;
-    let has_older = |group| conn.admissions.has_member_before_0_1_4(group);
     // Only a topic keeps files. A topic has no outbox, and records its queues as links to itself.
     let is_record = |sender| program.keeps_files && sender == group;
     let mut senders = (command.outdated)(commands).into_iter();
-    let is_refused = senders.any(|sender| !is_record(sender) && !has_older(sender));
-    (is_refused && !has_older(group)).then_some(command.number)
+    let is_refused =
+        senders.any(|sender| !is_record(sender) && !conn.admissions.is_before_0_1_4(sender));
+    is_refused.then_some(command.number)
 }
 
 /// The first command of a batch, if it is guarded, and the bytes after its number.

@@ -21,7 +21,7 @@ use crate::{
     operator::Settings,
     outbox::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
-        presence::{ABSENT, is_absent, is_mixed},
+        presence::{ABSENT, is_absent},
         state::{
             gaps::{compared_position, describe_forgotten, forgotten_before, has_started_again},
             inbox::{LinkId, Progress, Receipt},
@@ -310,7 +310,7 @@ impl Operator {
     }
 
     /// Whether a group's leader knows clean starts. An earlier version waits at those, and fits the default position instead.
-    async fn knows_clean_starts(&self, group: &str) -> Result<bool> {
+    pub(super) async fn knows_clean_starts(&self, group: &str) -> Result<bool> {
         let leader = self.connect(group).await?.leader();
         let catalog = self.settings.groups.peer_table().catalog();
         let entry = leader.and_then(|peer| catalog.get(&peer));
@@ -321,19 +321,21 @@ impl Operator {
         self.connect(group).await?.last_import(&self.settings).await
     }
 
-    /// See [`Head::interpret`]. `receiver` is the position of the group `to`.
+    /// See [`Head::interpret`].
     pub(super) async fn interpret(
         &self,
         group: &str,
         lane: &str,
-        to: &str,
         receiver: Position,
     ) -> Result<Position> {
-        if receiver == Position::UNNAMED_START && is_mixed(&self.settings.groups, group, to) {
-            return Ok(Position::default());
-        }
-        if !receiver.is_clean_start() || !self.knows_clean_starts(group).await? {
+        if !receiver.is_clean_start() {
             return Ok(receiver);
+        }
+        if !self.knows_clean_starts(group).await? {
+            return Ok(match receiver {
+                Position::UNNAMED_START => Position::default(),
+                named => named,
+            });
         }
         let (outbox, _) = split_lane(lane);
         let (head, _) = self.position(group, outbox, 0).await?;
@@ -496,7 +498,7 @@ impl Operator {
             view.has_other_history = now.inherited > 0 && has_started_again(&receipt.progress);
             let compared = compared_position(&receipt.progress);
             view.has_used_receiver = compared != Position::default();
-            let fits = own == Some(self.interpret(group, &view.name, to, compared).await?);
+            let fits = own == Some(self.interpret(group, &view.name, compared).await?);
             view.condition = match now.former.is_none() && (fits || has_moved) {
                 true => condition(group, &now, receipt),
                 false if fits && let Some(condition) = forgotten_gaps(&now, &receipt.progress) => {

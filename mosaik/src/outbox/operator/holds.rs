@@ -56,8 +56,8 @@ impl Operator {
         Ok(Holds { keepers })
     }
 
-    /// Whether a member before version 0.1.4 may lead. Such a member knows only renewals.
-    pub(super) fn has_older_member(&self, group: &str) -> bool {
+    /// Whether a member may lead that knows only renewals.
+    fn has_older_member(&self, group: &str) -> bool {
         let catalog = self.settings.groups.peer_table().catalog();
         catalog.has_member_before_0_1_4(GroupId::from_name(group))
     }

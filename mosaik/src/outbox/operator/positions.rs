@@ -194,7 +194,7 @@ impl Operator {
                     (Some(it), (trunk, Some(_)))
                         if it.backlog(trunk).is_some() && it.backlog(outbox).is_none() =>
                     {
-                        let own = match self.starts_at(from, outbox, to, at).await? {
+                        let own = match self.starts_at(from, outbox, at).await? {
                             true => at,
                             false => Position::default(),
                         };
@@ -240,9 +240,7 @@ impl Operator {
         let own = match at.filter(|_| head.former.is_none()) {
             Some(at) if at == head.dropped => Some(at),
             Some(at)
-                if let Some(to) = to
-                    && head.dropped.number == 0
-                    && self.starts_at(from, &head.name, to, at).await? =>
+                if head.dropped.number == 0 && self.starts_at(from, &head.name, at).await? =>
             {
                 Some(at)
             }
@@ -268,10 +266,9 @@ impl Operator {
         &self,
         group: &str,
         lane: &str,
-        to: &str,
         receiver: Position,
     ) -> Result<bool, OperatorError> {
-        Ok(self.interpret(group, lane, to, receiver).await? == Position::default())
+        Ok(self.interpret(group, lane, receiver).await? == Position::default())
     }
 
     /// If a link has fitted a [clean start](Position::clean_start) in its backup, lets the restored sender fit that position again.
@@ -282,8 +279,7 @@ impl Operator {
         link: &SavedLink,
         all: &[SavedLink],
     ) -> Result<(), OperatorError> {
-        let start = link.clean_start().filter(|_| link.fits());
-        let Some((start, to)) = start.zip(link.to.as_ref()) else {
+        let Some(start) = link.clean_start().filter(|_| link.fits()) else {
             return Ok(());
         };
         // An outbox then fits all earlier starts too. A lane that has waited for an operator must still wait.
@@ -294,7 +290,7 @@ impl Operator {
         if waiting.any(|other| other.stamp <= start.stamp) {
             return Ok(());
         }
-        match self.interpret(&link.from, &link.outbox, to, start).await {
+        match self.interpret(&link.from, &link.outbox, start).await {
             Ok(position) if position.is_clean_start() => {}
             // The program may have dropped the outbox since the backup.
             Ok(_) | Err(OperatorError::Unfit(_)) => return Ok(()),
@@ -325,7 +321,7 @@ impl Operator {
             return Ok(());
         }
         // An older leader fits the start as it is, and would wait at a named start.
-        if self.has_older_member(&link.from) {
+        if !self.knows_clean_starts(&link.from).await? {
             return Ok(());
         }
         let import = self.last_import(&link.from).await?;
@@ -350,7 +346,7 @@ impl Operator {
             return Ok(true);
         }
         let at = ends.applied(&link.from, &link.outbox).unwrap_or_default();
-        let at = self.interpret(&link.from, &link.outbox, to, at).await?;
+        let at = self.interpret(&link.from, &link.outbox, at).await?;
         let (head, own) = self.position(&link.from, &link.outbox, at.number).await?;
         let saved = link
             .receiver

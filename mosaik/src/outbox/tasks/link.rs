@@ -30,7 +30,7 @@ use crate::{
         fields::{DeliveryError, Receiver},
         inquiry::key_record,
         message::{Change, ORDER, Order, RECEIPT, culprit},
-        presence::{is_absent, is_announced, is_mixed},
+        presence::{is_absent, is_announced},
         state::{
             final_ends::{
                 KeyRecord, continuation, founded_by_sender, has_left_at, is_fresh, last_before,
@@ -305,14 +305,8 @@ impl<'a> Link<'a> {
 
     async fn interpret(&self, mut receipt: Receipt) -> Receipt {
         *lock(&self.reported) = receipt.progress.position;
-        receipt.progress.position = match compared_position(&receipt.progress) {
-            Position::UNNAMED_START
-                if is_mixed(&self.reach.groups, &self.id.0, self.client.name()) =>
-            {
-                Position::default()
-            }
-            compared => self.outbox.interpret(compared).await,
-        };
+        let compared = compared_position(&receipt.progress);
+        receipt.progress.position = self.outbox.interpret(compared).await;
         receipt
     }
 

@@ -119,8 +119,13 @@ impl Admissions {
             .charter
     }
 
-    pub(crate) fn has_member_before_0_1_4(&self, group: GroupId) -> bool {
-        self.mesh.discovery.catalog().has_member_before_0_1_4(group)
+    /// Whether the group has known members, and all of them run version 0.1.3 or earlier.
+    pub(crate) fn is_before_0_1_4(&self, group: GroupId) -> bool {
+        let discovery = &self.mesh.discovery;
+        let catalog = discovery.catalog();
+        let nodes = catalog.iter().chain([discovery.me()]);
+        let mut members = nodes.filter(|node| node.group(group).is_some()).peekable();
+        members.peek().is_some() && members.all(|node| node.is_before_0_1_4())
     }
 
     /// Whether the members of a charter that was founded in memory have got disks.

@@ -332,21 +332,16 @@ fn start_of_earlier_version_fits_only_its_own_backup() {
 
 #[test]
 #[ignore = "long"]
-fn resume_of_earlier_version_works_until_the_upgrade() {
+fn resume_of_earlier_version_is_refused_after_the_upgrade() {
     Simulation::DEFAULT.run(async |world| {
-        let house = House::found_with_earlier_version(world).await;
+        let house = House::found(world, 1, 2).await;
         let desk = &house.engines.desk;
+        house.received(0).await;
         let before_payment = export(desk, "renter/0").await.unwrap();
         house.pay(0, 1).await;
         import(desk, &before_payment, true).await.unwrap();
         house.until_waiting(&LINKS).await;
-        house.resume_links().await;
-        house.pay(0, 1).await;
-        assert_eq!(house.received(1).await, 2);
-
-        house.upgrade_hosts().await;
-        import(desk, &before_payment, true).await.unwrap();
-        house.until_waiting(&LINKS).await;
+        world.host("operator").__play_earlier_version(true);
         for outbox in ["wires/1", "fees"] {
             let resume = ["outbox", "resume", "renter/0", outbox, "1"];
             check_words(house.command(&resume).await.unwrap_err(), "not applied");
@@ -354,7 +349,7 @@ fn resume_of_earlier_version_works_until_the_upgrade() {
         world.host("operator").__play_earlier_version(false);
         house.resume_links().await;
         house.pay(0, 1).await;
-        assert_eq!(house.received(1).await, 3);
+        assert_eq!(house.received(1).await, 2);
     });
 }
 
