@@ -5,7 +5,7 @@ use std::fs;
 use mosaik::{Network, streams::Job};
 use mosaik_tests::{machines::Counter, until, within};
 
-use crate::{site::Site, terminal::World};
+use crate::{remedies::check_green, site::Site, terminal::World};
 
 const SECRET: &str = "sesame";
 
@@ -27,13 +27,18 @@ async fn stop_all(site: &mut Site) {
     site.nodes.clear();
 }
 
-/// Checks the exit code and a part of the output, and returns the output.
-#[track_caller]
-fn check(site: &Site, args: &[&str], code: i32, part: &str) -> String {
+/// Returns the output and the exit code.
+fn run(site: &Site, args: &[&str]) -> (String, i32) {
     let mut command = site.command(&[args, &["--operator-secret", SECRET]].concat());
     let output = [command.out.rest(), command.err.rest()].concat().join("\n");
-    assert!(command.code() == code && output.contains(part), "{output}");
-    output
+    (output, command.code())
+}
+
+/// Checks the exit code and a part of the output.
+#[track_caller]
+fn check(site: &Site, args: &[&str], code: i32, part: &str) {
+    let (output, found) = run(site, args);
+    assert!(found == code && output.contains(part), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,7 +80,9 @@ async fn deletion_makes_status_backup_and_drain_clean() {
         0,
         "erase  old, charter",
     );
-    assert!(!check(&site, &["status"], 0, "other").contains("`old`"));
+    let (status, code) = run(&site, &["status"]);
+    check_green(&status, code);
+    assert!(status.contains("other") && !status.contains("`old`"));
     check(&site, &backup[..2], 0, "other");
     check(&site, &["drain", "stays"], 0, "may be stopped");
 }

@@ -13,7 +13,7 @@ use mosaik_tests::{Wait, extends, loopback, within};
 
 use crate::{
     operating::run,
-    remedies::{advised, charter_of, until_green},
+    remedies::{advised, charter_of, check_green, until_green},
     site::Site,
     terminal::{Mosaik, World},
     value,
@@ -92,14 +92,19 @@ impl KeyHost {
         self.command(&Vec::from_iter(line.split(' ')))
     }
 
-    /// Runs the command, and returns its output, followed by its notes.
-    async fn check(&self, line: &str, code: i32, text: &str) -> String {
+    /// Runs the command. Returns its output, followed by its notes, and its exit code.
+    async fn run(&self, line: &str) -> (String, i32) {
         let mut command = self.start(line);
         let ended = tokio::task::spawn_blocking(move || {
             (command.err.rest(), command.out.rest(), command.code())
         });
-        let (err, out, found) = ended.await.unwrap();
-        let all = [out, err].concat().join("\n");
+        let (err, out, code) = ended.await.unwrap();
+        ([out, err].concat().join("\n"), code)
+    }
+
+    /// Checks the exit code and a part of the output, and returns the output.
+    async fn check(&self, line: &str, code: i32, text: &str) -> String {
+        let (all, found) = self.run(line).await;
         assert!(
             found == code && all.contains(text),
             "{line}: {found}: {all}"
@@ -398,7 +403,9 @@ async fn plain_group_named_like_a_key_or_topic_stays_plain() {
         open_till(&node, "topic:till")
     );
     assert_eq!(node.status().keyed[0].keys.unwrap().all, 1);
-    host.check("status", 0, "purse/Till").await;
+    let (status, code) = host.run("status").await;
+    check_green(&status, code);
+    assert!(status.contains("purse/Till"), "{status}");
     host.check("topic list", 0, "no durable topic").await;
     for (dir, options, saved) in [
         ("all", "", "4 group(s)"),

@@ -47,6 +47,15 @@ pub(crate) async fn until_green(nodes: &[Network], lasting: &[Code]) {
     Wait::DEFAULT.find("no problem", check).await;
 }
 
+/// Checks the output and the exit code of `mosaik status`, which must report no problem of the network.
+#[track_caller]
+pub(crate) fn check_green(output: &str, code: i32) {
+    // The disk belongs to the machine that runs the test.
+    let count = output.matches("[disk_nearly_full]").count();
+    let only_disks = format!("the network has {count} problem(s)");
+    assert!(code == 0 || output.contains(&only_disks), "{output}");
+}
+
 fn healths(nodes: &[Network]) -> String {
     nodes.iter().map(|it| it.health().to_string()).collect()
 }
