@@ -21,16 +21,13 @@ use super::rules::Unwritable;
 /// Types that serialize as their content.
 const WRAPPERS: [&str; 7] = ["Arc", "Rc", "Box", "Cow", "Mutex", "RwLock", "RefCell"];
 
-/// Stands for a unit in a digest of a round trip.
-const UNIT: u64 = u64::from_be_bytes(*b"\0\0\0\0unit");
-
 /// The purpose of a digest, which decides what counts as equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DigestKind {
     /// Nodes compare these digests. The order counts in all sequences but the known sets and heaps.
     Replica,
     /// A process compares a value with its decoded copy. The order counts in no sequence and no text, because an unknown
-    /// type may list its items in any order. Units count, because a reader may take other bytes for them.
+    /// type may list its items in any order.
     RoundTrip,
 }
 
@@ -202,9 +199,6 @@ impl<'b, 'a> Serializer for &'b mut Hasher<'a> {
     }
 
     fn serialize_unit(self) -> Result<(), Unwritable> {
-        if self.kind == DigestKind::RoundTrip {
-            self.word(UNIT);
-        }
         Ok(())
     }
 

@@ -23,7 +23,7 @@ pub(crate) use digest::{DigestKind, digest, digest_of_kind, mix};
 pub(crate) use encoder::{
     Encodable, Remarks, SampleParts, Written, write, write_erased, write_released, write_to,
 };
-pub(crate) use read_back::{ReadBack, Sent, WriteOriginal, fail_if_steady, read_back};
+pub(crate) use read_back::{ReadBack, Sent, WriteOriginal, check_units, fail_if_steady, read_back};
 pub(crate) use rules::{AdaptedFields, Field, Numbering, Rules, Tuple, Unwritable};
 pub(crate) use window::{Window, undecodable};
 

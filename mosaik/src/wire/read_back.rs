@@ -59,13 +59,7 @@ fn check(decode: Decode<'_>, sent: Sent<'_>, rules: &Rules) -> Result<(), Unwrit
         .map_err(|error| rules.misread(&format!("readers cannot decode the value: {error}")))?;
     let mut again = Vec::new();
     let remarks = write_erased(&*read, rules, &mut again)?;
-    // If readers take later bytes for a unit's field, their value has the same bytes, but lacks that unit.
-    if remarks.units < sent.units {
-        return Err(Unwritable::new(
-            "a field writes nothing for this value, and readers expect it: remove its `with`"
-                .into(),
-        ));
-    }
+    check_units(sent.units, remarks)?;
     let Some(original) = sent.original else {
         return Ok(());
     };
@@ -76,6 +70,17 @@ fn check(decode: Decode<'_>, sent: Sent<'_>, rules: &Rules) -> Result<(), Unwrit
         return Ok(());
     }
     fail_if_steady(rules, || write_again(&*read).as_ref() == Ok(&again))
+}
+
+/// Fails if the value that was read has fewer units than were `sent`.
+///
+/// If readers take later bytes for a unit's field, their value has the same bytes, but lacks that unit.
+pub(crate) fn check_units(sent: u32, read: Remarks) -> Result<(), Unwritable> {
+    let why = "a field writes nothing for this value, and readers expect it: remove its `with`";
+    match read.units < sent {
+        true => Err(Unwritable::new(why.into())),
+        false => Ok(()),
+    }
 }
 
 /// Fails for a value that was read as another value. `repeats` says whether a further encoding of the read value is the same.

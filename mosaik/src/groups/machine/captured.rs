@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     application::Unencodable,
-    erased_machine::{Encode, ReadBack, dropping, guarded},
+    erased_machine::{Encode, ReadBack, RestoreError, dropping, guarded},
     interface::number,
     state_type::{DynImage, Sink, StateType},
 };
@@ -30,10 +30,19 @@ pub(crate) struct Captured {
 pub(crate) struct RoundTrip {
     of: &'static StateType,
     rules: Arc<Rules>,
-    /// The digest of the copy, if its type needs a comparison.
-    expected: OnceLock<u64>,
+    /// Set if the copy needs a comparison.
+    expected: OnceLock<Expected>,
     /// The encoding in the program's types, if the stored form lacks early values.
     unconverted: OnceLock<Vec<u8>>,
+}
+
+/// The facts about a copy that its decoded state must share.
+#[derive(Clone, Copy)]
+struct Expected {
+    /// See [`Remarks::units`](wire::Remarks::units).
+    units: u32,
+    /// `None` if the samples have proved the type, or if a value changes by itself, such as an elapsed time.
+    digest: Option<u64>,
 }
 
 impl Captured {
@@ -136,17 +145,14 @@ impl RoundTrip {
         image: &dyn DynImage,
         sink: &mut Sink<'_>,
     ) -> Result<(), Unwritable> {
-        let digest_if_needed = |units| {
-            let is_needed = self.rules.reads_back_type(number(image.type_name()), units);
-            is_needed.then(|| digest(image)).transpose()
-        };
-        let before = digest_if_needed(0)?;
+        let number = number(image.type_name());
+        let is_unproved = self.rules.reads_back_type(number, 0);
+        let digest_if_unproved = || is_unproved.then(|| digest(image)).transpose();
+        let before = digest_if_unproved()?;
         let units = image.write_to(&self.rules, sink)?.units;
-        // A value that changes by itself, such as an elapsed time, cannot be compared.
-        if let Some(after) = digest_if_needed(units)?
-            && before.is_none_or(|before| before == after)
-        {
-            self.expected.get_or_init(|| after);
+        let digest = digest_if_unproved()?.filter(|after| before == Some(*after));
+        if digest.is_some() || units > 0 && self.rules.reads_back_type(number, units) {
+            self.expected.get_or_init(|| Expected { units, digest });
         }
         Ok(())
     }
@@ -164,9 +170,9 @@ impl RoundTrip {
         self.decode(&mut Window::of(unconverted), expected)
     }
 
-    fn decode(&self, window: &mut Window<'_>, expected: Option<u64>) -> Result<(), String> {
+    fn decode(&self, window: &mut Window<'_>, expected: Option<Expected>) -> Result<(), String> {
         let name = (self.of.image_name)();
-        let panicked = |message| format!("`{name}`: restoring the state panicked: {message}");
+        let panicked = |message| format!("`{name}`: {}", RestoreError::Panicked { message });
         let image = guarded(|| (self.of.decode_image)(window)).map_err(panicked)?;
         let image = image.map_err(|error| wire::undecodable(name, &error))?;
         let compared = expected.map_or(Ok(()), |expected| self.compare(&*image, expected));
@@ -175,7 +181,18 @@ impl RoundTrip {
         compared.map_err(|error| format!("`{name}`: {error}"))
     }
 
-    fn compare(&self, decoded: &dyn DynImage, expected: u64) -> Result<(), Unwritable> {
+    fn compare(&self, decoded: &dyn DynImage, expected: Expected) -> Result<(), Unwritable> {
+        if expected.units > 0 {
+            let mut nowhere = Sink {
+                write: &mut io::sink(),
+                error: None,
+            };
+            let remarks = decoded.write_to(&self.rules, &mut nowhere)?;
+            wire::check_units(expected.units, remarks)?;
+        }
+        let Some(expected) = expected.digest else {
+            return Ok(());
+        };
         let found = digest(decoded)?;
         match found == expected {
             true => Ok(()),

@@ -7,7 +7,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};
 
 use crate::groups::machine::{
     Ctx, ErasedMachine, Machine, Program, StateMachine, Unencodable, captured::Captured,
@@ -138,15 +138,39 @@ fn items_in_another_order_are_the_same() {
     check(machine_with(Flags(('a'..='z').collect())).snapshot(), true);
 }
 
+/// Writes another number each time.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Age(#[serde(serialize_with = "elapsed")] u64);
+
+fn elapsed<S: Serializer>(_: &u64, output: S) -> Result<S::Ok, S::Error> {
+    static NOW: AtomicU64 = AtomicU64::new(0);
+    output.serialize_u64(NOW.fetch_add(1, Relaxed))
+}
+
 #[test]
 fn value_that_changes_by_itself_is_not_compared() {
-    static NOW: AtomicU64 = AtomicU64::new(0);
-    fn elapsed<S: Serializer>(_: &u64, output: S) -> Result<S::Ok, S::Error> {
-        output.serialize_u64(NOW.fetch_add(1, Relaxed))
-    }
-    #[derive(Clone, Default, Serialize, Deserialize)]
-    struct Age(#[serde(serialize_with = "elapsed")] u64);
     check(machine_with(Age(0)).snapshot(), true);
+}
+
+#[test]
+fn lost_unit_fails_beside_a_value_that_changes_by_itself() {
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    #[serde(transparent)]
+    struct Size(#[serde(serialize_with = "unwrapped", deserialize_with = "wrapped")] Option<u8>);
+    fn unwrapped<S: Serializer>(size: &Option<u8>, output: S) -> Result<S::Ok, S::Error> {
+        match size {
+            Some(size) => size.serialize(output),
+            None => output.serialize_unit(),
+        }
+    }
+    fn wrapped<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u8>, D::Error> {
+        u8::deserialize(input).map(Some)
+    }
+    let snapshot = |size| machine_with((Size(size), Some(0_u8), Age(0))).snapshot();
+    check(snapshot(Some(1)), true);
+    // These are also the bytes of `(Size(Some(1)), None, Age(0))`.
+    let error = snapshot(None).into_bytes().unwrap_err();
+    assert!(error.to_string().contains("writes nothing"), "{error}");
 }
 
 #[test]

@@ -219,7 +219,7 @@ fn early_value_just_before_the_switch_is_kept() {
 
 #[test]
 #[ignore = "long"]
-fn early_value_neither_fails_nor_hides_comparison_of_export() {
+fn export_with_early_value_is_compared() {
     with_deployment(11, false, [priced::PROGRAMS[0]; 3], async |deployment| {
         deployment.upgrade(0, Upgrade::Hold).await.unwrap();
         deployment.start(2, priced_field::PROGRAMS[0]).await;
