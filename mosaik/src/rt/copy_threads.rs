@@ -42,39 +42,30 @@ pub(crate) fn copying<T: Send + 'static>(
     if !is_large {
         return copy();
     }
-    let (done, result) = mpsc::channel();
-    let runtime = Handle::try_current().ok();
-    let span = tracing::Span::current();
-    run(Box::new(move || {
-        let _entered = runtime.as_ref().map(Handle::enter);
-        let copied = span.in_scope(|| catch_unwind(AssertUnwindSafe(copy)));
-        // The caller waits for this result.
-        drop(done.send(copied));
-    }));
-    let copied = result.recv().expect("each job sends its result");
-    copied.unwrap_or_else(|panic| resume_unwind(panic))
-}
-
-/// Returns once the job has ended.
-fn run(job: Job) {
     let Some(mut idle) = THREADS.iter().find_map(|thread| thread.try_lock().ok()) else {
-        return job();
+        return copy();
     };
     if idle.is_none() {
         *idle = start();
     }
     let Some(jobs) = idle.as_ref() else {
-        return job();
+        drop(idle);
+        return copy();
     };
-    let (running, ended) = mpsc::channel::<()>();
-    let sent = jobs.send(Box::new(move || {
-        job();
-        drop(running);
-    }));
-    match sent {
-        Ok(()) => ended.into_iter().for_each(drop),
-        Err(mpsc::SendError(job)) => job(),
-    }
+    let (done, result) = mpsc::channel();
+    let runtime = Handle::try_current().ok();
+    let span = tracing::Span::current();
+    let job: Job = Box::new(move || {
+        let _entered = runtime.as_ref().map(Handle::enter);
+        let copied = span.in_scope(|| catch_unwind(AssertUnwindSafe(copy)));
+        // The caller waits for this result.
+        drop(done.send(copied));
+    });
+    jobs.send(job).unwrap_or_else(|mpsc::SendError(job)| job());
+    let copied = result.recv().expect("each job sends its result");
+    // A panic would poison the lock of the thread.
+    drop(idle);
+    copied.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 /// Returns `None` if the system refuses the thread.
