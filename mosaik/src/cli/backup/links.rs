@@ -48,10 +48,17 @@ impl Links {
             };
             if !link.fits() {
                 misfits += 1;
+                let position = match applied.number {
+                    0 if sent.dropped == 0 => {
+                        "the link has started again at the receiver, or has another receiver".into()
+                    }
+                    number => {
+                        format!("the sender lacks the receiver's position at message {number}")
+                    }
+                };
                 warn(&format!(
-                    "{} does not fit, and waits after a restore: the sender lacks the receiver's position at message {}; it has sent {}, and dropped {}",
+                    "{} does not fit, and waits after a restore: {position}; the sender has sent {}, and dropped {}",
                     name(link, to),
-                    applied.number,
                     sent.last,
                     sent.dropped
                 ));

@@ -83,10 +83,7 @@ impl Release<'_> {
             let is_at_start = saved == Some(0) && view.applied == saved;
             match view.condition {
                 // A receiver that is still at its start has got no delivery.
-                Condition::Waiting { why, .. } if is_at_start => warn(&format!(
-                    "the outbox `{}` of `{}` now waits: {why}",
-                    link.outbox, link.from
-                )),
+                Condition::Waiting { .. } if is_at_start => {}
                 Condition::Waiting { why, .. } => bail!(
                     "`{}` has delivered during the restore, so run the command again: {why}",
                     printable(&link.from)
@@ -120,7 +117,7 @@ impl Release<'_> {
         Ok(())
     }
 
-    /// Warns if this run has restored only one end of a link, and the other end does not fit.
+    /// Warns if a link waits although its backup may have fitted: this run has restored only one end, or the link is at its start.
     async fn warn_if_waiting(&self, link: &SavedLink) -> anyhow::Result<()> {
         let SavedLink {
             from,
@@ -131,12 +128,14 @@ impl Release<'_> {
         else {
             return Ok(());
         };
-        let other = match [from, to].map(|it| self.restored.contains(&it)) {
-            [true, false] => to,
-            [false, true] => from,
-            _ => return Ok(()),
+        let may_wait = match [from, to].map(|it| self.restored.contains(&it)) {
+            [true, false] => self.is_online(to).await,
+            [false, true] => self.is_online(from).await,
+            // A manifest of 0.1.3 does not show that a link has started again.
+            [true, true] => link.receiver.as_ref().is_some_and(|it| it.number == 0),
+            [false, false] => false,
         };
-        if self.is_online(other).await
+        if may_wait
             && let Condition::Waiting { why, .. } = self.operator.get(from, outbox).await?.condition
         {
             warn(&format!(
