@@ -126,9 +126,9 @@ impl Groups {
     /// So a single node with a wrong view of the group is never chosen. If the quorum is lost, no
     /// member is chosen.
     ///
-    /// An export delays the member's commands as much as a snapshot does. The member writes nothing
-    /// to disk, so an export works on a full disk. A failed export does not harm the member. During
-    /// the export, the member keeps a frozen copy of the state and encodes it up to nine times.
+    /// An export delays the member's commands as much as a snapshot does. A failed export does not harm the member.
+    /// A large state waits for its reader in a temporary file. On a full or broken disk, the member keeps a frozen
+    /// copy in memory instead, and encodes it several times.
     ///
     /// # Errors
     /// See [`ExportError`]. The group of a durable topic refuses, because only `mosaik backup` saves its files.
@@ -577,10 +577,11 @@ impl Chunks {
         let has_caught_up = Box::pin(catch_up(local_member, replica)).await;
         let layout = local_member.fingerprint().0;
         let taken = async {
+            let recorder = replica.comparison().recorder();
+            let _turn = Box::pin(recorder.export_turn()).await;
             let image = node.image().await.map_err(|error| failed(&error))?;
             let image = image.ok_or(ExportRefused::NoState)?;
             let version = image.last().index;
-            let recorder = replica.comparison().recorder();
             // The review may lag behind the image. After the time limit, the state counts as unconfirmed.
             let _ = rt::timeout(CATCH_UP_TIMEOUT, recorder.until(|gates| !gates.is_unjudged)).await;
             let assurance = if recorder.gates().is_contradicted {
@@ -591,7 +592,7 @@ impl Chunks {
                 Assurance::Unconfirmed
             };
             let parts = image
-                .read_importable()
+                .read_importable(replica.store())
                 .await
                 // A snapshot fails likewise, and health reports that until the state is corrected.
                 .inspect_err(|_| recorder.want_snapshot())

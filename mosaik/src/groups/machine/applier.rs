@@ -780,7 +780,9 @@ impl Applier {
     /// Like `freeze`, but captures only the user's state, for an export.
     pub(crate) fn image(&self) -> Option<Image> {
         let last = self.state.last.filter(|_| !self.broken)?;
-        let captured = self.machine.export(self.state.sessions.uptime());
+        self.recorder.make_room(&*self.machine);
+        let uptime = self.state.sessions.uptime();
+        let captured = self.recorder.charge(|| self.machine.export(uptime));
         let mut image = Image::of(last, captured);
         image.floor = self.floor();
         Some(image)

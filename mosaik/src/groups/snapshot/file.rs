@@ -96,6 +96,22 @@ fn path(dir: &Path, group: GroupId, name: u64) -> PathBuf {
     dir.join(format!("{}{name:016x}.snapshot", prefix(group)))
 }
 
+/// Creates a file without a name, whose space is freed when it is closed. Until the name is gone, the file passes for a draft.
+pub(super) fn create_nameless(dir: &Path, group: GroupId) -> io::Result<File> {
+    let partial = path(dir, group, rt::random_u64()).with_added_extension("new");
+    let file = File::create_private(&partial)?;
+    fs::remove(&partial).map(|()| file)
+}
+
+/// Writes a chunk and its checksum.
+pub(super) fn write_chunk(file: &File, n: u64, chunk: &[u8]) -> io::Result<()> {
+    file.write_at(chunk_offset(n), chunk)?;
+    match (n + 1).is_multiple_of(CHUNKS_PER_SYNC) {
+        true => file.sync_data(),
+        false => Ok(()),
+    }
+}
+
 /// The file name prefix of all snapshots of a group.
 fn prefix(group: GroupId) -> String {
     format!("{group}.")
@@ -257,11 +273,7 @@ impl Draft {
 
     /// Writes a chunk and its checksum.
     pub(crate) fn write(&self, n: u64, chunk: &[u8]) -> io::Result<()> {
-        self.file.write_at(chunk_offset(n), chunk)?;
-        match (n + 1).is_multiple_of(CHUNKS_PER_SYNC) {
-            true => self.file.sync_data(),
-            false => Ok(()),
-        }
+        write_chunk(&self.file, n, chunk)
     }
 
     /// Writes the file of events, which is durable after [`finish`](Self::finish).
@@ -300,7 +312,7 @@ impl Drop for Draft {
 }
 
 /// The file offset of chunk `n`.
-fn chunk_offset(n: u64) -> u64 {
+pub(super) fn chunk_offset(n: u64) -> u64 {
     n.saturating_mul((CHUNK + CHECK_LEN) as u64)
 }
 

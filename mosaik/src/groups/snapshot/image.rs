@@ -4,11 +4,12 @@ use std::{fmt, io, sync::Arc};
 
 use bytes::Bytes;
 
+use super::{scratch::Scratch, store::SnapshotStore};
 use crate::{
     groups::{
         machine::{
             captured::{Captured, RoundTrip, check_readable},
-            erased_machine::{Encode, ReadBack},
+            erased_machine::{Encode, ReadBack, dropping},
         },
         proto::log_id::LogId,
     },
@@ -18,15 +19,12 @@ use crate::{
 
 /// Minimum size of the parts in which an image is read: 8 MiB.
 const MIN_PART: u64 = 8 * 1024 * 1024;
-/// Maximum number of parts. The image is encoded once per part.
+/// Maximum number of parts of a copy, which is encoded once per part.
 const MAX_PARTS: u64 = 8;
 /// The same limit for reading a store back. These parts are larger, because no slow reader holds them.
 const CHECKED_PARTS: u64 = 4;
 
 /// A frozen copy of the user's state, without the other replicated data.
-///
-/// The encoded form is not stored on disk or in memory. Each read encodes the state from the start
-/// and keeps only the requested part. A slow reader therefore holds only the state and one part.
 pub(crate) struct Image {
     /// The last entry that the state has applied.
     last: LogId,
@@ -38,12 +36,19 @@ pub(crate) struct Image {
 }
 
 /// Reads an image part by part.
-#[derive(Debug)]
 pub(crate) struct ImageReader {
-    /// `None` while a part is being read, and after a read has failed.
-    image: Option<Image>,
+    /// `None` while a part is being read, after a read has failed, and at the end.
+    source: Option<Source>,
     len: u64,
     next: u64,
+}
+
+/// The form in which an image waits for its reader.
+enum Source {
+    /// Each read encodes the copy from the start, and keeps only the requested part. This needs no disk.
+    Copy { encode: Encode, len: u64 },
+    /// The copy has left the memory.
+    File(Scratch),
 }
 
 impl Image {
@@ -76,62 +81,97 @@ impl Image {
     /// # Errors
     /// Fails if the state cannot be encoded, or fails that comparison.
     pub(crate) async fn read(self) -> io::Result<ImageReader> {
-        self.into_reader(false).await
+        self.into_reader(None).await
     }
 
-    /// Returns a reader. Encodes the state once to measure its length, and again to read it back.
+    /// Returns a reader, and reads the state back. A large state first moves to the disk of `store`, if that disk has room.
     ///
     /// # Errors
     /// Fails if the state cannot be encoded or read back.
-    pub(crate) async fn read_importable(self) -> io::Result<ImageReader> {
-        self.into_reader(true).await
+    pub(crate) async fn read_importable(self, store: &SnapshotStore) -> io::Result<ImageReader> {
+        self.into_reader(Some(store)).await
     }
 
-    async fn into_reader(mut self, must_decode: bool) -> io::Result<ImageReader> {
+    /// With a `store`, each state is read back.
+    async fn into_reader(self, store: Option<&SnapshotStore>) -> io::Result<ImageReader> {
+        let Self { encode, check, .. } = self;
+        let (encode, len) = rt::blocking(move || {
+            let mut measured = Part::at(0, 0);
+            encode(&mut measured).map(|()| (encode, measured.seen))
+        })
+        .await?;
+        let is_large = len >= rt::LARGE_ENCODING;
+        let scratch = match store.filter(|_| is_large) {
+            Some(store) => Scratch::create(store).await,
+            None => None,
+        };
+        let check = check.filter(|(_, round_trip)| store.is_some() || round_trip.is_compared());
         rt::blocking(move || {
-            let mut part = Part::at(0, 0);
-            (self.encode)(&mut part)?;
-            if let Some((read_back, round_trip)) = self.check.take()
-                && (must_decode || round_trip.is_compared())
-            {
-                let len = part.seen;
-                let check = move || self.check(read_back, len).map(|()| self);
-                self = rt::copying(len >= rt::LARGE_ENCODING, check)?;
+            let mut source = Source::new(encode, len, scratch);
+            if let Some((read_back, _)) = check {
+                source = rt::copying(is_large, move || source.check(read_back).map(|()| source))?;
             }
             Ok(ImageReader {
-                len: part.seen,
-                image: Some(self),
+                len: source.len(),
+                source: Some(source),
                 next: 0,
             })
         })
         .await
     }
+}
 
-    fn check(&self, read_back: ReadBack, len: u64) -> io::Result<()> {
-        let mut next = 0;
-        let mut fetch = |wanted: u64, bytes: &mut Vec<u8>| {
-            let wanted = wanted.max(len.div_ceil(CHECKED_PARTS)).min(len - next);
-            bytes.shrink_to_fit();
-            let mut part = self.part(next, wanted)?;
-            next += wanted;
-            // The part is the larger buffer, so it is the one to keep.
-            part.splice(..0, bytes.iter().copied());
-            *bytes = part;
-            Ok(len - next)
-        };
-        check_readable(read_back, Window::fetching(len, &mut fetch))
+impl Source {
+    fn new(encode: Encode, len: u64, scratch: Option<io::Result<Scratch>>) -> Self {
+        match scratch.map(|scratch| scratch?.fill(len, &encode)) {
+            Some(Ok(scratch)) => {
+                dropping(|| drop(encode));
+                return Self::File(scratch);
+            }
+            Some(Err(error)) => {
+                tracing::warn!(%error, "an export cannot use the disk, so it holds a further copy of the state in memory");
+            }
+            None => {}
+        }
+        Self::Copy { encode, len }
     }
 
-    fn part(&self, from: u64, len: u64) -> io::Result<Vec<u8>> {
-        let mut part = Part::at(from, len);
-        let encoded = (self.encode)(&mut part);
+    fn len(&self) -> u64 {
+        match self {
+            Self::Copy { len, .. } => *len,
+            Self::File(scratch) => scratch.len(),
+        }
+    }
+
+    fn check(&self, read_back: ReadBack) -> io::Result<()> {
+        let mut next = 0;
+        let mut fetch = |wanted: u64, bytes: &mut Vec<u8>| {
+            next = self.read(next, wanted, CHECKED_PARTS, bytes)?;
+            Ok(self.len() - next)
+        };
+        check_readable(read_back, Window::fetching(self.len(), &mut fetch))
+    }
+
+    /// Appends at least `wanted` bytes at `from`, or the rest, and returns their end. A copy is read in at most `max_parts` parts.
+    fn read(&self, from: u64, wanted: u64, max_parts: u64, bytes: &mut Vec<u8>) -> io::Result<u64> {
+        let (encode, len) = match self {
+            Self::Copy { encode, len } => (encode, *len),
+            Self::File(scratch) => return scratch.read(from, wanted, bytes),
+        };
+        let wanted = wanted.max(len.div_ceil(max_parts)).min(len - from);
+        bytes.shrink_to_fit();
+        let mut part = Part::at(from, wanted);
+        let encoded = encode(&mut part);
         // A full `Part` aborts the encoder with an error, so errors only matter for a short part.
         if !part.is_full() {
             encoded?;
             let text = "a state is shorter than when it was encoded before";
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
-        Ok(part.bytes)
+        // The part is the larger buffer, so it is the one to keep.
+        part.bytes.splice(..0, bytes.iter().copied());
+        *bytes = part.bytes;
+        Ok(from + wanted)
     }
 }
 
@@ -144,26 +184,31 @@ impl ImageReader {
     /// The next part; `None` at the end.
     ///
     /// # Errors
-    /// Fails if the state cannot be encoded. After an error or a cancelled call, all later calls
+    /// Fails if the state cannot be encoded or read. After an error or a cancelled call, all later calls
     /// fail.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Bytes>> {
         if self.next == self.len {
             return Ok(None);
         }
         let from = self.next;
-        let len = (self.len / MAX_PARTS + 1)
-            .max(MIN_PART)
-            .min(self.len - from);
-        let image = self.image.take().ok_or(io::ErrorKind::UnexpectedEof)?;
-        let (image, part) = rt::blocking(move || {
-            let part = image.part(from, len);
-            (image, part)
+        let source = self.source.take().ok_or(io::ErrorKind::UnexpectedEof)?;
+        let part;
+        (self.source, self.next, part) = rt::blocking(move || {
+            let mut part = Vec::new();
+            let next = source.read(from, MIN_PART, MAX_PARTS, &mut part)?;
+            // It takes a while to free a large copy or file.
+            let source = (next < source.len()).then_some(source);
+            io::Result::Ok((source, next, part))
         })
-        .await;
-        let part = part?;
-        self.image = Some(image);
-        self.next += len;
+        .await?;
         Ok(Some(part.into()))
+    }
+}
+
+impl fmt::Debug for ImageReader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut debug = f.debug_struct("ImageReader");
+        debug.field("len", &self.len).finish_non_exhaustive()
     }
 }
 

@@ -53,6 +53,8 @@ pub(crate) struct SnapshotStoreInner {
     replacing: tokio::sync::Mutex<()>,
     pub(crate) receiving: Arc<Semaphore>,
     pub(super) transfers: Transfers,
+    /// Each [`Scratch`](super::scratch::Scratch) holds a clone, because no listing shows its file.
+    pub(super) scratch_files: Arc<()>,
     /// The last log entry that must go, however short the log is.
     expired: watch::Sender<Option<u64>>,
     /// Notified when a reader has found a snapshot damaged.
@@ -158,6 +160,7 @@ impl SnapshotStore {
             replacing: tokio::sync::Mutex::new(()),
             receiving: Arc::new(Semaphore::new(MAX_RECEIVING)),
             transfers: Transfers::default(),
+            scratch_files: Arc::default(),
             expired: watch::Sender::new(None),
             damage: Notify::new(),
             stale_files,
@@ -216,8 +219,9 @@ impl SnapshotStore {
         drop(outdated);
         self.shared.sweep().await;
         let group = self.group();
+        let has_scratch = Arc::strong_count(&self.shared.scratch_files) > 1;
         rt::blocking(move || {
-            let is_alone = others(&dir, group, current.path())?.is_empty();
+            let is_alone = others(&dir, group, current.path())?.is_empty() && !has_scratch;
             if is_alone {
                 fs::sync_dir(&dir)?;
             }

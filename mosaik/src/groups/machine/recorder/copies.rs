@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::{Inner, REST, Recorder};
 use crate::{
@@ -12,6 +12,9 @@ use crate::{
 
 /// The interval at which a comparison checks whether a [`HeldCopy`] is gone.
 const WHILE_HELD: Duration = Duration::from_secs(1);
+
+/// The longest time that an export waits for another copy. A stuck disk may keep the copy of a snapshot for good.
+const EXPORT_PATIENCE: Duration = Duration::from_secs(20);
 
 /// The time that the copies of one replica have taken.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,11 +57,18 @@ pub(crate) struct DigestCopy {
     pub(crate) room: Option<OwnedRwLockReadGuard<()>>,
 }
 
-/// Stands for the copy of a snapshot. While a costly copy is held, the budget allows no further copy.
+/// Stands for the copy of a snapshot or an export. While a costly copy is held, the budget allows no further copy.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeldCopy(Arc<()>);
 
-/// Each costly [`DigestCopy`] holds a read guard.
+/// Delays snapshots, digests and further exports while an export holds a costly copy.
+#[derive(Debug)]
+pub(crate) struct ExportTurn {
+    _held: HeldCopy,
+    _room: OwnedRwLockWriteGuard<()>,
+}
+
+/// Each costly [`DigestCopy`] holds a read guard, and an [`ExportTurn`] holds the write guard.
 pub(super) type Room = Arc<RwLock<()>>;
 
 impl Inner {
@@ -84,7 +94,7 @@ impl Recorder {
         lock(&self.inner).budget()
     }
 
-    /// Whether a snapshot or a digest holds a costly copy.
+    /// Whether a snapshot, a digest or an export holds a costly copy.
     pub(crate) fn has_costly_copy(&self) -> bool {
         let is_digested = self.room.try_write().is_err();
         let inner = lock(&self.inner);
@@ -106,16 +116,39 @@ impl Recorder {
         copy
     }
 
-    /// Waits until no comparison holds a costly copy, so that a snapshot's copy is the only one.
+    /// Waits until no comparison and no export holds a costly copy, so that a snapshot's copy is the only one.
     pub(crate) async fn until_room_for_copy(&self) {
         drop(self.room.write().await);
     }
 
-    pub(super) fn freeze(&self, machine: &dyn Machine) -> DigestCopy {
+    /// Waits until the state has no other costly copy. Returns `None` if the state is cheap, or after a time limit.
+    pub(crate) async fn export_turn(&self) -> Option<ExportTurn> {
+        if !self.copy_budget().is_costly() {
+            return None;
+        }
+        let turn = async {
+            let room = self.room.clone().write_owned().await;
+            // A snapshot may wait for days at a closed gate.
+            while self.gates().allows_snapshot() && lock(&self.inner).is_held() {
+                rt::sleep(WHILE_HELD).await;
+            }
+            ExportTurn {
+                _held: self.hold_copy(),
+                _room: room,
+            }
+        };
+        rt::timeout(EXPORT_PATIENCE, turn).await.ok()
+    }
+
+    /// Drops the checkpoint of a costly state. It only speeds up the undo of a further panic, and must not be a second copy.
+    pub(crate) fn make_room(&self, machine: &dyn Machine) {
         if self.copy_budget().is_costly() {
-            // The checkpoint only speeds up the undo of a further panic, and must not be a second copy.
             machine.drop_kept_state();
         }
+    }
+
+    pub(super) fn freeze(&self, machine: &dyn Machine) -> DigestCopy {
+        self.make_room(machine);
         let room = self.room.clone().try_read_owned().ok();
         let state = self.charge(|| machine.freeze());
         let budget = self.copy_budget();
@@ -148,6 +181,27 @@ mod tests {
     async fn first_copy_allows_no_other_until_its_cost_is_known() {
         let recorder = Recorder::default();
         assert!(!recorder.charge(|| recorder.copy_budget().allows_copy()));
+        assert!(recorder.copy_budget().allows_copy());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn export_takes_turns_with_other_costly_copies() {
+        let recorder = Recorder::default();
+        assert!(recorder.export_turn().await.is_none());
+        lock(&recorder.inner).copies.spend(COSTLY_COPY);
+        let of_snapshot = recorder.hold_copy();
+        assert!(recorder.export_turn().await.is_none());
+        let ends_snapshot = async {
+            rt::sleep(EXPORT_PATIENCE / 2).await;
+            drop(of_snapshot);
+        };
+        let (turn, ()) = tokio::join!(recorder.export_turn(), ends_snapshot);
+        assert!(turn.is_some() && !recorder.copy_budget().allows_copy());
+        assert!(recorder.export_turn().await.is_none());
+        let room = rt::timeout(EXPORT_PATIENCE, recorder.until_room_for_copy());
+        assert!(room.await.is_err());
+        drop(turn);
+        recorder.until_room_for_copy().await;
         assert!(recorder.copy_budget().allows_copy());
     }
 

@@ -44,6 +44,8 @@ pub(crate) enum Order {
     Digest,
     /// Lets all members write a snapshot and rewrite their logs.
     Compact,
+    /// Reads an export of the state, and discards it.
+    Export,
     /// Sends a command that panics on all members.
     Panic,
     Clear,
@@ -150,6 +152,10 @@ impl Member {
             (Order::Compact, _) => {
                 let compacted = self.network.groups().compact(NAME, None).await?;
                 ensure!(compacted.is_complete(), "incomplete: {compacted:?}");
+            }
+            (Order::Export, _) => {
+                let mut exporting = self.network.groups().export(NAME, None, None).await?;
+                while exporting.next().await?.is_some() {}
             }
             (Order::Panic, Handle::Group(group)) => expect_panic(group.length(POISON.0).await)?,
             (Order::Panic, Handle::Store(map)) => {

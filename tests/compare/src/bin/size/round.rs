@@ -57,6 +57,7 @@ async fn measure(mut sheet: Sheet<'_>, dir: &Path, has_turnover: bool) -> anyhow
             };
             let mut round = Round::start(&system, dir, sheet).await?;
             Box::pin(round.common_steps()).await?;
+            round.export().await?;
             round.panic().await?;
             if has_turnover {
                 round.fill("turnover", TURNOVER_EDITIONS).await?;
@@ -207,6 +208,18 @@ impl<'a, S: System> Round<'a, S> {
 }
 
 impl Round<'_, Mosaik> {
+    async fn export(&mut self) -> anyhow::Result<()> {
+        const STEP: &str = "export";
+        self.reset_peaks()?;
+        let began = Instant::now();
+        let exported = self.writer.beside(self.system.order(Order::Export));
+        let ((), paced) = exported.await?;
+        let seconds = began.elapsed().as_secs_f64();
+        self.sheet.add(STEP, "time, s", seconds, Reference::None);
+        self.sheet.writes(STEP, &paced);
+        self.sheet.memory(STEP, &self.members)
+    }
+
     async fn panic(&mut self) -> anyhow::Result<()> {
         const STEP: &str = "panic";
         self.reset_peaks()?;

@@ -1,6 +1,6 @@
 //! State exports with failing disks and stalled readers.
 
-use std::{io, time::Duration};
+use std::{io, sync::Mutex, time::Duration};
 
 use mosaik::{
     Group, Network, PeerId,
@@ -55,13 +55,19 @@ impl StateMachine for Many {
     }
 }
 
-/// The value that an export holds.
-async fn value(mut exporting: Exporting) -> u64 {
+/// The encoded state that an export holds.
+async fn encoding(mut exporting: Exporting) -> Vec<u8> {
     let mut state = Vec::new();
     while (state.len() as u64) < exporting.header().length {
         state.extend_from_slice(&within(exporting.recv()).await.unwrap());
     }
     assert_eq!(within(exporting.recv()).await, Err(ExportError::Complete));
+    state
+}
+
+/// The value that an export holds.
+async fn value(exporting: Exporting) -> u64 {
+    let state = encoding(exporting).await;
     postcard::from_bytes::<Counter>(&state).unwrap().value()
 }
 
@@ -88,6 +94,91 @@ fn export_works_with_full_or_broken_disk() {
         let explained = group.explain().to_string();
         assert!(!explained.contains("rebuilt"), "{explained}");
         assert_eq!(value(export(&host, &network, me).await).await, 8);
+    });
+}
+
+/// The number of copies of [`Bulk`] in memory, and the highest such number.
+static COPIES: Mutex<(u32, u32)> = Mutex::new((0, 0));
+
+/// A large state that counts its copies.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(from = "String")]
+struct Bulk(String);
+
+impl From<String> for Bulk {
+    fn from(text: String) -> Self {
+        let (live, peak) = &mut *COPIES.lock().unwrap();
+        *live += 1;
+        *peak = *live.max(peak);
+        Self(text)
+    }
+}
+
+impl Default for Bulk {
+    fn default() -> Self {
+        String::new().into()
+    }
+}
+
+impl Drop for Bulk {
+    fn drop(&mut self) {
+        COPIES.lock().unwrap().0 -= 1;
+    }
+}
+
+impl StateMachine for Bulk {
+    type Command = usize;
+    type Output = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = Self;
+
+    fn apply(&mut self, _: &Ctx, repetitions: usize) {
+        self.0 = "order".repeat(repetitions);
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) -> Self {
+        self.0.clone().into()
+    }
+
+    fn restore(snapshot: Self) -> Self {
+        snapshot
+    }
+}
+
+#[test]
+fn large_export_holds_one_copy_unless_the_disk_is_full() {
+    const REPETITIONS: usize = 2_000_000;
+    let world = World::new(1);
+    world.run(async {
+        let host = world.host("a");
+        let builder = host.builder("simulated", &world.hosts()).data_dir("data");
+        let network = build_on(&host, builder).await;
+        let options = network.groups().builder::<Bulk>("bulk").founders(1);
+        let group = host.run(async move { options.join() }).await.unwrap();
+        let filling = group.clone();
+        let filled = host.run(async move { filling.execute(REPETITIONS).await });
+        within(filled).await.unwrap().unwrap();
+        // The further copies at the peak, and while the reader waits.
+        for (capacity, expected) in [(None, (1, 0)), (Some(0), (2, 1))] {
+            host.disk().set_capacity(capacity);
+            let before = COPIES.lock().unwrap().0;
+            COPIES.lock().unwrap().1 = before;
+            let groups = network.groups().clone();
+            let exporting = host.run(async move { groups.export("bulk", None, None).await });
+            let exporting = within(exporting).await.unwrap().unwrap();
+            let (live, peak) = *COPIES.lock().unwrap();
+            assert_eq!((peak - before, live - before), expected);
+            if capacity.is_none() {
+                let groups = network.groups().clone();
+                let compacting = host.run(async move { groups.compact("bulk", None).await });
+                assert!(!compacting.await.unwrap().unwrap().is_complete());
+            }
+            let state = encoding(exporting).await;
+            assert!(postcard::from_bytes::<&str>(&state).unwrap() == "order".repeat(REPETITIONS));
+        }
     });
 }
 

@@ -1,0 +1,122 @@
+//! Keeps the encoding of an export in a file without a name, so that the copy of the state can leave the memory.
+
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+
+use super::{
+    file::{chunk_offset, create_nameless, write_chunk},
+    format::{CHECK_LEN, CHUNK, Chunker, check},
+    store::SnapshotStore,
+};
+use crate::{
+    groups::machine::erased_machine::Encode,
+    rt::{
+        self,
+        fs::{self, File},
+    },
+};
+
+/// The free space that the file leaves beside room for a snapshot: 640 MiB, which is more than a durable topic needs to take datums.
+const RESERVE: u64 = 640 << 20;
+/// A disk that takes longer for an empty file counts as stuck.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An encoded state, in the chunks of a snapshot.
+pub(super) struct Scratch {
+    dir: PathBuf,
+    file: File,
+    len: u64,
+    /// Makes `compact` wait for this file.
+    _in_use: Arc<()>,
+}
+
+impl Scratch {
+    /// Creates an empty file beside the snapshots. Returns `None` for a store in memory.
+    pub(super) async fn create(store: &SnapshotStore) -> Option<io::Result<Self>> {
+        let (dir, group) = (store.shared.dir.clone()?, store.group());
+        let in_use = store.shared.scratch_files.clone();
+        let created = rt::blocking(move || {
+            let mut file = create_nameless(&dir, group)?;
+            file.sync()?;
+            Ok(Self {
+                dir,
+                file,
+                len: 0,
+                _in_use: in_use,
+            })
+        });
+        let created = rt::timeout(CREATION_TIMEOUT, created).await;
+        Some(created.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())))
+    }
+
+    /// Writes an encoding of about `estimate` bytes.
+    ///
+    /// # Errors
+    /// Fails if the disk has too little room, on a disk error, or if the state cannot be encoded.
+    pub(super) fn fill(mut self, estimate: u64, encode: &Encode) -> io::Result<Self> {
+        let mut chunker = Chunker::new(|n, chunk: Bytes| {
+            // The exports of other groups may take space meanwhile.
+            let needed = RESERVE + estimate + estimate.saturating_sub(chunk_offset(n));
+            match fs::space(&self.dir)?.is_some_and(|(free, _)| free < needed) {
+                true => Err(io::ErrorKind::StorageFull.into()),
+                false => write_chunk(&self.file, n, &chunk),
+            }
+        });
+        encode(&mut chunker)?;
+        (_, self.len, _) = chunker.finish()?;
+        Ok(self)
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.len
+    }
+
+    /// Appends the whole chunks that hold the `wanted` bytes at `from`, which must be the start of a chunk. Returns their end.
+    pub(super) fn read(&self, from: u64, wanted: u64, bytes: &mut Vec<u8>) -> io::Result<u64> {
+        let mut next = from;
+        while next < self.len.min(from.saturating_add(wanted)) {
+            let n = next / CHUNK as u64;
+            let len = usize::try_from(self.len - next).map_or(CHUNK, |rest| rest.min(CHUNK));
+            let mut chunk = vec![0; len + CHECK_LEN];
+            self.file.read_at(chunk_offset(n), &mut chunk)?;
+            let (payload, stored) = chunk.split_at(len);
+            if check(n, payload) != stored {
+                let text = "the disk has damaged the encoded state";
+                return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+            }
+            bytes.extend_from_slice(payload);
+            next += len as u64;
+        }
+        Ok(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{groups::proto::founding::charter::CharterId, id::GroupId};
+
+    #[tokio::test]
+    async fn encoding_is_read_back_until_the_disk_damages_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let (group, charter_id) = (GroupId::from_name("orders"), CharterId::from_bytes([1; 16]));
+        let store = SnapshotStore::fresh(Some(dir.path()), group, charter_id);
+        let content: Vec<u8> = (0..2 * CHUNK + 5).map(|n| (n % 251) as u8).collect();
+        let written = content.clone();
+        let encode: Encode = Box::new(move |write| write.write_all(&written));
+        let empty = Scratch::create(&store).await.unwrap().unwrap();
+        let scratch = empty.fill(0, &encode).unwrap();
+        assert!(fs::list(dir.path()).unwrap().is_empty());
+
+        let mut read = Vec::new();
+        let next = scratch.read(0, 1, &mut read).unwrap();
+        assert_eq!(next, CHUNK as u64);
+        let end = scratch.read(next, u64::MAX, &mut read).unwrap();
+        assert!(end == scratch.len() && read == content);
+
+        scratch.file.write_at(chunk_offset(2), &[0xff]).unwrap();
+        let error = scratch.read(0, u64::MAX, &mut read).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+    }
+}
