@@ -781,8 +781,7 @@ impl Applier {
     pub(crate) fn image(&self) -> Option<Image> {
         let last = self.state.last.filter(|_| !self.broken)?;
         self.recorder.make_room(&*self.machine);
-        let uptime = self.state.sessions.uptime();
-        let captured = self.recorder.charge(|| self.machine.export(uptime));
+        let captured = self.machine.export(self.state.sessions.uptime());
         let mut image = Image::of(last, captured);
         image.floor = self.floor();
         Some(image)
@@ -844,6 +843,7 @@ impl Applier {
         if self.recorder.has_costly_copy() {
             return self.forget();
         }
+        self.recorder.make_room(&*self.machine);
         let is_kept = self.recorder.charge(|| self.machine.keep());
         self.kept = is_kept.then(|| self.state.clone());
     }

@@ -644,6 +644,7 @@ impl Machine for ErasedMachine {
                     .write(&rules, &mut bytes)
                     .map_err(|error| error.to_string())?;
                 let state = state_of(of, &bytes).map_err(|error| error.to_string())?;
+                drop(bytes);
                 copy = state.image();
                 image = &copy;
             }

@@ -10,13 +10,18 @@ mod copies;
 mod gates;
 mod panics;
 
-use std::{collections::BTreeMap, fmt, sync::Mutex, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
 
 use tokio::sync::Notify;
 
 use self::copies::{CopyBudget, Room};
 pub(crate) use self::{
-    copies::{DigestCopy, HeldCopy},
+    copies::{DigestCopy, HeldCopy, Wish},
     gates::Gates,
 };
 use super::{erased_machine::Machine, state::DIGEST_EVERY};
@@ -61,12 +66,14 @@ struct Inner {
     /// The number of changes to the state that have begun, and whether the last is still in progress.
     changes: (u64, bool),
     captures: Vec<Capture>,
-    /// The future indices at which to record a point, each with whether the state is wanted.
-    wanted: BTreeMap<u64, bool>,
+    /// The future indices at which to record a point.
+    wanted: BTreeMap<u64, Wish>,
     /// The time that the last digest of the state took. `Duration::MAX` stops these digests.
     cost: Duration,
     copies: CopyBudget,
     held: HeldCopy,
+    /// The last costly copy for a digest.
+    costly_copy: Weak<DigestCopy>,
     is_copying: bool,
     /// When the last multiple of `DIGEST_EVERY` was applied.
     last_multiple: Option<Instant>,
@@ -102,7 +109,7 @@ pub(super) struct Recorded {
 /// A point whose state has yet to be digested.
 pub(crate) struct Capture {
     pub(crate) point: Point,
-    pub(crate) state: Option<DigestCopy>,
+    pub(crate) state: Option<Arc<DigestCopy>>,
     /// Whether the point was asked for, as the stored points are during a replay.
     is_wanted: bool,
 }
@@ -257,10 +264,11 @@ impl Recorder {
     }
 
     /// Asks for a point at a future index.
-    pub(crate) fn want(&self, index: u64, has_state: bool) {
+    pub(crate) fn want(&self, index: u64, wish: Wish) {
         let mut inner = lock(&self.inner);
         if inner.position.index < Some(index) {
-            *inner.wanted.entry(index).or_default() |= has_state;
+            let known = inner.wanted.entry(index).or_insert(wish);
+            *known = wish.max(*known);
             if inner.wanted.len() > MAX_WANTED {
                 inner.wanted.pop_last();
             }
@@ -352,14 +360,14 @@ impl Inner {
         Some(point)
     }
 
-    /// Drops the wishes up to `index`. If there were any, returns whether the state is wanted at `index`.
+    /// Drops the wishes up to `index`. If there were any, returns whether to copy the state at `index`.
     fn wanted_at(&mut self, index: u64) -> Option<bool> {
         let mut wanted = None;
         while let Some(first) = self.wanted.first_entry()
             && *first.key() <= index
         {
-            let (at, has_state) = first.remove_entry();
-            wanted = Some(has_state && at == index);
+            let (at, wish) = first.remove_entry();
+            wanted = Some(at == index && self.budget().grants(wish));
         }
         wanted
     }

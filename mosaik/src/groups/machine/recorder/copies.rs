@@ -1,12 +1,18 @@
 //! Limits the time and the memory that the copies of a state take. Commands wait during each copy.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, LazyLock, Mutex},
+    time::Duration,
+};
 
-use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 
 use super::{Inner, REST, Recorder};
 use crate::{
-    groups::machine::erased_machine::{FrozenState, Machine},
+    groups::{
+        machine::erased_machine::{FrozenState, Machine, dropping},
+        proto::comparison::Typed,
+    },
     rt::{self, COSTLY_COPY, Instant, lock},
 };
 
@@ -15,6 +21,10 @@ const WHILE_HELD: Duration = Duration::from_secs(1);
 
 /// The longest time that an export waits for another copy. A stuck disk may keep the copy of a snapshot for good.
 const EXPORT_PATIENCE: Duration = Duration::from_secs(20);
+
+/// A state whose digest takes less time than this is kept for the check of its encoding. A later state may have too few
+/// items to show an unstable order.
+const SMALL: Duration = Duration::from_micros(200);
 
 /// The time that the copies of one replica have taken.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,6 +48,15 @@ impl CopyBudget {
         !self.is_costly() || self.due <= Some(rt::now())
     }
 
+    /// Whether a point with this wish gets a copy of the state now.
+    pub(crate) fn grants(&self, wish: Wish) -> bool {
+        match wish {
+            Wish::Point => false,
+            Wish::AffordableState => self.allows_copy(),
+            Wish::State => true,
+        }
+    }
+
     /// The shorter time of the last two copies. One slow copy may be due to a busy machine.
     pub(crate) fn usual(&self) -> Duration {
         self.last.min(self.earlier)
@@ -49,19 +68,34 @@ impl CopyBudget {
     }
 }
 
-/// A copy of the state that waits for its digest.
-pub(crate) struct DigestCopy {
-    pub(crate) state: FrozenState,
-    pub(crate) took: Duration,
-    /// Delays snapshots while a costly copy is in memory.
-    pub(crate) room: Option<OwnedRwLockReadGuard<()>>,
+/// The content that a point should have, from the weakest wish to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Wish {
+    /// No digest of the state.
+    Point,
+    /// A digest of the state, if the budget allows a copy once the replica has reached the point.
+    AffordableState,
+    /// A digest of the state, whatever its cost.
+    State,
+}
+
+/// A copy of the state that waits for its digest. The first access blocks, and replaces the copy with that digest.
+pub(crate) type DigestCopy = LazyLock<Digested, Box<dyn FnOnce() -> Digested + Send>>;
+
+/// The digest of a copy of the state.
+pub(crate) struct Digested {
+    pub(crate) digest: Result<Typed, String>,
+    /// The time of the copy and of its digest.
+    pub(crate) cost: Duration,
+    /// The copy, if it is [`SMALL`].
+    pub(crate) small: Mutex<Option<FrozenState>>,
 }
 
 /// Stands for the copy of a snapshot or an export. While a costly copy is held, the budget allows no further copy.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeldCopy(Arc<()>);
 
-/// Delays snapshots, digests and further exports while an export holds a costly copy.
+/// Delays snapshots, routine digests and further exports while an export holds a costly copy.
 #[derive(Debug)]
 pub(crate) struct ExportTurn {
     _held: HeldCopy,
@@ -147,16 +181,34 @@ impl Recorder {
         }
     }
 
-    pub(super) fn freeze(&self, machine: &dyn Machine) -> DigestCopy {
+    /// Copies the state for a digest.
+    pub(crate) fn freeze(&self, machine: &dyn Machine) -> Arc<DigestCopy> {
         self.make_room(machine);
+        // A replay or an operator may need the next digest before the comparison has got to the last copy.
+        let earlier = lock(&self.inner).costly_copy.upgrade();
+        if let Some(earlier) = earlier {
+            LazyLock::force(&earlier);
+        }
         let room = self.room.clone().try_read_owned().ok();
         let state = self.charge(|| machine.freeze());
         let budget = self.copy_budget();
-        DigestCopy {
-            state,
-            took: budget.last,
-            room: room.filter(|_| budget.is_costly()),
+        let room = room.filter(|_| budget.is_costly());
+        let copy = Arc::new(DigestCopy::new(Box::new(move || {
+            let began = rt::now();
+            let (digest, took) = (state.digest(), began.elapsed());
+            let mut small = Some(state);
+            dropping(|| drop(small.take_if(|_| took >= SMALL)));
+            drop(room);
+            Digested {
+                digest,
+                cost: budget.last + took,
+                small: Mutex::new(small),
+            }
+        })));
+        if budget.is_costly() {
+            lock(&self.inner).costly_copy = Arc::downgrade(&copy);
         }
+        copy
     }
 }
 
@@ -182,6 +234,21 @@ mod tests {
         let recorder = Recorder::default();
         assert!(!recorder.charge(|| recorder.copy_budget().allows_copy()));
         assert!(recorder.copy_budget().allows_copy());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn wish_for_affordable_state_lapses_after_a_costly_copy() {
+        let recorder = Recorder::default();
+        for index in 1..=3 {
+            recorder.want(index, Wish::AffordableState);
+        }
+        recorder.want(3, Wish::State);
+        recorder.want(3, Wish::Point);
+        let mut inner = lock(&recorder.inner);
+        assert_eq!(inner.wanted_at(1), Some(true));
+        inner.copies.spend(COSTLY_COPY);
+        assert_eq!(inner.wanted_at(2), Some(false));
+        assert_eq!(inner.wanted_at(3), Some(true));
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,7 +9,7 @@ use crate::{
     groups::{
         machine::{
             Machine,
-            recorder::{Position, REST, Recorder},
+            recorder::{Position, REST, Recorder, Wish},
             state::DIGEST_EVERY,
         },
         proto::comparison::Reports,
@@ -98,17 +98,22 @@ impl Pace {
         wanted: Option<u64>,
         has_states: bool,
     ) -> Option<Instant> {
-        let mut requests: Vec<_> = wanted.map(|index| (index, true)).into_iter().collect();
+        let mut requests: Vec<_> = wanted
+            .map(|index| (index, Wish::State))
+            .into_iter()
+            .collect();
         let copies = self.recorder.copy_budget();
         for report in peers.values() {
             let states = report.last_state().map(|point| point.index);
-            requests.extend(report.wanted.map(|index| (index, true)));
-            requests.extend(states.map(|index| (index, copies.allows_copy())));
-            requests.extend(report.points.last().map(|point| (point.index, false)));
+            requests.extend(report.wanted.map(|index| (index, Wish::State)));
+            requests.extend(states.map(|index| (index, Wish::AffordableState)));
+            requests.extend(report.points.last().map(|point| (point.index, Wish::Point)));
         }
         let mut requested = None;
-        for (index, has_state) in requests {
-            self.recorder.want(index, has_state && has_states);
+        for (index, wish) in requests {
+            let possible = if has_states { wish } else { Wish::Point };
+            self.recorder.want(index, possible);
+            let has_state = copies.grants(wish);
             requested = requested.max((Some(index) == position.index).then_some(has_state));
         }
         let now = rt::now();

@@ -18,7 +18,7 @@ use crate::{
             FatalError, Machine,
             applied_index::AppliedIndex,
             erased_machine::FrozenState,
-            recorder::{Capture, DigestCopy, Gates, Position, Recorder},
+            recorder::{Capture, Gates, Position, Recorder, Wish},
             stored_panics,
         },
         proto::{
@@ -48,10 +48,6 @@ const MAX_KEPT_LOG: u64 = 1 << 30;
 /// Maximum number of round trips in the check of a state's encoding, and the time after which no
 /// further round begins. A small hash set keeps its order by chance.
 const STABILITY_ROUNDS: (u32, Duration) = (16, Duration::from_millis(100));
-
-/// A state whose digest takes less time than this is kept for that check. A later state may have too few
-/// items to show an unstable order.
-const SMALL: Duration = Duration::from_micros(200);
 
 /// The dependencies of a [`Review`].
 pub(crate) struct ReviewParts {
@@ -152,7 +148,8 @@ impl Review {
             judge.add_stray(index);
         }
         for point in judge.expected() {
-            parts.recorder.want(point.index, point.state.is_some());
+            let wish = point.state.map_or(Wish::Point, |_| Wish::State);
+            parts.recorder.want(point.index, wish);
         }
         parts
             .recorder
@@ -259,24 +256,13 @@ impl Review {
         }
         for Capture { point, state, .. } in taken.captures {
             self.pace.recorded(point.index);
-            let Some(DigestCopy {
-                state,
-                took: cloning,
-                room,
-            }) = state
-            else {
+            let Some(copy) = state else {
                 self.judge.add(point);
                 continue;
             };
-            let (state, took, small) = rt::blocking(move || {
-                let began = rt::now();
-                let (digest, took) = (state.digest(), began.elapsed());
-                (digest, took, (took < SMALL).then_some(state))
-            })
-            .await;
-            drop(room);
+            let digested = move || (copy.digest.clone(), copy.cost, lock(&copy.small).take());
+            let (state, cost, small) = rt::blocking(digested).await;
             *lock(&self.small) = small;
-            let cost = cloning + took;
             if self.judge.stability() != Stability::Unstable {
                 self.parts.recorder.set_cost(cost);
             }
