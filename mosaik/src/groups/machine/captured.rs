@@ -150,8 +150,12 @@ impl RoundTrip {
         let digest_if_unproved = || is_unproved.then(|| digest(image)).transpose();
         let before = digest_if_unproved()?;
         let units = image.write_to(&self.rules, sink)?.units;
-        let digest = digest_if_unproved()?.filter(|after| before == Some(*after));
-        if digest.is_some() || units > 0 && self.rules.reads_back_type(number, units) {
+        let mut digest = digest_if_unproved()?;
+        if digest.take_if(|after| before != Some(*after)).is_some() {
+            // No digest stands for the bytes of a value that changes by itself.
+            image.check_in_memory(&self.rules)?;
+        }
+        if self.rules.reads_back_type(number, units) {
             self.expected.get_or_init(|| Expected { units, digest });
         }
         Ok(())

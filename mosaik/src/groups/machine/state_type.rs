@@ -181,6 +181,9 @@ pub(super) trait DynImage: Send {
 
     fn write_to(&self, rules: &Rules, sink: &mut Sink<'_>) -> Result<Remarks, Unwritable>;
 
+    /// Encodes the image in memory, and reads it back as a command's arguments are.
+    fn check_in_memory(&self, rules: &Rules) -> Result<(), Unwritable>;
+
     fn digest(&self, ignored: &[String], kind: DigestKind) -> Result<u64, Unwritable>;
 
     /// See [`Application::exported`].
@@ -206,6 +209,10 @@ impl<M: Application> DynImage for ImageOf<M> {
 
     fn write_to(&self, rules: &Rules, sink: &mut Sink<'_>) -> Result<Remarks, Unwritable> {
         wire::write_to(&self.0, rules, sink)
+    }
+
+    fn check_in_memory(&self, rules: &Rules) -> Result<(), Unwritable> {
+        super::interface::write_checked(&self.0, rules, &mut Vec::new()).map(drop)
     }
 
     fn digest(&self, ignored: &[String], kind: DigestKind) -> Result<u64, Unwritable> {

@@ -9,8 +9,12 @@ use std::{
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};
 
-use crate::groups::machine::{
-    Ctx, ErasedMachine, Machine, Program, StateMachine, Unencodable, captured::Captured,
+use crate::{
+    groups::machine::{
+        Ctx, ErasedMachine, Machine, Program, StateMachine, Unencodable, captured::Captured,
+        recorder::Recorder,
+    },
+    rt::COSTLY_COPY,
 };
 
 /// One sample cannot be written, so the samples prove no type that holds a price.
@@ -153,6 +157,30 @@ fn value_that_changes_by_itself_is_not_compared() {
 }
 
 #[test]
+fn swapped_fields_fail_beside_a_counter_that_moves_meanwhile() {
+    /// Stands for a counter that the copy shares with a running program. A decoded counter stands still.
+    #[derive(Clone, Default, Deserialize)]
+    #[serde(from = "u64")]
+    struct Counter(Option<u64>);
+    impl From<u64> for Counter {
+        fn from(count: u64) -> Self {
+            Self(Some(count))
+        }
+    }
+    impl Serialize for Counter {
+        fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+            match self.0 {
+                Some(count) => output.serialize_u64(count),
+                None => elapsed(&0, output),
+            }
+        }
+    }
+    let snapshot = |size| machine_with((Counter(None), Fill { price: 5, size })).snapshot();
+    check(snapshot(5), true);
+    check(snapshot(7), false);
+}
+
+#[test]
 fn lost_unit_fails_beside_a_value_that_changes_by_itself() {
     #[derive(Clone, Default, Serialize, Deserialize)]
     #[serde(transparent)]
@@ -171,6 +199,32 @@ fn lost_unit_fails_beside_a_value_that_changes_by_itself() {
     // These are also the bytes of `(Size(Some(1)), None, Age(0))`.
     let error = snapshot(None).into_bytes().unwrap_err();
     assert!(error.to_string().contains("writes nothing"), "{error}");
+}
+
+#[test]
+fn costly_copy_is_digested_before_the_next_is_made() {
+    static DIGESTS: AtomicU64 = AtomicU64::new(0);
+    fn counted<S: Serializer>(byte: &u8, output: S) -> Result<S::Ok, S::Error> {
+        DIGESTS.fetch_add(1, Relaxed);
+        output.serialize_u8(*byte)
+    }
+    #[derive(Default, Serialize, Deserialize)]
+    struct Slow(#[serde(serialize_with = "counted")] u8);
+    impl Clone for Slow {
+        fn clone(&self) -> Self {
+            std::thread::sleep(COSTLY_COPY);
+            Self(self.0)
+        }
+    }
+    let machine = machine_with(Slow(1));
+    let recorder = Recorder::default();
+    DIGESTS.store(0, Relaxed);
+    let first = recorder.freeze(&machine);
+    assert_eq!(DIGESTS.load(Relaxed), 0);
+    let second = recorder.freeze(&machine);
+    assert_eq!(DIGESTS.load(Relaxed), 1);
+    assert!(first.digest.is_ok() && first.digest == second.digest);
+    assert_eq!(DIGESTS.load(Relaxed), 2);
 }
 
 #[test]
