@@ -51,8 +51,10 @@ pub enum Unanswered {
     #[error("no answer within {} s", TIMEOUT.as_secs())]
     TimedOut,
     /// The peer has left the group, has not joined it yet, or runs a version that does not answer
-    /// such requests.
-    #[error("it is not in the group, or its version does not support this request")]
+    /// such requests. A member also gives this answer while it reopens its files after a disk error.
+    #[error(
+        "it is not in the group, or its version does not support this request, or it waits for its disk"
+    )]
     NoPart,
     /// The peer was skipped because the group has more nodes than one report asks.
     #[error("not asked: a report covers at most {MAX_ASKED} nodes")]

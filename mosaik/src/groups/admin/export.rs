@@ -127,7 +127,7 @@ impl Groups {
     /// member is chosen.
     ///
     /// An export delays the member's commands as much as a snapshot does. A failed export does not harm the member.
-    /// A large state waits for its reader in a temporary file. On a full or broken disk, the member keeps a frozen
+    /// A large state waits for its reader in a temporary file. If that file cannot be written, the member keeps a frozen
     /// copy in memory instead, and encodes it several times.
     ///
     /// # Errors
@@ -579,6 +579,8 @@ impl Chunks {
         let taken = async {
             let recorder = replica.comparison().recorder();
             let _turn = Box::pin(recorder.export_turn()).await;
+            // From here on, the image may hold values that a `compact` is to take off the disk.
+            let _in_use = replica.store().expect_scratch();
             let image = node.image().await.map_err(|error| failed(&error))?;
             let image = image.ok_or(ExportRefused::NoState)?;
             let version = image.last().index;

@@ -81,7 +81,7 @@ impl Image {
     /// # Errors
     /// Fails if the state cannot be encoded, or fails that comparison.
     pub(crate) async fn read(self) -> io::Result<ImageReader> {
-        self.into_reader(None).await
+        self.into_reader(false, None).await
     }
 
     /// Returns a reader, and reads the state back. A large state first moves to the disk of `store`, if that disk has room.
@@ -89,11 +89,14 @@ impl Image {
     /// # Errors
     /// Fails if the state cannot be encoded or read back.
     pub(crate) async fn read_importable(self, store: &SnapshotStore) -> io::Result<ImageReader> {
-        self.into_reader(Some(store)).await
+        self.into_reader(true, Some(store)).await
     }
 
-    /// With a `store`, each state is read back.
-    async fn into_reader(self, store: Option<&SnapshotStore>) -> io::Result<ImageReader> {
+    async fn into_reader(
+        self,
+        must_decode: bool,
+        store: Option<&SnapshotStore>,
+    ) -> io::Result<ImageReader> {
         let Self { encode, check, .. } = self;
         let (encode, len) = rt::blocking(move || {
             let mut measured = Part::at(0, 0);
@@ -105,7 +108,7 @@ impl Image {
             Some(store) => Scratch::create(store).await,
             None => None,
         };
-        let check = check.filter(|(_, round_trip)| store.is_some() || round_trip.is_compared());
+        let check = check.filter(|(_, round_trip)| must_decode || round_trip.is_compared());
         rt::blocking(move || {
             let mut source = Source::new(encode, len, scratch);
             if let Some((read_back, _)) = check {

@@ -35,7 +35,7 @@ impl Scratch {
     /// Creates an empty file beside the snapshots. Returns `None` for a store in memory.
     pub(super) async fn create(store: &SnapshotStore) -> Option<io::Result<Self>> {
         let (dir, group) = (store.shared.dir.clone()?, store.group());
-        let in_use = store.shared.scratch_files.clone();
+        let in_use = store.expect_scratch();
         let created = rt::blocking(move || {
             let mut file = create_nameless(&dir, group)?;
             file.sync()?;

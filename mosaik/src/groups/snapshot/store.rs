@@ -53,8 +53,8 @@ pub(crate) struct SnapshotStoreInner {
     replacing: tokio::sync::Mutex<()>,
     pub(crate) receiving: Arc<Semaphore>,
     pub(super) transfers: Transfers,
-    /// Each [`Scratch`](super::scratch::Scratch) holds a clone, because no listing shows its file.
-    pub(super) scratch_files: Arc<()>,
+    /// See [`SnapshotStore::expect_scratch`].
+    scratch_files: Arc<()>,
     /// The last log entry that must go, however short the log is.
     expired: watch::Sender<Option<u64>>,
     /// Notified when a reader has found a snapshot damaged.
@@ -207,6 +207,11 @@ impl SnapshotStore {
             return Ok(());
         };
         rt::retry_blocking(move || events::remove_if_any_through(&path, index)).await
+    }
+
+    /// While the result lives, an export counts as a file in use. No listing shows a [`Scratch`](super::scratch::Scratch).
+    pub(crate) fn expect_scratch(&self) -> Arc<()> {
+        self.shared.scratch_files.clone()
     }
 
     /// Removes the files of older snapshots. Returns `false` while another file than the current snapshot is in use.
