@@ -7,7 +7,7 @@ use std::{
 };
 
 use mosaik::{
-    insight::{Obstacle, Role, Status},
+    insight::{Code, Obstacle, Role, Status},
     *,
 };
 use mosaik_tests::{
@@ -25,14 +25,18 @@ use crate::{operating::run, terminal::World, value};
 const HOSTILE: &str = "<b>\"a\\b\"\n\u{1b}[2J\r";
 const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../book/src/alerts.yml");
 
+/// The options of a node that serves HTTP.
+fn serving(world: &World, name: &str, peers: &[&Network]) -> Builder {
+    let builder = loopback(&world.network)
+        .name(name)
+        .http(([127, 0, 0, 1], 0).into());
+    builder.bootstrap(peers.iter().map(|peer| peer.local().addr()))
+}
+
 /// Starts a durable node that serves HTTP.
 async fn probed(world: &World, name: &str, peers: &[&Network]) -> Network {
     let dir = world.runtime.path().join(mosaik_tests::unique("node"));
-    let builder = loopback(&world.network)
-        .name(name)
-        .data_dir(dir)
-        .http(([127, 0, 0, 1], 0).into());
-    let builder = builder.bootstrap(peers.iter().map(|peer| peer.local().addr()));
+    let builder = serving(world, name, peers).data_dir(dir);
     builder.build().await.expect("a node on loopback")
 }
 
@@ -74,6 +78,12 @@ async fn until_status(node: &Network, holds: impl Fn(&Status) -> bool) -> Status
     Wait::DEFAULT.every_millis(20).find("a status", check).await
 }
 
+/// Ignores a nearly full disk, which belongs to the machine that runs the test.
+fn has_no_problem(status: &Status) -> bool {
+    let mut problems = status.health.problems.iter();
+    problems.all(|problem| problem.code == Code::DiskNearlyFull)
+}
+
 fn says(status: &Status, text: &str) -> bool {
     status
         .health
@@ -101,7 +111,7 @@ async fn readiness_follows_the_quorum_and_liveness_does_not() {
     assert!(code == 503 && text.contains("group `counts`"), "{text}");
     let _others = [join(&second), join(&third)];
     within(group.execute(1)).await.unwrap();
-    let status = until_status(&first, |it| it.health.problems.is_empty()).await;
+    let status = until_status(&first, has_no_problem).await;
     assert_eq!(
         (
             status.groups[0].spare,
@@ -113,7 +123,11 @@ async fn readiness_follows_the_quorum_and_liveness_does_not() {
         matches!(status.groups[0].role, Role::Leader | Role::Voter)
             && status.groups[0].log_bytes > 0
     );
-    assert_eq!(get(&first, "/ready").await, (200, "ready\n".into()));
+    let (code, text) = get(&first, "/ready").await;
+    let lines = text
+        .lines()
+        .filter(|it| !it.contains("disk is nearly full"));
+    assert_eq!((code, Vec::from_iter(lines)), (200, vec!["ready"]));
 
     third.shutdown().await;
     assert!(!third.health().is_ready);
@@ -177,7 +191,7 @@ async fn refused_group_keeps_its_node_unready() {
     .await;
     assert!(!status.health.is_ready, "{status:#?}");
     let _group = node.groups().join::<Counter>("counts");
-    until_status(&node, |it| it.health.problems.is_empty()).await;
+    until_status(&node, has_no_problem).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -247,7 +261,7 @@ async fn stream_problems_name_their_cause() {
     drop(other);
     until_status(&second, |it| says(it, "the consumer lags")).await;
     assert_eq!(within(slow.next()).await, Some(7));
-    let status = until_status(&second, |it| it.health.problems.is_empty()).await;
+    let status = until_status(&second, has_no_problem).await;
     assert_eq!(
         status.consumers[0].datums, 2,
         "a dropped consumer still counts"
@@ -260,8 +274,8 @@ async fn stream_problems_name_their_cause() {
 #[tokio::test(flavor = "multi_thread")]
 async fn status_lists_problems_and_silent_nodes() {
     let world = World::new("status");
-    let first = probed(&world, "first", &[]).await;
-    let second = probed(&world, HOSTILE, &[&first]).await;
+    let first = serving(&world, "first", &[]).build().await.unwrap();
+    let second = serving(&world, HOSTILE, &[&first]).build().await.unwrap();
     let ticket = first.local().ticket().to_string();
     let command = |args: &[&str]| world.start(&[args, &["--bootstrap", &ticket]].concat());
     let _handles = (
@@ -269,7 +283,7 @@ async fn status_lists_problems_and_silent_nodes() {
         second.streams().topic::<u64>("prices").consume(),
     );
     for node in [&first, &second] {
-        until_status(node, |it| it.health.problems.is_empty()).await;
+        until_status(node, has_no_problem).await;
     }
     let (lines, code, notes) = run(command(&["status", "--timeout", "20s"])).await;
     assert_eq!(
