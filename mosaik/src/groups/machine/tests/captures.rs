@@ -211,6 +211,7 @@ fn costly_copy_is_digested_before_the_next_is_made() {
     #[derive(Default, Serialize, Deserialize)]
     struct Slow(#[serde(serialize_with = "counted")] u8);
     impl Clone for Slow {
+        #[expect(clippy::disallowed_methods, reason = "the sleep plays a slow clone")]
         fn clone(&self) -> Self {
             std::thread::sleep(COSTLY_COPY);
             Self(self.0)
