@@ -51,7 +51,7 @@ impl Discovery {
             return given;
         }
         let mut errors = status.sources.iter().filter_map(|it| it.last_error.clone());
-        let dial = status.refused_dial(|peer| !catalog.contains(peer));
+        let dial = status.refused_by_stranger(|peer| !catalog.contains(peer));
         dial.or_else(|| errors.find(|error| error.suspects_secret))
     }
 
@@ -89,6 +89,21 @@ impl DiscoveryStatus {
         self.recent_refusals()
             .filter(|it| matches!(it.reason, Refusal::Dial(_)) && concerns(&it.peer))
             .find_map(lasting_refusal)
+    }
+
+    /// A refusal while no bootstrap peer has answered. The peer that refuses may be the one with the wrong secret.
+    #[cfg(any(test, feature = "cli"))]
+    fn refused_by_stranger(&self, is_apart: impl Fn(&PeerId) -> bool) -> Option<Rejection> {
+        let mut rejection = self.refused_dial(is_apart)?;
+        if let Some((peer, _)) = self
+            .bootstrap
+            .iter()
+            .find(|(_, it)| !it.myself && !it.connected)
+        {
+            let silence = format!("the bootstrap peer {} has not answered, and ", peer.short());
+            rejection.text.insert_str(0, &silence);
+        }
+        Some(rejection)
     }
 
     /// The refusals of the last minute, the latest first.
@@ -180,6 +195,27 @@ mod tests {
         // A repeated refusal is reported again.
         status.refuse(peer, refused(CloseCode::NotAdmitted, "the secrets differ"));
         assert_eq!(status.alone(), expected);
+    }
+
+    #[tokio::test]
+    async fn refusal_by_stranger_names_the_silent_bootstrap_peer() {
+        let mut status = DiscoveryStatus::default();
+        let stranger = PeerId::from_bytes([1; 32]);
+        status.refuse(
+            stranger,
+            refused(CloseCode::NotAdmitted, "the secrets differ"),
+        );
+        let refusal = status.refused_by_stranger(|_| true).unwrap().text;
+        assert!(refusal.starts_with(&stranger.short()), "{refusal}");
+        let given = PeerId::from_bytes([2; 32]);
+        status.bootstrap.entry(given).or_default();
+        assert_eq!(
+            status.refused_by_stranger(|_| true).unwrap().text,
+            format!(
+                "the bootstrap peer {} has not answered, and {refusal}",
+                given.short()
+            )
+        );
     }
 
     #[test]

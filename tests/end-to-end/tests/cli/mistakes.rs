@@ -29,15 +29,14 @@ fn wrong_secret_is_named_by_each_command() {
     // These commands find each other, so none of them is alone.
     let lines = "status,get s,call s m,follow g,explain n,drain n,schema g,graph,peers,groups,group show g,\
                  group wait g,top --json,peers --watch,beacon";
-    let commands = Vec::from_iter(lines.split(',').map(|it| start(&world, it, &variables)));
+    let mut commands = Vec::from_iter(lines.split(',').map(|it| start(&world, it, &variables)));
     let mut without = start(&world, "get s", &variables[..1]);
     let _also_without = start(&world, "peers --watch", &variables[..1]);
     let mut status = start(&world, "status", &variables[..1]);
-    let mut right = start(&world, "get s --shared-secret right", &variables);
     let elsewhere = World::new("elsewhere");
     let _other_command = start(&elsewhere, "peers --watch", &[]);
     let mut alone = start(&elsewhere, "get s", &[]);
-    for mut command in commands {
+    for command in &mut commands {
         let line = command.err.expect("refused this node");
         assert!(line.contains(DIFFER) && !line.contains("sesame"), "{line}");
     }
@@ -45,7 +44,10 @@ fn wrong_secret_is_named_by_each_command() {
     status.err.expect("no node was found");
     assert_eq!(status.code(), 1);
     alone.err.expect("no other node answered");
-    assert!(!right.err.expect("mosaik: error").contains(DIFFER));
+    // The commands that still run refuse this one, but the beacon admits it.
+    let mut right = start(&world, "get s --shared-secret right", &variables);
+    let error = right.err.expect("mosaik: error");
+    assert!(!error.contains(DIFFER), "{error}");
     assert_eq!([without.code(), alone.code(), right.code()], [1; 3]);
 }
 
