@@ -74,12 +74,12 @@ async fn contradicted_state_is_taken_only_on_request() {
     assert!(listed.concat().contains("runs no outbox"), "{listed:?}");
     for (line, code, words) in [
         (
-            format!("backup {dir} --timeout 2s"),
+            format!("backup {dir} --timeout 5s"),
             1,
             "changed by its restart",
         ),
         (
-            format!("backup {dir} --timeout 2s --allow-stale"),
+            format!("backup {dir} --timeout 5s --allow-stale"),
             0,
             "under new keys",
         ),

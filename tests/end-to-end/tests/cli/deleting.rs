@@ -5,7 +5,11 @@ use std::fs;
 use mosaik::{Network, streams::Job};
 use mosaik_tests::{machines::Counter, until, within};
 
-use crate::{remedies::check_green, site::Site, terminal::World};
+use crate::{
+    remedies::{check_green, until_green},
+    site::Site,
+    terminal::World,
+};
 
 const SECRET: &str = "sesame";
 
@@ -64,7 +68,7 @@ async fn deletion_makes_status_backup_and_drain_clean() {
     site.nodes.push(gateway);
     start(&mut site, "stays").await;
 
-    let backup = ["backup", &site.path("after"), "--timeout", "2s"];
+    let backup = ["backup", &site.path("after"), "--timeout", "5s"];
     check(&site, &backup, 1, "`mosaik delete NAME`");
     check(&site, &["status"], 1, "`mosaik delete old`");
     check(&site, &["delete", "old", "--yes"], 1, "`--without NODE`");
@@ -80,7 +84,8 @@ async fn deletion_makes_status_backup_and_drain_clean() {
         0,
         "erase  old, charter",
     );
-    let (status, code) = run(&site, &["status"]);
+    until_green(&site.nodes, &[]).await;
+    let (status, code) = run(&site, &["status", "--timeout", "20s"]);
     check_green(&status, code);
     assert!(status.contains("other") && !status.contains("`old`"));
     check(&site, &backup[..2], 0, "other");

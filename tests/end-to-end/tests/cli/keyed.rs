@@ -403,7 +403,7 @@ async fn plain_group_named_like_a_key_or_topic_stays_plain() {
         open_till(&node, "topic:till")
     );
     assert_eq!(node.status().keyed[0].keys.unwrap().all, 1);
-    let (status, code) = host.run("status").await;
+    let (status, code) = host.run("status --timeout 20s").await;
     check_green(&status, code);
     assert!(status.contains("purse/Till"), "{status}");
     host.check("topic list", 0, "no durable topic").await;

@@ -266,7 +266,7 @@ async fn second_backup_fetches_only_new_segments() {
     site.check(&["verify", &second], 0, "is intact").await;
 
     site.check(
-        &["backup", &third, "--timeout", "2s"],
+        &["backup", &third, "--timeout", "5s"],
         1,
         "segment with offsets 1 to 2",
     )

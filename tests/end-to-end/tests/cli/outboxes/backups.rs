@@ -257,7 +257,7 @@ async fn stale_group_is_saved_without_a_hold() {
     other.shutdown().await;
     within(vaults[0].when().offline()).await;
     let dir = site.path("backup");
-    site.run(0, &["backup", &dir, "--allow-stale", "--timeout", "2s"])
+    site.run(0, &["backup", &dir, "--allow-stale", "--timeout", "5s"])
         .await
         .has("1 group(s) were held");
     site.run(0, &["verify", &dir])

@@ -80,8 +80,11 @@ async fn client_on_tcp_loses_nothing_when_leader_stops() {
     let mut sum = 0;
     within(async {
         while sockets(|addr| addr.starts_with(&own)) == 0 {
-            client.execute(1).await.unwrap();
-            sum += 1;
+            // Only a busy client gets a socket, and a look at the sockets is slow.
+            for _ in 0..32 {
+                client.execute(1).await.unwrap();
+                sum += 1;
+            }
         }
     })
     .await;
