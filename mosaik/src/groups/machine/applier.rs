@@ -796,7 +796,12 @@ impl Applier {
         self.set_settled(None);
         self.recorder.begin();
         let restore = self.machine.restore_in();
-        move |content| State::restore(content, restore)
+        let recorder = self.recorder.clone();
+        move |content| {
+            // The decoded state must be the only copy beside the old state.
+            recorder.digest_waiting_copy();
+            State::restore(content, restore)
+        }
     }
 
     /// Makes the applied state the initial state of a new charter with the given membership.

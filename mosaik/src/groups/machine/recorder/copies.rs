@@ -181,21 +181,27 @@ impl Recorder {
         }
     }
 
+    /// Replaces a costly copy that still waits with its digest. Blocks.
+    pub(crate) fn digest_waiting_copy(&self) {
+        let waiting = lock(&self.inner).costly_copy.upgrade();
+        if let Some(waiting) = waiting {
+            LazyLock::force(&waiting);
+        }
+    }
+
     /// Copies the state for a digest.
     pub(crate) fn freeze(&self, machine: &dyn Machine) -> Arc<DigestCopy> {
         self.make_room(machine);
         // A replay or an operator may need the next digest before the comparison has got to the last copy.
-        let earlier = lock(&self.inner).costly_copy.upgrade();
-        if let Some(earlier) = earlier {
-            LazyLock::force(&earlier);
-        }
+        self.digest_waiting_copy();
         let room = self.room.clone().try_read_owned().ok();
         let state = self.charge(|| machine.freeze());
         let budget = self.copy_budget();
         let room = room.filter(|_| budget.is_costly());
         let copy = Arc::new(DigestCopy::new(Box::new(move || {
             let began = rt::now();
-            let (digest, took) = (state.digest(), began.elapsed());
+            let digest = state.digest();
+            let took = began.elapsed();
             let mut small = Some(state);
             dropping(|| drop(small.take_if(|_| took >= SMALL)));
             drop(room);

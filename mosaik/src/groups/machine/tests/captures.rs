@@ -11,10 +11,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwn
 
 use crate::{
     groups::machine::{
-        Ctx, ErasedMachine, Machine, Program, StateMachine, Unencodable, captured::Captured,
-        recorder::Recorder,
+        Ctx, ErasedMachine, Machine, Program, StateMachine, Unencodable, applier::Applier,
+        captured::Captured, recorder::Recorder,
     },
     rt::COSTLY_COPY,
+    wire::Window,
 };
 
 /// One sample cannot be written, so the samples prove no type that holds a price.
@@ -157,7 +158,7 @@ fn value_that_changes_by_itself_is_not_compared() {
 }
 
 #[test]
-fn swapped_fields_fail_beside_a_counter_that_moves_meanwhile() {
+fn moving_counter_hides_no_swapped_fields() {
     /// Stands for a counter that the copy shares with a running program. A decoded counter stands still.
     #[derive(Clone, Default, Deserialize)]
     #[serde(from = "u64")]
@@ -202,7 +203,7 @@ fn lost_unit_fails_beside_a_value_that_changes_by_itself() {
 }
 
 #[test]
-fn costly_copy_is_digested_before_the_next_is_made() {
+fn costly_copy_is_digested_before_a_further_copy() {
     static DIGESTS: AtomicU64 = AtomicU64::new(0);
     fn counted<S: Serializer>(byte: &u8, output: S) -> Result<S::Ok, S::Error> {
         DIGESTS.fetch_add(1, Relaxed);
@@ -226,6 +227,14 @@ fn costly_copy_is_digested_before_the_next_is_made() {
     assert_eq!(DIGESTS.load(Relaxed), 1);
     assert!(first.digest.is_ok() && first.digest == second.digest);
     assert_eq!(DIGESTS.load(Relaxed), 2);
+
+    // The decoding of a snapshot makes a copy too.
+    let mut applier = Applier::new(Box::new(machine), super::CHARTER_ID, None).unwrap();
+    let _waiting = applier.recorder().clone().freeze(applier.machine());
+    let restore = applier.restoring();
+    DIGESTS.store(0, Relaxed);
+    assert!(restore(&mut Window::of(&[])).is_err());
+    assert_eq!(DIGESTS.load(Relaxed), 1);
 }
 
 #[test]
