@@ -21,6 +21,9 @@ use crate::compact::Order as _;
 /// Gain in `tests/compare`, row "another group, beside half the rate, p99": 21 ms with these syncs, 45 ms with one sync for each segment.
 pub(crate) const BYTES_PER_SYNC: usize = 512 << 10;
 
+/// The free space that an optional copy of data leaves: 640 MiB, which is more than a durable topic needs to take datums.
+pub(crate) const COPY_RESERVE: u64 = 640 << 20;
+
 /// The disk of the simulated machine that this runs on.
 #[cfg(any(test, feature = "sim"))]
 fn disk() -> Option<Disk> {
@@ -299,6 +302,12 @@ impl File {
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         Ok(Self(Kind::System(options.open(path).map_err(noted)?)))
+    }
+
+    /// Creates a file without a name, whose space is freed when it is closed. A crash can leave an empty file at `path`.
+    pub(crate) fn create_nameless(path: &Path) -> io::Result<Self> {
+        let file = Self::create_private(path)?;
+        remove(path).map(|()| file)
     }
 
     /// Like `create_private`, but fails if `path` exists.

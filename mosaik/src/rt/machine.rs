@@ -27,7 +27,7 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-use super::{Instant, disk::Disk, lock, replicas::Replicas, shortage::Shortages};
+use super::{Instant, claims::Claims, disk::Disk, lock, replicas::Replicas, shortage::Shortages};
 
 /// Wall clock of a machine without skew when its world begins: an arbitrary day, in milliseconds since 1970.
 const FIRST_DAY: u64 = 1_750_000_000_000;
@@ -61,6 +61,7 @@ struct MachineInner {
     disk: Disk,
     replicas: Replicas,
     shortages: Shortages,
+    claims: Claims,
     panics: mpsc::Sender<Panic>,
     pause: Mutex<Pause>,
     progress: Mutex<PollCounter>,
@@ -100,6 +101,7 @@ impl Machine {
             disk,
             replicas: Replicas::default(),
             shortages: Shortages::default(),
+            claims: Claims::default(),
             panics,
             pause: Mutex::default(),
             progress: Mutex::new(PollCounter { at: now, polls: 0 }),
@@ -136,6 +138,10 @@ impl Machine {
 
     pub(crate) fn replicas(&self) -> &Replicas {
         &self.shared.replicas
+    }
+
+    pub(super) fn claims(&self) -> &Claims {
+        &self.shared.claims
     }
 
     pub(super) fn shortages(&self) -> &Shortages {

@@ -11,6 +11,7 @@
 mod aside;
 mod awake;
 mod backoff;
+pub(crate) mod claims;
 mod copy_threads;
 mod deadline;
 #[cfg(any(test, feature = "sim"))]

@@ -3,7 +3,12 @@
 use std::{path::Path, time::Duration};
 
 use crate::{
-    groups::member::{driver::rescue_copies, local_member::LocalMember, peers::PeerTable},
+    groups::{
+        member::{
+            driver::rescue_copies, local_member::LocalMember, peers::PeerTable, replica::Replica,
+        },
+        snapshot::scratch::ScratchPlace,
+    },
     rt,
 };
 
@@ -13,6 +18,8 @@ pub(super) const WORK_LIMIT: Duration = Duration::from_secs(600);
 const MAX_COPIES: usize = 100;
 const STOPPED: &str = "its replica does not run; try again";
 const LATE: &str = "it has not finished in time; try again";
+const EXPORTING: &str =
+    "an export still keeps an earlier state on its disk; try again once that export has ended";
 
 /// Executes the leader's part, which precedes the compaction of all members.
 pub(super) async fn drop_results(member: &LocalMember) -> Result<Vec<String>, String> {
@@ -29,13 +36,11 @@ pub(super) async fn execute(
     through: u64,
 ) -> Result<Vec<String>, String> {
     let replica = member.serving().borrow().clone().ok_or(STOPPED)?;
-    let compacted = tokio::select! {
+    tokio::select! {
         biased;
         () = member.until_replaced(&replica) => return Err(STOPPED.into()),
-        compacted = rt::timeout(WORK_LIMIT, replica.compact_through(through)) => compacted,
-    };
-    let compacted = compacted.map_err(|_| LATE)?;
-    compacted.map_err(|why| why.to_string())?;
+        erased = erase(&replica, through) => erased?,
+    }
     // The directory of the snapshots is beside the log.
     let snapshots = replica.store().shared.dir.as_deref();
     let Some(dir) = snapshots.and_then(Path::parent).map(Path::to_path_buf) else {
@@ -60,4 +65,20 @@ pub(super) async fn execute(
         .take(MAX_COPIES)
         .map(|path| path.display().to_string())
         .collect())
+}
+
+async fn erase(replica: &Replica, through: u64) -> Result<(), String> {
+    let deadline = rt::now() + WORK_LIMIT;
+    let compacted = rt::timeout_at(deadline, replica.compact_through(through)).await;
+    compacted
+        .map_err(|_| LATE)?
+        .map_err(|why| why.to_string())?;
+    let store = replica.store();
+    if let Some(dir) = &store.shared.dir {
+        let released = ScratchPlace::until_released(dir, store.group());
+        rt::timeout_at(deadline, released)
+            .await
+            .map_err(|_| EXPORTING)?;
+    }
+    Ok(())
 }

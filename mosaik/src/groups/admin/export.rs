@@ -28,6 +28,7 @@ use crate::{
             export_file::{Export, ExportHeader},
             format::CHUNK,
             image::ImageReader,
+            store::SnapshotStore,
         },
         storage::log_metadata,
     },
@@ -367,7 +368,7 @@ impl Exporting {
         let chunk = match &mut self.source {
             ExportSource::Local(chunks) => chunks.next().await.map_err(|error| broken(&error))?,
             ExportSource::Peer(transfer) => {
-                // The member encodes the state from its start for each part. Its first pass met `IMAGE_TIMEOUT`.
+                // A member before 0.1.4 encodes the state from its start for each part. Its first pass met `IMAGE_TIMEOUT`.
                 let encoding = Duration::from_secs(self.header.length / ENCODING_RATE);
                 let time_limit = STALL_TIMEOUT + encoding.min(IMAGE_TIMEOUT);
                 let received = rt::timeout(time_limit, transfer.link.rx.recv()).await;
@@ -580,7 +581,7 @@ impl Chunks {
             let recorder = replica.comparison().recorder();
             let _turn = Box::pin(recorder.export_turn()).await;
             // From here on, the image may hold values that a `compact` is to take off the disk.
-            let _in_use = replica.store().expect_scratch();
+            let place = replica.store().scratch_place();
             let image = node.image().await.map_err(|error| failed(&error))?;
             let image = image.ok_or(ExportRefused::NoState)?;
             let version = image.last().index;
@@ -594,7 +595,7 @@ impl Chunks {
                 Assurance::Unconfirmed
             };
             let parts = image
-                .read_importable(replica.store())
+                .read_importable(place)
                 .await
                 // A snapshot fails likewise, and health reports that until the state is corrected.
                 .inspect_err(|_| recorder.want_snapshot())
@@ -624,12 +625,17 @@ impl Chunks {
         what: AdminAction,
     ) -> Result<(ExportHeader, Self), ExportRefused> {
         check_whole(stopped.shared.program().keeps_files, what)?;
+        let place = stopped
+            .store
+            .as_ref()
+            .ok()
+            .and_then(SnapshotStore::scratch_place);
         let image = Box::pin(stopped.image()).await;
         let image = image.map_err(ExportRefused::Image)?;
         let image = image.ok_or(ExportRefused::NoState)?;
         let (shared, version, floor) = (&stopped.shared, image.last().index, image.floor);
         // This may be the last copy, so it gets only the checks of `read`.
-        let parts = image.read().await;
+        let parts = image.read(place).await;
         let parts = parts.map_err(|error| ExportRefused::Image(error.to_string()))?;
         let header = ExportHeader {
             group: shared.name().into(),

@@ -99,8 +99,7 @@ fn path(dir: &Path, group: GroupId, name: u64) -> PathBuf {
 /// Creates a file without a name, whose space is freed when it is closed. Until the name is gone, the file passes for a draft.
 pub(super) fn create_nameless(dir: &Path, group: GroupId) -> io::Result<File> {
     let partial = path(dir, group, rt::random_u64()).with_added_extension("new");
-    let file = File::create_private(&partial)?;
-    fs::remove(&partial).map(|()| file)
+    File::create_nameless(&partial)
 }
 
 /// Writes a chunk and its checksum.

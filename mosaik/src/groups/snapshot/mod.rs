@@ -11,6 +11,6 @@ pub(crate) mod format;
 mod fuzz;
 pub(crate) mod image;
 pub(crate) mod receive;
-mod scratch;
+pub(crate) mod scratch;
 pub(crate) mod store;
 pub(crate) mod transfers;

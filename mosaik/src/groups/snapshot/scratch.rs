@@ -1,64 +1,92 @@
 //! Keeps the encoding of an export in a file without a name, so that the copy of the state can leave the memory.
 
-use std::{io, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use bytes::Bytes;
 
 use super::{
     file::{chunk_offset, create_nameless, write_chunk},
     format::{CHECK_LEN, CHUNK, Chunker, check},
-    store::SnapshotStore,
 };
 use crate::{
     groups::machine::erased_machine::Encode,
+    id::GroupId,
     rt::{
         self,
+        claims::{Claim, Claims},
         fs::{self, File},
     },
 };
 
-/// The free space that the file leaves beside room for a snapshot: 640 MiB, which is more than a durable topic needs to take datums.
-const RESERVE: u64 = 640 << 20;
 /// A disk that takes longer for an empty file counts as stuck.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The place for a group's [`Scratch`]. `compact` waits for this value, so create it before the state is copied.
+pub(crate) struct ScratchPlace {
+    /// The directory of the snapshots.
+    dir: PathBuf,
+    group: GroupId,
+    _claim: Claim,
+}
+
+impl ScratchPlace {
+    pub(crate) fn new(dir: &Path, group: GroupId) -> Self {
+        Self {
+            dir: dir.into(),
+            group,
+            _claim: Claims::of_process().claim(claimed_path(dir, group)),
+        }
+    }
+
+    /// Waits until the group's present places in `dir` are gone, with their files.
+    pub(crate) async fn until_released(dir: &Path, group: GroupId) {
+        Claims::of_process()
+            .until_released(&claimed_path(dir, group))
+            .await;
+    }
+}
+
+fn claimed_path(dir: &Path, group: GroupId) -> PathBuf {
+    dir.join(group.to_string())
+}
+
 /// An encoded state, in the chunks of a snapshot.
 pub(super) struct Scratch {
-    dir: PathBuf,
     file: File,
     len: u64,
-    /// Makes `compact` wait for this file.
-    _in_use: Arc<()>,
+    /// Dropped after the file.
+    place: ScratchPlace,
 }
 
 impl Scratch {
-    /// Creates an empty file beside the snapshots. Returns `None` for a store in memory.
-    pub(super) async fn create(store: &SnapshotStore) -> Option<io::Result<Self>> {
-        let (dir, group) = (store.shared.dir.clone()?, store.group());
-        let in_use = store.expect_scratch();
+    /// Creates an empty file.
+    pub(super) async fn create(place: ScratchPlace) -> io::Result<Self> {
         let created = rt::blocking(move || {
-            let mut file = create_nameless(&dir, group)?;
+            let mut file = create_nameless(&place.dir, place.group)?;
             file.sync()?;
             Ok(Self {
-                dir,
                 file,
                 len: 0,
-                _in_use: in_use,
+                place,
             })
         });
         let created = rt::timeout(CREATION_TIMEOUT, created).await;
-        Some(created.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())))
+        created.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Writes an encoding of about `estimate` bytes.
+    /// Writes an encoding of about `estimate` bytes. Leaves room for a snapshot of that size.
     ///
     /// # Errors
     /// Fails if the disk has too little room, on a disk error, or if the state cannot be encoded.
     pub(super) fn fill(mut self, estimate: u64, encode: &Encode) -> io::Result<Self> {
         let mut chunker = Chunker::new(|n, chunk: Bytes| {
             // The exports of other groups may take space meanwhile.
-            let needed = RESERVE + estimate + estimate.saturating_sub(chunk_offset(n));
-            match fs::space(&self.dir)?.is_some_and(|(free, _)| free < needed) {
+            let needed = fs::COPY_RESERVE + estimate + estimate.saturating_sub(chunk_offset(n));
+            match fs::space(&self.place.dir)?.is_some_and(|(free, _)| free < needed) {
                 true => Err(io::ErrorKind::StorageFull.into()),
                 false => write_chunk(&self.file, n, &chunk),
             }
@@ -95,17 +123,15 @@ impl Scratch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{groups::proto::founding::charter::CharterId, id::GroupId};
 
     #[tokio::test]
     async fn encoding_is_read_back_until_the_disk_damages_it() {
         let dir = tempfile::tempdir().unwrap();
-        let (group, charter_id) = (GroupId::from_name("orders"), CharterId::from_bytes([1; 16]));
-        let store = SnapshotStore::fresh(Some(dir.path()), group, charter_id);
+        let place = ScratchPlace::new(dir.path(), GroupId::from_name("orders"));
         let content: Vec<u8> = (0..2 * CHUNK + 5).map(|n| (n % 251) as u8).collect();
         let written = content.clone();
         let encode: Encode = Box::new(move |write| write.write_all(&written));
-        let empty = Scratch::create(&store).await.unwrap().unwrap();
+        let empty = Scratch::create(place).await.unwrap();
         let scratch = empty.fill(0, &encode).unwrap();
         assert!(fs::list(dir.path()).unwrap().is_empty());
 

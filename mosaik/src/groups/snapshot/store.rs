@@ -14,6 +14,7 @@ use super::{
     file::{Draft, Pointer, SnapshotFile, StaleFiles, others, remove_others},
     format::{Chunker, Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
     receive::{Incoming, Receiving},
+    scratch::ScratchPlace,
     transfers::Transfers,
 };
 use crate::{
@@ -53,8 +54,6 @@ pub(crate) struct SnapshotStoreInner {
     replacing: tokio::sync::Mutex<()>,
     pub(crate) receiving: Arc<Semaphore>,
     pub(super) transfers: Transfers,
-    /// See [`SnapshotStore::expect_scratch`].
-    scratch_files: Arc<()>,
     /// The last log entry that must go, however short the log is.
     expired: watch::Sender<Option<u64>>,
     /// Notified when a reader has found a snapshot damaged.
@@ -160,7 +159,6 @@ impl SnapshotStore {
             replacing: tokio::sync::Mutex::new(()),
             receiving: Arc::new(Semaphore::new(MAX_RECEIVING)),
             transfers: Transfers::default(),
-            scratch_files: Arc::default(),
             expired: watch::Sender::new(None),
             damage: Notify::new(),
             stale_files,
@@ -209,9 +207,9 @@ impl SnapshotStore {
         rt::retry_blocking(move || events::remove_if_any_through(&path, index)).await
     }
 
-    /// While the result lives, an export counts as a file in use. No listing shows a [`Scratch`](super::scratch::Scratch).
-    pub(crate) fn expect_scratch(&self) -> Arc<()> {
-        self.shared.scratch_files.clone()
+    /// The place for the encoding of an export. `None` for a store in memory.
+    pub(crate) fn scratch_place(&self) -> Option<ScratchPlace> {
+        Some(ScratchPlace::new(self.shared.dir.as_deref()?, self.group()))
     }
 
     /// Removes the files of older snapshots. Returns `false` while another file than the current snapshot is in use.
@@ -224,9 +222,8 @@ impl SnapshotStore {
         drop(outdated);
         self.shared.sweep().await;
         let group = self.group();
-        let has_scratch = Arc::strong_count(&self.shared.scratch_files) > 1;
         rt::blocking(move || {
-            let is_alone = others(&dir, group, current.path())?.is_empty() && !has_scratch;
+            let is_alone = others(&dir, group, current.path())?.is_empty();
             if is_alone {
                 fs::sync_dir(&dir)?;
             }

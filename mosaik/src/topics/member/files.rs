@@ -98,9 +98,7 @@ impl Files {
     /// Creates a file without a name, whose space is freed when it is closed. Until then, it passes for an unfinished file of `id`.
     pub(super) fn create_scratch(&self, id: SegmentId) -> io::Result<fs::File> {
         let _changing = lock(&self.changing);
-        let path = self.path(id).with_added_extension(PARTIAL);
-        let file = fs::File::create_private(&path)?;
-        fs::remove(&path).map(|()| file)
+        fs::File::create_nameless(&self.path(id).with_added_extension(PARTIAL))
     }
 
     /// Reads parts of a file. Returns `None` if the file is absent or damaged.

@@ -37,9 +37,7 @@ const STEP_BYTES: usize = if cfg!(test) { 4 << 10 } else { 4 << 20 };
 const MAX_BACKLOG: usize = 256 << 20;
 /// After this number of attempts to catch up, the writer waits for the rest.
 const MAX_ROUNDS: u32 = 8;
-/// The free space that the copy leaves: 640 MiB, which is more than a durable topic needs to take datums.
-const RESERVE: u64 = 640 << 20;
-/// On a fuller disk, the copy may still take this part of the free space. Such a disk needs the rewrite most.
+/// On a disk with less than [`fs::COPY_RESERVE`], the copy may still take this part of the free space. Such a disk needs the rewrite most.
 const SMALL_PART: u64 = 16;
 
 /// A copy in progress.
@@ -183,7 +181,7 @@ impl Redb {
 
     fn check_room(&self, copied: usize) -> Result<(), RewriteError> {
         match fs::space(self.dir()).map_err(of_copy)? {
-            Some((free, _)) if free < RESERVE.min(SMALL_PART * copied as u64) => {
+            Some((free, _)) if free < fs::COPY_RESERVE.min(SMALL_PART * copied as u64) => {
                 Err(RewriteError::NoRoom)
             }
             _ => Ok(()),

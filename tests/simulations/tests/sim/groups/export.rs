@@ -149,7 +149,7 @@ impl StateMachine for Bulk {
 }
 
 #[test]
-fn large_export_holds_one_copy_unless_the_disk_is_full() {
+fn large_export_drops_its_clone_before_it_decodes() {
     const REPETITIONS: usize = 2_000_000;
     let world = World::new(1);
     world.run(async {
@@ -161,8 +161,7 @@ fn large_export_holds_one_copy_unless_the_disk_is_full() {
         let filling = group.clone();
         let filled = host.run(async move { filling.execute(REPETITIONS).await });
         within(filled).await.unwrap().unwrap();
-        // The further copies at the peak, and while the reader waits.
-        for (capacity, expected) in [(None, (1, 0)), (Some(0), (2, 1))] {
+        for capacity in [None, Some(0)] {
             host.disk().set_capacity(capacity);
             let before = COPIES.lock().unwrap().0;
             COPIES.lock().unwrap().1 = before;
@@ -170,15 +169,49 @@ fn large_export_holds_one_copy_unless_the_disk_is_full() {
             let exporting = host.run(async move { groups.export("bulk", None, None).await });
             let exporting = within(exporting).await.unwrap().unwrap();
             let (live, peak) = *COPIES.lock().unwrap();
-            assert_eq!((peak - before, live - before), expected);
-            if capacity.is_none() {
-                let groups = network.groups().clone();
-                let compacting = host.run(async move { groups.compact("bulk", None).await });
-                assert!(!compacting.await.unwrap().unwrap().is_complete());
-            }
+            assert_eq!(peak, before + 1);
+            assert_eq!(live, before, "no copy waits for the reader");
             let state = encoding(exporting).await;
             assert!(postcard::from_bytes::<&str>(&state).unwrap() == "order".repeat(REPETITIONS));
         }
+    });
+}
+
+#[test]
+fn compact_waits_for_an_export_that_outlives_its_node() {
+    const COUNT: u64 = 1_000_000;
+    let world = World::new(1);
+    world.run(async {
+        let host = world.host("a");
+        let start_with = async |count| {
+            let builder = host.builder("simulated", &world.hosts()).data_dir("data");
+            let network = build_on(&host, builder).await;
+            let options = network.groups().builder::<Many>("many").founders(1);
+            let group = host.run(async move { options.join() }).await.unwrap();
+            let filling = group.clone();
+            let filled = host.run(async move { filling.execute(count).await });
+            within(filled).await.unwrap().unwrap();
+            (network, group)
+        };
+        let (first, _group) = start_with(COUNT).await;
+        let exporting = host.run(async move {
+            let exporting = first.groups().export("many", None, None).await;
+            first.shutdown().await;
+            exporting
+        });
+        let exporting = exporting.await.unwrap().unwrap();
+
+        let (second, _group) = start_with(0).await;
+        let compact = async || {
+            let groups = second.groups().clone();
+            let compacting = host.run(async move { groups.compact("many", None).await });
+            compacting.await.unwrap().unwrap()
+        };
+        let waited = format!("{:?}", compact().await);
+        assert!(waited.contains("an export still keeps"), "{waited}");
+        let state: Many = postcard::from_bytes(&encoding(exporting).await).unwrap();
+        assert_eq!(state.0.len() as u64, COUNT);
+        assert!(compact().await.is_complete());
     });
 }
 

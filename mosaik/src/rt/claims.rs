@@ -1,0 +1,71 @@
+//! Records which files without a name a process holds. No listing of a directory shows such a file.
+//!
+//! The record belongs to the process, because the holder of a file can outlive the node that made it.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, LazyLock, Mutex, Weak},
+    time::Duration,
+};
+
+use super::{lock, sleep};
+
+/// The interval at which a waiting task looks at the claims.
+const POLL: Duration = Duration::from_millis(50);
+
+/// The claims of a process or a simulated machine.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Claims(Arc<Mutex<Vec<Weak<PathBuf>>>>);
+
+/// While this value lives, its holder may have a file that stands for a path.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    _path: Arc<PathBuf>,
+}
+
+impl Claims {
+    pub(crate) fn of_process() -> Self {
+        static REAL: LazyLock<Claims> = LazyLock::new(Claims::default);
+        #[cfg(any(test, feature = "sim"))]
+        if let Some(machine) = super::Machine::current() {
+            return machine.claims().clone();
+        }
+        REAL.clone()
+    }
+
+    pub(crate) fn claim(&self, path: PathBuf) -> Claim {
+        let path = Arc::new(path);
+        let mut claims = lock(&self.0);
+        claims.retain(|claim| claim.strong_count() > 0);
+        claims.push(Arc::downgrade(&path));
+        Claim { _path: path }
+    }
+
+    /// Waits until the present claims on `path` are dropped. Later claims do not count.
+    pub(crate) async fn until_released(&self, path: &Path) {
+        let mut present = lock(&self.0).clone();
+        present.retain(|claim| claim.upgrade().is_some_and(|it| *it == path));
+        while present.iter().any(|claim| claim.strong_count() > 0) {
+            sleep(POLL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use super::{super::timeout, *};
+
+    #[tokio::test(start_paused = true)]
+    async fn only_earlier_claim_on_the_path_is_awaited() {
+        let claims = Claims::default();
+        let _other = claims.claim("trades".into());
+        let earlier = claims.claim("orders".into());
+        let mut released = pin!(claims.until_released(Path::new("orders")));
+        assert!(timeout(POLL * 3, &mut released).await.is_err());
+        let _later = claims.claim("orders".into());
+        drop(earlier);
+        assert!(timeout(POLL * 3, released).await.is_ok());
+    }
+}
