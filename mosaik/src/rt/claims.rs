@@ -3,7 +3,6 @@
 //! The record belongs to the process, because the holder of a file can outlive the node that made it.
 
 use std::{
-    path::{Path, PathBuf},
     sync::{Arc, LazyLock, Mutex, Weak},
     time::Duration,
 };
@@ -15,12 +14,12 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// The claims of a process or a simulated machine.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Claims(Arc<Mutex<Vec<Weak<PathBuf>>>>);
+pub(crate) struct Claims(Arc<Mutex<Vec<Weak<str>>>>);
 
-/// While this value lives, its holder may have a file that stands for a path.
+/// While this value lives, its holder may have a file for the claimed subject.
 #[derive(Debug)]
 pub(crate) struct Claim {
-    _path: Arc<PathBuf>,
+    _subject: Arc<str>,
 }
 
 impl Claims {
@@ -33,18 +32,18 @@ impl Claims {
         REAL.clone()
     }
 
-    pub(crate) fn claim(&self, path: PathBuf) -> Claim {
-        let path = Arc::new(path);
+    pub(crate) fn claim(&self, subject: &str) -> Claim {
+        let subject = Arc::<str>::from(subject);
         let mut claims = lock(&self.0);
         claims.retain(|claim| claim.strong_count() > 0);
-        claims.push(Arc::downgrade(&path));
-        Claim { _path: path }
+        claims.push(Arc::downgrade(&subject));
+        Claim { _subject: subject }
     }
 
-    /// Waits until the present claims on `path` are dropped. Later claims do not count.
-    pub(crate) async fn until_released(&self, path: &Path) {
+    /// Waits until the present claims on `subject` are dropped. Later claims do not count.
+    pub(crate) async fn until_released(&self, subject: &str) {
         let mut present = lock(&self.0).clone();
-        present.retain(|claim| claim.upgrade().is_some_and(|it| *it == path));
+        present.retain(|claim| claim.upgrade().is_some_and(|it| &*it == subject));
         while present.iter().any(|claim| claim.strong_count() > 0) {
             sleep(POLL).await;
         }
@@ -58,13 +57,13 @@ mod tests {
     use super::{super::timeout, *};
 
     #[tokio::test(start_paused = true)]
-    async fn only_earlier_claim_on_the_path_is_awaited() {
+    async fn only_earlier_claim_on_the_subject_is_awaited() {
         let claims = Claims::default();
-        let _other = claims.claim("trades".into());
-        let earlier = claims.claim("orders".into());
-        let mut released = pin!(claims.until_released(Path::new("orders")));
+        let _other = claims.claim("trades");
+        let earlier = claims.claim("orders");
+        let mut released = pin!(claims.until_released("orders"));
         assert!(timeout(POLL * 3, &mut released).await.is_err());
-        let _later = claims.claim("orders".into());
+        let _later = claims.claim("orders");
         drop(earlier);
         assert!(timeout(POLL * 3, released).await.is_ok());
     }

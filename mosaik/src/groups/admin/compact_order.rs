@@ -39,7 +39,7 @@ pub(super) async fn execute(
     tokio::select! {
         biased;
         () = member.until_replaced(&replica) => return Err(STOPPED.into()),
-        erased = erase(&replica, through) => erased?,
+        erased = erase(member, &replica, through) => erased?,
     }
     // The directory of the snapshots is beside the log.
     let snapshots = replica.store().shared.dir.as_deref();
@@ -67,18 +67,14 @@ pub(super) async fn execute(
         .collect())
 }
 
-async fn erase(replica: &Replica, through: u64) -> Result<(), String> {
+async fn erase(member: &LocalMember, replica: &Replica, through: u64) -> Result<(), String> {
     let deadline = rt::now() + WORK_LIMIT;
     let compacted = rt::timeout_at(deadline, replica.compact_through(through)).await;
     compacted
         .map_err(|_| LATE)?
         .map_err(|why| why.to_string())?;
-    let store = replica.store();
-    if let Some(dir) = &store.shared.dir {
-        let released = ScratchPlace::until_released(dir, store.group());
-        rt::timeout_at(deadline, released)
-            .await
-            .map_err(|_| EXPORTING)?;
-    }
-    Ok(())
+    let released = ScratchPlace::until_released(member.shared().peer(), member.group());
+    rt::timeout_at(deadline, released)
+        .await
+        .map_err(|_| EXPORTING.into())
 }

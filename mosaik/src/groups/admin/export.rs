@@ -28,7 +28,7 @@ use crate::{
             export_file::{Export, ExportHeader},
             format::CHUNK,
             image::ImageReader,
-            store::SnapshotStore,
+            scratch::ScratchPlace,
         },
         storage::log_metadata,
     },
@@ -41,7 +41,7 @@ use crate::{
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time limit for a member to catch up with the leader before an export.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for receiving the next chunk, without the time to encode the state.
+/// Time limit for receiving the next chunk, without the time in which a member before 0.1.4 encodes the state.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The slowest expected encoding, in bytes per second.
 const ENCODING_RATE: u64 = 2 << 20;
@@ -128,8 +128,8 @@ impl Groups {
     /// member is chosen.
     ///
     /// An export delays the member's commands as much as a snapshot does. A failed export does not harm the member.
-    /// A large state waits for its reader in a temporary file. If that file cannot be written, the member keeps a frozen
-    /// copy in memory instead, and encodes it several times.
+    /// A large state waits for its reader in a temporary file. If that file cannot be written, or if the member has stopped,
+    /// the encoded state waits in memory.
     ///
     /// # Errors
     /// See [`ExportError`]. The group of a durable topic refuses, because only `mosaik backup` saves its files.
@@ -581,7 +581,9 @@ impl Chunks {
             let recorder = replica.comparison().recorder();
             let _turn = Box::pin(recorder.export_turn()).await;
             // From here on, the image may hold values that a `compact` is to take off the disk.
-            let place = replica.store().scratch_place();
+            let dir = replica.store().shared.dir.as_deref();
+            let me = local_member.shared().peer();
+            let place = dir.map(|dir| ScratchPlace::new(dir, me, local_member.group()));
             let image = node.image().await.map_err(|error| failed(&error))?;
             let image = image.ok_or(ExportRefused::NoState)?;
             let version = image.last().index;
@@ -625,17 +627,12 @@ impl Chunks {
         what: AdminAction,
     ) -> Result<(ExportHeader, Self), ExportRefused> {
         check_whole(stopped.shared.program().keeps_files, what)?;
-        let place = stopped
-            .store
-            .as_ref()
-            .ok()
-            .and_then(SnapshotStore::scratch_place);
         let image = Box::pin(stopped.image()).await;
         let image = image.map_err(ExportRefused::Image)?;
         let image = image.ok_or(ExportRefused::NoState)?;
         let (shared, version, floor) = (&stopped.shared, image.last().index, image.floor);
         // This may be the last copy, so it gets only the checks of `read`.
-        let parts = image.read(place).await;
+        let parts = image.read().await;
         let parts = parts.map_err(|error| ExportRefused::Image(error.to_string()))?;
         let header = ExportHeader {
             group: shared.name().into(),

@@ -73,8 +73,7 @@ use crate::{
     wire,
 };
 
-/// Maximum number of concurrent admin requests. Each may hold a frozen copy of the state for a long
-/// time.
+/// Maximum number of concurrent admin requests. Each may hold an encoded state for a long time.
 const MAX_ADMIN_REQUESTS: usize = 2;
 /// How long enough eligible members must be connected before a charter is proposed.
 const SETTLE: Duration = Duration::from_millis(500);

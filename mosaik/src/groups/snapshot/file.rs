@@ -119,7 +119,13 @@ fn prefix(group: GroupId) -> String {
 /// Removes all snapshot files of a group and their events, except those of `kept`.
 pub(crate) fn remove_others(dir: &Path, group: GroupId, kept: Option<&Path>) -> io::Result<()> {
     let paths = others(dir, group, kept)?;
-    paths.iter().try_for_each(|path| fs::remove(path))?;
+    for path in &paths {
+        match fs::remove(path) {
+            // The file of an export has a name only for a moment.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+    }
     if !paths.is_empty() {
         fs::sync_dir(dir)?;
     }

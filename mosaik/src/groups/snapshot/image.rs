@@ -71,15 +71,15 @@ impl Image {
     /// Returns a reader, and reads the state back only if its type needs a comparison. That suits the last
     /// copy of a state, which a corrected program can import.
     ///
-    /// A large encoding waits at `place`, if that disk has room. Any other encoding waits in memory.
+    /// The encoding waits in memory, because a last copy must not depend on the disk.
     ///
     /// # Errors
     /// Fails if the state cannot be encoded, or fails that comparison.
-    pub(crate) async fn read(self, place: Option<ScratchPlace>) -> io::Result<ImageReader> {
-        self.into_reader(false, place).await
+    pub(crate) async fn read(self) -> io::Result<ImageReader> {
+        self.into_reader(false, None).await
     }
 
-    /// Like [`read`](Self::read), but always reads the state back.
+    /// Returns a reader, and reads the state back. A large encoding waits at `place`, if that disk has room.
     ///
     /// # Errors
     /// Fails if the state cannot be encoded or read back.
@@ -270,7 +270,7 @@ mod tests {
                 write.write_all(&len.to_le_bytes())?;
                 write.write_all(&vec![1; usize::try_from(len).unwrap()])
             };
-            let mut parts = Image::new(LAST, Box::new(encode)).read(None).await.unwrap();
+            let mut parts = Image::new(LAST, Box::new(encode)).read().await.unwrap();
             let mut read = Vec::new();
             while let Some(part) = parts.next().await.unwrap() {
                 read.extend_from_slice(&part);
@@ -284,10 +284,7 @@ mod tests {
     #[tokio::test]
     async fn encode_error_ends_read() {
         let encode = |_: &mut dyn io::Write| Err(io::Error::other("no"));
-        let error = Image::new(LAST, Box::new(encode))
-            .read(None)
-            .await
-            .unwrap_err();
+        let error = Image::new(LAST, Box::new(encode)).read().await.unwrap_err();
         assert_eq!(error.to_string(), "no");
     }
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     groups::machine::erased_machine::Encode,
-    id::GroupId,
+    id::{GroupId, PeerId},
     rt::{
         self,
         claims::{Claim, Claims},
@@ -34,24 +34,26 @@ pub(crate) struct ScratchPlace {
 }
 
 impl ScratchPlace {
-    pub(crate) fn new(dir: &Path, group: GroupId) -> Self {
+    /// `me` is the local node.
+    pub(crate) fn new(dir: &Path, me: PeerId, group: GroupId) -> Self {
         Self {
             dir: dir.into(),
             group,
-            _claim: Claims::of_process().claim(claimed_path(dir, group)),
+            _claim: Claims::of_process().claim(&subject(me, group)),
         }
     }
 
-    /// Waits until the group's present places in `dir` are gone, with their files.
-    pub(crate) async fn until_released(dir: &Path, group: GroupId) {
+    /// Waits until the present places of a member are gone, with their files.
+    pub(crate) async fn until_released(me: PeerId, group: GroupId) {
         Claims::of_process()
-            .until_released(&claimed_path(dir, group))
+            .until_released(&subject(me, group))
             .await;
     }
 }
 
-fn claimed_path(dir: &Path, group: GroupId) -> PathBuf {
-    dir.join(group.to_string())
+/// A directory has many spellings, but it keeps the id of its node.
+fn subject(me: PeerId, group: GroupId) -> String {
+    format!("{me}/{group}")
 }
 
 /// An encoded state, in the chunks of a snapshot.
@@ -127,7 +129,8 @@ mod tests {
     #[tokio::test]
     async fn encoding_is_read_back_until_the_disk_damages_it() {
         let dir = tempfile::tempdir().unwrap();
-        let place = ScratchPlace::new(dir.path(), GroupId::from_name("orders"));
+        let me = PeerId::from_bytes([1; 32]);
+        let place = ScratchPlace::new(dir.path(), me, GroupId::from_name("orders"));
         let content: Vec<u8> = (0..2 * CHUNK + 5).map(|n| (n % 251) as u8).collect();
         let written = content.clone();
         let encode: Encode = Box::new(move |write| write.write_all(&written));

@@ -14,7 +14,6 @@ use super::{
     file::{Draft, Pointer, SnapshotFile, StaleFiles, others, remove_others},
     format::{Chunker, Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
     receive::{Incoming, Receiving},
-    scratch::ScratchPlace,
     transfers::Transfers,
 };
 use crate::{
@@ -205,11 +204,6 @@ impl SnapshotStore {
             return Ok(());
         };
         rt::retry_blocking(move || events::remove_if_any_through(&path, index)).await
-    }
-
-    /// The place for the encoding of an export. `None` for a store in memory.
-    pub(crate) fn scratch_place(&self) -> Option<ScratchPlace> {
-        Some(ScratchPlace::new(self.shared.dir.as_deref()?, self.group()))
     }
 
     /// Removes the files of older snapshots. Returns `false` while another file than the current snapshot is in use.

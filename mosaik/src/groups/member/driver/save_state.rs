@@ -16,7 +16,6 @@ use crate::{
         snapshot::{
             export_file::ExportHeader,
             image::{Image, ImageReader},
-            scratch::ScratchPlace,
         },
         storage::{aside, kept},
     },
@@ -72,10 +71,6 @@ impl DriverParts {
     ) -> impl Future<Output = io::Result<Option<PathBuf>>> + Send + use<> {
         // The directory of the snapshots is beside the log.
         let dir = self.dir.as_ref().map(|dir| dir.with_file_name(EXPORTS));
-        let place = self
-            .dir
-            .as_deref()
-            .map(|dir| ScratchPlace::new(dir, self.shared.id()));
         let mut header = ExportHeader {
             group: self.shared.name().into(),
             charter: *charter_id.as_bytes(),
@@ -90,7 +85,7 @@ impl DriverParts {
             };
             let creating = dir.clone();
             let create = move || fs::create_dir_all(&creating).and_then(|()| Dir::open(&creating));
-            let parts = image.read(place).await?;
+            let parts = image.read().await?;
             let folder = rt::retry_blocking(create).await?;
             header.length = parts.len();
             let path = dir.join(file_name(&header, remover));
