@@ -42,7 +42,7 @@ pub(crate) struct ImageReader {
 /// One whole encoding of an image. Parts of several encodings may not fit together, since a value can change by itself.
 enum Source {
     Memory(Bytes),
-    File(Scratch),
+    File(Box<Scratch>),
 }
 
 impl Image {
@@ -134,7 +134,7 @@ impl Source {
             return Ok(Self::Memory(measured.small.into()));
         }
         match scratch.map(|scratch| scratch?.fill(measured.len, encode)) {
-            Some(Ok(scratch)) => return Ok(Self::File(scratch)),
+            Some(Ok(scratch)) => return Ok(Self::File(Box::new(scratch))),
             Some(Err(error)) => {
                 tracing::warn!(%error, "an export cannot use the disk, so it holds the encoded state in memory");
             }
@@ -188,8 +188,7 @@ impl ImageReader {
     /// The next part; `None` at the end.
     ///
     /// # Errors
-    /// Fails on a disk error. After an error or a cancelled call, all later calls
-    /// fail.
+    /// Fails on a disk error. After an error or a cancelled call, all later calls fail.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Bytes>> {
         if self.next == self.len {
             return Ok(None);
