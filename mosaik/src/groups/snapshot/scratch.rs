@@ -126,26 +126,29 @@ impl Scratch {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn encoding_is_read_back_until_the_disk_damages_it() {
-        let dir = tempfile::tempdir().unwrap();
-        let me = PeerId::from_bytes([1; 32]);
-        let place = ScratchPlace::new(dir.path(), me, GroupId::from_name("orders"));
-        let content: Vec<u8> = (0..2 * CHUNK + 5).map(|n| (n % 251) as u8).collect();
-        let written = content.clone();
-        let encode: Encode = Box::new(move |write| write.write_all(&written));
-        let empty = Scratch::create(place).await.unwrap();
-        let scratch = empty.fill(0, &encode).unwrap();
-        assert!(fs::list(dir.path()).unwrap().is_empty());
+    #[test]
+    fn encoding_is_read_back_until_the_disk_damages_it() {
+        rt::simulated(1, async |_| {
+            let dir = Path::new("data");
+            fs::create_dir_all(dir).unwrap();
+            let me = PeerId::from_bytes([1; 32]);
+            let place = ScratchPlace::new(dir, me, GroupId::from_name("orders"));
+            let content: Vec<u8> = (0..2 * CHUNK + 5).map(|n| (n % 251) as u8).collect();
+            let written = content.clone();
+            let encode: Encode = Box::new(move |write| write.write_all(&written));
+            let empty = Scratch::create(place).await.unwrap();
+            let scratch = empty.fill(0, &encode).unwrap();
+            assert!(fs::list(dir).unwrap().is_empty());
 
-        let mut read = Vec::new();
-        let next = scratch.read(0, 1, &mut read).unwrap();
-        assert_eq!(next, CHUNK as u64);
-        let end = scratch.read(next, u64::MAX, &mut read).unwrap();
-        assert!(end == scratch.len() && read == content);
+            let mut read = Vec::new();
+            let next = scratch.read(0, 1, &mut read).unwrap();
+            assert_eq!(next, CHUNK as u64);
+            let end = scratch.read(next, u64::MAX, &mut read).unwrap();
+            assert!(end == scratch.len() && read == content);
 
-        scratch.file.write_at(chunk_offset(2), &[0xff]).unwrap();
-        let error = scratch.read(0, u64::MAX, &mut read).unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+            scratch.file.write_at(chunk_offset(2), &[0xff]).unwrap();
+            let error = scratch.read(0, u64::MAX, &mut read).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+        });
     }
 }

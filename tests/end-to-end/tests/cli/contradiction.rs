@@ -10,7 +10,7 @@ use mosaik::{
     insight::Code,
     outbox::{EffectKey, Outbox},
 };
-use mosaik_tests::{until, within};
+use mosaik_tests::{Wait, until, within};
 
 use crate::{
     remedies::{advised, until_green},
@@ -70,8 +70,13 @@ async fn contradicted_state_is_taken_only_on_request() {
     let repair = advised(&site.nodes, Code::ReplicasDiffer, "group repair")
         .await
         .replace("PEER", &peer.to_string());
-    let (listed, ..) = crate::operating::run(site.command(&["outbox", "list"])).await;
-    assert!(listed.concat().contains("runs no outbox"), "{listed:?}");
+    // The survey of this command gives each node only two seconds.
+    Wait::DEFAULT
+        .until_async(async || {
+            let (listed, ..) = crate::operating::run(site.command(&["outbox", "list"])).await;
+            listed.concat().contains("runs no outbox")
+        })
+        .await;
     for (line, code, words) in [
         (
             format!("backup {dir} --timeout 5s"),

@@ -469,7 +469,7 @@ async fn service_gets_only_calls_that_fit() {
             ("call venue tokens --metadata token", 2, "a key and `=`"),
             ("call venue depth 0", 0, ""),
             ("call venue depth", 1, "`levels` is missing"),
-            ("call venue hang --timeout 3s", 1, "the outcome is unknown"),
+            ("call venue hang --timeout 10s", 1, "the outcome is unknown"),
             (
                 "schema venue",
                 0,

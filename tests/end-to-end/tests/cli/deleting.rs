@@ -70,7 +70,12 @@ async fn deletion_makes_status_backup_and_drain_clean() {
 
     let backup = ["backup", &site.path("after"), "--timeout", "5s"];
     check(&site, &backup, 1, "`mosaik delete NAME`");
-    check(&site, &["status"], 1, "`mosaik delete old`");
+    check(
+        &site,
+        &["status", "--timeout", "20s"],
+        1,
+        "`mosaik delete old`",
+    );
     check(&site, &["delete", "old", "--yes"], 1, "`--without NODE`");
     check(
         &site,

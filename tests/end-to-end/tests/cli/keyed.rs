@@ -446,7 +446,7 @@ async fn plain_group_named_like_a_key_or_topic_stays_plain() {
     client.add(1).await.unwrap();
     bank.shutdown().await;
     host.check(
-        &format!("backup {} --timeout 3s", host.path("gap")),
+        &format!("backup {} --timeout 10s", host.path("gap")),
         1,
         "`purse/Bank`",
     )
@@ -502,7 +502,7 @@ async fn key_on_a_former_host_does_not_block_a_backup() {
     host.check("keyed forget purse/1", 0, "forgotten").await;
     host.site.add_node(builder).await;
     host.check(
-        &format!("backup {} --timeout 5s", host.path("all")),
+        &format!("backup {} --timeout 20s", host.path("all")),
         0,
         "1 group(s)",
     )

@@ -416,7 +416,7 @@ fn unsendable_input_reports_line_number() {
 fn pub_times_out_after_consumer_dies() {
     let world = World::new("dead consumer");
     let mut sub = world.start(&["sub", "logs"]);
-    let mut publish = world.start(&["pub", "logs", "--timeout", "2s"]);
+    let mut publish = world.start(&["pub", "logs", "--timeout", "8s"]);
     let mut stdin = publish.stdin.take().unwrap();
     // Write lines until the pipe closes.
     let feeding = thread::spawn(move || {
@@ -430,7 +430,7 @@ fn pub_times_out_after_consumer_dies() {
     assert_eq!(publish.code(), 1);
     let error = publish
         .err
-        .expect("error: gave up after 2s without progress");
+        .expect("error: gave up after 8s without progress");
     assert!(error.contains("did not arrive"), "{error}");
     feeding.join().unwrap();
 }

@@ -115,7 +115,11 @@ fn command_reads_variables_like_a_node() {
     let mut beacon = start(&world, "beacon", &variables);
     beacon.out.expect("mosaik1");
     let overridden = [("MOSAIK_SHARED_SECRET", " ")];
-    let mut status = start(&world, "status --shared-secret \"sesame\"", &overridden);
+    let mut status = start(
+        &world,
+        "status --timeout 20s --shared-secret \"sesame\"",
+        &overridden,
+    );
     status.out.expect("MOSAIK_SHARED_SECRET has quotes");
     beacon.kill();
     let notes = beacon.err.rest().join("\n");

@@ -61,7 +61,7 @@ async fn dead_voter_keeps_its_name_across_a_restart() {
     assert!(group.explain().to_string().contains(&label));
     assert!(first.explain().to_string().contains(&label));
     tokio::join!(
-        check(&world, &first, &["status"], 1, &label),
+        check(&world, &first, &["status", "--timeout", "10s"], 1, &label),
         check(&world, &first, &["groups"], 0, &label),
         check(&world, &first, &["group", "show", "counts"], 0, DEAD),
         check(&world, &first, &["peers"], 0, "orders-1"),

@@ -334,8 +334,21 @@ async fn status_lists_problems_and_silent_nodes() {
     })
     .await;
     frozen.signal("-STOP");
-    let (lines, code, _) = run(command(&["status", "--json", "--timeout", "3s"])).await;
-    let json = value(&lines[0]);
+    // With a longer timeout, the frozen node would always be found dead. On a busy machine, a live node can miss this one.
+    let answered = Wait::DEFAULT.retry("the answers of both live nodes", async || {
+        let (lines, code, notes) = run(command(&["status", "--json", "--timeout", "3s"])).await;
+        let json = value(lines.first().ok_or_else(|| notes.concat())?);
+        let nodes = json["nodes"].as_array().unwrap();
+        match nodes
+            .iter()
+            .filter(|node| !node["status"].is_null())
+            .count()
+        {
+            2 => Ok((json, code)),
+            _ => Err(json.to_string()),
+        }
+    });
+    let (json, code) = answered.await;
     let causes = json["problems"]
         .as_array()
         .unwrap()
@@ -456,7 +469,8 @@ async fn stored_group_without_member_is_a_fault() {
     assert!(!status.health.to_string().contains("`left`"), "{status:#?}");
     assert!(status.health.is_ready, "{status:#?}");
     let ticket = first.local().ticket().to_string();
-    let (lines, code, notes) = run(world.start(&["status", "--bootstrap", &ticket])).await;
+    let args = ["status", "--bootstrap", &ticket, "--timeout", "20s"];
+    let (lines, code, notes) = run(world.start(&args)).await;
     assert!(
         code == 1 && lines.iter().any(|line| line.contains("no member runs")),
         "{lines:#?} {notes:#?}"

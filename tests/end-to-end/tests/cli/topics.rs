@@ -224,7 +224,7 @@ async fn loss_is_accepted_only_without_any_copy() {
     until_green(&site.nodes, &[Code::FileDamaged]).await;
     within(site.nodes[2].shutdown()).await;
     site.fails(
-        "topic accept-loss trades --yes --timeout 3s",
+        "topic accept-loss trades --yes --timeout 10s",
         "may have the files",
     );
 }

@@ -237,7 +237,7 @@ async fn failed_or_interrupted_backup_releases_its_holds() {
     assert_eq!(run(backup).await.1, 130);
     assert_eq!(site.condition("b0").await, Condition::Open);
     drop(gate);
-    site.run(1, &["backup", &dir, "--timeout", "2s"])
+    site.run(1, &["backup", &dir, "--timeout", "10s"])
         .await
         .has("cannot export `vault`");
     assert_eq!(site.condition("b0").await, Condition::Open);

@@ -41,14 +41,16 @@ async fn blocked_link_is_shown_skipped_and_retried() {
     }
     site.until_outbox("b0", |it| it.flow == OutboxFlow::Blocked && it.backlog == 3)
         .await;
-    let (list, show, status, graph, early, call, schema, state, store) = tokio::join!(
-        site.run(0, &["outbox", "list"]),
+    let list = site
+        .until_says(&["outbox", "list"], "b1 wires → b0: flowing")
+        .await;
+    let graph = site.until_says(&["graph"], "backlog 3").await;
+    let (show, status, early, call, schema, state, store) = tokio::join!(
         site.run(
             0,
             &["outbox", "show", "b0", "wires", "--limit", "2", "--json"]
         ),
-        site.run(1, &["status"]),
-        site.run(0, &["graph"]),
+        site.run(1, &["status", "--timeout", "20s"]),
         site.run(1, &["outbox", "skip", "b0", "wires", "4"]),
         site.run(1, &["call", "b0", "outbox.list"]),
         site.run(0, &["schema", "b0"]),
@@ -56,11 +58,10 @@ async fn blocked_link_is_shown_skipped_and_retried() {
         site.run(1, &["get", "b0"]),
     );
     list.has("b0 wires → b1: blocked, 4 sent, backlog 3")
-        .has("poisoned")
-        .has("b1 wires → b0: flowing");
+        .has("poisoned");
     assert_eq!(show.has("--from 4").json()["value"], POISON);
     status.has("b0.wires  b1  fault  blocked");
-    graph.has("backlog 3").has("blocked");
+    graph.has("blocked");
     early.has("next message, which is 2");
     call.has("its queries are `books`, and its commands are `credit`, `pay`");
     assert!(!schema.has("with outbox wires").all.contains("outbox.list"));
@@ -128,8 +129,9 @@ async fn failing_effect_is_down_and_is_no_link() {
             .await
     };
     let backup = ["backup", &dir];
-    let (list, keyless, backup) = tokio::join!(
-        keyed(&["outbox", "list"]),
+    let list = ["outbox", "list", "--keys", &keys, "--json"];
+    let list = site.until_says(&list, r#""down""#).await;
+    let (keyless, backup) = tokio::join!(
         site.run(1, &["outbox", "list", "--timeout", "1s"]),
         keyed(&backup)
     );

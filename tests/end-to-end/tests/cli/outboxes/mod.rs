@@ -151,6 +151,18 @@ impl Banks {
         Said::of(self.start(args), expected).await
     }
 
+    /// Repeats a command until it prints `text`. The survey of a command gives each node only two seconds.
+    async fn until_says(&self, args: &[&str], text: &str) -> Said {
+        WAIT.retry(text, async || {
+            let said = self.run(0, args).await;
+            match said.all.contains(text) {
+                true => Ok(said),
+                false => Err(said.all),
+            }
+        })
+        .await
+    }
+
     /// Runs the command that health suggests. `number` fills its placeholder, or else follows it.
     async fn follow(&self, code: Code, start: &str, number: &str) -> Said {
         let command = advised(&self.nodes, code, start).await;

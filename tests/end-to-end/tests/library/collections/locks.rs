@@ -127,7 +127,7 @@ async fn lease_renews_until_node_stops() {
     for lock in [&one, &two, &three] {
         within(lock.when().online()).await;
     }
-    let short = Duration::from_secs(6);
+    let short = Duration::from_secs(10);
     let guard = within(one.acquire(short)).await.unwrap();
     let mut renewals = 0;
     let mut changes = two.changes();

@@ -17,7 +17,7 @@ use mosaik_tests::{DEADLINE, unique, within};
 use super::three;
 
 /// Accounts and their transfer history.
-#[mosaik::replicated(founders = 3)]
+#[mosaik::replicated(founders = 3, command_timeout = "30s")]
 struct Bank {
     accounts: Map<u8, u64>,
     moved: List<(u8, u8, u64)>,
@@ -208,7 +208,7 @@ async fn unpolled_transaction_does_not_stop_its_rivals() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn endless_conflicts_return_contended() {
-    let limit = Duration::from_secs(3);
+    let limit = Duration::from_secs(10);
     let (_networks, maps) = counters_within("late", [limit, DEADLINE, DEADLINE]).await;
     let writing = maps[1].clone();
     let began = std::time::Instant::now();

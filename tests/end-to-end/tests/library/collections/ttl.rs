@@ -28,6 +28,8 @@ async fn ttl_expires_without_writes() {
         within(map.when().online()).await;
     }
     let mut changes = three.changes();
+    // The feed starts at its first poll, which must precede the expiry.
+    within(changes.next()).await.unwrap();
     let key = |name: &str| name.to_owned();
     let began = SystemTime::now();
     assert_eq!(

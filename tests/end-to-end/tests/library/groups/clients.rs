@@ -10,7 +10,7 @@ use mosaik_tests::{
     bank::{Bank, BankClient},
     loopback,
     machines::{Booking, Counter, Ledger, Overdrawn},
-    node, unique, within,
+    node, unique, until, within,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -30,7 +30,7 @@ async fn client_supports_all_member_calls() {
     let here = node(&name, &[&networks[2]]).await;
     let client = Bank::connect(&here);
     let banks = networks.each_ref().map(Bank::join);
-    within(client.when().leader().voters(3)).await;
+    within(client.when().leader().voters(3).online()).await;
     assert!(client.is_online());
     assert_eq!(client.name(), "bank");
 
@@ -66,20 +66,11 @@ async fn client_supports_all_member_calls() {
     let members: BTreeSet<PeerId> = client.members().iter().map(|member| member.peer).collect();
     let nodes = networks.each_ref().map(|network| network.local().id());
     assert_eq!(members, BTreeSet::from(nodes));
-    within(banks[0].when().leader()).await;
-    let leader = banks[0].leader().unwrap();
-    within(client.when().leader_is(leader)).await;
-    let leader = leader.short().to_string();
-    let served = async {
-        while !client
-            .explain()
-            .to_string()
-            .contains(&format!("served by {leader}"))
-        {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+    let is_served_by = |leader: PeerId| {
+        let served = format!("served by {}", leader.short());
+        client.when().leader_is(leader).holds() && client.explain().to_string().contains(&served)
     };
-    within(served).await;
+    until(|| banks[0].leader().is_some_and(is_served_by)).await;
 }
 
 /// Executes commands until `stop`, checking that each is applied exactly once. Returns the number

@@ -20,6 +20,7 @@ use mosaik::{
     groups::{Event, GroupError, Refusal, Unavailable},
 };
 use mosaik_tests::{
+    Wait,
     bank::{Bank, BankGroup},
     loopback,
     machines::{Booking, Counter, Ledger, Overdrawn},
@@ -292,12 +293,24 @@ async fn leadership_is_handed_over() {
     for group in &groups {
         within(group.when().online()).await;
     }
-    let at = groups.iter().position(Group::is_leader).unwrap();
+    let leading = || {
+        groups
+            .iter()
+            .position(Group::is_leader)
+            .ok_or_else(String::new)
+    };
+    // On a busy machine, an election can come between.
+    let moved = Wait::DEFAULT.retry("a hand-over", async || {
+        let at = leading()?;
+        let events = groups[(at + 2) % 3].events();
+        let next = networks[(at + 1) % 3].local().id();
+        let moved = groups[at].transfer_leadership(next).await;
+        moved
+            .map(|()| (at, events))
+            .map_err(|error| error.to_string())
+    });
+    let (at, mut events) = moved.await;
     let (leader, next) = (&groups[at], &networks[(at + 1) % 3]);
-    let mut events = groups[(at + 2) % 3].events();
-    within(leader.transfer_leadership(next.local().id()))
-        .await
-        .unwrap();
     loop {
         if let Some(Event::LeaderChanged(Some(peer))) = within(events.next()).await
             && peer == next.local().id()
@@ -307,7 +320,7 @@ async fn leadership_is_handed_over() {
     }
     assert_eq!(within(leader.execute(1)).await.unwrap(), 1);
     // A leader that shuts down transfers leadership, and no command fails.
-    let at = groups.iter().position(Group::is_leader).unwrap();
+    let at = Wait::DEFAULT.find("a leader", leading).await;
     let (going, staying) = (networks[at].clone(), groups[(at + 1) % 3].clone());
     let commands = tokio::spawn(async move {
         for expected in 2..200 {

@@ -8,6 +8,9 @@ use mosaik_tests::{loopback, machines::Counter, unique, within};
 
 use super::{counter, three};
 
+/// The writes between two reads of the socket table. Only a busy stream gets a socket, and such a read is slow.
+const BURST: usize = 32;
+
 /// The number of established connections whose local address fits. The kernel writes that address in hexadecimal.
 fn sockets(fits: impl Fn(&str) -> bool) -> usize {
     let table = fs::read_to_string("/proc/net/tcp").unwrap();
@@ -43,9 +46,11 @@ async fn group_on_tcp_loses_nothing_when_leader_stops() {
     // Entries and their answers take two sockets for each follower. A further socket carries forwarded calls.
     within(async {
         while sockets_on(&ports) <= 4 {
-            for done in join_all(members.iter().map(|it| it.execute(1))).await {
-                done.unwrap();
-                sum += 1;
+            for _ in 0..BURST {
+                for done in join_all(members.iter().map(|it| it.execute(1))).await {
+                    done.unwrap();
+                    sum += 1;
+                }
             }
         }
     })
@@ -80,8 +85,7 @@ async fn client_on_tcp_loses_nothing_when_leader_stops() {
     let mut sum = 0;
     within(async {
         while sockets(|addr| addr.starts_with(&own)) == 0 {
-            // Only a busy client gets a socket, and a look at the sockets is slow.
-            for _ in 0..32 {
+            for _ in 0..BURST {
                 client.execute(1).await.unwrap();
                 sum += 1;
             }

@@ -53,6 +53,19 @@ fn lead(cluster: &mut Cluster, at: usize) {
     }
 }
 
+/// Waits for an explanation of member 0. Only a leader explains gaps, and an election may move the lead.
+fn until_leader_explains(cluster: &mut Cluster, is_wanted: impl Fn(&str) -> bool) {
+    let began = Instant::now();
+    loop {
+        lead(cluster, 0);
+        let line = cluster.member(0).ask("explain");
+        if is_wanted(&line) {
+            return;
+        }
+        assert!(began.elapsed() < DEADLINE, "{line}");
+    }
+}
+
 fn unsupported(cluster: &Cluster, by: usize) -> String {
     format!("unsupported withdraw {}", cluster.id(by))
 }
@@ -73,7 +86,7 @@ fn rolling_upgrade_succeeds_under_load() {
     lead(&mut cluster, 0);
     let said = cluster.member(0).ask("special");
     assert!(lacks.contains(&said), "{said}");
-    cluster.member(0).ask_until("explain", |line| {
+    until_leader_explains(&mut cluster, |line| {
         line.contains("`withdraw` is not known to")
     });
     loaded += replace(&mut cluster, 1, "bank_v2");
@@ -81,8 +94,7 @@ fn rolling_upgrade_succeeds_under_load() {
         .member(1)
         .ask_until("special", |line| line == lacks[1]);
     loaded += replace(&mut cluster, 2, "bank_v2");
-    lead(&mut cluster, 0);
-    cluster.member(0).ask_until("explain", |line| {
+    until_leader_explains(&mut cluster, |line| {
         !line.contains("`withdraw` is not known to")
     });
     // An offline voter counts with its last announced commands, even if the leader has restarted
@@ -119,8 +131,7 @@ fn old_version_votes_and_blocks_unused_command() {
         let voters = |line: &str| line.contains(&voter) && line.split(' ').count() == 4;
         cluster.member(0).ask_until("voters", voters);
         let knows_less = program == "bank_v1";
-        let explained = |line: &str| gap(line) == knows_less;
-        cluster.member(0).ask_until("explain", explained);
+        until_leader_explains(&mut cluster, |line| gap(line) == knows_less);
     }
     let lacks = unsupported(&cluster, 4);
     assert_eq!(cluster.member(3).ask("special"), lacks);

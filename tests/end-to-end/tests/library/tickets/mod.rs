@@ -15,6 +15,8 @@ use mosaik_tests::{Wait, loopback, machines::Counter, unique, within};
 
 const SECRET: &str = "not so secret";
 const HOUR: Duration = Duration::from_secs(3600);
+/// The life of a ticket that expires in a test. On a busy machine, its holder needs seconds to connect.
+const BRIEF: Duration = Duration::from_secs(15);
 /// How long a test waits to confirm that something does not happen.
 const QUIET_PERIOD: Duration = Duration::from_millis(500);
 const WAIT: Wait = Wait::DEFAULT.every_millis(5);
@@ -168,7 +170,7 @@ async fn expired_ticket_cuts_member_off_until_renewed() {
     };
     let opened: Vec<_> = networks.iter().map(open).collect();
     let mine = open(&fourth);
-    give(&fourth, Duration::from_secs(8));
+    give(&fourth, BRIEF);
     let guest = guarded(&fourth).join();
     within(guest.when().online()).await;
     assert_eq!(within(guest.execute(1)).await.unwrap(), 1);
@@ -207,8 +209,8 @@ async fn timely_renewal_causes_no_interruption() {
     let networks = nodes(&name, 3).await;
     let groups = found(&networks).await;
     let fourth = node(&name, &networks).await;
-    let ends = tokio::time::Instant::now() + Duration::from_secs(8);
-    give(&fourth, Duration::from_secs(8));
+    let ends = tokio::time::Instant::now() + BRIEF;
+    give(&fourth, BRIEF);
     let guest = guarded(&fourth).join();
     within(guest.when().online()).await;
     give(&fourth, HOUR);
@@ -257,7 +259,7 @@ async fn topic_requires_tickets() {
             .is_err()
     );
     refused(lacks).await;
-    give(&consuming, Duration::from_secs(6));
+    give(&consuming, BRIEF);
     within(producer.when().online()).await;
     within(producer.send(Price { cents: 1 })).await.unwrap();
     assert_eq!(next(&mut prices).await, 1);
