@@ -223,6 +223,14 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     fs::remove_file(path).map_err(noted)
 }
 
+/// Like [`remove`], but a missing file is no error.
+pub(crate) fn remove_if_present(path: &Path) -> io::Result<()> {
+    match remove(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
 /// Makes the entries of a directory durable.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     Dir::open(dir)?.sync()

@@ -120,11 +120,8 @@ fn prefix(group: GroupId) -> String {
 pub(crate) fn remove_others(dir: &Path, group: GroupId, kept: Option<&Path>) -> io::Result<()> {
     let paths = others(dir, group, kept)?;
     for path in &paths {
-        match fs::remove(path) {
-            // The file of an export has a name only for a moment.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            removed => removed?,
-        }
+        // The file of an export has a name only for a moment.
+        fs::remove_if_present(path)?;
     }
     if !paths.is_empty() {
         fs::sync_dir(dir)?;
@@ -164,9 +161,7 @@ impl StaleFiles {
     /// reopened.
     pub(crate) fn sweep(&self) {
         for path in std::mem::take(&mut *rt::lock(&self.paths)) {
-            if let Err(error) = fs::remove(&path)
-                && error.kind() != io::ErrorKind::NotFound
-            {
+            if let Err(error) = fs::remove_if_present(&path) {
                 tracing::warn!(%error, path = %path.display(), "cannot remove an old snapshot");
             }
         }
@@ -342,6 +337,11 @@ fn verify(file: &File, pointer: &Pointer) -> io::Result<Header> {
 
 fn read_chunk(file: &File, header: &Header, n: u64) -> io::Result<Bytes> {
     let len = header.chunk_len(n).ok_or(io::ErrorKind::UnexpectedEof)?;
+    read_sized_chunk(file, n, len)
+}
+
+/// Reads the chunk `n`, which has a payload of `len` bytes and its check.
+pub(super) fn read_sized_chunk(file: &File, n: u64, len: usize) -> io::Result<Bytes> {
     let mut chunk = vec![0; len + CHECK_LEN];
     file.read_at(chunk_offset(n), &mut chunk)?;
     Ok(chunk.into())

@@ -9,8 +9,8 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    file::{chunk_offset, create_nameless, write_chunk},
-    format::{CHECK_LEN, CHUNK, Chunker, check},
+    file::{chunk_offset, create_nameless, read_sized_chunk, write_chunk},
+    format::{CHUNK, Chunker, check},
 };
 use crate::{
     groups::machine::erased_machine::Encode,
@@ -108,8 +108,7 @@ impl Scratch {
         while next < self.len.min(from.saturating_add(wanted)) {
             let n = next / CHUNK as u64;
             let len = usize::try_from(self.len - next).map_or(CHUNK, |rest| rest.min(CHUNK));
-            let mut chunk = vec![0; len + CHECK_LEN];
-            self.file.read_at(chunk_offset(n), &mut chunk)?;
+            let chunk = read_sized_chunk(&self.file, n, len)?;
             let (payload, stored) = chunk.split_at(len);
             if check(n, payload) != stored {
                 let text = "the disk has damaged the encoded state";

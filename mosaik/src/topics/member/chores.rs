@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, io, time::Duration};
 use tracing::warn;
 
 use super::{
-    files::{self, Found},
+    files::Found,
     keeper::{Keeper, RECHECK},
 };
 use crate::{
-    rt,
+    rt::{self, fs},
     topics::{
         segment,
         state::log::{Log, SegmentId},
@@ -110,7 +110,8 @@ async fn sweep_once(keeper: &Keeper) -> anyhow::Result<()> {
             .filter_map(|it| it.id)
             .for_each(|id| _ = held.remove(&id))
     });
-    Ok(rt::blocking(move || found.iter().try_for_each(|it| files::remove(&it.path))).await?)
+    let remove = |file: &Found| fs::remove_if_present(&file.path);
+    Ok(rt::blocking(move || found.iter().try_for_each(remove)).await?)
 }
 
 pub(crate) async fn scrub(keeper: &Keeper) {

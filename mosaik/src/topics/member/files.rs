@@ -90,8 +90,8 @@ impl Files {
             }
             stored => stored.map(drop),
         };
-        let removed =
-            remove(&path.with_added_extension(if stored.is_ok() { DAMAGED } else { PARTIAL }));
+        let leftover = if stored.is_ok() { DAMAGED } else { PARTIAL };
+        let removed = fs::remove_if_present(&path.with_added_extension(leftover));
         stored.and(removed)
     }
 
@@ -151,10 +151,6 @@ impl Files {
     fn path(&self, id: SegmentId) -> PathBuf {
         self.dir.join(id.file_name())
     }
-}
-
-pub(super) fn remove(path: &Path) -> io::Result<()> {
-    if_present(fs::remove(path)).map(drop)
 }
 
 fn read(file: &fs::File, range: Range<usize>) -> io::Result<Vec<u8>> {
