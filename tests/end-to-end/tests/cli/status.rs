@@ -322,20 +322,17 @@ async fn status_lists_problems_and_silent_nodes() {
         "{notes:#?}"
     );
 
-    let frozen = command(&["beacon"]);
-    until_status(&first, |_| {
-        first
-            .discovery()
-            .catalog()
-            .iter()
-            .filter(|it| it.tags().count() == 0)
-            .count()
-            == 2
-    })
-    .await;
-    frozen.signal("-STOP");
+    let untagged = || {
+        let catalog = first.discovery().catalog();
+        catalog.iter().filter(|it| it.tags().count() == 0).count()
+    };
     // With a longer timeout, the frozen node would always be found dead. On a busy machine, a live node can miss this one.
     let answered = Wait::DEFAULT.retry("the answers of both live nodes", async || {
+        // Each attempt needs a frozen node that is not yet found dead.
+        until_status(&first, |_| untagged() == 1).await;
+        let frozen = command(&["beacon"]);
+        until_status(&first, |_| untagged() == 2).await;
+        frozen.signal("-STOP");
         let (lines, code, notes) = run(command(&["status", "--json", "--timeout", "3s"])).await;
         let json = value(lines.first().ok_or_else(|| notes.concat())?);
         let nodes = json["nodes"].as_array().unwrap();

@@ -304,7 +304,7 @@ async fn leadership_is_handed_over() {
         let at = leading()?;
         let events = groups[(at + 2) % 3].events();
         let next = networks[(at + 1) % 3].local().id();
-        let moved = groups[at].transfer_leadership(next).await;
+        let moved = within(groups[at].transfer_leadership(next)).await;
         moved
             .map(|()| (at, events))
             .map_err(|error| error.to_string())

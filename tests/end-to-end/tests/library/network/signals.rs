@@ -90,7 +90,7 @@ async fn signal_to_one_of_two_writers_keeps_the_group() {
             let other = peers.find(|peer| *peer != network.local().id()).unwrap();
             // On a busy machine, the new voter may be too slow for the first attempt.
             let moved = Wait::DEFAULT.retry("a hand-over", async || {
-                let moved = group.transfer_leadership(other).await;
+                let moved = within(group.transfer_leadership(other)).await;
                 moved.map_err(|error| error.to_string())
             });
             moved.await;
