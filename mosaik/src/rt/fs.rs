@@ -186,10 +186,7 @@ pub(crate) fn remove_folder(dir: &Path, names: &[PathBuf]) -> io::Result<()> {
         return Ok(());
     }
     for name in names {
-        match remove(&dir.join(name)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            removed => removed?,
-        }
+        remove_if_present(&dir.join(name))?;
     }
     sync_dir(dir)?;
     #[cfg(any(test, feature = "sim"))]
