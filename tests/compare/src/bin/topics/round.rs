@@ -23,6 +23,8 @@ const DEADLINE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(1);
 /// The number of datums that a paced producer sends at once.
 const BURST: u64 = 32;
+/// The other group is measured for this multiple of a load's time, so that the topic takes snapshots and purges its log meanwhile.
+const NEIGHBOUR_TIME: u32 = 4;
 
 const SEND: &str = "one send after another, p50, ms";
 const REPLAY: &str = "replay from disk, thousands a second";
@@ -157,7 +159,7 @@ impl Round<'_> {
             while began.elapsed() < self.plan.time / 3 {
                 times.push(millis(self.fill(cluster, self.stored + 1, None)).await?);
             }
-            self.table.add(SEND, percentile(&mut times, 50));
+            self.table.add(SEND, percentile(&mut times, 50.0));
         }
         Ok(())
     }
@@ -175,10 +177,10 @@ impl Round<'_> {
                     commands.push(millis(cluster.command()).await?);
                 }
             }
-            self.table.add(SEND, percentile(&mut sends, 50));
+            self.table.add(SEND, percentile(&mut sends, 50.0));
             self.table.add(
                 "one durable command after another, p50, ms",
-                percentile(&mut commands, 50),
+                percentile(&mut commands, 50.0),
             );
         }
         Ok(())
@@ -192,7 +194,7 @@ impl Round<'_> {
         if !self.plan.has("neighbour") {
             return Ok(());
         }
-        let (time, first) = (self.plan.time, self.stored);
+        let (time, first) = (self.plan.time * NEIGHBOUR_TIME, self.stored);
         let commands = || async {
             let (mut times, began) = (Vec::new(), Instant::now());
             while began.elapsed() < time {
@@ -212,7 +214,8 @@ impl Round<'_> {
         });
         let load = tokio::spawn(millis(cluster.send_all(paced)));
         for (state, mut times) in [("idle", idle), ("beside half the rate", commands().await?)] {
-            for rank in [50, 99] {
+            // One command is in flight, so a long stall delays only one command, and only p99.9 shows it.
+            for rank in [50.0, 99.0, 99.9] {
                 self.table.add(
                     &format!("another group, {state}, p{rank}, ms"),
                     percentile(&mut times, rank),
@@ -301,7 +304,7 @@ async fn millis<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Res
     Ok(began.elapsed().as_secs_f64() * 1e3)
 }
 
-fn percentile(times: &mut [f64], rank: usize) -> f64 {
+fn percentile(times: &mut [f64], rank: f64) -> f64 {
     times.sort_by(f64::total_cmp);
-    times[times.len() * rank / 100]
+    times[(times.len() as f64 * rank / 100.0) as usize]
 }
