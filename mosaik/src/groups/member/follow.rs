@@ -7,7 +7,7 @@
 //! The observer stores the entries in its own log. To become a member, the observer starts Raft on
 //! that log, so no entry is sent twice.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -25,13 +25,13 @@ use crate::{
         },
         message::peer::{GroupHeader, Kind},
         proto::{
-            compaction::{Compaction, Limits},
+            compaction::{Compaction, Limits, STEP_PAUSE},
             founding::charter::CharterId,
             log_id::LogId,
         },
         raft::{Contradiction, RaftMachine, can_share_log},
         snapshot::{format::Header as SnapshotHeader, store::SnapshotStore, transfers::Transfer},
-        storage::{GroupLog, Op, Record, WriteError, purged_terms},
+        storage::{GroupLog, Record, WriteError, purged_terms},
     },
     id::{MemberId, PeerId},
     rt::{self, Instant, watch},
@@ -268,7 +268,10 @@ async fn send_some(
 ) -> Result<u64, LinkError> {
     let end = replica.progress().get().map_or(0, |done| done + 1);
     replica.panics().inform(observer).await?;
-    let records = replica.log().read(next..end, READ_BYTES).await;
+    // A purged entry needs no read, which would start again at each step of a purge.
+    let is_purged = next < LogId::behind(replica.log().ends().0);
+    let wanted = if is_purged { next..next } else { next..end };
+    let records = replica.log().read(wanted, READ_BYTES).await;
     let records = records.map_err(|error| broken(&error))?;
     if let (Some(first), Some(last)) = (records.first(), records.last())
         && first.id.index == next
@@ -331,6 +334,7 @@ pub(crate) async fn run(
                 replica: &replica,
                 machine: &mut machine,
                 compaction: &mut compaction,
+                next_step: rt::now(),
             };
             let mut stay = Stay {
                 source,
@@ -393,6 +397,8 @@ struct Follower<'a> {
     replica: &'a Replica,
     machine: &'a mut RaftMachine,
     compaction: &'a mut Compaction,
+    /// The earliest time for the next step of a purge.
+    next_step: Instant,
 }
 
 /// An observer's time with one source.
@@ -476,10 +482,15 @@ async fn follow(
     loop {
         let has_others = || local_member.announcers(charter_id).len() > 1;
         let leaves = stay.until.filter(|_| has_others());
-        let frame = tokio::select! {
-            biased;
-            frame = stay.next_frame(&mut link, quiet, reported) => frame?,
-            () = rt::sleep_until(leaves.unwrap_or_else(rt::now)), if leaves.is_some() => return Ok(()),
+        let frame = async {
+            tokio::select! {
+                biased;
+                frame = stay.next_frame(&mut link, quiet, reported) => frame.map(Some),
+                () = rt::sleep_until(leaves.unwrap_or_else(rt::now)), if leaves.is_some() => Ok(None),
+            }
+        };
+        let Some(frame) = follower.purge_until(frame, reported).await? else {
+            return Ok(());
         };
         match frame {
             Frame::State {
@@ -564,6 +575,9 @@ impl Follower<'_> {
     }
 
     async fn compact(&mut self) -> io::Result<()> {
+        if self.compaction.has_steps_left() && rt::now() < self.next_step {
+            return Ok(());
+        }
         let replica = self.replica;
         compact(
             replica.log(),
@@ -571,7 +585,27 @@ impl Follower<'_> {
             self.machine,
             self.compaction,
         )
-        .await
+        .await?;
+        self.next_step = rt::now() + STEP_PAUSE;
+        Ok(())
+    }
+
+    /// Awaits `frame`, and meanwhile takes the steps that are left of a purge.
+    async fn purge_until(
+        &mut self,
+        frame: impl Future<Output = Result<Option<Frame>, LinkError>>,
+        reported: &watch::Sender<FollowStatus>,
+    ) -> Result<Option<Frame>, FollowError> {
+        let mut frame = pin!(frame);
+        loop {
+            let can_step = self.compaction.has_steps_left() && self.machine.allows_snapshot();
+            tokio::select! {
+                biased;
+                frame = &mut frame => return Ok(frame?),
+                () = rt::sleep_until(self.next_step), if can_step => {}
+            }
+            watched(self.compact(), reported).await?;
+        }
     }
 
     async fn snapshot(
@@ -629,8 +663,7 @@ async fn compact(
         .map_err(io::Error::other)?;
     if let Some(record) = record.first() {
         purged_terms::remember(log, store.charter_id(), upto).await;
-        let purged = log.write(vec![Op::Purge(record.id)]).await;
-        purged.map_err(io::Error::other)?;
+        log.purge(record.id).await.map_err(io::Error::other)?;
     }
     Ok(())
 }

@@ -8,6 +8,8 @@
 //! Each snapshot writes the whole state. On disk, a snapshot therefore also waits until the log has
 //! outgrown the last snapshot, so that the cost of a written byte does not grow with the state.
 
+use std::time::Duration;
+
 use super::log_size_index::LogSizeIndex;
 
 /// A log on disk grows to this multiple of the last snapshot before the next snapshot. Snapshots then
@@ -22,11 +24,20 @@ const LOG_PER_TRANSFER: u64 = 4;
 /// While the copies of a costly state have used up their time, the log grows to this multiple of [`Limits::every`].
 const PATIENCE: u64 = 4;
 
-/// The most that one request purges, because a purge delays the writes of all groups.
-const MAX_PURGE: Length = Length {
+/// A purge shortens the log in steps of this length. The database reads each entry that it removes, while the writes of all groups wait.
+///
+/// Gain in `tests/compare`, row "another group, beside half the rate, p99.9": 39 ms with these steps, 66 ms with steps of 128 MiB.
+const PURGE_STEP: Length = Length {
+    entries: 4096,
+    bytes: 4 * 1024 * 1024,
+};
+/// A step also removes as much as was appended since the last step, up to this length. So writes do not outrun the steps.
+const MAX_CATCH_UP: Length = Length {
     entries: 100_000,
     bytes: 128 * 1024 * 1024,
 };
+/// The pause between two steps of a purge, in which the writer serves the groups of the node.
+pub(crate) const STEP_PAUSE: Duration = Duration::from_millis(25);
 
 /// A log length in entries and in bytes. The limit that is reached first applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +90,8 @@ pub(crate) struct Compaction {
     requested: u64,
     /// Index of the first entry that the last purge request kept.
     kept: u64,
+    /// The end of the log at the last purge request, while further steps must follow.
+    last_step: Option<u64>,
     /// The entries below this index are dropped regardless of the limits.
     floor: u64,
     /// The entries below this index are dropped too, but step by step, and not while a receiver needs them.
@@ -101,6 +114,7 @@ impl Compaction {
             limits,
             requested: 0,
             kept: 0,
+            last_step: None,
             floor: 0,
             expired: 0,
             forced: None,
@@ -174,23 +188,49 @@ impl Compaction {
     /// Returns the last index to purge now, inclusive. The result is always below `covered`, which
     /// is one past the last snapshot's last index.
     pub(crate) fn purge(&mut self, log: &LogSizeIndex, covered: u64) -> Option<u64> {
-        let keep = self.limits.keep;
-        let kept = covered.saturating_sub(keep.entries);
-        let kept = kept.max(log.tail(covered, keep.bytes));
-        let kept = kept.max(self.expired.min(covered));
-        let kept = self.needed.map_or(kept, |(first, most)| {
-            kept.min(first.max(log.tail(covered, most)))
-        });
-        let rest = log.bytes(0..u64::MAX).checked_sub(MAX_PURGE.bytes);
-        let kept = rest.map_or(kept, |rest| kept.min(log.tail(log.next(), rest)));
-        let kept = kept.min(log.first().saturating_add(MAX_PURGE.entries));
+        let goal = self.first_to_keep(log, covered);
         // Without the first entry, a new member starts from the snapshot, and replays no old command with its own build.
-        let kept = kept.max(self.floor.max(1).min(covered));
+        let floor = self.floor.max(1).min(covered);
+        // Raft may put the last step off, and then takes it up only for a higher request.
+        let step = self.end_of_step(log).max(self.kept + 1);
+        let kept = goal.min(step).max(floor);
+        self.last_step = (kept < goal).then(|| log.next());
         if kept <= self.kept.max(log.first()) {
             return None;
         }
         self.kept = kept;
         kept.checked_sub(1)
+    }
+
+    /// Whether [`purge`](Self::purge) has further steps, even without new entries.
+    pub(crate) fn has_steps_left(&self) -> bool {
+        self.last_step.is_some()
+    }
+
+    /// The first entry that the limits or a transfer keep.
+    fn first_to_keep(&self, log: &LogSizeIndex, covered: u64) -> u64 {
+        let keep = self.limits.keep;
+        let kept = covered.saturating_sub(keep.entries);
+        let kept = kept.max(log.tail(covered, keep.bytes));
+        let kept = kept.max(self.expired.min(covered));
+        self.needed.map_or(kept, |(first, most)| {
+            kept.min(first.max(log.tail(covered, most)))
+        })
+    }
+
+    /// One past the last entry that the next step may remove.
+    fn end_of_step(&self, log: &LogSizeIndex) -> u64 {
+        let recent = log.next().saturating_sub(MAX_CATCH_UP.entries);
+        let recent = recent.max(log.tail(log.next(), MAX_CATCH_UP.bytes));
+        let last_end = self.last_step.unwrap_or(u64::MAX).clamp(recent, log.next());
+        // After this step, the log is one step shorter than these entries.
+        let older = log.first()..last_end;
+        let entries = older.end.saturating_sub(older.start);
+        let by_entries = log.next() - entries.saturating_sub(PURGE_STEP.entries);
+        match log.bytes(older).checked_sub(PURGE_STEP.bytes) {
+            Some(bytes_left) => by_entries.min(log.tail(log.next(), bytes_left)),
+            None => by_entries,
+        }
     }
 }
 
@@ -253,7 +293,12 @@ mod tests {
         let purged = |first, snapshot_kib| {
             let mut compaction = compaction();
             compaction.keep_from(first, snapshot_kib * KIB);
-            compaction.purge(&log(100, 300), 100)
+            let mut log = log(100, 300);
+            while let Some(upto) = compaction.purge(&log, 100) {
+                log.purge(upto + 1);
+            }
+            assert!(!compaction.has_steps_left());
+            log.first().checked_sub(1)
         };
         assert_eq!(purged(None, 0), Some(98));
         assert_eq!(purged(Some(90), 0), Some(89));
@@ -333,13 +378,55 @@ mod tests {
 
     #[test]
     fn long_log_is_purged_in_steps() {
-        for (entries, kib, step) in [(1000, 1024, 128), (500_000, 0, 100_000)] {
+        for (entries, kib, step) in [(1000, 1024, 4), (100, 9000, 1), (500_000, 0, 4096)] {
             let (mut log, mut compaction) = (log(entries, kib), compaction());
+            let goal = if kib == 0 { entries - 10 } else { entries };
             while let Some(upto) = compaction.purge(&log, entries) {
                 assert!(upto < log.first() + step, "{upto}");
                 log.purge(upto + 1);
+                assert_eq!(compaction.has_steps_left(), log.first() < goal);
             }
-            assert!(log.first() >= entries - 10, "{}", log.first());
+            assert_eq!(log.first(), goal);
+        }
+    }
+
+    #[test]
+    fn writes_do_not_outrun_a_purge() {
+        for (entries, kib, between_steps) in [(100, 1024, 50), (100_000, 0, 20_000)] {
+            let (mut log, mut compaction) = (log(entries, kib), compaction());
+            let mut length = entries;
+            while length > 2 * between_steps / 5 {
+                // Each step follows a new snapshot, which covers the whole log.
+                let upto = compaction.purge(&log, log.next()).unwrap();
+                log.purge(upto + 1);
+                let left = log.next() - log.first();
+                assert!(left < length, "{left} after {length}");
+                length = left;
+                for index in log.next()..log.next() + between_steps {
+                    log.append(index, usize::try_from(kib * KIB).unwrap());
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn step_that_is_not_done_grows_by_one_entry() {
+        let (log, mut compaction) = (log(7, 1024), compaction());
+        let requests = [(); 5].map(|()| compaction.purge(&log, 7));
+        assert_eq!(requests, [Some(3), Some(4), Some(5), Some(6), None]);
+        assert!(!compaction.has_steps_left());
+    }
+
+    #[test]
+    fn delayed_step_is_limited() {
+        for (entries, kib, limit) in [(1000, 1024, 133), (500_000, 0, 104_096)] {
+            let mut compaction = compaction();
+            let first = compaction.purge(&log(entries / 10, kib), entries / 10);
+            let first = first.unwrap() + 1;
+            let mut grown = log(entries, kib);
+            grown.purge(first);
+            let upto = compaction.purge(&grown, entries).unwrap();
+            assert!((first..first + limit).contains(&upto), "{upto}");
         }
     }
 

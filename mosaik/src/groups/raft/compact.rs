@@ -10,14 +10,14 @@ use super::{applied::Applied, serve::Server, status::Status};
 use crate::{
     groups::{
         machine::recorder::REST,
-        proto::compaction::Compaction,
+        proto::compaction::{Compaction, STEP_PAUSE},
         storage::{LogId, purged_terms},
     },
     rt::{self, watch},
 };
 
-/// The pause between two purges of expired entries. The status of a quiet group does not change after a purge.
-const NEXT_STEP: Duration = Duration::from_millis(250);
+/// The time between two checks of expired entries that a transfer keeps. The status does not change when a transfer ends.
+const RECHECK: Duration = Duration::from_millis(250);
 
 /// A snapshot is long ago after this time, or after [`REST`] times its own duration if that is longer.
 const MIN_REST: Duration = Duration::from_secs(60);
@@ -34,6 +34,7 @@ pub(super) async fn compact(
     let mut expired = server.store.expired();
     let mut last_covered = 0;
     let mut last_snapshot = rt::now();
+    let mut next_step = rt::now();
     loop {
         let (covered, applied) = {
             let status = status.borrow_and_update();
@@ -58,10 +59,9 @@ pub(super) async fn compact(
         compaction.set_copy_early(copies.is_some_and(|budget| !budget.allows_copy()));
         let snapshot_bytes = server.store.current().map_or(0, |it| it.header().bytes);
         compaction.keep_from(server.store.transfers().first_needed(), snapshot_bytes);
-        let (is_due, purge) = server.log.sizes(|log| {
-            let is_due = compaction.snapshot(log, covered, applied);
-            (is_due, compaction.purge(log, covered))
-        });
+        let is_due = server
+            .log
+            .sizes(|log| compaction.snapshot(log, covered, applied));
         if let Some(replica) = replica.as_ref().filter(|_| is_due) {
             replica.recorder().until_room_for_copy().await;
         }
@@ -69,19 +69,24 @@ pub(super) async fn compact(
         if is_due && server.core.snapshot().await.is_err() {
             return;
         }
-        // The current snapshot covers these entries, so neither a restart nor a follower needs them.
-        if let Some(upto) = purge {
-            purged_terms::remember(server.log.stored(), server.store.charter_id(), upto).await;
-            if server.core.purge(upto).await.is_err() {
-                return;
+        if !compaction.has_steps_left() || rt::now() >= next_step {
+            // The current snapshot covers these entries, so neither a restart nor a follower needs them.
+            if let Some(upto) = server.log.sizes(|log| compaction.purge(log, covered)) {
+                // This call reads the log, which moves the earlier steps from the WAL to the database. So they do not pile up there.
+                purged_terms::remember(server.log.stored(), server.store.charter_id(), upto).await;
+                if server.core.purge(upto).await.is_err() {
+                    return;
+                }
             }
+            next_step = rt::now() + STEP_PAUSE;
         }
         let has_expired = *expired.borrow() >= Some(server.log.sizes(|log| log.first()));
         let changed = tokio::select! {
             biased;
             changed = status.changed() => changed,
             changed = expired.changed() => changed,
-            () = rt::sleep(NEXT_STEP), if has_expired => Ok(()),
+            () = rt::sleep_until(next_step), if compaction.has_steps_left() => Ok(()),
+            () = rt::sleep(RECHECK), if has_expired => Ok(()),
         };
         if changed.is_err() {
             return;

@@ -269,7 +269,9 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn purge(&mut self, upto: RaftLogId) -> io::Result<()> {
-        self.write(Op::Purge(types::log_id(&upto))).await
+        // openraft sends no heartbeat during this call, so the purge does not wait for the disk.
+        let purged = self.log.purge(types::log_id(&upto)).await;
+        purged.map_err(write_error)
     }
 }
 

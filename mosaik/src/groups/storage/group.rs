@@ -43,7 +43,7 @@ struct LogView {
     state: GroupState,
     sizes: LogSizeIndex,
     recent: TailCache,
-    /// Counts truncations, purges and erasures, so that a concurrent read knows to retry.
+    /// Counts truncations and erasures, so that a concurrent read knows to retry.
     rewrites: u64,
 }
 
@@ -139,6 +139,20 @@ impl GroupLog {
         self.submit(vec![Op::Committed(upto)], false, done).await
     }
 
+    /// Removes the entries through `upto`, which a stored snapshot covers. Returns once readers see the removal.
+    ///
+    /// After a crash, the entries may be back. A later purge then removes the entries again.
+    pub(crate) async fn purge(&self, upto: LogId) -> Result<(), WriteError> {
+        let group = self.group();
+        let done = move |result| {
+            // The cause also fails the next write of this log.
+            if let Err(error) = result {
+                tracing::debug!(%error, ?group, "failed to persist a purge");
+            }
+        };
+        self.submit(vec![Op::Purge(upto)], true, done).await
+    }
+
     /// Applies `ops` atomically and waits until they are durable.
     pub(crate) async fn write(&self, ops: Vec<Op>) -> Result<(), WriteError> {
         let (result_tx, result_rx) = oneshot::channel();
@@ -164,15 +178,15 @@ impl GroupLog {
             return self.blocking_read(&range, max_bytes);
         }
         loop {
-            let rewrites = match self.view().locate(&range, max_bytes) {
+            let (wanted, rewrites) = match self.view().locate(&range, max_bytes) {
                 Located::Cached(records) => return Ok(records),
-                Located::Stored { rewrites, .. } => rewrites,
+                Located::Stored { wanted, rewrites } => (wanted, rewrites),
             };
             let log = self.clone();
             let range = range.clone();
             let records = rt::blocking(move || log.blocking_read(&range, max_bytes)).await?;
             // The log may also be rewritten between the read and this task's next turn.
-            if self.view().rewrites == rewrites {
+            if self.view().still_has(&wanted, rewrites) {
                 return Ok(records);
             }
         }
@@ -191,7 +205,7 @@ impl GroupLog {
             };
             let records = self.read_engine(wanted.clone(), max_bytes)?;
             // Retry if the log was truncated or purged during the read.
-            if self.view().rewrites != rewrites {
+            if !self.view().still_has(&wanted, rewrites) {
                 continue;
             }
             let indices = records.iter().map(|record| record.id.index);
@@ -301,6 +315,12 @@ impl LogView {
         }
     }
 
+    /// Whether the entries of a [`Located::Stored`] are unchanged. A purge of earlier entries does not count, because
+    /// its steps could follow faster than a slow disk ends the read.
+    fn still_has(&self, wanted: &Range<u64>, rewrites: u64) -> bool {
+        self.rewrites == rewrites && self.state.first <= wanted.start
+    }
+
     /// Applies `ops` atomically.
     fn apply(&mut self, ops: &[Op]) -> Result<(), WriteError> {
         self.state.apply(ops)?;
@@ -324,7 +344,6 @@ impl LogView {
                 Op::Purge(upto) => {
                     self.recent.purge(*upto);
                     self.sizes.purge(upto.index + 1);
-                    self.rewrites += 1;
                 }
                 Op::Erase { .. } => {
                     self.recent.truncate(None);

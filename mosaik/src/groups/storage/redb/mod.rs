@@ -133,8 +133,8 @@ impl Redb {
         self.with(|database| work(&mut commits, database))
     }
 
-    /// Makes a checkpoint if the WAL changes an entry of `group` before the index `end`. This is
-    /// rare, because `GroupLog` caches the tail of the log.
+    /// Makes a checkpoint if the WAL changes an entry of `group` before the index `end`. Except
+    /// after a purge, this is rare, because `GroupLog` caches the tail of the log.
     fn prepare_read(&self, group: GroupId, end: u64) -> Result<(), Failure> {
         let first_stale = lock(&self.first_stale).get(&group).copied();
         if first_stale.is_some_and(|index| index < end) {

@@ -135,6 +135,60 @@ fn stall(machine: &Machine, duration: Duration) {
 }
 
 #[test]
+fn purge_does_not_wait_for_the_disk() {
+    simulated(1, async |machine| {
+        let run = Run::open(Path::new(DIR)).await.unwrap();
+        let log = run.storage.open_group(group("g")).await.unwrap();
+        for index in 0..3 {
+            append(&log, index).await.unwrap();
+        }
+        stall(&machine, Duration::from_secs(60));
+        let began = rt::now();
+        log.purge(LogId { term: 1, index: 1 }).await.unwrap();
+        assert_eq!(log.read_all(0..9).await.unwrap().len(), 1);
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        // A later write is durable only after the purge.
+        append(&log, 3).await.unwrap();
+        machine.disk().crash();
+        run.kill().await;
+        let run = Run::open(Path::new(DIR)).await.unwrap();
+        let log = run.storage.open_group(group("g")).await.unwrap();
+        assert_eq!(log.state().first, 2);
+    });
+}
+
+#[test]
+fn read_on_a_slow_disk_ends_during_the_steps_of_a_purge() {
+    // The purge overtakes the second range, so that read must start again.
+    for (wanted, most_steps) in [(500..600, 12), (2..600, 400)] {
+        simulated(1, async |machine| {
+            let run = Run::open(Path::new(DIR)).await.unwrap();
+            let log = run.storage.open_group(group("g")).await.unwrap();
+            let records = Vec::from_iter((0..2000).map(|index| record(1, index, vec![1])));
+            log.write(vec![Op::Append(records.clone())]).await.unwrap();
+            log.write(vec![Op::Purge(records[0].id)]).await.unwrap();
+            let latency = Duration::from_millis(200);
+            machine
+                .disk()
+                .set_faults(|faults| faults.sync_latency = latency);
+            let purging = async {
+                for step in &records[1..400] {
+                    rt::sleep(Duration::from_millis(25)).await;
+                    log.purge(step.id).await.unwrap();
+                }
+            };
+            let reading = async {
+                let read = log.read(wanted.clone(), usize::MAX).await.unwrap();
+                (read, log.state().first)
+            };
+            let ((), (read, first)) = tokio::join!(purging, reading);
+            assert_eq!(read, records[first.max(wanted.start) as usize..600]);
+            assert!(first <= most_steps, "{first}");
+        });
+    }
+}
+
+#[test]
 fn groups_share_a_sync() {
     simulated(1, async |_| {
         let run = Run::open(Path::new(DIR)).await.unwrap();

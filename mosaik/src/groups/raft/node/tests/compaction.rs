@@ -67,3 +67,23 @@ async fn idle_member_takes_no_snapshot() {
     let after = host.node.status().borrow().snapshot;
     assert_eq!(after, status.snapshot);
 }
+
+#[tokio::test(start_paused = true)]
+async fn quiet_member_purges_a_long_log_in_steps() {
+    let mut options = by_bytes();
+    options.limits.every.bytes = 13 * 1024 * KIB;
+    let (_world, hosts) = World::founded(options, 1).await;
+    let host = &hosts[0];
+    for _ in 0..13 {
+        host.write(vec![7; 1024 * 1024]).await.unwrap();
+    }
+    let mut lengths = vec![13];
+    let began = rt::now();
+    while lengths.last() != Some(&0) {
+        assert!(began.elapsed().as_secs() < 10, "{lengths:?}");
+        lengths.push(held(host) / (1024 * KIB));
+        lengths.dedup();
+        rt::sleep(Duration::from_millis(1)).await;
+    }
+    assert_eq!(lengths, [13, 9, 5, 1, 0]);
+}
