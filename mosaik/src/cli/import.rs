@@ -21,6 +21,7 @@ use crate::{
     id::PeerId,
     network::Network,
     rt,
+    wire::Protocol,
 };
 
 /// How often the progress bar is redrawn while there is no progress.
@@ -114,7 +115,7 @@ async fn save(network: &Network, args: &Import, at: PeerId) -> anyhow::Result<()
         let is_changed = report.has_leader_with_quorum() && exporting.is_contradicted();
         export::warn_if_contradicted(&exporting);
         // Members before 0.1.2 confirm no state.
-        if !is_empty && !is_changed && !network.groups().is_before_0_1_2(at) {
+        if !is_empty && !is_changed && !network.groups().is_below(at, Protocol::V2) {
             bail!("no quorum has confirmed that the copy holds all acknowledged writes");
         }
         note("warning: the saved state may lack acknowledged writes");

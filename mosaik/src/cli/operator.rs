@@ -14,6 +14,7 @@ use crate::{
     id::{GroupId, PeerId},
     network::{Builder, Network},
     outbox::operator::{FieldKinds, Operator},
+    wire::Protocol,
 };
 
 /// The number of a group's members that are asked for its schema at a time.
@@ -49,7 +50,7 @@ pub(super) async fn fields_at(
     group: &str,
     member: PeerId,
 ) -> Result<FieldKinds, Unanswered> {
-    if network.groups().is_before_0_1_2(member) {
+    if network.groups().is_below(member, Protocol::V2) {
         return Ok(FieldKinds::default());
     }
     let schema = network

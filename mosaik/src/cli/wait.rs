@@ -21,6 +21,7 @@ use crate::{
     network::Network,
     rt,
     status::suggest,
+    wire::Protocol,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -145,7 +146,11 @@ async fn compare(
     report: &GroupReport,
 ) -> anyhow::Result<Option<String>> {
     let catalog = network.discovery().catalog();
-    let is_old = |peer: &PeerId| catalog.get(peer).is_some_and(|it| it.is_before_0_1_2());
+    let is_old = |peer: &PeerId| {
+        catalog
+            .get(peer)
+            .is_some_and(|entry| entry.protocol() < Protocol::V2)
+    };
     let prefix = keyed::prefix(&args.group, &report.name);
     let skip = |why: &str| {
         let why = printable(why);

@@ -14,7 +14,10 @@ use super::proto::{
 };
 #[cfg(test)]
 use crate::id::SecretKey;
-use crate::id::{GroupId, GroupKind, NetworkId, PeerAddr, PeerId, TopicId};
+use crate::{
+    id::{GroupId, GroupKind, NetworkId, PeerAddr, PeerId, TopicId},
+    wire::Protocol,
+};
 
 /// A peer as its verified, signed entry describes it. Clones are cheap.
 #[derive(Clone)]
@@ -230,19 +233,10 @@ impl Entry {
         &self.record.body().software
     }
 
-    /// Whether the peer runs version 0.1.0 or 0.1.1. Both call themselves 0.1.0.
-    pub(crate) fn is_before_0_1_2(&self) -> bool {
-        self.software() == "mosaik/0.1.0"
-    }
-
-    /// Whether the peer runs version 0.1.2 or earlier.
-    pub(crate) fn is_before_0_1_3(&self) -> bool {
-        self.is_before_0_1_2() || self.software() == "mosaik/0.1.2"
-    }
-
-    /// Whether the peer runs version 0.1.3 or earlier.
-    pub(crate) fn is_before_0_1_4(&self) -> bool {
-        self.is_before_0_1_3() || self.software() == "mosaik/0.1.3"
+    /// The peer's protocol number, which follows from its software. With a connection, ask that
+    /// instead, because after a restart the catalog may still show the peer's previous build.
+    pub(crate) fn protocol(&self) -> Protocol {
+        Protocol::of_software(self.software())
     }
 
     /// Whether a page of the entry has not arrived yet, so that its lists may be incomplete.

@@ -52,9 +52,7 @@ impl LocalEntry {
     ) -> Result<Self, EntryError> {
         let addr = announced(addr);
         let mut body = Body::new(network, addr, identity.boot(), rt::unix_millis());
-        if rt::plays_earlier_version() {
-            body.software = "mosaik/0.1.3".into();
-        }
+        body.software = rt::protocol().software();
         edit(&mut body);
         let mut labels = body.consumes.clone();
         labels.retain(is_label);

@@ -14,6 +14,7 @@ use super::{
 use crate::{
     id::{GroupId, GroupKind, PeerId},
     rt,
+    wire::Protocol,
 };
 
 /// The other live peers of the network at one moment; this peer itself is not among them.
@@ -61,10 +62,10 @@ impl Catalog {
             .filter_map(move |entry| entry.group(group).map(|_| entry.peer()))
     }
 
-    /// Whether a peer that announces the group runs version 0.1.3 or earlier.
-    pub(crate) fn has_member_before_0_1_4(&self, group: GroupId) -> bool {
+    /// Whether a peer that announces the group has a lower protocol number than `protocol`.
+    pub(crate) fn has_member_below(&self, group: GroupId, protocol: Protocol) -> bool {
         self.iter()
-            .any(|entry| entry.group(group).is_some() && entry.is_before_0_1_4())
+            .any(|entry| entry.group(group).is_some() && entry.protocol() < protocol)
     }
 
     /// The charter of each holder of the group.

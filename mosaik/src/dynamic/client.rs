@@ -9,6 +9,7 @@ use crate::{
     id::PeerId,
     network::Network,
     schema::Dialect,
+    wire::Protocol,
 };
 
 /// Opens the groups, stores, services and topics of other nodes by their names.
@@ -101,7 +102,7 @@ impl Client {
     /// A silent node gives no description either.
     fn why_undescribed(&self, peer: Option<PeerId>, kind: Described, name: &str) -> Error {
         let asked = self.network.describers(peer, kind, name);
-        match asked.iter().any(|entry| entry.is_before_0_1_4()) {
+        match asked.iter().any(|entry| entry.protocol() < Protocol::V4) {
             true => ErrorKind::Outdated.because(format!(
                 "no node describes the types of `{name}`: update its nodes to mosaik 0.1.4 or later"
             )),

@@ -25,7 +25,7 @@ use crate::{
     rt,
     status::Status,
     transport::{Acceptor, Connection, Halves, Link, LinkError, within},
-    wire::MAX_FRAME,
+    wire::{MAX_FRAME, Protocol},
 };
 
 /// The largest question, in bytes.
@@ -183,7 +183,7 @@ pub(crate) async fn rejection_at(
             .await
             .map_err(failed);
     }
-    if entry.is_before_0_1_4() {
+    if entry.protocol() < Protocol::V4 {
         return Err(Silence::OldVersion);
     }
     let connection = mesh.connect(&entry.peer()).await.map_err(failed)?;
@@ -208,7 +208,7 @@ pub(crate) async fn description_of(
     if entry.peer() == mesh.me {
         return describe(insight, kind, name, None).await.map_err(failed);
     }
-    if entry.is_before_0_1_4() {
+    if entry.protocol() < Protocol::V4 {
         return Err(Silence::OldVersion);
     }
     let text = ask(
@@ -227,7 +227,7 @@ async fn ask(
     question: Question,
     limit: Duration,
 ) -> Result<String, Silence> {
-    if entry.is_before_0_1_2() {
+    if entry.protocol() < Protocol::V2 {
         return Err(Silence::OldVersion);
     }
     let asking = async {

@@ -28,7 +28,7 @@ use crate::{
     operator::Reach,
     outbox::Undelivered,
     rt::{self, Backoff, Instant, lock},
-    wire,
+    wire::{self, Protocol},
 };
 
 /// A host that is silent for this time counts as away.
@@ -239,6 +239,12 @@ impl Access {
         let mut hosts: Vec<_> = peers.catalog().participants(id).collect();
         hosts.extend(peers.local_member(&id).map(|_| self.me()));
         hosts
+    }
+
+    /// Whether a host has a lower protocol number than `protocol`.
+    pub(super) fn has_host_below(&self, protocol: Protocol) -> bool {
+        let catalog = self.reach.groups.peer_table().catalog();
+        catalog.has_member_below(self.directory.id(), protocol)
     }
 
     /// Has a host read linearizably whether the balancing is on. Returns `None` if no host can.

@@ -20,6 +20,7 @@ use crate::{
     id::{PeerId, keyed},
     key::check_key,
     status::suggest,
+    wire::Protocol,
 };
 
 /// Lists and changes the keys of a keyed group, as `mosaik keyed` does. Keys are given as text.
@@ -206,9 +207,14 @@ impl Operator {
         if let Err(error @ KeyError::Directory(_)) = access.find("").await {
             return Err(error);
         }
-        let why = "no host of version 0.1.4 or later has answered";
-        let is_on = access.is_balancing().await;
-        is_on.ok_or_else(|| KeyError::Unconfirmed(why.into()))
+        if let Some(is_on) = access.is_balancing().await {
+            return Ok(is_on);
+        }
+        let why = match access.has_host_below(Protocol::V4) {
+            true => "no host of version 0.1.4 or later has answered",
+            false => "no host has answered",
+        };
+        Err(KeyError::Unconfirmed(why.into()))
     }
 
     /// Takes over the keys that hosts hold under other directories, and returns the number of those directories.

@@ -20,6 +20,7 @@ use crate::{
     },
     operator::Reach,
     rt, wire,
+    wire::Protocol,
 };
 
 /// Precedes an inquiry. No other question to a host begins so, and 0.1.3 gives an empty answer.
@@ -109,7 +110,11 @@ pub(super) async fn key_record(reach: &Reach, group: &str, link: &LinkId) -> Opt
     let peers = reach.groups.peer_table();
     let mut hosts = Vec::from_iter(peers.local_member(&directory).map(|_| peers.mesh().me));
     let catalog = reach.catalog();
-    let is_older = |host: &PeerId| catalog.get(host).is_some_and(|it| it.is_before_0_1_4());
+    let is_older = |host: &PeerId| {
+        catalog
+            .get(host)
+            .is_some_and(|entry| entry.protocol() < Protocol::V4)
+    };
     hosts.extend(catalog.participants(directory));
     // Hosts of an earlier version know no deletions.
     if !hosts.is_empty() && hosts.iter().all(is_older) {

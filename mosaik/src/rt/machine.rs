@@ -28,6 +28,7 @@ use tokio_util::{
 };
 
 use super::{Instant, claims::Claims, disk::Disk, lock, replicas::Replicas, shortage::Shortages};
+use crate::wire::Protocol;
 
 /// Wall clock of a machine without skew when its world begins: an arbitrary day, in milliseconds since 1970.
 const FIRST_DAY: u64 = 1_750_000_000_000;
@@ -60,6 +61,8 @@ struct MachineInner {
     random: Mutex<StdRng>,
     disk: Disk,
     replicas: Replicas,
+    /// The highest protocol number of the nodes that start here.
+    protocol: Mutex<Protocol>,
     shortages: Shortages,
     claims: Claims,
     panics: mpsc::Sender<Panic>,
@@ -100,6 +103,7 @@ impl Machine {
             random: Mutex::new(random),
             disk,
             replicas: Replicas::default(),
+            protocol: Mutex::new(Protocol::CURRENT),
             shortages: Shortages::default(),
             claims: Claims::default(),
             panics,
@@ -138,6 +142,14 @@ impl Machine {
 
     pub(crate) fn replicas(&self) -> &Replicas {
         &self.shared.replicas
+    }
+
+    pub(crate) fn protocol(&self) -> Protocol {
+        *lock(&self.shared.protocol)
+    }
+
+    pub(crate) fn set_protocol(&self, protocol: Protocol) {
+        *lock(&self.shared.protocol) = protocol;
     }
 
     pub(super) fn claims(&self) -> &Claims {

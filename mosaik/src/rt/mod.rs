@@ -47,6 +47,8 @@ use std::{
 
 use rand::{Rng as _, RngExt as _, TryRng, rngs::SysRng};
 
+use crate::wire::Protocol;
+
 pub(crate) use aside::{poll_aside, worker_threads};
 pub(crate) use awake::timeout_awake;
 pub(crate) use backoff::Backoff;
@@ -95,13 +97,13 @@ pub(crate) fn unix_millis() -> u64 {
         })
 }
 
-/// Whether a simulated host stands in for version 0.1.3, which takes no questions about panics, and no reports of workers.
-pub(crate) fn plays_earlier_version() -> bool {
+/// The protocol number of this node. Only a simulated host that stands in for an earlier release has a lower one.
+pub(crate) fn protocol() -> Protocol {
     #[cfg(any(test, feature = "sim"))]
     if let Some(machine) = Machine::current() {
-        return machine.replicas().plays_earlier_version();
+        return machine.protocol();
     }
-    false
+    Protocol::CURRENT
 }
 
 pub(crate) async fn sleep(duration: Duration) {

@@ -1,9 +1,6 @@
 //! The replicas of a simulated machine, so that the simulator can compare them at the end of a run.
 
-use std::sync::{
-    Mutex,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::Mutex;
 
 use futures::future::BoxFuture;
 
@@ -17,7 +14,6 @@ pub(crate) type Compare = Box<dyn Fn() -> Option<BoxFuture<'static, ()>> + Send>
 pub(crate) struct Replicas {
     running: Mutex<Vec<Compare>>,
     difference: Mutex<Option<String>>,
-    plays_earlier_version: AtomicBool,
 }
 
 impl Replicas {
@@ -41,14 +37,6 @@ impl Replicas {
     pub(crate) fn comparisons(&self) -> Vec<BoxFuture<'static, ()>> {
         let running = lock(&self.running);
         running.iter().filter_map(|compare| compare()).collect()
-    }
-
-    pub(crate) fn play_earlier_version(&self, plays: bool) {
-        self.plays_earlier_version.store(plays, Ordering::Relaxed);
-    }
-
-    pub(crate) fn plays_earlier_version(&self) -> bool {
-        self.plays_earlier_version.load(Ordering::Relaxed)
     }
 
     pub(crate) fn difference(&self) -> Option<String> {

@@ -21,6 +21,7 @@ use crate::{
         machine::{Machine, Process},
     },
     transport::memory::Fabric,
+    wire::Protocol,
 };
 
 /// The port that [`Host::builder`] binds.
@@ -233,10 +234,25 @@ impl Host {
         self.inner.machine.set_skew(ahead);
     }
 
-    /// Lets this host announce itself, and greet new peers and workers, as version 0.1.3 does. For the tests of mosaik only.
+    /// Lets the nodes that start on this host stand in for an earlier release: they announce its
+    /// version, and negotiate at most its protocol number. For the tests of mosaik only.
+    ///
+    /// # Panics
+    /// If this build does not know the number.
+    #[doc(hidden)]
+    pub fn __limit_protocol(&self, number: u8) {
+        let protocol = Protocol::from_number(number).expect("a known protocol number");
+        self.inner.machine.set_protocol(protocol);
+    }
+
+    /// Limits the protocol number to that of version 0.1.3, or lifts the limit. For the tests of mosaik only.
     #[doc(hidden)]
     pub fn __play_earlier_version(&self, plays: bool) {
-        self.inner.machine.replicas().play_earlier_version(plays);
+        let protocol = match plays {
+            true => Protocol::V3,
+            false => Protocol::CURRENT,
+        };
+        self.inner.machine.set_protocol(protocol);
     }
 
     /// Returns a handle for injecting disk faults.

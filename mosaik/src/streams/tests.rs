@@ -23,7 +23,7 @@ use crate::{
         Alpn, CarrierConfig, CloseCode, Config, Connection, Endpoint, Identity, Link, Pool, Reach,
         RecvHalf, SendHalf, memory::Fabric, tcp::TcpCarrier,
     },
-    wire::{self, EncodeError},
+    wire::{self, EncodeError, Protocol},
 };
 
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -495,7 +495,7 @@ async fn first_protocol_carries_plain_records() {
         reach: Reach::default(),
     };
     let (producing, streams) = Bare::good_on(quic.clone(), &[]).await;
-    producing.endpoint.accept_only_v1();
+    producing.endpoint.accept_up_to(Protocol::V0);
     let producer = streams.topic::<u64>(TOPIC).produce();
     let (_new, consumer_streams) = Bare::good_on(quic.clone(), &[&producing]).await;
     let mut consumer = consumer_streams.topic::<u64>(TOPIC).consume();

@@ -275,6 +275,7 @@ fn proved(connection: Connection, boot: u64) -> Connection {
             peer: facts.peer,
             boot,
             alpn: facts.alpn,
+            protocol: connection.protocol().into(),
             dialed: facts.dialed,
             stable_id: facts.stable_id,
             resets: facts.resets.clone(),

@@ -1,6 +1,12 @@
 //! An authenticated connection to a peer, and the halves of its streams.
 
-use std::{convert::Infallible, fmt, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    fmt,
+    net::SocketAddr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -8,7 +14,11 @@ use futures::future::BoxFuture;
 #[cfg(any(test, feature = "sim"))]
 use super::memory;
 use super::{Alpn, CloseCode, LinkError, iroh};
-use crate::{id::PeerId, rt::watch};
+use crate::{
+    id::PeerId,
+    rt::{self, lock, watch},
+    wire::Protocol,
+};
 
 /// Maximum length of a peer's close reason, in characters. Longer reasons are truncated.
 const MAX_REASON: usize = 256;
@@ -30,6 +40,8 @@ pub(super) struct Facts {
     pub(super) peer: PeerId,
     pub(super) boot: u64,
     pub(super) alpn: Alpn,
+    /// Only [`Connection::refine_protocol`] changes this after the handshake.
+    pub(super) protocol: Mutex<Protocol>,
     pub(super) dialed: bool,
     pub(super) stable_id: u64,
     /// Changes whenever the other end breaks a TCP socket that carries a stream of this connection.
@@ -141,24 +153,30 @@ impl Connection {
         matches!(&self.carrier, Carrier::Iroh(c) if c.is_relayed())
     }
 
-    /// Whether the peer knows only `mosaik/streams/1`, as the first release does.
-    pub(crate) fn is_streams_v1(&self) -> bool {
-        matches!(&self.carrier, Carrier::Iroh(c) if c.is_streams_v1())
+    /// The protocol number that both ends speak. Compare it before you send a message that a release has added.
+    ///
+    /// From [`Protocol::V5`] on, the number is exact once the connection exists. For an earlier release
+    /// it is the number of the first release that had the negotiated ALPN name. Only the connections of groups then
+    /// [refine](Self::refine_protocol) it, so other subsystems ask the catalog entry to recognize [`Protocol::V4`].
+    pub(crate) fn protocol(&self) -> Protocol {
+        *lock(&self.facts.protocol)
     }
 
-    /// Whether the peer knows the messages of streams that version 0.1.2 has added.
-    pub(crate) fn is_streams_v3(&self) -> bool {
-        !matches!(&self.carrier, Carrier::Iroh(c) if !c.is_streams_v3())
-    }
-
-    /// Whether the peer knows the leases of workers.
-    pub(crate) fn is_streams_v4(&self) -> bool {
-        !matches!(&self.carrier, Carrier::Iroh(c) if !c.is_streams_v4())
+    /// Records evidence, such as a greeting, that the peer speaks at least `shown`.
+    ///
+    /// Groups need this, because versions 0.1.2 to 0.1.4 all offer `mosaik/groups/2`. Outside that range,
+    /// the handshake decides. So both ends always agree on the framing, which last changed with version 0.1.2.
+    pub(crate) fn refine_protocol(&self, shown: Protocol) {
+        let shared = shown.min(rt::protocol()).min(Protocol::V4);
+        let mut protocol = lock(&self.facts.protocol);
+        if *protocol >= Protocol::V2 {
+            *protocol = shared.max(*protocol);
+        }
     }
 
     /// Whether both ends know the frames with which a stream's data can move to TCP.
     pub(super) fn has_tcp_frames(&self) -> bool {
-        matches!(&self.carrier, Carrier::Iroh(c) if c.has_tcp_frames())
+        matches!(self.carrier, Carrier::Iroh(_)) && self.protocol() >= self.alpn().tcp_since()
     }
 
     pub(super) fn direct_paths(&self) -> Vec<DirectPath> {

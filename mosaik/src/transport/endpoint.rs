@@ -5,7 +5,7 @@ use std::{
     fmt,
     net::SocketAddr,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -14,7 +14,8 @@ use std::{
 #[cfg(any(test, feature = "sim"))]
 use super::memory;
 use super::{
-    ADMISSION_TIMEOUT, CloseCode, Closed, Connection, DIAL_TIMEOUT, Identity, LinkError, Reach,
+    ADMISSION_TIMEOUT, Alpn, CloseCode, Closed, Connection, DIAL_TIMEOUT, Identity, LinkError,
+    Reach,
     admission::{self, Gate},
     connection::{Carrier, Facts},
     iroh,
@@ -22,66 +23,8 @@ use super::{
 use crate::{
     id::{PeerAddr, PeerId},
     rt::{self, watch},
+    wire::Protocol,
 };
-
-/// An application protocol. Each pair of peers has one connection per protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Alpn {
-    /// Gossip, catalog sync, probes.
-    Discovery,
-    /// Stream subscriptions.
-    Streams,
-    /// Consensus groups, all of them on one connection.
-    Groups,
-    /// Calls to services.
-    Services,
-    /// Requests for a node's status.
-    Status,
-}
-
-impl Alpn {
-    pub(crate) const ALL: [Self; 5] = [
-        Self::Discovery,
-        Self::Streams,
-        Self::Groups,
-        Self::Services,
-        Self::Status,
-    ];
-
-    /// The later identifiers of `Streams`, the preferred one first. Version 2 adds the frames of TCP and paced
-    /// acknowledgements. Version 3 adds the messages of mosaik 0.1.2, and version 4 the leases of workers.
-    pub(super) const NEWER_STREAMS: [&str; 3] =
-        ["mosaik/streams/4", "mosaik/streams/3", "mosaik/streams/2"];
-
-    /// The first ALPN identifier of the protocol.
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Discovery => "mosaik/discovery/1",
-            Self::Streams => "mosaik/streams/1",
-            Self::Groups => "mosaik/groups/1",
-            Self::Services => "mosaik/services/1",
-            Self::Status => "mosaik/status/1",
-        }
-    }
-
-    /// The later identifiers of the protocol, the preferred one first.
-    pub(super) fn newer_names(self) -> impl Iterator<Item = &'static str> {
-        let names: &[&str] = match self {
-            Self::Streams => &Self::NEWER_STREAMS,
-            // Version 2 adds the frames of TCP to the streams of entries, of forwarded calls and of `CarriedClient`.
-            Self::Groups => &["mosaik/groups/2"],
-            Self::Discovery | Self::Services | Self::Status => &[],
-        };
-        names.iter().copied()
-    }
-
-    pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
-        let matches = |known: &str| known.as_bytes() == name;
-        Self::ALL
-            .into_iter()
-            .find(|alpn| matches(alpn.name()) || alpn.newer_names().any(matches))
-    }
-}
 
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
@@ -178,10 +121,11 @@ impl Endpoint {
         }
     }
 
+    /// Lets a real endpoint accept only the ALPN names of an earlier release.
     #[cfg(test)]
-    pub(crate) fn accept_only_v1(&self) {
+    pub(crate) fn accept_up_to(&self, protocol: Protocol) {
         if let Kind::Iroh(endpoint) = &self.kind {
-            endpoint.accept_only_v1();
+            endpoint.accept_up_to(protocol);
         }
     }
 
@@ -239,12 +183,20 @@ impl Endpoint {
         addr: &PeerAddr,
         alpn: Alpn,
     ) -> Result<Connection, ConnectError> {
-        let carrier = match &self.kind {
-            Kind::Iroh(endpoint) => Carrier::Iroh(endpoint.connect(addr, alpn).await?),
+        let (carrier, protocol) = match &self.kind {
+            Kind::Iroh(endpoint) => {
+                let connection = endpoint.connect(addr, alpn).await?;
+                let (_, protocol) = connection.negotiated()?;
+                (Carrier::Iroh(connection), protocol)
+            }
             #[cfg(any(test, feature = "sim"))]
-            Kind::Memory(endpoint) => Carrier::Memory(endpoint.connect(addr, alpn).await?),
+            Kind::Memory(endpoint) => {
+                let connection = endpoint.connect(addr, alpn).await?;
+                let (_, protocol) = connection.negotiated();
+                (Carrier::Memory(connection), protocol)
+            }
         };
-        Ok(unproved(carrier, addr.peer, alpn, true))
+        Ok(unproved(carrier, addr.peer, alpn, protocol, true))
     }
 
     /// Waits for an incoming connection. Returns `None` once the endpoint is closed.
@@ -290,13 +242,15 @@ impl Incoming {
         let handshake = async {
             Ok(match self.kind {
                 IncomingKind::Iroh(incoming) => {
-                    let (connection, peer, alpn) = iroh::handshake(*incoming).await?;
-                    unproved(Carrier::Iroh(connection), peer, alpn, false)
+                    let (connection, peer) = iroh::handshake(*incoming).await?;
+                    let (alpn, protocol) = connection.negotiated()?;
+                    unproved(Carrier::Iroh(connection), peer, alpn, protocol, false)
                 }
                 #[cfg(any(test, feature = "sim"))]
                 IncomingKind::Memory(connection) => {
-                    let (peer, alpn) = (connection.peer(), connection.alpn());
-                    unproved(Carrier::Memory(connection), peer, alpn, false)
+                    let peer = connection.peer();
+                    let (alpn, protocol) = connection.negotiated();
+                    unproved(Carrier::Memory(connection), peer, alpn, protocol, false)
                 }
             })
         };
@@ -329,7 +283,13 @@ impl fmt::Debug for Incoming {
     }
 }
 
-fn unproved(carrier: Carrier, peer: PeerId, alpn: Alpn, dialed: bool) -> Connection {
+fn unproved(
+    carrier: Carrier,
+    peer: PeerId,
+    alpn: Alpn,
+    protocol: Protocol,
+    dialed: bool,
+) -> Connection {
     static NEXT_ID: AtomicU64 = AtomicU64::new(1);
     Connection {
         carrier,
@@ -337,6 +297,7 @@ fn unproved(carrier: Carrier, peer: PeerId, alpn: Alpn, dialed: bool) -> Connect
             peer,
             boot: 0,
             alpn,
+            protocol: Mutex::new(protocol),
             dialed,
             stable_id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             resets: watch::Sender::default(),

@@ -31,6 +31,7 @@ use super::{
 use crate::{
     id::{PeerAddr, PeerId},
     rt::{self, Tasks, watch},
+    wire::Protocol,
 };
 
 /// Exporter label of the keying material used for admission.
@@ -150,14 +151,9 @@ impl Endpoint {
                     reason: error.to_string(),
                 })?;
         }
-        // The acceptor chooses the first identifier that the dialer knows too.
-        let alpns = Alpn::ALL
-            .into_iter()
-            .flat_map(Alpn::newer_names)
-            .chain(Alpn::ALL.map(Alpn::name));
         let inner = builder
             .secret_key(::iroh::SecretKey::from_bytes(&identity.key().to_bytes()))
-            .alpns(alpns.map(Vec::from).collect())
+            .alpns(accepted_names(Protocol::CURRENT))
             .transport_config(transport_config(&reach).build())
             .bind()
             .await
@@ -211,11 +207,10 @@ impl Endpoint {
         self.shared.routes.faults()
     }
 
-    /// Accepts only the protocols of the first release.
     #[cfg(test)]
-    pub(super) fn accept_only_v1(&self) {
-        let alpns = Alpn::ALL.map(|alpn| alpn.name().into());
-        self.inner().as_ref().unwrap().set_alpns(alpns.to_vec());
+    pub(super) fn accept_up_to(&self, protocol: Protocol) {
+        let names = accepted_names(protocol);
+        self.inner().as_ref().unwrap().set_alpns(names);
     }
 
     pub(super) fn sockets(&self) -> Vec<SocketAddr> {
@@ -240,7 +235,8 @@ impl Endpoint {
             () = self.shared.tasks.cancelled() => return Err(ConnectError::Closed),
             route = routes.route(&inner, addr) => route?,
         };
-        let newer = alpn.newer_names().map(Vec::from).collect();
+        let mut newer: Vec<_> = offered_names(alpn, Protocol::CURRENT).collect();
+        let oldest = newer.pop().expect("each subsystem has a name");
         let mut options = ConnectOptions::new().with_additional_alpns(newer);
         if is_rationed {
             let config = transport_config(routes.reach()).initial_rtt(RATIONED_DIAL);
@@ -248,7 +244,7 @@ impl Endpoint {
         }
         let peer = target.id;
         let handshake = async move {
-            let connecting = inner.connect_with_opts(target, alpn.name().as_bytes(), options);
+            let connecting = inner.connect_with_opts(target, &oldest, options);
             let connected = match connecting.await {
                 Ok(connecting) => connecting.await.map_err(Into::into),
                 Err(error) => Err(error.into()),
@@ -306,10 +302,20 @@ impl Endpoint {
     }
 }
 
+fn offered_names(alpn: Alpn, own: Protocol) -> impl Iterator<Item = Vec<u8>> {
+    alpn.names(own).map(|(name, _)| name.into())
+}
+
+/// The ALPN names of all subsystems. Of these, TLS chooses the first that the dialer offers.
+fn accepted_names(own: Protocol) -> Vec<Vec<u8>> {
+    let subsystems = Alpn::ALL.into_iter();
+    subsystems
+        .flat_map(|alpn| offered_names(alpn, own))
+        .collect()
+}
+
 /// Completes the cryptographic handshake of an accepted connection.
-pub(super) async fn handshake(
-    incoming: Incoming,
-) -> Result<(Connection, PeerId, Alpn), ConnectError> {
+pub(super) async fn handshake(incoming: Incoming) -> Result<(Connection, PeerId), ConnectError> {
     let Incoming {
         inner,
         handshakes,
@@ -322,16 +328,7 @@ pub(super) async fn handshake(
     let completed = handshakes.begin(handshake).await;
     let connection = completed.unwrap_or(Err(ConnectError::Closed))?;
     let peer = PeerId::from_bytes(*connection.remote_id().as_bytes());
-    let Some(alpn) = Alpn::from_name(connection.alpn()) else {
-        let code = CloseCode::UnknownProtocol;
-        let reason = "this peer does not serve that protocol";
-        connection.close(VarInt::from_u32(code.code()), reason.as_bytes());
-        return Err(ConnectError::Refused {
-            code,
-            reason: reason.into(),
-        });
-    };
-    Ok((Connection(routes.connections.add(connection)), peer, alpn))
+    Ok((Connection(routes.connections.add(connection)), peer))
 }
 
 #[derive(Clone, Debug)]
@@ -354,20 +351,18 @@ impl Connection {
             .any(|path| path.is_selected() && matches!(path.remote_addr(), TransportAddr::Relay(_)))
     }
 
-    pub(super) fn is_streams_v3(&self) -> bool {
-        self.is_streams_v4() || self.0.alpn() == Alpn::NEWER_STREAMS[1].as_bytes()
-    }
-
-    pub(super) fn is_streams_v4(&self) -> bool {
-        self.0.alpn() == Alpn::NEWER_STREAMS[0].as_bytes()
-    }
-
-    pub(super) fn is_streams_v1(&self) -> bool {
-        self.0.alpn() == Alpn::Streams.name().as_bytes()
-    }
-
-    pub(super) fn has_tcp_frames(&self) -> bool {
-        !self.is_streams_v1() && self.0.alpn() != Alpn::Groups.name().as_bytes()
+    /// Returns the subsystem and the protocol number that the handshake has selected.
+    /// Closes the connection if this build does not know its ALPN name.
+    pub(super) fn negotiated(&self) -> Result<(Alpn, Protocol), ConnectError> {
+        Alpn::parse(self.0.alpn()).ok_or_else(|| {
+            let code = CloseCode::UnknownProtocol;
+            let reason = "this peer does not serve that protocol";
+            self.close(code, reason);
+            ConnectError::Refused {
+                code,
+                reason: reason.into(),
+            }
+        })
     }
 
     pub(super) fn direct_paths(&self) -> Vec<DirectPath> {

@@ -7,7 +7,9 @@
 //! - **Admission** ([`admission`]): before a connection is used, both ends prove that they know the
 //!   network id and any shared secret. The proof is a MAC over the TLS session's keying material. A
 //!   connection that is not admitted within [`ADMISSION_TIMEOUT`] is closed.
-//! - **One connection per peer pair and protocol** ([`Pool`]): simultaneous dials are tie-broken by
+//! - **A protocol number** ([`Connection::protocol`]): the handshake selects the highest number that
+//!   both ends know, by the names in [`alpn`].
+//! - **One connection per peer pair and subsystem** ([`Pool`]): simultaneous dials are tie-broken by
 //!   peer id. A connection to a peer's new incarnation replaces the old connection.
 //! - **Close codes** ([`CloseCode`]): numbered, stable, each with a readable reason.
 //! - **Explicit ends**: a stream that merely stops is [`LinkError::Truncated`], never a clean end.
@@ -16,6 +18,7 @@
 //! On a direct path of iroh, the data of a busy stream can move to [`tcp`].
 
 mod admission;
+mod alpn;
 mod causes;
 mod close;
 mod connection;
@@ -41,8 +44,9 @@ pub use close::CloseCode;
 pub use endpoint::{BindError, ConnectError};
 
 pub(crate) use admission::Identity;
+pub(crate) use alpn::Alpn;
 pub(crate) use connection::{Closed, Connection, RecvHalf, SendHalf};
-pub(crate) use endpoint::{Alpn, CarrierConfig, Config, Endpoint, Incoming, NotAdmitted};
+pub(crate) use endpoint::{CarrierConfig, Config, Endpoint, Incoming, NotAdmitted};
 pub(crate) use link::{Halves, Link, LinkError, LinkReceiver, LinkSender};
 pub(crate) use pool::Pool;
 pub(crate) use reach::{Reach, parse_authorities, parse_relay};

@@ -9,7 +9,7 @@ use super::{memory::Fabric, *};
 use crate::{
     id::{NetworkId, PeerAddr, PeerId, SecretKey},
     rt::{self, Tasks},
-    wire,
+    wire::{self, Protocol},
 };
 
 /// Much longer than any step in these tests.
@@ -329,15 +329,46 @@ fn pools(node: &Node) -> (Vec<Pool>, Vec<mpsc::Receiver<Connection>>) {
     Alpn::ALL.into_iter().map(pool).unzip()
 }
 
-#[test]
-fn alpn_names_round_trip() {
-    for alpn in Alpn::ALL {
-        for name in alpn.newer_names().chain([alpn.name()]) {
-            assert_eq!(Alpn::from_name(name.as_bytes()), Some(alpn));
-        }
+/// Connects a node to one that accepts at most `limit`, and returns both ends.
+async fn connect_up_to(carrier: CarrierConfig, limit: Protocol) -> ([Node; 2], [Connection; 2]) {
+    let (dialer, _accepted) = node(carrier.clone(), "n", None).await;
+    let (acceptor, mut accepted) = node(carrier, "n", None).await;
+    acceptor.endpoint.accept_up_to(limit);
+    let addr = acceptor.addr().await;
+    let near = within(dialer.pool.connect(&addr)).await.unwrap();
+    let far = within(accepted.recv()).await.unwrap();
+    ([dialer, acceptor], [near, far])
+}
+
+#[tokio::test]
+async fn current_nodes_negotiate_the_current_number() {
+    for carrier in carriers() {
+        let (_nodes, ends) = connect_up_to(carrier, Protocol::CURRENT).await;
+        assert_eq!(ends.map(|end| end.protocol()), [Protocol::CURRENT; 2]);
     }
-    for unknown in ["", "mosaik/groups/", "mosaik/groups/3", "mosaik/groups/11"] {
-        assert_eq!(Alpn::from_name(unknown.as_bytes()), None);
+}
+
+#[tokio::test]
+async fn earlier_release_gets_its_highest_name() {
+    use Protocol::{V0, V1, V2, V3, V4, V5};
+    // The release, the number after the handshake, and the number after evidence of a later release.
+    for (release, negotiated, refined) in [
+        (V0, V0, V0),
+        (V1, V1, V1),
+        (V2, V2, V4),
+        (V3, V3, V4),
+        (V4, V3, V4),
+    ] {
+        let [_, quic] = carriers();
+        let (_nodes, ends) = connect_up_to(quic, release).await;
+        for end in ends {
+            assert_eq!(end.protocol(), negotiated, "{release:?}");
+            assert_eq!(Alpn::Streams.negotiate(V5, release), Some(negotiated));
+            assert_eq!(end.has_tcp_frames(), release > V0);
+            end.refine_protocol(V5);
+            end.refine_protocol(V0);
+            assert_eq!(end.protocol(), refined, "{release:?}");
+        }
     }
 }
 

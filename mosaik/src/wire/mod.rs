@@ -1,9 +1,12 @@
-//! The wire format: the codec, frame limits and the protocol version.
+//! The wire format: the codec, frame limits and the protocol number.
 //!
 //! Values are encoded with [postcard]. A frame is a little-endian `u32` length followed by that
 //! many bytes. A length of zero explicitly ends one direction of a stream, which distinguishes a
 //! finished sender from a failed one. Frames above [`MAX_FRAME`] are never read, and a value must
 //! fill its frame exactly.
+//!
+//! postcard stores no field names, so a released struct never changes. A message that code acts on
+//! grows by a new enum variant, which is sent only if the peer's [`Protocol`] allows it.
 //!
 //! User types are encoded with [`Rules`], because a derived `Serialize` may disagree with the
 //! derived `Deserialize`.
@@ -12,6 +15,7 @@
 
 mod digest;
 mod encoder;
+mod protocol;
 mod read_back;
 mod rules;
 pub(crate) mod trace_context;
@@ -23,11 +27,13 @@ pub(crate) use digest::{DigestKind, digest, digest_of_kind, mix};
 pub(crate) use encoder::{
     Encodable, Remarks, SampleParts, Written, write, write_erased, write_released, write_to,
 };
+pub(crate) use protocol::Protocol;
 pub(crate) use read_back::{ReadBack, Sent, WriteOriginal, check_units, fail_if_steady, read_back};
 pub(crate) use rules::{AdaptedFields, Field, Numbering, Rules, Tuple, Unwritable};
 pub(crate) use window::{Window, undecodable};
 
-/// The protocol version, which a peer sends first. Peers with different versions refuse each other.
+/// A constant in each handshake and catalog entry. Never change it, because released nodes reject any
+/// other value. The number that rises with new messages is [`Protocol`].
 pub(crate) const PROTOCOL_VERSION: u16 = 1;
 
 /// Largest frame that is read or written, in bytes: 16 MiB.

@@ -17,6 +17,7 @@ use crate::{
     rt,
     status::suggest,
     topics::backup::Courier,
+    wire::Protocol,
 };
 
 /// The pause between two attempts on a group.
@@ -132,7 +133,7 @@ impl Access {
         }
         let members = report.online_members(self.is_for_import).into_iter();
         let (older, newer): (Vec<_>, Vec<_>) =
-            members.partition(|member| network.groups().is_before_0_1_2(*member));
+            members.partition(|member| network.groups().is_below(*member, Protocol::V2));
         for member in if newer.is_empty() { older } else { newer } {
             match attempt(member).await {
                 Err(Failure::Passing(error)) => why = error,

@@ -39,6 +39,7 @@ use crate::{
     network::Network,
     outbox::operator::Operator,
     rt,
+    wire::Protocol,
 };
 
 /// The number of groups that are checked at a time.
@@ -495,7 +496,7 @@ impl Restorer<'_> {
             let types = saved.schema().map_err(Failure::Lasting)?;
             let is_topic = saved.segments.is_some();
             let answer = groups.check_restore(checked.clone(), types, at, key, replace, is_topic);
-            accepted(answer.await, groups.is_before_0_1_2(at))
+            accepted(answer.await, groups.is_below(at, Protocol::V2))
         };
         let answer = self.access.round(self.network, group, &attempt).await?;
         if replace && let Some(converts) = answer {
@@ -525,7 +526,9 @@ impl Restorer<'_> {
             if answer.map_err(anyhow::Error::from).with_context(silent)? {
                 live.linked.push(name.clone());
             } else {
-                let is_old = report.answers().any(|it| groups.is_before_0_1_2(it.peer));
+                let is_old = report
+                    .answers()
+                    .any(|answer| groups.is_below(answer.peer, Protocol::V2));
                 live.others.push((name, is_old));
             }
         }
@@ -619,7 +622,7 @@ impl Restorer<'_> {
             let answer = groups
                 .restore(export, types, at, key, replace, saved.segments.is_some())
                 .await;
-            let importing = accepted(answer, groups.is_before_0_1_2(at))?;
+            let importing = accepted(answer, groups.is_below(at, Protocol::V2))?;
             Ok(importing.map(|importing| (importing, header)))
         };
         let failed = || format!("cannot restore `{}`", printable(group));

@@ -21,6 +21,7 @@ use crate::{
     network::Network,
     outbox::operator::FieldKinds,
     status::suggest,
+    wire::Protocol,
 };
 
 #[derive(Clone, Copy)]
@@ -153,7 +154,7 @@ impl Saver<'_> {
         is_current: bool,
     ) -> anyhow::Result<Option<String>> {
         let groups = self.network.groups();
-        if groups.is_before_0_1_2(at) {
+        if groups.is_below(at, Protocol::V2) {
             return Ok(None);
         }
         match groups
@@ -198,7 +199,7 @@ async fn open(
     let groups = network.groups();
     let attempt = async |member| {
         // An export delays the member's commands, so a state that would be discarded is not requested.
-        let is_old = groups.is_before_0_1_2(member);
+        let is_old = groups.is_below(member, Protocol::V2);
         if is_old {
             let why = anyhow!(
                 "its online members run a version before 0.1.2, and cannot confirm that the state is \
@@ -276,7 +277,9 @@ pub(super) async fn is_linked(
 /// Whether the catalog lists a member of the group with version 0.1.2 or later.
 fn has_newer_member(network: &Network, group: &str) -> bool {
     let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(group));
-    let mut newer = catalog.iter().filter(|entry| !entry.is_before_0_1_2());
+    let mut newer = catalog
+        .iter()
+        .filter(|entry| entry.protocol() >= Protocol::V2);
     newer.any(|entry| entry.group(id).is_some_and(|info| info.writer))
 }
 

@@ -20,6 +20,7 @@ use crate::{
     network::Network,
     rt,
     status::suggest,
+    wire::Protocol,
 };
 
 /// The number of keys on which a command works at a time.
@@ -171,7 +172,7 @@ pub(in crate::cli) async fn is_keyed(network: &Network, name: &str) -> bool {
     let hosts = catalog
         .iter()
         .filter(|entry| entry.kind_of(&directory) == Some(GroupKind::Directory))
-        .filter(|entry| !entry.is_before_0_1_2());
+        .filter(|entry| entry.protocol() >= Protocol::V2);
     let mut answers = stream::iter(hosts)
         .map(|host| network.groups().written_types(id, host.peer()))
         .buffer_unordered(CONCURRENT_KEYS);

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     compact::{Order as _, VecMap, VecSet},
     id::{GroupId, PeerAddr, PeerId, SecretKey, TopicId},
-    wire::{self, PROTOCOL_VERSION},
+    wire::{self, PROTOCOL_VERSION, Protocol},
 };
 
 /// Largest encoded entry, signature included, in bytes: 64 KiB.
@@ -108,7 +108,7 @@ impl Body {
             tickets: Vec::new(),
             boot,
             version: Version { started, update: 0 },
-            software: concat!("mosaik/", env!("CARGO_PKG_VERSION")).into(),
+            software: Protocol::CURRENT.software(),
             departed: false,
         }
     }

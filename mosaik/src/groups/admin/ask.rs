@@ -30,6 +30,7 @@ use crate::{
     id::{GroupId, PeerId},
     rt::{self, join_all},
     transport::{CloseCode, Link, LinkError, within},
+    wire::Protocol,
 };
 
 /// Time limit for a node's response, including the time to connect.
@@ -147,6 +148,31 @@ impl Groups {
                 tracing::debug!(?answer, "a leader does not name its last import");
                 Err(GroupError::Unavailable(Unavailable::NoLeader))
             }
+        }
+    }
+
+    /// Whether a peer is known to have a lower protocol number than `protocol`.
+    pub(crate) fn is_below(&self, peer: PeerId, protocol: Protocol) -> bool {
+        self.peer_table().is_below(peer, protocol)
+    }
+
+    /// Explains why `peer` has not answered a request that came with the protocol number `needed`.
+    pub(super) fn explain_silence(
+        &self,
+        peer: PeerId,
+        needed: Protocol,
+        why: &Unanswered,
+    ) -> String {
+        if self.is_below(peer, needed) {
+            let version = needed.version();
+            return format!("it does not answer, or runs a version before {version}: {why}");
+        }
+        match why {
+            // The usual text of this error names the peer's version as a possible cause.
+            Unanswered::NoPart => {
+                "it is not in the group, is stopping, or waits for its disk".into()
+            }
+            why => format!("it does not answer: {why}"),
         }
     }
 

@@ -12,6 +12,7 @@ use crate::{
     compact::Order as _,
     groups::{api::handle::Groups, common::error::Refusal},
     id::PeerId,
+    wire::Protocol,
 };
 
 const ORDER_TIMEOUT: Duration = WORK_LIMIT.saturating_add(TIMEOUT);
@@ -119,9 +120,7 @@ impl Groups {
             Ok(AdminResponse::Compacted(result)) => result,
             Ok(AdminResponse::Busy) => Err("it is busy; try again".into()),
             Ok(_) => Err("it sent an unexpected response".into()),
-            Err(why) => Err(format!(
-                "it does not answer, or runs a version before 0.1.4: {why}"
-            )),
+            Err(why) => Err(self.explain_silence(peer, Protocol::V4, &why)),
         })
     }
 }

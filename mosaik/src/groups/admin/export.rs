@@ -35,6 +35,7 @@ use crate::{
     id::{GroupId, PeerId},
     rt,
     transport::{Link, LinkError},
+    wire::Protocol,
 };
 
 /// Time limit for a member to prepare its state for export.
@@ -198,8 +199,9 @@ impl Groups {
             order(AdminAction::ExportWithReplay { copies_files }).await?;
         let mut answer = first_answer(&mut link, at).await;
         for older in [released, AdminAction::Export] {
-            // An older member ends the stream at a request that it does not know.
-            if let Err(Unanswered::NoPart) = answer {
+            // An older member ends the stream at a request that it does not know. A current member ends it only
+            // when it stops, and the older requests would leave out a part of what it knows.
+            if matches!(answer, Err(Unanswered::NoPart)) && self.is_below(at, Protocol::V4) {
                 (peer_connection, link) = order(older).await?;
                 answer = first_answer(&mut link, at).await;
             }

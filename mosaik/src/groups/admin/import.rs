@@ -40,6 +40,7 @@ use crate::{
     rt::{self, watch},
     status::suggest,
     transport::{CloseCode, Link, LinkError, within},
+    wire::Protocol,
 };
 
 /// Time limit for either side of an import to make progress.
@@ -747,7 +748,9 @@ impl ImportReplicator {
         let is_connected =
             |id: &MemberId| *id == member.me() || sessions.iter().any(|it| it.member == *id);
         // The messages about health came with the same version.
-        sessions.iter().all(|session| session.conn.knows_health())
+        sessions
+            .iter()
+            .all(|session| session.conn.protocol() >= Protocol::V2)
             && membership.is_some_and(|membership| membership.members().iter().all(is_connected))
     }
 

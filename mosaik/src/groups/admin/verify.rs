@@ -17,6 +17,7 @@ use crate::{
     },
     id::{GroupId, PeerId},
     rt,
+    wire::Protocol,
 };
 
 /// Time limit for one member to compare the states, or to copy a state.
@@ -203,9 +204,9 @@ impl Groups {
             Ok(AdminResponse::Busy) => "it is busy; try again".into(),
             Ok(response) => return Ok(response),
             Err(why) if what == AdminAction::AcceptWithEffects => {
-                format!("it does not answer, or runs a version before 0.1.4: {why}")
+                self.explain_silence(peer, Protocol::V4, &why)
             }
-            Err(why) => format!("it does not answer, or runs a version before 0.1.2: {why}"),
+            Err(why) => self.explain_silence(peer, Protocol::V2, &why),
         };
         Err(RepairError::Failed { peer, why })
     }

@@ -29,7 +29,7 @@ use crate::{
     mesh::{Requests, requests::Table},
     rt::{Tasks, watch},
     transport::{CloseCode, Halves, Link, LinkError, LinkReceiver},
-    wire,
+    wire::{self, Protocol},
 };
 
 /// Ends the stream of a client if the state of its member will be replaced.
@@ -49,8 +49,8 @@ pub(crate) struct LeaderClient {
 struct FarEnd {
     /// Whether the member has closed the stream with [`DISOWNED`].
     is_disowned: AtomicBool,
-    /// Whether the member is of version 0.1.2 or later. An earlier version cannot decode trace contexts.
-    has_greeted: Arc<AtomicBool>,
+    /// A member below [`Protocol::V2`] cannot decode trace contexts.
+    protocol: Protocol,
 }
 
 /// The reply channel of a request.
@@ -67,7 +67,7 @@ impl LeaderClient {
     pub(crate) fn start(
         halves: Halves,
         status_updates: watch::Sender<Option<GroupStatusUpdate>>,
-        has_greeted: Arc<AtomicBool>,
+        protocol: Protocol,
         tasks: &Tasks,
     ) -> Self {
         let (requests, mut outgoing) = Requests::new(BACKLOG);
@@ -75,7 +75,7 @@ impl LeaderClient {
             requests,
             member: Arc::new(FarEnd {
                 is_disowned: false.into(),
-                has_greeted,
+                protocol,
             }),
         };
         let (table, member) = (client.requests.table().clone(), client.member.clone());
@@ -135,7 +135,7 @@ impl LeaderClient {
     /// Whether there are contexts, the member can decode them, and they fit in the item's frame.
     fn can_send(&self, traces: &Traces, item: &Item) -> bool {
         !traces.is_empty()
-            && self.member.has_greeted.load(Ordering::Relaxed)
+            && self.member.protocol >= Protocol::V2
             && item.size() + traces.size() <= MAX_ITEM
     }
 
@@ -251,7 +251,7 @@ mod tests {
                     .unwrap();
             });
             let client =
-                LeaderClient::start(near, watch::Sender::new(None), Arc::default(), &tasks);
+                LeaderClient::start(near, watch::Sender::new(None), Protocol::CURRENT, &tasks);
             for _ in 0..400 {
                 let index = rt::timeout(Duration::from_secs(2), client.read()).await;
                 assert_eq!(index, Ok(Ok(Some(7))));

@@ -238,8 +238,8 @@ impl PeerRoute {
             kind: Kind::Forward,
         };
         let session = self.local_member.peer_session(&self.leader);
-        let (has_greeted, operator) = session
-            .map(|it| (it.conn.has_greeted, it.conn.operator))
+        let (protocol, operator) = session
+            .map(|session| (session.conn.protocol(), session.conn.operator))
             .ok_or(LinkError::Truncated)?;
         tokio::select! {
             biased;
@@ -252,7 +252,7 @@ impl PeerRoute {
         Ok(LeaderClient::start(
             halves,
             status_updates,
-            has_greeted,
+            protocol,
             &self.tasks,
         ))
     }

@@ -1,13 +1,9 @@
 //! The changes of leader and membership that the request server pushes to clients.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
-
 use crate::{
     groups::{common::status::GroupStatus, message::client::GroupStatusUpdate},
     rt::watch,
+    wire::Protocol,
 };
 
 /// A stream of group status updates for a client.
@@ -15,22 +11,19 @@ use crate::{
 pub(crate) struct StatusUpdates {
     status: watch::Receiver<GroupStatus>,
     last: GroupStatusUpdate,
-    /// Set once the client is known to decode a doubtful update. Its greeting may arrive after its request.
-    knows_doubt: Arc<AtomicBool>,
+    /// Whether the client can decode a doubtful update.
+    knows_doubt: bool,
 }
 
 impl StatusUpdates {
-    pub(crate) fn new(
-        mut status: watch::Receiver<GroupStatus>,
-        knows_doubt: Arc<AtomicBool>,
-    ) -> Self {
+    pub(crate) fn new(mut status: watch::Receiver<GroupStatus>, client: Protocol) -> Self {
         // The handshake carries no doubt, so an update follows.
         let last = update(&status.borrow(), false);
         status.mark_changed();
         Self {
             status,
             last,
-            knows_doubt,
+            knows_doubt: client >= Protocol::V2,
         }
     }
 
@@ -42,8 +35,7 @@ impl StatusUpdates {
     pub(crate) async fn next(&mut self) -> Option<GroupStatusUpdate> {
         loop {
             self.status.changed().await.ok()?;
-            let knows_doubt = self.knows_doubt.load(Ordering::Relaxed);
-            let now = update(&self.status.borrow_and_update(), knows_doubt);
+            let now = update(&self.status.borrow_and_update(), self.knows_doubt);
             if now != self.last {
                 self.last = now.clone();
                 return Some(now);

@@ -1,10 +1,6 @@
 //! Serves the commands and queries of clients that are not members.
 
-use std::{
-    pin::pin,
-    sync::{Arc, atomic::AtomicBool},
-    time::Duration,
-};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -42,7 +38,7 @@ use crate::{
     rt,
     tickets::NotAdmitted,
     transport::{Halves, Link, LinkError, within},
-    wire,
+    wire::{self, Protocol},
 };
 
 /// Maximum number of concurrent clients per member. Each busy outbox of each key is a client of its receiver.
@@ -130,8 +126,8 @@ impl Gateway {
     }
 
     /// Subscribes to changes of the leader and the membership.
-    pub(crate) fn updates(&self, knows_doubt: Arc<AtomicBool>) -> StatusUpdates {
-        StatusUpdates::new(self.local_member.shared().status().subscribe(), knows_doubt)
+    pub(crate) fn updates(&self, client: Protocol) -> StatusUpdates {
+        StatusUpdates::new(self.local_member.shared().status().subscribe(), client)
     }
 
     /// Runs `served` until it completes, the schema changes, or the replica is stopped or replaced.
@@ -372,7 +368,8 @@ impl LocalMember {
             return link.tx.reply(&refusal.unwrap_or(Welcome::NotNow)).await;
         };
         gateway.conn = Some(conn.clone());
-        let (updates, gateway) = (gateway.updates(conn.has_greeted.clone()), Arc::new(gateway));
+        let updates = gateway.updates(conn.protocol());
+        let gateway = Arc::new(gateway);
         let welcome = Welcome::Served {
             charter_id: gateway.replica.charter_id(),
             member: gateway.replica.me(),
@@ -405,7 +402,10 @@ impl LocalMember {
         if let Some(Err(why)) = compared.map(|gateway| gateway.compare(&hello.version)) {
             return Some(Welcome::Refused(why));
         }
-        if let Some(class) = self.member_class().filter(|_| !conn.knows_stance()) {
+        if let Some(class) = self
+            .member_class()
+            .filter(|_| conn.protocol() < Protocol::V3)
+        {
             let why = "this version of mosaik cannot check the tickets of members; upgrade it";
             match conn.admissions.can_check_members() {
                 Some(true) => {}

@@ -70,7 +70,7 @@ use crate::{
     rt::{self, Instant, lock, watch},
     tickets::RequiredTickets,
     transport::{CloseCode, Connection, Halves, Link, LinkError},
-    wire,
+    wire::{self, Protocol},
 };
 
 /// Maximum number of concurrent admin requests. Each may hold an encoded state for a long time.
@@ -580,7 +580,7 @@ impl LocalMember {
     pub(crate) fn health(&self, member: &MemberId, charter_id: CharterId) -> Option<Arc<Health>> {
         let core = self.core();
         let session = core.peer_sessions.get(&member.peer)?;
-        (session.member == *member && session.conn.knows_health())
+        (session.member == *member && session.conn.protocol() >= Protocol::V2)
             .then(|| core.attendances.health(member, charter_id))
     }
 

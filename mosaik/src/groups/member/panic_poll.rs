@@ -29,7 +29,7 @@ use crate::{
     id::{MemberId, PeerId},
     rt::{self, join_all, lock},
     transport::{CloseCode, Halves, Link, LinkError, within},
-    wire,
+    wire::{self, Protocol},
 };
 
 /// How long a member may take to answer, besides four round trips.
@@ -261,7 +261,7 @@ impl PanicPoll {
     ) -> Result<Option<Reply>, LinkError> {
         let (peer, conn) = self.peer(&member).ok_or(LinkError::Truncated)?;
         let limit = PATIENCE + conn.connection.rtt().unwrap_or_default() * 4;
-        if !conn.knows_panics() {
+        if conn.protocol() < Protocol::V4 {
             let Some(question) = question else {
                 return Ok(None);
             };
@@ -353,7 +353,7 @@ impl PanicPoll {
     fn find_unaware(&self) -> Option<PeerId> {
         let is_unaware = |member: &MemberId| {
             let session = (self.session)(member);
-            session.is_some_and(|(_, conn)| !conn.knows_panics())
+            session.is_some_and(|(_, conn)| conn.protocol() < Protocol::V4)
                 && self.comparison.is_compared_with(member)
         };
         let members = self.comparison.membership()?.members();

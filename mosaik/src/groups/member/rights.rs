@@ -8,6 +8,7 @@ use crate::{
         proto::founding::charter::CharterId,
     },
     id::GroupId,
+    wire::Protocol,
 };
 
 /// The right that an item needs on a node with an operator's secret.
@@ -70,8 +71,9 @@ pub(super) fn outdated(
     // Only a topic keeps files. A topic has no outbox, and records its queues as links to itself.
     let is_record = |sender| program.keeps_files && sender == group;
     let mut senders = (command.outdated)(commands).into_iter();
-    let is_refused =
-        senders.any(|sender| !is_record(sender) && !conn.admissions.is_before_0_1_4(sender));
+    let is_refused = senders.any(|sender| {
+        !is_record(sender) && !conn.admissions.has_only_members_below(sender, Protocol::V4)
+    });
     is_refused.then_some(command.number)
 }
 

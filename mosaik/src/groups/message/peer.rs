@@ -26,7 +26,7 @@ use crate::{
     },
     id::{GroupId, MemberId, PeerId},
     transport::{Connection, Halves, Link, LinkError},
-    wire,
+    wire::{self, Protocol},
 };
 
 /// Largest header of a stream, in bytes.
@@ -130,7 +130,7 @@ pub(crate) enum Kind {
     },
     /// A query that a majority of the voters must affirm. Only groups with an inbox use it.
     Witness,
-    /// Records of panics, and a question about one. Needs a receiver that has sent [`Control::KNOWS_PANICS`].
+    /// Records of panics, and a question about one. Needs [`Protocol::V4`].
     Panics,
 }
 
@@ -237,7 +237,7 @@ pub(crate) enum Control {
     },
     /// A clock probe or its reply.
     Clock(ClockMessage),
-    /// The sender's health has changed. Needs a receiver that has sent [`Control::GREETING`].
+    /// The sender's health has changed. Needs [`Protocol::V2`].
     Health {
         group: GroupId,
         charter_id: CharterId,
@@ -246,13 +246,13 @@ pub(crate) enum Control {
         health: Arc<Health>,
     },
     /// The sender's replica does not run, for the given reason. Without a reason, the sender has recovered.
-    /// Needs a receiver that has sent [`Control::GREETING`].
+    /// Needs [`Protocol::V2`].
     Sick { group: GroupId, why: Option<String> },
-    /// Answers each presence, and follows each change. Needs a receiver that has sent [`Control::GREETING`].
+    /// Answers each presence, and follows each change. Needs [`Protocol::V2`].
     Standing { group: GroupId, standing: Standing },
-    /// Answers each presence, and follows each change. Needs a receiver that has sent [`Control::KNOWS_STANCE`].
+    /// Answers each presence, and follows each change. Needs [`Protocol::V3`].
     Stance { group: GroupId, stance: Arc<Stance> },
-    /// The sender answers calls, or has stopped. Needs a receiver that has sent [`Control::KNOWS_PANICS`].
+    /// The sender answers calls, or has stopped. Needs [`Protocol::V4`].
     Build {
         group: GroupId,
         build: Build,
@@ -260,34 +260,39 @@ pub(crate) enum Control {
         started: u64,
         end: End,
     },
-    /// Answers each presence. Needs a receiver that has sent [`Control::KNOWS_PANICS`].
+    /// Answers each presence. Needs [`Protocol::V4`].
     Declared {
         group: GroupId,
         /// Holds the digests of the declaration, by which it is matched with a presence.
         terms: Terms,
         declaration: Arc<Declaration>,
     },
-    /// Follows `Sick` if the sender is a writer with values on its disk. Needs a receiver that has sent [`Control::KNOWS_PANICS`].
+    /// Follows `Sick` if the sender is a writer with values on its disk. Needs [`Protocol::V4`].
     HasValues { group: GroupId },
 }
 
 impl Control {
-    /// The first message of a node of version 0.1.2 or later. An earlier version ignores this message,
-    /// because no ping has the number 0. It would close the connection after a message that it does not know.
-    pub(crate) const GREETING: Self = Self::Echoed { question: 0 };
+    /// The first messages of versions 0.1.2 to 0.1.4, each with the protocol number that it shows.
+    ///
+    /// Those versions learn a peer's number only in this way, so a connection below [`Protocol::V5`] still begins with
+    /// them. They look like answers to a ping and a clock probe with the number 0, which nobody sends. A still earlier
+    /// version therefore ignores them, where it would close the connection after a message that it does not know.
+    pub(crate) const GREETINGS: [(Protocol, Self); 3] = [
+        (Protocol::V2, Self::Echoed { question: 0 }),
+        (Protocol::V3, Self::unasked_clock(0)),
+        (Protocol::V4, Self::unasked_clock(1)),
+    ];
 
-    /// The second message of a node of version 0.1.3 or later. An earlier version ignores this message, because no
-    /// clock probe has the number 0.
-    pub(crate) const KNOWS_STANCE: Self = Self::Clock(ClockMessage::Tell {
-        question: 0,
-        now: 0,
-    });
+    const fn unasked_clock(now: u64) -> Self {
+        Self::Clock(ClockMessage::Tell { question: 0, now })
+    }
 
-    /// The third message of a node of version 0.1.4 or later. An earlier version ignores it for the same reason.
-    pub(crate) const KNOWS_PANICS: Self = Self::Clock(ClockMessage::Tell {
-        question: 0,
-        now: 1,
-    });
+    /// The protocol number that this message shows, if it is one of the [greetings](Self::GREETINGS).
+    pub(crate) fn greeted_protocol(&self) -> Option<Protocol> {
+        let mut greetings = Self::GREETINGS.into_iter();
+        let (protocol, _) = greetings.find(|(_, greeting)| greeting == self)?;
+        Some(protocol)
+    }
 
     pub(crate) fn group(&self) -> Option<GroupId> {
         match self {
@@ -477,6 +482,21 @@ mod tests {
     fn methods(count: usize) -> Vec<(u64, Signature)> {
         let numbers = (0..count as u64).map(|n| u64::MAX - n).rev();
         numbers.map(|number| (number, [0xff; 16])).collect()
+    }
+
+    /// Released nodes recognize each other by these bytes.
+    #[test]
+    fn greetings_keep_their_released_form() {
+        let tell = |now| Control::Clock(ClockMessage::Tell { question: 0, now });
+        for (greeting, shown) in [
+            (Control::Echoed { question: 0 }, Some(Protocol::V2)),
+            (tell(0), Some(Protocol::V3)),
+            (tell(1), Some(Protocol::V4)),
+            (tell(2), None),
+            (Control::Echoed { question: 1 }, None),
+        ] {
+            assert_eq!(greeting.greeted_protocol(), shown, "{greeting:?}");
+        }
     }
 
     #[test]

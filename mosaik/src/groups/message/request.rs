@@ -19,8 +19,7 @@ pub(crate) enum Request {
     Read { id: u64 },
     /// Runs a query. Only clients send this.
     Query { id: u64, query: Bytes },
-    /// Like `Submit`, for an item with traced calls. Needs a receiver that has sent
-    /// [`Control::GREETING`](super::peer::Control::GREETING).
+    /// Like `Submit`, for an item with traced calls. Needs [`Protocol::V2`](crate::wire::Protocol::V2).
     SubmitTraced { id: u64, item: Item, traces: Traces },
 }
 

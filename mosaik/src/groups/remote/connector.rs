@@ -45,7 +45,7 @@ use crate::{
     rt::{self, Instant, Tasks, watch},
     tickets::{NotAdmitted, RequiredTickets},
     transport::{CloseCode, Halves, Link, LinkError},
-    wire,
+    wire::{self, Protocol},
 };
 
 /// Time limit for connecting to a member, including the handshake.
@@ -526,7 +526,8 @@ impl Connector {
             Err(refusal) => self.translation(&gateway.schema(), refusal)?,
         };
         let tasks = self.tasks.child();
-        let (mut updates, gateway) = (gateway.updates(Arc::new(true.into())), Arc::new(gateway));
+        let mut updates = gateway.updates(Protocol::CURRENT);
+        let gateway = Arc::new(gateway);
         let (status_tx, status_rx) = watch::channel(None);
         let now = updates.last().clone();
         let serving = gateway.clone();
@@ -605,10 +606,7 @@ impl Connector {
         let group = self.shared.id();
         let connected = self.peer_table.connect(peer).await;
         let peer_connection = connected.map_err(|error| Unserved::away(&error))?;
-        // After a rollback, the catalog may still show the version of an earlier incarnation.
-        let is_carried = self.peer_table.catalog().get(&peer).is_some_and(|member| {
-            member.boot() == peer_connection.connection.boot() && !member.is_before_0_1_4()
-        });
+        let is_carried = peer_connection.protocol() >= Protocol::V4;
         let translates = refusal.is_some();
         let header = match (is_carried, translates) {
             (true, _) => Header::CarriedClient { group, translates },
@@ -631,11 +629,14 @@ impl Connector {
             version: self.dialer.version.clone(),
             proof: peer_connection.proof_as(key, End::Client, group),
         };
-        let failed = |error| match (error, &refusal) {
-            (error @ (LinkError::Connection(_) | LinkError::Stream(CloseCode::NotFound)), _)
-            | (error, None) => Unserved::away(&error),
+        let may_be_first_release = peer_connection.protocol() < Protocol::V2;
+        let failed = |error| match (&error, &refusal) {
+            (LinkError::Connection(_) | LinkError::Stream(CloseCode::NotFound), _) => {
+                Unserved::away(&error)
+            }
             // The first release drops a stream with an unknown header.
-            (_, Some(refusal)) => Unserved::Refused(refusal.clone()),
+            (_, Some(refusal)) if may_be_first_release => Unserved::Refused(refusal.clone()),
+            _ => Unserved::away(&error),
         };
         link.tx.send(&hello).await.map_err(failed)?;
         let welcome = link.rx.recv().await.map_err(failed)?;
@@ -660,8 +661,8 @@ impl Connector {
         let (halves, translation) = self.receive_schema(link.into_halves(), refusal).await?;
         let tasks = self.tasks.child();
         let (status_tx, status_rx) = watch::channel(None);
-        let has_greeted = peer_connection.has_greeted.clone();
-        let forwarding = LeaderClient::start(halves, status_tx, has_greeted, &tasks);
+        let protocol = peer_connection.protocol();
+        let forwarding = LeaderClient::start(halves, status_tx, protocol, &tasks);
         tasks.spawn(detect_silence(
             forwarding.clone(),
             peer_connection,

@@ -32,6 +32,7 @@ use crate::{
     },
     rt::{self, Pace, lock},
     status::suggest,
+    wire::Protocol,
 };
 
 /// The number of receivers that are asked at a time.
@@ -312,9 +313,9 @@ impl Operator {
     /// Whether a group's leader knows clean starts. An earlier version waits at those, and fits the default position instead.
     pub(super) async fn knows_clean_starts(&self, group: &str) -> Result<bool> {
         let leader = self.connect(group).await?.leader();
-        let catalog = self.settings.groups.peer_table().catalog();
-        let entry = leader.and_then(|peer| catalog.get(&peer));
-        Ok(!entry.is_some_and(|node| node.is_before_0_1_4()) && !rt::plays_earlier_version())
+        let groups = &self.settings.groups;
+        let is_older = leader.is_some_and(|peer| groups.is_below(peer, Protocol::V4));
+        Ok(!is_older && rt::protocol() >= Protocol::V4)
     }
 
     pub(super) async fn last_import(&self, group: &str) -> Result<LastImport> {

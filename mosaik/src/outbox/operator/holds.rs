@@ -17,6 +17,7 @@ use crate::{
     id::GroupId,
     outbox::message::{Holding, LEASE, Order, hold_id},
     rt::{self, Tasks},
+    wire::Protocol,
 };
 
 /// The pause between two renewals.
@@ -59,7 +60,7 @@ impl Operator {
     /// Whether a member may lead that knows only renewals.
     fn has_older_member(&self, group: &str) -> bool {
         let catalog = self.settings.groups.peer_table().catalog();
-        catalog.has_member_before_0_1_4(GroupId::from_name(group))
+        catalog.has_member_below(GroupId::from_name(group), Protocol::V4)
     }
 
     /// Waits for the release of the holds that were dropped.

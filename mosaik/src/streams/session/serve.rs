@@ -41,6 +41,7 @@ use crate::{
     transport::{
         Acceptor, CloseCode, Closed, Connection, Link, LinkError, LinkReceiver, tcp, within,
     },
+    wire::Protocol,
 };
 
 /// Timeout for the first message on a new stream.
@@ -299,7 +300,7 @@ async fn subscribed(
     let options = SubscribeOptions {
         filter: &request.filter,
         extras: checks.extras,
-        has_leases: checks.extras.is_some() && connection.is_streams_v4(),
+        has_leases: checks.extras.is_some() && connection.protocol() >= Protocol::V3,
     };
     let slot = match SubscriberSlot::open(&topic_producer, consumer, resume, None, options) {
         Ok(slot) => slot,
@@ -315,7 +316,7 @@ async fn subscribed(
     let sending = Mutex::new(Sending::new(request.limit));
     let half = node.tcp().sender(connection, link.tx.into_half());
     let mut half = half.tolerating(topic_producer.topic().options.stall);
-    let pace = (!connection.is_streams_v1()).then(|| topic_producer.ack_pace());
+    let pace = (connection.protocol() >= Protocol::V1).then(|| topic_producer.ack_pace());
     let left = tokio::select! {
         biased;
         written = write(&slot, &sending, &mut half, pace) => match written {

@@ -41,6 +41,7 @@ use crate::{
         topic::ONE_SIDED_JSON,
     },
     transport::{CloseCode, ConnectError, Connection, Link, LinkError, LinkSender, tcp, within},
+    wire::Protocol,
 };
 
 /// How long a producer may take to answer a request. A dead producer's connection ends sooner. A busy producer
@@ -595,7 +596,7 @@ impl Session {
             limit: Receiving::first_limit(start.held, window),
         };
         let has_plan = negotiation.written().is_some();
-        let is_legacy = !connection.is_streams_v3();
+        let is_legacy = connection.protocol() < Protocol::V2;
         let (link, answer) = exchange(connection, self.message(request, choice, is_legacy)).await?;
         let (accept, negotiation) = match answer {
             Some(ProducerMessage::Accept(accept)) if accept.first <= MAX_SEQUENCE => {
@@ -647,10 +648,10 @@ impl Session {
 }
 
 fn dialect(connection: &Connection) -> Dialect {
-    match (connection.is_streams_v4(), connection.is_streams_v3()) {
-        (true, _) => Dialect::Leased,
-        (_, true) => Dialect::Unleased,
-        _ => Dialect::Legacy,
+    match connection.protocol() {
+        Protocol::V0 | Protocol::V1 => Dialect::Legacy,
+        Protocol::V2 => Dialect::Unleased,
+        _ => Dialect::Leased,
     }
 }
 

@@ -29,6 +29,7 @@ use crate::{
             share::{Share, StoredJob},
         },
     },
+    wire::Protocol,
 };
 
 /// An answer ends once its jobs have this size: 1 MiB.
@@ -85,7 +86,8 @@ impl Queues {
     }
 
     pub(super) fn turn(&self, share: &str) -> Result<Turn, Failure> {
-        if rt::plays_earlier_version() {
+        // A simulated host can stand in for version 0.1.3, which takes no reports of workers.
+        if rt::protocol() < Protocol::V4 {
             return Err(Failure::unavailable(Failure::UNKNOWN_REQUEST));
         }
         self.get(share).map(|queue| queue.turn).ok_or_else(not_led)

@@ -20,6 +20,7 @@ use crate::{
     id::PeerId,
     rt::{self, Instant, watch},
     transport::{Alpn, CONNECTION_IDLE, CloseCode, Closed, LinkError, connection},
+    wire::Protocol,
 };
 
 /// Maximum number of streams waiting to be accepted.
@@ -50,6 +51,7 @@ pub(super) struct Wire {
     itself: Weak<Wire>,
     fabric: Fabric,
     alpn: Alpn,
+    protocol: Protocol,
     keying: [u8; 32],
     /// The dialer's end, then the acceptor's end.
     pub(super) ends: [End; 2],
@@ -115,6 +117,7 @@ impl Wire {
     pub(super) fn new(
         fabric: Fabric,
         alpn: Alpn,
+        protocol: Protocol,
         keying: [u8; 32],
         [dialer, acceptor]: [(PeerId, SocketAddr); 2],
     ) -> Arc<Self> {
@@ -122,6 +125,7 @@ impl Wire {
             itself: itself.clone(),
             fabric,
             alpn,
+            protocol,
             keying,
             ends: [End::new(dialer), End::new(acceptor)],
         })
@@ -276,8 +280,8 @@ impl Connection {
         self.other().peer
     }
 
-    pub(in crate::transport) fn alpn(&self) -> Alpn {
-        self.end.wire.alpn
+    pub(in crate::transport) fn negotiated(&self) -> (Alpn, Protocol) {
+        (self.end.wire.alpn, self.end.wire.protocol)
     }
 
     pub(in crate::transport) fn keying_material(&self) -> [u8; 32] {

@@ -20,6 +20,7 @@ use crate::{
     id::PeerId,
     rt::{self, Instant, machine::Process},
     transport::{Alpn, BindError},
+    wire::Protocol,
 };
 
 /// The first ephemeral port.
@@ -56,6 +57,8 @@ struct State {
 #[derive(Debug)]
 pub(super) struct Bound {
     pub(super) peer: PeerId,
+    /// The highest protocol number that the endpoint accepts.
+    pub(super) protocol: Protocol,
     pub(super) accept: mpsc::Sender<Connection>,
 }
 
@@ -178,7 +181,12 @@ impl Fabric {
                 reason: "the port is in use".into(),
             });
         }
-        state.endpoints.insert(socket, Bound { peer, accept });
+        let bound = Bound {
+            peer,
+            protocol: rt::protocol(),
+            accept,
+        };
+        state.endpoints.insert(socket, bound);
         Ok(socket)
     }
 
@@ -205,6 +213,12 @@ impl Fabric {
         self.state().endpoints.get(socket).map(|bound| bound.peer)
     }
 
+    /// The highest protocol number of the endpoint at `socket`, if any.
+    pub(super) fn protocol_at(&self, socket: &SocketAddr) -> Option<Protocol> {
+        let state = self.state();
+        state.endpoints.get(socket).map(|bound| bound.protocol)
+    }
+
     /// Connects two endpoints if the expected peer is bound at `to`. Returns the dialer's end, the
     /// acceptor's end, and the queue that accepts the latter.
     pub(super) fn join(
@@ -212,13 +226,14 @@ impl Fabric {
         from: (PeerId, SocketAddr),
         to: (PeerId, SocketAddr),
         alpn: Alpn,
+        protocol: Protocol,
     ) -> Option<(Connection, Connection, mpsc::Sender<Connection>)> {
         let mut state = self.state();
         let bound = state.endpoints.get(&to.1).filter(|b| b.peer == to.0)?;
         let accept = bound.accept.clone();
         let mut keying = [0; 32];
         state.random.fill(&mut keying[..]);
-        let wire = Wire::new(self.clone(), alpn, keying, [from, to]);
+        let wire = Wire::new(self.clone(), alpn, protocol, keying, [from, to]);
         state.wires.retain(|wire| wire.strong_count() > 0);
         state.wires.push(Arc::downgrade(&wire));
         drop(state);

@@ -13,6 +13,7 @@ use crate::{
         snapshot::export_file::{Export, ExportHeader},
     },
     id::PeerId,
+    wire::Protocol,
 };
 
 impl GroupReport {
@@ -91,21 +92,17 @@ impl Groups {
         }
         match self.offer(ImportOffer { types, ..offer }, at, key).await {
             // A member before 0.1.3 ends the stream at a frame that it does not know.
-            Err(ImportError::Unanswered(Unanswered::NoPart)) => Err(ImportRefused::Layout.into()),
+            Err(ImportError::Unanswered(Unanswered::NoPart)) if self.is_below(at, Protocol::V3) => {
+                Err(ImportRefused::Layout.into())
+            }
             answer => answer.map(|route| (route, true)),
         }
-    }
-
-    /// Whether the catalog lists the peer with a version before 0.1.2.
-    pub(crate) fn is_before_0_1_2(&self, peer: PeerId) -> bool {
-        let entry = self.peer_table().mesh().entry(&peer);
-        entry.is_some_and(|entry| entry.is_before_0_1_2())
     }
 
     fn restore_mode(&self, at: PeerId, replace: bool) -> Mode {
         if replace {
             Mode::Replace
-        } else if self.is_before_0_1_2(at) {
+        } else if self.is_below(at, Protocol::V2) {
             // An older member cannot decode `Restore`.
             Mode::Refuse
         } else {

@@ -20,6 +20,7 @@ use crate::{
     id::{GroupId, PeerId},
     rt::{self, Instant},
     status::suggest,
+    wire::Protocol,
 };
 
 /// Maximum number of groups that one drain works on at a time.
@@ -136,16 +137,25 @@ impl<'a> Pursuit<'a> {
         };
         let not_yet =
             |why: &dyn std::fmt::Display| Failure::NotYet(format!("{}: {why}", peer.short()));
+        let needed = match order {
+            Order::Undo => Protocol::V3,
+            _ => Protocol::V2,
+        };
+        // An earlier release drops an order that it does not know. A current node drops one only while it stops or stalls.
+        let dropped = || match self.peer_table.is_below(peer, needed) {
+            true => Failure::Outdated(peer),
+            false => not_yet(&"it has dropped the order"),
+        };
         match answer.await {
             Ok(AdminResponse::Steered(answer)) => answer,
             Ok(AdminResponse::Refused(why)) => Err(Failure::Refused(why)),
             Ok(AdminResponse::Busy) => Err(not_yet(&"it is busy with other operator requests")),
             Ok(_) => Err(not_yet(&Unanswered::unexpected())),
-            Err(Unanswered::NoPart) if self.name == NO_GROUP => Err(Failure::Outdated(peer)),
+            Err(Unanswered::NoPart) if self.name == NO_GROUP => Err(dropped()),
             Err(Unanswered::NoPart) => Err(match self.report_of(peer).await {
                 Some(report) => match report.sickness() {
                     Some(why) => does_not_run(self.name, peer, why),
-                    None => Failure::Outdated(peer),
+                    None => dropped(),
                 },
                 None => not_yet(&Unanswered::NoPart),
             }),

@@ -17,6 +17,7 @@ use crate::{
     id::MemberId,
     rt::{self, Tasks},
     transport::{Connection, Halves, Link, LinkError, within},
+    wire::Protocol,
 };
 
 /// Largest report, in bytes.
@@ -53,7 +54,11 @@ impl Informers {
         }
         for (header, serial, connection) in peers {
             self.tasks.entry(header.to).or_insert_with(|| {
-                comparison.change_peers(|peers| drop(peers.insert(header.to, Peer::default())));
+                let peer = Peer {
+                    is_outdated: connection.protocol() < Protocol::V2,
+                    ..Peer::default()
+                };
+                comparison.change_peers(|peers| drop(peers.insert(header.to, peer)));
                 let task = tasks.child();
                 task.spawn(inform(comparison.clone(), header, connection));
                 (serial, task)

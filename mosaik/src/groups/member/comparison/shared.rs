@@ -45,6 +45,8 @@ pub(super) struct Peer {
     pub(super) report: Option<(Stamp, Report)>,
     /// The failure of the last exchange. A peer refuses if it runs no replica, or a version before 0.1.2.
     pub(super) error: Option<LinkError>,
+    /// Whether the peer runs a version before 0.1.2, which compares nothing.
+    pub(super) is_outdated: bool,
     /// Whether the report is from before the comparison on request.
     pub(super) is_earlier: bool,
 }

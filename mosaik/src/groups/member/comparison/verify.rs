@@ -125,20 +125,26 @@ impl Comparison {
         let own = self.report.borrow().1.clone();
         let peers = self.peers.borrow().clone();
         let empty = Report::default();
-        let mut all = vec![(self.me.peer, Some(&own))];
+        let mut all = vec![(self.me.peer, Ok(&own))];
         for (member, peer) in peers.iter().take(MAX_MEMBERS) {
             let report = peer.report.as_ref().map_or(&empty, |(_, report)| report);
-            all.push((member.peer, peer.error.is_none().then_some(report)));
+            let answer = match peer.error {
+                None => Ok(report),
+                Some(_) if peer.is_outdated => {
+                    Err("does not answer, or runs a version before 0.1.2")
+                }
+                Some(_) => Err("does not answer"),
+            };
+            all.push((member.peer, answer));
         }
-        let reports = || all.iter().filter_map(|(_, report)| *report);
+        let reports = || all.iter().filter_map(|(_, report)| report.ok());
         let has_states = reports().all(|report| report.stability != Stability::Unstable);
         let point = |report: &Report| {
             let point = report.at(index).copied();
             point.filter(|point| point.state.is_some() || !has_states)
         };
         let is_equal = |report: &Report| Aspect::State.is_equal(&point(&own)?, &point(report)?);
-        let digest = |report: Option<&Report>| -> Result<u64, &'static str> {
-            let report = report.ok_or("does not answer, or runs a version before 0.1.2")?;
+        let digest = |report: &Report| -> Result<u64, &'static str> {
             let theirs = point(report).ok_or("sent no digest in time")?;
             match theirs.state.filter(|_| has_states) {
                 Some(_) if point(&own).is_some() && is_equal(report).is_none() => Err(OTHER_STATE),
@@ -152,17 +158,18 @@ impl Comparison {
                 && peer
                     .report
                     .as_ref()
-                    .is_some_and(|(_, it)| digest(Some(it)) != digest(Some(&own)))
+                    .is_some_and(|(_, report)| digest(report) != digest(&own))
         };
         // A report that differs, or is of a member that is out of service, may be from before a repair.
         let is_complete = reports().all(|report| point(report).is_some() && !report.is_out)
             && !peers.values().any(is_doubted)
             && !(is_suspect && own.stability == Stability::Unchecked);
         let members = all.iter();
-        let members = members.map(|(peer, report)| (*peer, digest(*report).map_err(String::from)));
+        let members =
+            members.map(|(peer, report)| (*peer, report.and_then(digest).map_err(String::from)));
         let unconfirmed = all
             .iter()
-            .filter(|(_, it)| it.is_some_and(|it| !it.has_voice));
+            .filter(|(_, report)| report.is_ok_and(|report| !report.has_voice));
         let verified = Verified {
             unconfirmed: unconfirmed.map(|(peer, _)| *peer).collect(),
             index,

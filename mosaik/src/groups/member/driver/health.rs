@@ -30,6 +30,7 @@ use crate::{
     },
     id::{MemberId, PeerId},
     rt::{self, Instant},
+    wire::Protocol,
 };
 
 /// How long a leader must lack a link before the lead moves. By then, the other members have lost their
@@ -260,7 +261,9 @@ impl Checkup {
         self.has_sent = true;
         self.sent = Arc::new(health);
         let sessions = host.member().peer_sessions().into_iter();
-        for session in sessions.filter(|it| it.writer && it.conn.knows_health()) {
+        for session in
+            sessions.filter(|session| session.writer && session.conn.protocol() >= Protocol::V2)
+        {
             session.conn.send(Control::Health {
                 group: host.group(),
                 charter_id: running.charter().charter_id,

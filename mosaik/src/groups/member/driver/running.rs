@@ -29,6 +29,7 @@ use crate::{
     },
     id::MemberId,
     rt::{self, Instant, Tasks, watch},
+    wire::Protocol,
 };
 
 /// How long the leader stays in an empty charter that has ended, so that the other members learn of
@@ -329,7 +330,7 @@ impl Running {
             && !member.shared().holds_calls()
             && member
                 .peer_session(leader)
-                .is_some_and(|it| it.writer && it.conn.knows_stance())
+                .is_some_and(|session| session.writer && session.conn.protocol() >= Protocol::V3)
             && member.stance_of(leader).is_none_or(|it| it.is_withheld)
     }
 

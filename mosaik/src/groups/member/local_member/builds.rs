@@ -10,6 +10,7 @@ use crate::{
         proto::panics::{Announced, Build, End, Run},
     },
     id::MemberId,
+    wire::Protocol,
 };
 
 impl LocalMember {
@@ -20,7 +21,7 @@ impl LocalMember {
     /// Notifies the other writers that this member answers calls with its build, or has stopped.
     pub(crate) fn send_run(&self, end: End) {
         for session in self.core().peer_sessions.values() {
-            if session.conn.knows_panics() && session.writer {
+            if session.conn.protocol() >= Protocol::V4 && session.writer {
                 session.conn.send(Control::Build {
                     group: self.group(),
                     build: self.run.build,
@@ -43,10 +44,9 @@ impl LocalMember {
                 runs.push((*run, End::Open));
             }
         }
-        let has_unaware = core
-            .peer_sessions
-            .values()
-            .any(|session| !session.conn.knows_panics() && members.contains(&session.member));
+        let has_unaware = core.peer_sessions.values().any(|session| {
+            session.conn.protocol() < Protocol::V4 && members.contains(&session.member)
+        });
         Announced { runs, has_unaware }
     }
 

@@ -17,6 +17,7 @@ use crate::{
         },
     },
     id::{MemberId, PeerId},
+    wire::Protocol,
 };
 
 impl LocalMember {
@@ -69,7 +70,7 @@ impl LocalMember {
     }
 
     pub(super) fn send_declaration(&self, conn: &PeerConnection) {
-        if conn.knows_panics() {
+        if conn.protocol() >= Protocol::V4 {
             conn.send(Control::Declared {
                 group: self.group(),
                 terms: self.resolved.terms,
@@ -124,7 +125,8 @@ impl LocalMember {
 
     /// Whether a presence cannot be judged until its declaration arrives.
     pub(super) fn awaits_declaration(&self, conn: &PeerConnection, presence: &Presence) -> bool {
-        conn.knows_panics() && self.declaration_in(&self.core(), conn, presence).is_none()
+        conn.protocol() >= Protocol::V4
+            && self.declaration_in(&self.core(), conn, presence).is_none()
     }
 
     /// Checks a peer's options. A version before 0.1.4 sends no declaration, and needs equal digests.

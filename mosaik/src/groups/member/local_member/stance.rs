@@ -16,6 +16,7 @@ use crate::{
         },
     },
     id::{MemberId, PeerId},
+    wire::Protocol,
 };
 
 /// How long a writer stays known after its connection has broken without a goodbye.
@@ -44,7 +45,7 @@ impl LocalMember {
 
     pub(crate) fn send_stance(&self, conn: &PeerConnection) {
         let core = self.core();
-        if conn.knows_stance() && core.writer {
+        if conn.protocol() >= Protocol::V3 && core.writer {
             conn.send(Control::Stance {
                 group: self.group(),
                 stance: core.stance.clone(),
@@ -107,7 +108,9 @@ impl LocalMember {
         let core = self.core();
         let session = core.peer_sessions.get(peer);
         *peer == core.me.peer
-            || session.map_or(core.stances.contains_key(peer), |it| it.conn.knows_stance())
+            || session.map_or(core.stances.contains_key(peer), |session| {
+                session.conn.protocol() >= Protocol::V3
+            })
     }
 
     /// Whether all members and all connected observers are known to run version 0.1.3 or later.
@@ -190,7 +193,7 @@ impl LocalMember {
                 .stance_in(session)
                 .map(|it| it.ballot)
                 .unwrap_or_default();
-            match session.writer && session.conn.knows_stance() {
+            match session.writer && session.conn.protocol() >= Protocol::V3 {
                 true => writers.insert(
                     *peer,
                     Writer {
@@ -210,7 +213,7 @@ impl LocalMember {
         backers.extend(
             core.peer_sessions
                 .values()
-                .filter(|it| !it.conn.knows_stance())
+                .filter(|session| session.conn.protocol() < Protocol::V3)
                 .map(|it| it.member),
         );
         backers.retain(|it| self.is_named(&core, it));
@@ -245,7 +248,7 @@ impl LocalMember {
         let is_earlier = |it: &MemberId| {
             core.peer_sessions
                 .get(&it.peer)
-                .is_some_and(|it| !it.conn.knows_stance())
+                .is_some_and(|session| session.conn.protocol() < Protocol::V3)
         };
         let backs_other = core
             .stance

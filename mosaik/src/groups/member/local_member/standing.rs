@@ -7,6 +7,7 @@ use crate::{
         message::peer::{Control, Presence, Standing},
     },
     id::PeerId,
+    wire::Protocol,
 };
 
 impl LocalMember {
@@ -38,7 +39,7 @@ impl LocalMember {
 
     pub(crate) fn send_standing(&self, conn: &PeerConnection) {
         let mut core = self.core();
-        if conn.knows_health() {
+        if conn.protocol() >= Protocol::V2 {
             let (group, standing) = (self.group(), core.standing.clone());
             conn.send(Control::Standing { group, standing });
         } else {

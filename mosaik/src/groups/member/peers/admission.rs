@@ -21,6 +21,7 @@ use crate::{
     mesh::Mesh,
     rt::lock,
     tickets::{Authorization, Denial, NotAdmitted, RequiredTickets},
+    wire::Protocol,
 };
 
 /// The authorizations of the peer on one connection.
@@ -107,7 +108,7 @@ impl Admissions {
 
     /// Returns `None` if the catalog does not list the peer yet.
     pub(crate) fn can_check_members(&self) -> Option<bool> {
-        Some(!self.mesh.entry(&self.peer)?.is_before_0_1_3())
+        Some(self.mesh.entry(&self.peer)?.protocol() >= Protocol::V3)
     }
 
     /// The charter that the peer announces as a writer of `group`.
@@ -119,13 +120,13 @@ impl Admissions {
             .charter
     }
 
-    /// Whether the group has known members, and all of them run version 0.1.3 or earlier.
-    pub(crate) fn is_before_0_1_4(&self, group: GroupId) -> bool {
+    /// Whether the group has known members, and all of them have a lower protocol number than `protocol`.
+    pub(crate) fn has_only_members_below(&self, group: GroupId, protocol: Protocol) -> bool {
         let discovery = &self.mesh.discovery;
         let catalog = discovery.catalog();
         let nodes = catalog.iter().chain([discovery.me()]);
         let mut members = nodes.filter(|node| node.group(group).is_some()).peekable();
-        members.peek().is_some() && members.all(|node| node.is_before_0_1_4())
+        members.peek().is_some() && members.all(|node| node.protocol() < protocol)
     }
 
     /// Whether the members of a charter that was founded in memory have got disks.

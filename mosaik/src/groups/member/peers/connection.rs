@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -28,6 +28,7 @@ use crate::{
     id::GroupId,
     rt::{self, Instant, lock},
     transport::{CloseCode, Connection, Halves, tcp::TcpCarrier},
+    wire::Protocol,
 };
 
 /// A connection whose control stream is open. Clones share it.
@@ -41,12 +42,6 @@ pub(crate) struct PeerConnection {
     tcp: Arc<TcpCarrier>,
     /// When the last control message arrived.
     last_contact: Arc<Mutex<Instant>>,
-    /// Whether the peer has sent [`Control::GREETING`].
-    pub(crate) has_greeted: Arc<AtomicBool>,
-    /// Whether the peer has sent [`Control::KNOWS_STANCE`].
-    knows_stance: Arc<AtomicBool>,
-    /// Whether the peer has sent [`Control::KNOWS_PANICS`].
-    knows_panics: Arc<AtomicBool>,
     pings: PingTracker,
     round_trips: Arc<Mutex<RoundTrips>>,
     /// The groups that the peer's tickets authorize.
@@ -75,9 +70,6 @@ impl PeerConnection {
             clocks,
             tcp,
             last_contact: Arc::new(Mutex::new(rt::now())),
-            has_greeted: Arc::default(),
-            knows_stance: Arc::default(),
-            knows_panics: Arc::default(),
             pings: PingTracker::default(),
             round_trips: Arc::default(),
             admissions: Arc::new(admissions),
@@ -163,31 +155,10 @@ impl PeerConnection {
         *lock(&self.last_contact) = rt::now();
     }
 
-    /// Whether the peer knows the messages about health, which came with version 0.1.2.
-    pub(crate) fn knows_health(&self) -> bool {
-        self.has_greeted.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn record_greeting(&self) {
-        self.has_greeted.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether the peer runs version 0.1.3 or later.
-    pub(crate) fn knows_stance(&self) -> bool {
-        self.knows_stance.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn record_knows_stance(&self) {
-        self.knows_stance.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether the peer runs version 0.1.4 or later.
-    pub(crate) fn knows_panics(&self) -> bool {
-        self.knows_panics.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn record_knows_panics(&self) {
-        self.knows_panics.store(true, Ordering::Relaxed);
+    /// The protocol number that both ends speak. A peer's greetings precede its presences, so the number is final
+    /// once a member has a session with that peer.
+    pub(crate) fn protocol(&self) -> Protocol {
+        self.connection.protocol()
     }
 
     /// Queues a control message. Closes the connection if the queue is full.

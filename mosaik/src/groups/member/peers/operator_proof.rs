@@ -19,6 +19,7 @@ use super::order_log::OrderLog;
 use crate::{
     groups::message::peer::{Header, MAX_HEADER},
     transport::{CloseCode, Connection, Halves, Link, LinkError, within},
+    wire::Protocol,
 };
 
 /// Time limit for the exchange of proofs.
@@ -119,16 +120,21 @@ impl OperatorProof {
         let proof = self.proofs.as_ref().map(|it| *it.own.as_bytes());
         let header = Header::Operator { proof };
         let verdict = within(TIMEOUT, header.ask(&self.connection)).await;
-        if let Ok(Verdict::NotNeeded)
-        | Err(LinkError::Truncated | LinkError::Stream(CloseCode::Malformed)) = &verdict
-        {
+        let is_unguarded = match &verdict {
+            Ok(verdict) => matches!(verdict, Verdict::NotNeeded),
+            // An earlier version has no secret, and drops the stream.
+            Err(LinkError::Truncated | LinkError::Stream(CloseCode::Malformed)) => {
+                self.connection.protocol() < Protocol::V3
+            }
+            Err(_) => false,
+        };
+        if is_unguarded {
             self.is_unguarded.store(true, Ordering::Release);
         }
         let is_refused = match verdict {
             Ok(Verdict::NotNeeded) => false,
             Ok(Verdict::Accepted(proof)) => !self.check(proof),
             Ok(Verdict::Refused) => true,
-            // An earlier version has no secret, and drops the stream.
             Err(error) => {
                 debug!(%error, "a peer does not answer the proof of the operator's secret");
                 return false;

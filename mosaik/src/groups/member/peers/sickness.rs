@@ -8,6 +8,7 @@ use crate::{
     compact::VecMap,
     groups::message::peer::Control,
     id::{GroupId, GroupKind},
+    wire::Protocol,
 };
 
 /// Maximum length of a reason, in bytes.
@@ -40,11 +41,13 @@ impl Sickness {
 
     /// Announces a sickness, or its end, in the messages that the peer knows.
     pub(super) fn announce(group: GroupId, sickness: Option<&Self>, conn: &PeerConnection) {
-        if conn.knows_health() {
+        if conn.protocol() >= Protocol::V2 {
             let why = sickness.map(|it| it.reason().into());
             conn.send(Control::Sick { group, why });
         }
-        if conn.knows_panics() && sickness.is_some_and(|it| it.writer && it.has_values) {
+        if conn.protocol() >= Protocol::V4
+            && sickness.is_some_and(|sickness| sickness.writer && sickness.has_values)
+        {
             conn.send(Control::HasValues { group });
         }
     }

@@ -36,6 +36,7 @@ use crate::{
     mesh::Mesh,
     rt::{self, Tasks, join_all, lock, watch},
     transport::{CloseCode, Connection, LinkError, tcp::TcpCarrier},
+    wire::Protocol,
 };
 
 /// The capacity of a peer's control message queue. If the queue fills up, the peer is disconnected.
@@ -449,7 +450,7 @@ impl PeerTable {
     /// Sends a local member's changed standing. A version before 0.1.2 knows only the presence.
     pub(crate) fn send_standing(&self, local_member: &LocalMember, is_presence_new: bool) {
         for link in self.state().links.values() {
-            if is_presence_new && !link.conn.knows_health() {
+            if is_presence_new && link.conn.protocol() < Protocol::V2 {
                 local_member.renew_session(&link.conn, link.own_presence(local_member));
             } else if link.presences.has(&local_member.group()) {
                 local_member.send_standing(&link.conn);
@@ -476,6 +477,16 @@ impl PeerTable {
     /// The other live peers.
     pub(crate) fn catalog(&self) -> Catalog {
         self.inner.mesh.discovery.catalog()
+    }
+
+    /// Whether a peer is known to have a lower protocol number than `protocol`. A peer that has left the catalog is
+    /// not, so a crash is never blamed on a version.
+    pub(crate) fn is_below(&self, peer: PeerId, protocol: Protocol) -> bool {
+        let state = self.state();
+        let connected = state.links.get(&peer).map(|link| link.conn.protocol());
+        drop(state);
+        let known = connected.or_else(|| Some(self.mesh().entry(&peer)?.protocol()));
+        known.is_some_and(|known| known < protocol)
     }
 
     /// Whether a charter is lost for good once all its members stop, as far as its live holders tell.
@@ -599,16 +610,17 @@ impl PeerTable {
             presences: Presences::default(),
             sick: Sicknesses::default(),
         };
-        conn.send(Control::GREETING);
-        conn.send(Control::KNOWS_STANCE);
-        if !rt::plays_earlier_version() {
-            conn.send(Control::KNOWS_PANICS);
+        if conn.protocol() < Protocol::V5 {
+            self.greet_earlier_release(&conn);
         }
         // Send the clock probe before the presences, so that the peer's clock is known for its sessions.
         conn.send(self.inner.clocks.meet(conn.connection.peer()));
         let mut state = self.state();
         for local_member in state.local_members.values() {
             conn.send(Control::Present(link.own_presence(local_member)));
+        }
+        for (group, sickness) in state.sick.iter() {
+            Sickness::announce(*group, Some(sickness), &conn);
         }
         let before = state.links.insert(conn.connection.peer(), link);
         for local_member in state.local_members.values() {
@@ -619,6 +631,23 @@ impl PeerTable {
         drop(state);
         self.inner.opened.send_modify(|opened| *opened += 1);
         (conn, messages)
+    }
+
+    /// Shows this node's number to a peer whose handshake states none, and takes the peer's number from the catalog.
+    fn greet_earlier_release(&self, conn: &PeerConnection) {
+        for (protocol, greeting) in Control::GREETINGS {
+            if protocol <= rt::protocol() {
+                conn.send(greeting);
+            }
+        }
+        // A client sends its first request before the peer's greetings arrive. After a rollback, the catalog may
+        // still show the version of an earlier incarnation.
+        let connection = &conn.connection;
+        if let Some(entry) = self.mesh().entry(&connection.peer())
+            && entry.boot() == connection.boot()
+        {
+            connection.refine_protocol(entry.protocol());
+        }
     }
 
     /// Removes a closed connection and its peer sessions.
@@ -661,16 +690,16 @@ impl PeerTable {
         link.presences.remember(&message, takes_part);
         conn.record_contact();
         link.sick.remember(&message);
-        let announce_sick = || {
-            for (group, sickness) in sick.iter() {
-                Sickness::announce(*group, Some(sickness), conn);
-            }
-        };
         match message {
-            _ if message == Control::KNOWS_STANCE => conn.record_knows_stance(),
-            _ if message == Control::KNOWS_PANICS && !rt::plays_earlier_version() => {
-                conn.record_knows_panics();
-                announce_sick();
+            _ if let Some(shown) = message.greeted_protocol() => {
+                let before = conn.protocol();
+                conn.connection.refine_protocol(shown);
+                // A higher number allows further messages about the members that do not run.
+                if conn.protocol() > before {
+                    for (group, sickness) in sick.iter() {
+                        Sickness::announce(*group, Some(sickness), conn);
+                    }
+                }
             }
             Control::Clock(message) => {
                 let answer = self.inner.clocks.received(conn.connection.peer(), message);
@@ -679,10 +708,6 @@ impl PeerTable {
                 }
             }
             Control::Echo { question } => conn.send(Control::Echoed { question }),
-            Control::Echoed { question: 0 } => {
-                conn.record_greeting();
-                announce_sick();
-            }
             Control::Echoed { question } => conn.on_echo(question),
             Control::Declared {
                 group,

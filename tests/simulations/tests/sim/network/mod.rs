@@ -3,5 +3,6 @@
 mod deletion;
 mod handles;
 mod per_request;
+mod protocols;
 mod sessions;
 mod wiring;

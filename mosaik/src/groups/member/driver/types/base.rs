@@ -21,6 +21,7 @@ use crate::{
     },
     id::PeerId,
     status::suggest,
+    wire::Protocol,
 };
 
 /// The stored schemas, and the peers that have another base.
@@ -79,7 +80,9 @@ impl BaseSchema {
             // The first release sends no schema, so its digests must do. A later version ends the stream
             // in the same way if its answer times out.
             let catalog = host.peer_table().catalog();
-            let is_old = catalog.get(peer).is_some_and(|it| it.is_before_0_1_2());
+            let is_old = catalog
+                .get(peer)
+                .is_some_and(|entry| entry.protocol() < Protocol::V2);
             if is_old && self.strangers.is_dropped(peer) {
                 end_doubt(host, peer);
             }
