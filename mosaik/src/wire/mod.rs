@@ -6,7 +6,8 @@
 //! fill its frame exactly.
 //!
 //! postcard stores no field names, so a released struct never changes. A message that code acts on
-//! grows by a new enum variant, which is sent only if the peer's [`Protocol`] allows it.
+//! grows by a new enum variant, which is sent only if the peer's [`Protocol`] allows it. A new status
+//! or report is wrapped in [`Open`], so that it can gain fields later.
 //!
 //! User types are encoded with [`Rules`], because a derived `Serialize` may disagree with the
 //! derived `Deserialize`.
@@ -15,6 +16,8 @@
 
 mod digest;
 mod encoder;
+#[cfg_attr(not(test), expect(dead_code, reason = "see the re-export below"))]
+mod open;
 mod protocol;
 mod read_back;
 mod rules;
@@ -27,6 +30,11 @@ pub(crate) use digest::{DigestKind, digest, digest_of_kind, mix};
 pub(crate) use encoder::{
     Encodable, Remarks, SampleParts, Written, write, write_erased, write_released, write_to,
 };
+#[expect(
+    unused_imports,
+    reason = "each status and report so far has a released layout"
+)]
+pub(crate) use open::Open;
 pub(crate) use protocol::Protocol;
 pub(crate) use read_back::{ReadBack, Sent, WriteOriginal, check_units, fail_if_steady, read_back};
 pub(crate) use rules::{AdaptedFields, Field, Numbering, Rules, Tuple, Unwritable};
