@@ -136,8 +136,8 @@ impl House {
         let renter = self.renters.get(from);
         renter.pay(to).await.unwrap();
         let is_empty = async || require(renter.books().await.unwrap().1 == 0, "a backlog");
-        // `until_ok` would gather the health of all keys at each poll.
-        let wait = Wait::secs(120).every_millis(1).backing_off();
+        // `until_ok` would gather the health of all keys at each poll. A poll costs more than a payment, so polls are rare.
+        let wait = Wait::secs(120).every_millis(100).backing_off();
         wait.retry("the payment", is_empty).await;
     }
 
@@ -411,11 +411,13 @@ fn longest_thousand_keys_are_saved_and_restored() {
         let excess = house.renters.create(KEYS).await;
         assert!(matches!(excess, Err(KeyError::TooManyKeys)), "{excess:?}");
         note("created");
-        let credit = |key| async move { house.renters.get(key).credit(key.into()).await.unwrap() };
-        keys().for_each_concurrent(64, credit).await;
-        let payers = || stream::iter((0..KEYS).step_by(10));
-        let pay = |key| house.pay(key, key + 1);
-        payers().for_each_concurrent(64, pay).await;
+        let pay = |key| house.pay(key, (key + 1) % KEYS);
+        // The credit gives each key a state of its own, so the last check notices keys that are mixed up.
+        let credit_and_pay = |key| async move {
+            house.renters.get(key).credit(key.into()).await.unwrap();
+            pay(key).await;
+        };
+        keys().for_each_concurrent(64, credit_and_pay).await;
         note("paid");
         house.back_up("all").await.unwrap();
         note("saved");
@@ -431,14 +433,13 @@ fn longest_thousand_keys_are_saved_and_restored() {
             .await
             .unwrap();
         note("restored");
-        payers().for_each_concurrent(64, pay).await;
+        keys().for_each_concurrent(64, pay).await;
         let check = |key| async move {
-            let payments = if key % 10 == 1 { 2 } else { 0 };
-            assert_eq!(house.received(key).await, u64::from(key) + payments);
+            assert_eq!(house.received(key).await, u64::from(key) + 2);
         };
         keys().for_each_concurrent(64, check).await;
         let landlord = Landlord::connect(&house.engines.desk);
-        assert_eq!(landlord.fees().await.unwrap(), u64::from(2 * KEYS / 10));
+        assert_eq!(landlord.fees().await.unwrap(), u64::from(2 * KEYS));
         house.engines.until_healthy().await;
         note("checked");
     });
