@@ -12,7 +12,7 @@ use tokio::{sync::mpsc, task::block_in_place, time::timeout};
 
 use super::three;
 
-const LEASE: Duration = Duration::from_secs(10);
+const LEASE: Duration = Duration::from_secs(6);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn blocked_holder_keeps_its_lock_during_a_shutdown() {

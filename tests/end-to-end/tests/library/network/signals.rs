@@ -8,7 +8,7 @@ use std::{
 
 use futures::FutureExt as _;
 use mosaik::{Builder, Ticket, groups::Event};
-use mosaik_tests::{Child, Wait, loopback, machines::Counter, node, unique, within};
+use mosaik_tests::{Child, loopback, machines::Counter, node, unique, within};
 
 const IS_CHILD: &str = "SIGNALS_TEST_CHILD";
 /// The exit code of a child whose `run` has returned.
@@ -88,12 +88,10 @@ async fn signal_to_one_of_two_writers_keeps_the_group() {
         if leads {
             let mut peers = group.members().into_iter().map(|member| member.peer);
             let other = peers.find(|peer| *peer != network.local().id()).unwrap();
-            // On a busy machine, the new voter may be too slow for the first attempt.
-            let moved = Wait::DEFAULT.retry("a hand-over", async || {
-                let moved = within(group.transfer_leadership(other)).await;
-                moved.map_err(|error| error.to_string())
-            });
-            moved.await;
+            // A commit needs both voters, so the new voter has caught up after this command.
+            sum += 1;
+            assert_eq!(within(group.execute(1)).await.unwrap(), sum);
+            within(group.transfer_leadership(other)).await.unwrap();
         }
         let id = child.id().to_string();
         assert!(

@@ -76,7 +76,7 @@ async fn killed_owner_passes_idempotent_call_on_at_once() {
     assert_eq!(owned.buy(0).await, Ok(std::process::id()));
     // Silence alone takes at least 3 s. The margin is for a busy machine.
     assert!(
-        began.elapsed() < Duration::from_millis(2500),
+        began.elapsed() < Duration::from_millis(1500),
         "{:?}",
         began.elapsed()
     );

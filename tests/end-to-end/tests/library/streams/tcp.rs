@@ -106,7 +106,7 @@ async fn stalled_consumer_is_cut_and_accounts_for_every_datum() {
         nodes: [near, far], ..
     } = Pair::new(|node| node, |node| node).await;
     let topic = near.streams().topic::<(u64, Bytes)>("large");
-    let producer = topic.stall(Duration::from_secs(4)).online_when(0).produce();
+    let producer = topic.stall(Duration::from_secs(1)).online_when(0).produce();
     let mut consumer = far.streams().topic::<(u64, Bytes)>("large").consume();
     within(producer.when().subscribed()).await;
     within(async {

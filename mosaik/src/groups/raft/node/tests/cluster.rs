@@ -260,8 +260,8 @@ async fn concurrent_proposals_keep_order() {
 async fn many_proposals_keep_their_order_on_threads() {
     let timing = Timing {
         heartbeat: Duration::from_millis(200),
-        election_min: Duration::from_secs(5),
-        election_max: Duration::from_secs(10),
+        election_min: Duration::from_secs(1),
+        election_max: Duration::from_secs(2),
     };
     let options = Options {
         timing,
