@@ -1,5 +1,7 @@
 //! Nodes of one network, each on its own simulated host.
 
+use std::ops::Range;
+
 use futures::future::{BoxFuture, LocalBoxFuture};
 use mosaik::{
     Builder, Network,
@@ -10,11 +12,20 @@ use crate::Simulation;
 
 /// Runs `test` with `count` durable nodes, once for each of `seeds` seeds.
 pub fn simulate(seeds: u64, count: usize, test: impl AsyncFn(Fleet)) {
+    simulate_seeds(0..seeds, count, test);
+}
+
+/// Like [`simulate`], for a range of seeds.
+pub fn simulate_seeds(seeds: Range<u64>, count: usize, test: impl AsyncFn(Fleet)) {
     simulate_boxed(seeds, count, &|fleet| Box::pin(test(fleet)));
 }
 
-fn simulate_boxed<'a>(seeds: u64, count: usize, test: &dyn Fn(Fleet) -> LocalBoxFuture<'a, ()>) {
-    Simulation::lasting(900).run_each(0..seeds, async |world| {
+fn simulate_boxed<'a>(
+    seeds: Range<u64>,
+    count: usize,
+    test: &dyn Fn(Fleet) -> LocalBoxFuture<'a, ()>,
+) {
+    Simulation::lasting(900).run_each(seeds, async |world| {
         let mut fleet = Fleet::new(world, count, |host, hosts| {
             host.builder("fleet", hosts).data_dir("/data")
         });

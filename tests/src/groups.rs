@@ -35,7 +35,10 @@ use self::{
     odd::Odd,
     restores::{Restores, Standby},
 };
-use crate::machines::{Change, Registers};
+use crate::{
+    campaign_faults, campaign_size,
+    machines::{Change, Registers},
+};
 
 /// Number of registers that the clients share.
 const KEYS: u64 = 8;
@@ -385,7 +388,7 @@ pub fn campaign(kind: &Kind, seeds: Range<u64>) -> (u64, Seen) {
     let hosts = kind.plan.writers + kind.plan.observers + kind.plan.clients;
     let campaign = Campaign::new(hosts)
         .seeds(seeds)
-        .nemesis(kind.nemesis.clone())
+        .nemesis(campaign_faults(kind.nemesis.clone()))
         .disk_nemesis(kind.disks.clone());
     let seeds = campaign.run(|world, schedule| {
         seen.set(seen.get().and(run(world, schedule, kind.plan)));
@@ -751,7 +754,7 @@ impl Run {
 
     async fn run_client(&self, group: &Handle, client: u64) {
         group.online().await;
-        for _ in 0..COMMANDS {
+        for _ in 0..campaign_size(COMMANDS, COMMANDS / 5) {
             let at_once = (0..self.plan.at_once).map(|n| self.operate(group, client + n * CLIENTS));
             join_all(at_once).await;
             let longest = match self.plan {

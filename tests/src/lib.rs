@@ -34,12 +34,12 @@ use std::{
 };
 
 pub use child::{Child, program};
-pub use fleet::{Fleet, build_on, simulate};
+pub use fleet::{Fleet, build_on, simulate, simulate_seeds};
 use mosaik::{
     Builder, Network,
     sim::{Host, World},
 };
-pub use simulation::{Simulation, campaign_seeds};
+pub use simulation::{Simulation, campaign_faults, campaign_seeds, campaign_size};
 pub use wait::{Observed, Wait, until};
 
 /// The time after which a step counts as hung. Far above the time needed even on a busy machine.

@@ -3,7 +3,7 @@
 use std::{env, num::NonZeroU64, ops::Range, time::Duration};
 
 use futures::future::LocalBoxFuture;
-use mosaik::sim::{DEFAULT_LIMIT, World};
+use mosaik::sim::{DEFAULT_LIMIT, Nemesis, World};
 
 /// The options of a world in which a scenario runs.
 #[derive(Clone, Copy, Debug)]
@@ -94,11 +94,39 @@ fn drive<T>(world: &World, scenario: LocalBoxFuture<'_, T>) -> T {
     world.run(scenario)
 }
 
+/// Chooses the size of some part of a campaign: `short` if the variable `SHORT_CAMPAIGNS` is set, and otherwise `full`.
+///
+/// A short campaign runs one seed, with less load and a shorter period of faults. It makes the same checks as a full one.
+pub fn campaign_size<T>(full: T, short: T) -> T {
+    if are_campaigns_short() { short } else { full }
+}
+
+/// Returns the faults of a campaign. In a short campaign, they come twice as often for a third of the time.
+pub fn campaign_faults(full: Nemesis) -> Nemesis {
+    let short = Nemesis {
+        every: full.every / 2,
+        duration: full.duration / 3,
+        ..full
+    };
+    campaign_size(full, short)
+}
+
+fn are_campaigns_short() -> bool {
+    env::var_os("SHORT_CAMPAIGNS").is_some()
+}
+
 /// Extends the seeds of a campaign to `SEED_FACTOR` times their number. The default factor is 1.
+///
+/// With `SHORT_CAMPAIGNS`, returns only one seed.
 ///
 /// # Panics
 /// Panics if the variable is not a positive whole number.
 pub fn campaign_seeds(seeds: Range<u64>) -> Range<u64> {
+    if are_campaigns_short() {
+        // `Campaign` runs every tenth seed twice, so take the next one.
+        let seed = seeds.start + u64::from(seeds.start.is_multiple_of(10));
+        return seed..seed + 1;
+    }
     // A node warns about unknown variables that begin with `MOSAIK_`.
     let Some(text) = env::var_os("SEED_FACTOR") else {
         return seeds;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use mosaik_tests::campaign_size;
 use tokio::time::Instant;
 
 use super::{
@@ -12,6 +13,9 @@ use super::{
     shop::{BULKY_PARCELS, POSTPONED_PARCEL},
     site::{Machines, Site},
 };
+
+/// The number of releases in a short campaign. They lead from one node in memory to three durable nodes, and include a rollback.
+const SHORT_YEAR: usize = 4;
 
 /// Lives through all releases, and panics if a check fails.
 pub(crate) async fn live<M: Machines>(machines: &M) {
@@ -46,7 +50,8 @@ struct Year<'a, M> {
 impl<M: Machines> Year<'_, M> {
     async fn release_all(&mut self) {
         let mut rolls_back = self.toss();
-        for (index, release) in RELEASES.iter().enumerate() {
+        let releases = campaign_size(RELEASES, &RELEASES[..SHORT_YEAR]);
+        for (index, release) in releases.iter().enumerate() {
             self.note(&format!("release {}: {}", index + 1, release.name));
             self.take(release.before).await;
             self.deploy(index).await;
@@ -140,7 +145,9 @@ impl<M: Machines> Year<'_, M> {
     /// Checks the deployed release, and tries it with all drills if it is durable.
     async fn drill(&mut self, release: usize) {
         self.check().await;
-        if Program::of(release).has_disks {
+        // A short year has the drills only after its last release.
+        let is_due = campaign_size(true, release == SHORT_YEAR - 1);
+        if is_due && Program::of(release).has_disks {
             self.replace_disk().await;
             self.restart_all().await;
             self.restore_elsewhere(release).await;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use mosaik::sim::{Conditions, Fault, Schedule, World};
 
+use crate::campaign_size;
+
 /// The faults that a campaign adds to those of its nemesis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Script {
@@ -20,7 +22,7 @@ pub enum Script {
 impl Script {
     /// The time at which a host first starts.
     pub(super) fn start(self, world: &World) -> Option<Duration> {
-        (self == Self::Crowd).then(|| world.random_duration(Duration::from_secs(20)))
+        (self == Self::Crowd).then(|| world.random_duration(scaled(20)))
     }
 
     /// Adds the script's faults to a schedule.
@@ -71,7 +73,12 @@ impl Script {
         faults
             .into_iter()
             .fold(schedule.clone(), |all, (at, lasts, fault)| {
-                all.with(Duration::from_secs(at), Duration::from_secs(lasts), fault)
+                all.with(scaled(at), scaled(lasts), fault)
             })
     }
+}
+
+/// Converts a time of a script. A short campaign plays the script four times as fast.
+fn scaled(seconds: u64) -> Duration {
+    Duration::from_secs(seconds) / campaign_size(1, 4)
 }

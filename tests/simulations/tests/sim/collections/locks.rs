@@ -16,7 +16,7 @@ use mosaik::{
     groups::Durability,
     sim::{Campaign, Host, Nemesis, Schedule, World},
 };
-use mosaik_tests::{report_seeds, simulated, within};
+use mosaik_tests::{Wait, campaign_faults, campaign_size, report_seeds, simulated, within};
 
 /// How long a holder keeps the lock without renewing it.
 const LEASE: Duration = Duration::from_secs(4);
@@ -100,7 +100,7 @@ impl Run {
         let token = guard.token();
         self.counts.0.fetch_add(1, Ordering::Relaxed);
         let working = async {
-            for _ in 0..self.world.random(1..40) {
+            for _ in 0..self.world.random(1..campaign_size(40, 10)) {
                 self.check_holder(&guard);
                 let fenced = guarded.transaction(|guarded| {
                     guarded
@@ -139,6 +139,18 @@ impl Run {
         }
     }
 
+    /// Pauses all hosts for longer than a lease, right after an acquisition.
+    async fn lose_lease(&self) {
+        let acquisitions = || self.counts.0.load(Ordering::Relaxed);
+        let before = acquisitions();
+        let wait = Wait::at_most(RECOVERY_LIMIT).every_millis(1);
+        wait.until(|| acquisitions() > before).await;
+        let hosts = self.world.hosts();
+        hosts.iter().for_each(Host::pause);
+        self.world.sleep(LEASE * 2).await;
+        hosts.iter().for_each(Host::resume);
+    }
+
     /// Waits until every node can refresh and sees the `alive` entries of all hosts.
     async fn recovered(&self) {
         loop {
@@ -174,8 +186,13 @@ fn run(world: &World, schedule: &Schedule) -> (u64, u64, usize) {
         let held = run.counts.0.load(Ordering::Relaxed);
         let recovered = tokio::time::timeout(RECOVERY_LIMIT, run.recovered()).await;
         assert!(recovered.is_ok(), "the nodes did not recover");
+        // The few faults of a short campaign may spare the holder, and leave little time for acquisitions.
+        if campaign_size(false, true) {
+            run.lose_lease().await;
+        }
+        let wanted = campaign_size(held + 3, held + 11);
         let again = async {
-            while run.counts.0.load(Ordering::Relaxed) < held + 3 {
+            while run.counts.0.load(Ordering::Relaxed) < wanted {
                 world.sleep(RESTART).await;
             }
         };
@@ -213,7 +230,9 @@ fn survive(seeds: std::ops::Range<u64>) -> u64 {
         AtomicU64::default(),
         AtomicU64::default(),
     );
-    let campaign = Campaign::new(HOSTS).seeds(seeds).nemesis(nemesis);
+    let campaign = Campaign::new(HOSTS)
+        .seeds(seeds)
+        .nemesis(campaign_faults(nemesis));
     let count = campaign.run(|world, schedule| {
         let (times, losses, most) = run(world, schedule);
         held.fetch_add(times, Ordering::Relaxed);

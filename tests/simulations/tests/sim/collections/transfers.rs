@@ -15,7 +15,7 @@ use mosaik::{
     sim::{Campaign, Host, Nemesis, Schedule, World},
 };
 use mosaik_tests::{
-    report_seeds,
+    campaign_faults, campaign_size, report_seeds,
     transfers::{ACCOUNTS, Bank, BankReader, BankWriter, Call, EACH, Fate, check},
 };
 
@@ -96,7 +96,7 @@ impl Run {
 
     async fn run_client(&self, bank: &BankWriter) {
         bank.when().online().await;
-        for _ in 0..CALLS {
+        for _ in 0..campaign_size(CALLS, CALLS / 3) {
             self.call(bank).await;
             let pause = self.world.random_duration(Duration::from_millis(200));
             self.world.sleep(pause).await;
@@ -199,7 +199,7 @@ fn survive(
     let (moved, seen) = (AtomicU64::default(), AtomicU64::default());
     let campaign = Campaign::new(writers + 1)
         .seeds(seeds.clone())
-        .nemesis(nemesis);
+        .nemesis(campaign_faults(nemesis));
     let count = campaign.run(|world, schedule| {
         let (transfers, others) = run(world, schedule, writers, durable);
         moved.fetch_add(transfers as u64, Ordering::Relaxed);
@@ -224,18 +224,6 @@ mod campaign {
     use mosaik_tests::campaign_seeds;
 
     use super::*;
-
-    #[test]
-    #[ignore = "long"]
-    fn durable_transfers_survive_one_seed() {
-        survive(
-            "durable, 3 and a reader",
-            campaign_seeds(1..2),
-            3,
-            true,
-            frequent_faults(),
-        );
-    }
 
     #[test]
     #[ignore = "long"]

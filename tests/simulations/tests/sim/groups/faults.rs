@@ -87,25 +87,9 @@ fn observer_detects_lost_quorum() {
 }
 
 mod campaign {
-    use mosaik_tests::campaign_seeds;
+    use mosaik_tests::{campaign_seeds, campaign_size};
 
     use super::*;
-
-    #[test]
-    #[ignore = "long"]
-    fn durable_groups_survive_a_few_seeds() {
-        survive("durable, 3 and an observer", campaign_seeds(2..3));
-        survive("durable, 3, and clients", campaign_seeds(10_001..10_002));
-        survive("durable, 2", campaign_seeds(4001..4002));
-    }
-
-    #[test]
-    #[ignore = "long"]
-    fn volatile_groups_survive_a_few_seeds() {
-        survive("volatile, 5 and an observer", campaign_seeds(1001..1002));
-        survive("lazy, volatile, 5", campaign_seeds(8001..8002));
-        survive("crowded, volatile, 5", campaign_seeds(13_001..13_002));
-    }
 
     #[test]
     #[ignore = "long"]
@@ -133,42 +117,28 @@ mod campaign {
 
     #[test]
     #[ignore = "long"]
-    fn durable_group_survives_failing_disks_for_a_few_seeds() {
-        survive("durable, 3, failed syncs", campaign_seeds(14_001..14_003));
-        survive("durable, 3, damaged files", campaign_seeds(15_001..15_003));
-    }
-
-    #[test]
-    #[ignore = "long"]
     fn durable_groups_survive_failed_syncs() {
-        survive("durable, 3, failed syncs", campaign_seeds(14_003..14_007));
+        survive("durable, 3, failed syncs", campaign_seeds(14_001..14_007));
     }
 
     #[test]
     #[ignore = "long"]
     fn durable_groups_survive_damaged_files() {
-        survive("durable, 3, damaged files", campaign_seeds(15_003..15_007));
+        survive("durable, 3, damaged files", campaign_seeds(15_001..15_007));
         survive("durable, 5, damaged files", campaign_seeds(16_001..16_003));
     }
 
     #[test]
     #[ignore = "long"]
-    fn groups_survive_an_odd_member_and_restores_for_one_seed() {
-        survive("durable, 3, an odd member", campaign_seeds(17_001..17_002));
-        survive("durable, 3, restores", campaign_seeds(19_001..19_002));
-    }
-
-    #[test]
-    #[ignore = "long"]
     fn groups_repair_an_odd_member_under_faults() {
-        survive("durable, 3, an odd member", campaign_seeds(17_002..17_007));
+        survive("durable, 3, an odd member", campaign_seeds(17_001..17_007));
         survive("volatile, 5, an odd member", campaign_seeds(18_001..18_003));
     }
 
     #[test]
     #[ignore = "long"]
     fn exports_and_imports_survive_faults() {
-        survive("durable, 3, restores", campaign_seeds(19_002..19_006));
+        survive("durable, 3, restores", campaign_seeds(19_001..19_006));
     }
 
     #[test]
@@ -183,7 +153,8 @@ mod campaign {
             "broken links",
             "far",
         ];
-        for (seed, kind) in (40_003..).zip(kinds) {
+        // Short campaigns meet these faults only without timers.
+        for (seed, kind) in (40_003..).zip(kinds).take(campaign_size(kinds.len(), 0)) {
             survive(&format!("timers, {kind}"), campaign_seeds(seed..seed + 1));
         }
     }
@@ -268,7 +239,9 @@ mod campaign {
     #[ignore = "long"]
     fn groups_survive_many_writers_slow_links_and_a_wrong_clock() {
         survive("durable, 10", campaign_seeds(60_000..60_001));
-        survive("durable, 20", campaign_seeds(61_000..61_001));
+        if campaign_size(true, false) {
+            survive("durable, 20", campaign_seeds(61_000..61_001));
+        }
         survive("steps in the round trip", campaign_seeds(62_000..62_002));
         survive("timers, a wrong clock", campaign_seeds(63_000..63_002));
     }

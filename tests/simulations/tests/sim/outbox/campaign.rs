@@ -20,7 +20,7 @@ use mosaik::{
     outbox::operator::{Condition, Operator},
     sim::{Campaign, DiskNemesis, Fault, Host, Nemesis, Schedule, World},
 };
-use mosaik_tests::{Wait, campaign_seeds};
+use mosaik_tests::{Wait, campaign_faults, campaign_seeds};
 
 use super::{
     banks::{Books, Handle, V1, durable, next, v1},
@@ -53,7 +53,7 @@ fn campaign(seeds: Range<u64>) {
     };
     Campaign::new(4)
         .seeds(seeds)
-        .nemesis(nemesis)
+        .nemesis(campaign_faults(nemesis))
         .disk_nemesis(DiskNemesis::default().failed_syncs(1).damage(1, logs))
         .run(|world, schedule| {
             world.set_limit(Duration::from_secs(600));

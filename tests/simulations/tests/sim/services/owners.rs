@@ -122,12 +122,6 @@ mod campaign {
     #[test]
     #[ignore = "long"]
     fn key_has_one_owner_while_servers_stay() {
-        campaign(campaign_seeds(0..4));
-    }
-
-    #[test]
-    #[ignore = "long"]
-    fn key_has_one_owner_with_many_seeds() {
-        campaign(campaign_seeds(4..30));
+        campaign(campaign_seeds(0..30));
     }
 }

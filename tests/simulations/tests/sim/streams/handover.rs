@@ -477,7 +477,7 @@ fn refused_consumer_learns_no_length() {
 }
 
 mod campaign {
-    use mosaik_tests::campaign_seeds;
+    use mosaik_tests::{campaign_seeds, simulate_seeds};
 
     use super::*;
 
@@ -485,7 +485,7 @@ mod campaign {
     #[ignore = "long"]
     fn each_datum_arrives_or_is_counted_under_random_faults() {
         let seeds = campaign_seeds(0..6);
-        simulate(seeds.end, 3, async |fleet| {
+        simulate_seeds(seeds, 3, async |fleet| {
             let (world, mut late) = (&fleet.world, Line::consumer(&fleet.nodes[LATE]));
             let (mut at, mut token, mut sent) = (0, 1, 0);
             let lead = async {

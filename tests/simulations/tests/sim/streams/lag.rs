@@ -156,7 +156,7 @@ fn killed_producer_returns_with_new_sequence() {
 }
 
 mod campaign {
-    use mosaik_tests::campaign_seeds;
+    use mosaik_tests::{campaign_seeds, simulate_seeds};
 
     use super::*;
 
@@ -165,7 +165,7 @@ mod campaign {
     fn holes_are_reported_gaps_under_random_faults() {
         for lag in POLICIES {
             let seeds = campaign_seeds(0..12);
-            simulate(seeds.end, 4, async |fleet| {
+            simulate_seeds(seeds, 4, async |fleet| {
                 let (world, hosts) = (&fleet.world, &fleet.hosts);
                 let producer = topic(&fleet.nodes[0], lag).produce();
                 let mut consumers: Vec<_> =

@@ -275,13 +275,6 @@ mod campaign {
 
     #[test]
     #[ignore = "long"]
-    fn gaps_are_reported_with_a_few_seeds() {
-        campaign(campaign_seeds(1..5), 0);
-        campaign(campaign_seeds(1001..1005), 8);
-    }
-
-    #[test]
-    #[ignore = "long"]
     fn gaps_are_reported_under_link_faults_and_pauses() {
         campaign(campaign_seeds(0..100), 0);
     }

@@ -14,7 +14,7 @@ use mosaik::{
     streams::Job,
     topics::{AppendError, CommitError, DurableConsumer, ReadError, TopicPosition},
 };
-use mosaik_tests::campaign_seeds;
+use mosaik_tests::{campaign_faults, campaign_seeds};
 
 use super::{
     queues::{SHARE, dead},
@@ -51,7 +51,7 @@ fn campaign(seeds: Range<u64>) {
     };
     Campaign::new(HOSTS)
         .seeds(seeds)
-        .nemesis(nemesis)
+        .nemesis(campaign_faults(nemesis))
         .disk_nemesis(DiskNemesis::default().failed_syncs(1).damage(1, logs))
         .run(|world, schedule| {
             world.set_limit(Duration::from_secs(300));

@@ -6,7 +6,7 @@ use std::{cell::Cell, time::Duration};
 
 use futures::future::join_all;
 use mosaik::sim::{Campaign, Nemesis, Schedule, World};
-use mosaik_tests::{Observed as _, campaign_seeds};
+use mosaik_tests::{Observed as _, campaign_faults, campaign_seeds};
 
 use super::{
     builds::{Build, buggy, fixed, revised},
@@ -40,7 +40,7 @@ fn campaign(waves: &[&[usize]], stop: Stop) {
     };
     Campaign::new(3)
         .seeds(campaign_seeds(0..4))
-        .nemesis(nemesis)
+        .nemesis(campaign_faults(nemesis))
         .run(|world, schedule| world.run(Box::pin(scenario(world, schedule, waves, stop))));
 }
 

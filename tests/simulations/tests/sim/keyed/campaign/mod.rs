@@ -13,14 +13,17 @@ use mosaik::{
     Network, PeerId,
     sim::{Campaign, Host, Nemesis, Schedule, World},
 };
-use mosaik_tests::campaign_seeds;
+use mosaik_tests::{campaign_seeds, campaign_size};
 
 use super::engines::{ENGINE, EVICT_AFTER, Engines, builder, is_settled, markets};
 use crate::outbox::site::faults;
 
 const KEYS: u64 = 5;
+
 /// The time after which the callers use one more key.
-const STAGE: Duration = Duration::from_secs(4);
+fn stage() -> Duration {
+    Duration::from_secs(campaign_size(4, 2))
+}
 
 #[test]
 #[ignore = "long"]
@@ -39,7 +42,7 @@ fn campaign(seeds: Range<u64>) {
         disk: 1,
         every: Duration::from_secs(2),
         longest: EVICT_AFTER * 3,
-        duration: STAGE * KEYS as u32,
+        duration: stage() * KEYS as u32,
         ..Nemesis::default()
     };
     Campaign::new(5)
@@ -69,7 +72,7 @@ async fn scenario(world: &World, schedule: &Schedule) {
     desk.markets.create(0).await.unwrap();
     let moving = async {
         loop {
-            world.sleep(world.random_duration(STAGE)).await;
+            world.sleep(world.random_duration(stage())).await;
             if let Ok(info) = desk.info(world.random(0..KEYS) as u32).await
                 && let Some(from) = info.hosts.first()
             {
@@ -122,7 +125,7 @@ async fn program(run: Arc<Mutex<Run>>, world: World, host: Host) {
     let (_hosting, markets) = (ENGINE(&node), markets(&node));
     run.lock().unwrap().nodes.insert(host.peer(), node.clone());
     loop {
-        let keys = KEYS.min(1 + world.elapsed().as_secs() / STAGE.as_secs());
+        let keys = KEYS.min(1 + world.elapsed().as_secs() / stage().as_secs());
         let (key, order) = (world.random(0..keys) as u32, world.random(0..u64::MAX));
         if markets.create(key).await.is_ok()
             && let Ok(position) = markets.get(key).submit(order).await

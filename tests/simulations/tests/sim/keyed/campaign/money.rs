@@ -18,7 +18,7 @@ use mosaik::{
     keyed::Keyed,
     sim::{Campaign, Host, Nemesis, Schedule, World},
 };
-use mosaik_tests::campaign_seeds;
+use mosaik_tests::{campaign_faults, campaign_seeds};
 
 use crate::{
     keyed::{
@@ -54,7 +54,7 @@ fn campaign(seeds: Range<u64>) {
     };
     Campaign::new(ZONES.len())
         .seeds(seeds)
-        .nemesis(nemesis)
+        .nemesis(campaign_faults(nemesis))
         .run(|world, schedule| {
             world.require_equal_replicas();
             world.run(Box::pin(scenario(world, schedule)));

@@ -193,25 +193,15 @@ async fn check(fleet: Fleet) -> usize {
 }
 
 mod campaign {
-    use mosaik_tests::campaign_seeds;
+    use mosaik_tests::{campaign_seeds, simulate_seeds};
 
     use super::*;
 
     #[test]
     #[ignore = "long"]
     fn each_datum_is_handled_or_counted() {
-        run(campaign_seeds(0..4).end);
-    }
-
-    #[test]
-    #[ignore = "long"]
-    fn each_datum_is_handled_or_counted_for_many_seeds() {
-        run(campaign_seeds(0..24).end);
-    }
-
-    fn run(seeds: u64) {
         let handled = RefCell::new(Vec::new());
-        simulate(seeds, PRODUCERS + WORKERS, async |fleet| {
+        simulate_seeds(campaign_seeds(0..24), PRODUCERS + WORKERS, async |fleet| {
             let count = check(fleet).await;
             handled.borrow_mut().push(count);
         });

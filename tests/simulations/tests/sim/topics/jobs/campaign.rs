@@ -17,7 +17,7 @@ use mosaik::{
     streams::Job,
     topics::operator::Operator,
 };
-use mosaik_tests::{Wait, campaign_seeds};
+use mosaik_tests::{Wait, campaign_faults, campaign_seeds, campaign_size};
 
 use crate::{
     outbox::site::{desk, require},
@@ -31,7 +31,6 @@ use crate::{
 const HOSTS: usize = 5;
 const MEMBERS: usize = 3;
 const KEYS: u64 = 6;
-const JOBS: u64 = 90;
 /// The time between two calls of `still_working`.
 const POLL: Duration = Duration::from_millis(20);
 const WAIT: Wait = Wait::secs(180).every_millis(500);
@@ -60,7 +59,7 @@ fn campaign(seeds: Range<u64>) {
     };
     Campaign::new(HOSTS)
         .seeds(seeds)
-        .nemesis(nemesis)
+        .nemesis(campaign_faults(nemesis))
         .run(|world, schedule| {
             world.set_limit(Duration::from_secs(600));
             world.require_equal_replicas();
@@ -85,11 +84,11 @@ async fn scenario(world: &World, schedule: &Schedule) {
     futures::join!(produce(world, &node), faults);
 
     WAIT.find("the end of all jobs", || {
-        let open = Vec::from_iter((1..=JOBS).filter(|job| !run.records().ended.contains(job)));
+        let open = Vec::from_iter((1..=jobs()).filter(|job| !run.records().ended.contains(job)));
         require(open.is_empty(), open)
     })
     .await;
-    let rejected = Vec::from_iter((1..=JOBS).filter(|number| is_rejected(*number)));
+    let rejected = Vec::from_iter((1..=jobs()).filter(|number| is_rejected(*number)));
     let operator = Operator::new(node.groups());
     WAIT.retry("the dead letters", async || {
         let letters = operator.letters(TOPIC, SHARE, 0, usize::MAX).await;
@@ -109,7 +108,7 @@ async fn scenario(world: &World, schedule: &Schedule) {
 /// The number of each job is its offset.
 async fn produce(world: &World, node: &Network) {
     let producer = Item::producer(node);
-    for number in 1..=JOBS {
+    for number in 1..=jobs() {
         let item = || Item {
             key: number % KEYS,
             number,
@@ -122,6 +121,11 @@ async fn produce(world: &World, node: &Network) {
         assert_eq!(WAIT.retry("a stored job", send).await.offset(), number);
         world.sleep(Duration::from_millis(200)).await;
     }
+}
+
+/// The number of jobs.
+fn jobs() -> u64 {
+    campaign_size(90, 36)
 }
 
 fn is_rejected(number: u64) -> bool {
