@@ -2,7 +2,6 @@
 //!
 //! These tests share one executable, so they are linked once and wait at the same time.
 
-mod collections;
 mod discovery;
 mod groups;
 mod network;

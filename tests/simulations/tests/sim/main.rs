@@ -7,6 +7,7 @@ mod groups;
 mod insight;
 mod keyed;
 mod network;
+mod nodes;
 mod outbox;
 mod schema;
 mod services;

@@ -1,14 +1,14 @@
 //! Members of a group as processes, with data that outlives them.
 
-use std::{collections::BTreeMap, path::PathBuf, time::Instant};
+use std::{collections::BTreeMap, path::PathBuf};
 
-use mosaik_tests::{Child, DEADLINE, program, unique};
+use mosaik_tests::{Child, program, unique};
 use tempfile::TempDir;
 
 /// Numbered processes of one network.
 pub(crate) struct Cluster {
-    pub(crate) name: String,
-    pub(crate) members: BTreeMap<usize, Member>,
+    name: String,
+    members: BTreeMap<usize, Member>,
     is_durable: bool,
     /// Dropped after the members, which write to the directory.
     dir: TempDir,
@@ -54,8 +54,8 @@ impl Cluster {
         let child = Child::command(command);
         let after = |line: String| line.split_once(' ').expect("two words").1.to_owned();
         let ticket = after(child.expect("ticket "));
-        let id = after(child.expect("id "));
-        self.members.insert(at, Member { child, ticket, id });
+        child.expect("id ");
+        self.members.insert(at, Member { child, ticket });
     }
 
     /// Shuts a member down. Returns its process, which may still be exiting.
@@ -77,10 +77,6 @@ impl Cluster {
         self.members.get_mut(&at).expect("a member that runs")
     }
 
-    pub(crate) fn id(&self, at: usize) -> String {
-        self.members[&at].id.clone()
-    }
-
     /// The file to which the program `member` appends its log.
     pub(crate) fn log(&self, at: usize) -> PathBuf {
         self.dir.path().join(format!("{at}.log"))
@@ -90,8 +86,7 @@ impl Cluster {
 /// A running member process.
 pub(crate) struct Member {
     pub(crate) child: Child,
-    pub(crate) ticket: String,
-    id: String,
+    ticket: String,
 }
 
 impl Member {
@@ -99,18 +94,5 @@ impl Member {
     pub(crate) fn ask(&mut self, command: &str) -> String {
         self.child.tell(command);
         self.child.line().expect("a running process")
-    }
-
-    /// Repeats `command` until `wanted` accepts the reply.
-    pub(crate) fn ask_until(&mut self, command: &str, wanted: impl Fn(&str) -> bool) {
-        let began = Instant::now();
-        loop {
-            let line = self.ask(command);
-            if wanted(&line) {
-                return;
-            }
-            let late = began.elapsed() > DEADLINE;
-            assert!(!late, "after {DEADLINE:?}, `{command}` still got: {line}");
-        }
     }
 }

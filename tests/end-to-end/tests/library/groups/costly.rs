@@ -1,31 +1,24 @@
-//! States that take long to clone, to encode or to decode. A sleep stands for that work, which a simulation cannot time.
+//! States that take long to clone or to encode. A sleep stands for that work, which a simulation cannot time.
 
 use std::{
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
-    },
-    time::{Duration, Instant},
+    sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+    time::Duration,
 };
 
 use mosaik::{Network, insight::Code};
 use mosaik_tests::{loopback, node, unique, until, within};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use tokio::runtime::Runtime;
 
 static CLONES: AtomicU32 = AtomicU32::new(0);
-/// The start of each slow decoding.
-static SLOW_DECODINGS: Mutex<Vec<Instant>> = Mutex::new(Vec::new());
-static IS_DECODING_SLOW: AtomicBool = AtomicBool::new(false);
 static SLOW_ENCODINGS: AtomicU32 = AtomicU32::new(0);
 static IS_ENCODING_SLOW: AtomicBool = AtomicBool::new(false);
 
 #[derive(Default, Serialize, Deserialize)]
-struct Rows(#[serde(serialize_with = "encode", deserialize_with = "decode")] u64);
+struct Rows(#[serde(serialize_with = "encode")] u64);
 
-/// The numbers of rows with which a clone, a decoding or an encoding is slow.
+/// The numbers of rows with which a clone or an encoding is slow.
 const SLOW_TO_CLONE: u64 = 987_654_321;
-const SLOW_TO_DECODE: u64 = 987_654_322;
 const SLOW_TO_ENCODE: u64 = 987_654_323;
 
 impl Clone for Rows {
@@ -46,17 +39,7 @@ fn encode<S: Serializer>(rows: &u64, output: S) -> Result<S::Ok, S::Error> {
     rows.serialize(output)
 }
 
-fn decode<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
-    let rows = u64::deserialize(input)?;
-    if rows == SLOW_TO_DECODE && IS_DECODING_SLOW.load(Relaxed) {
-        SLOW_DECODINGS.lock().unwrap().push(Instant::now());
-        // Longer than a learner waits for a silent leader, and than the leader waits for that learner.
-        std::thread::sleep(Duration::from_secs(13));
-    }
-    Ok(rows)
-}
-
-#[mosaik::group(name = "costly table", voters = 1, evict_after = "8s")]
+#[mosaik::group(name = "costly table", voters = 1)]
 #[derive(Default)]
 struct Table {
     rows: Rows,
@@ -103,35 +86,6 @@ async fn slow_clone_is_rare_and_reported() {
             .any(|it| it.code == Code::CloneSlow)
     })
     .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn slow_snapshot_is_installed_once() {
-    let name = unique("slow snapshot");
-    let dir = tempfile::tempdir().unwrap();
-    let first = within(loopback(&name).data_dir(dir.path().join("a")).build())
-        .await
-        .unwrap();
-    let table = Table::join(&first);
-    within(table.resize(SLOW_TO_DECODE)).await.unwrap();
-    within(table.when().online()).await;
-    take_snapshot(&first).await;
-    IS_DECODING_SLOW.store(true, Relaxed);
-    let second = loopback(&name)
-        .bootstrap([first.local().addr()])
-        .data_dir(dir.path().join("b"));
-    let second = within(second.build()).await.unwrap();
-    let member = Table::join(&second);
-    until(|| second.health().to_string().contains("installs a snapshot")).await;
-    within(member.when().online()).await;
-    // A node follows the log until the leader admits it, and may begin a decoding in that time too. An
-    // installation that is given up begins again after `evict_after` at the earliest.
-    match SLOW_DECODINGS.lock().unwrap()[..] {
-        [_] => {}
-        [as_follower, as_member] if as_member - as_follower < Duration::from_secs(8) => {}
-        ref starts => panic!("{starts:?}"),
-    }
 }
 
 #[test]

@@ -1,4 +1,6 @@
-//! The log of real processes, with the default subscriber of `tracing`.
+//! What the dependencies log about real sockets and files, with the default subscriber of `tracing`.
+//!
+//! The lines of mosaik and of Raft depend on timing, so the simulation `groups::health::log` checks them.
 
 use std::fs;
 
@@ -6,17 +8,16 @@ use mosaik_tests::Wait;
 
 use crate::groups::cluster::Cluster;
 
-/// Each process takes part in two groups.
-const MAX_LINES: usize = 2 * 20;
+/// The number of lines that the dependencies may log for one member.
+const MAX_LINES: usize = 40;
 
 const WAIT: Wait = Wait::secs(60).every_millis(50);
 
 #[test]
 #[ignore = "long"]
-fn restarts_log_no_warning_and_a_crash_logs_one() {
+fn dependencies_do_not_warn_about_restarts_or_a_crash() {
     let mut cluster = Cluster::durable("log").with_three("member");
     let logs = [0, 1, 2].map(|n| cluster.log(n));
-    let log = |n: usize| &logs[n];
     for n in 0..3 {
         cluster.member(n).child.tell("add 1");
         cluster.member(n).child.expect("counted");
@@ -24,23 +25,30 @@ fn restarts_log_no_warning_and_a_crash_logs_one() {
         cluster.start(n, "member");
         cluster.member(n).child.expect("online");
     }
-    for n in 0..3 {
-        let text = fs::read_to_string(log(n)).unwrap();
-        assert!((2..=MAX_LINES).contains(&text.lines().count()), "{text}");
-        assert!(text.lines().all(|line| line.contains(" INFO ")), "{text}");
-    }
-    cluster.kill(2);
-    let lines = |n: usize, words: &str| {
-        let text = fs::read_to_string(log(n)).unwrap();
-        text.lines().filter(|line| line.contains(words)).count()
+
+    let counts = |words: &str| {
+        [0, 1].map(|n| {
+            let text = fs::read_to_string(&logs[n]).unwrap();
+            text.matches(words).count()
+        })
     };
-    WAIT.block_until(&|| {
-        lines(0, "a voter is missing") >= 2 && lines(1, "a voter is missing") >= 2
-    });
+    // Each survivor reports the voter once for each of its two groups.
+    let has_grown = |words: &str, before: [usize; 2]| {
+        let now = counts(words);
+        now[0] >= before[0] + 2 && now[1] >= before[1] + 2
+    };
+    let missing = counts("a voter is missing");
+    let back = counts("the voter is back");
+    cluster.kill(2);
+    WAIT.block_until(&|| has_grown("a voter is missing", missing));
     cluster.start(2, "member");
-    WAIT.block_until(&|| lines(0, "the voter is back") == 2 && lines(1, "the voter is back") == 2);
-    for n in 0..2 {
-        let text = fs::read_to_string(log(n)).unwrap();
-        assert_eq!(lines(n, " INFO ") + 2, text.lines().count(), "{text}");
+    WAIT.block_until(&|| has_grown("the voter is back", back));
+
+    for log in &logs {
+        let text = fs::read_to_string(log).unwrap();
+        let is_foreign = |line: &&str| !line.contains(" mosaik::") && !line.contains(" openraft::");
+        let foreign: Vec<&str> = text.lines().filter(is_foreign).collect();
+        assert!(foreign.len() <= MAX_LINES, "{text}");
+        assert!(foreign.iter().all(|line| line.contains(" INFO ")), "{text}");
     }
 }

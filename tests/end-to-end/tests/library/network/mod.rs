@@ -5,10 +5,7 @@ mod signals;
 
 use std::time::Duration;
 
-use mosaik::{
-    discovery::{DepartReason, Event as DiscoveryEvent},
-    *,
-};
+use mosaik::{discovery::Event as DiscoveryEvent, *};
 use mosaik_tests::{loopback, node, unique, within};
 
 #[tokio::test]
@@ -353,86 +350,6 @@ async fn local_rendezvous_needs_no_address() {
     assert!(stranger.discovery().catalog().is_empty());
 }
 
-#[tokio::test]
-async fn tags_and_departures_are_seen_by_all() {
-    let name = unique("events");
-    let first = node(&name, &[]).await;
-    let second = node(&name, &[&first]).await;
-    let third = node(&name, &[&first]).await;
-    let mut seen = third.discovery().events();
-    second.discovery().add_tags(["matcher"]).unwrap();
-    let id = second.local().id();
-    within(async {
-        while third.discovery().catalog().with_tag("matcher").count() == 0 {
-            seen.next().await.unwrap();
-        }
-    })
-    .await;
-    second.discovery().remove_tags(["matcher"]);
-    let mut catalogs = third.discovery().watch();
-    within(async { while catalogs.next().await.unwrap().with_tag("matcher").count() > 0 {} }).await;
-    within(second.shutdown()).await;
-    let reason = within(async {
-        loop {
-            if let Some(DiscoveryEvent::Departed { peer, reason }) = seen.next().await
-                && peer == id
-            {
-                return reason;
-            }
-        }
-    })
-    .await;
-    assert!(third.discovery().catalog().get(&id).is_none());
-    assert_eq!(reason, DepartReason::Left);
-}
-
-#[tokio::test]
-async fn cancelled_shutdown_can_be_completed() {
-    /// A datum larger than any window, so that an idle consumer blocks the shutdown.
-    #[mosaik::stream(name = "test.stuck")]
-    struct Stuck(Vec<u8>);
-
-    let name = unique("given up");
-    let producing = node(&name, &[]).await;
-    let consuming = node(&name, &[&producing]).await;
-    let producer = Stuck::producer(&producing);
-    let mut consumer = Stuck::consumer(&consuming);
-    within(producer.when().online()).await;
-    // One datum fills the consumer's window and two fill the ring. A fourth send would block.
-    for _ in 0..3 {
-        within(producer.send(Stuck(vec![0; 2 << 20])))
-            .await
-            .unwrap();
-    }
-    let given_up = tokio::time::timeout(Duration::from_millis(50), producing.shutdown()).await;
-    assert!(
-        given_up.is_err(),
-        "the idle consumer must block the shutdown"
-    );
-    for _ in 0..3 {
-        within(consumer.next()).await.unwrap();
-    }
-    within(producing.shutdown()).await;
-    within(producing.shutdown()).await;
-}
-
-#[tokio::test]
-async fn network_drop_ends_producers_and_consumers() {
-    let network = node(&unique("dropped"), &[]).await;
-    let producer = network.streams().produce::<String>();
-    let streams = network.streams().clone();
-    let mut consumer = network.streams().consume::<u64>();
-    let waiting = tokio::spawn({
-        let producer = producer.clone();
-        async move { producer.send("nobody is there".into()).await }
-    });
-    drop(network);
-    assert!(within(consumer.next()).await.is_none());
-    assert!(within(waiting).await.unwrap().is_err());
-    assert!(producer.try_send("too late".into()).is_err());
-    assert!(within(streams.consume::<u64>().next()).await.is_none());
-}
-
 #[test]
 fn runtime_with_task_owned_network_shuts_down() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -491,17 +408,6 @@ fn glob_import_does_not_shadow_std_prelude() {
     }
     assert_eq!(prelude().unwrap().len(), 1);
     let _: NetworkId = "my-app".into();
-}
-
-#[tokio::test]
-async fn dial_proceeds_without_await() {
-    let name = unique("dial");
-    let one = node(&name, &[]).await;
-    let other = node(&name, &[]).await;
-    let mut catalogs = one.discovery().watch();
-    one.discovery().dial(other.local().addr());
-    let met = async { while catalogs.next().await.unwrap().is_empty() {} };
-    within(met).await;
 }
 
 #[tokio::test]

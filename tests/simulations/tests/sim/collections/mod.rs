@@ -1,6 +1,13 @@
-//! Maps, locks and transactions under faults.
+//! Maps, locks and transactions, with and without faults.
 
 mod contention;
+mod exchange;
+mod expiry;
+mod guards;
+mod handles;
+mod load;
 mod locks;
+mod transactions;
 mod transfers;
 mod ttl;
+mod values;

@@ -1,7 +1,9 @@
 //! Groups under faults: their founding, leaders, disks, deployments and recovery.
 
 mod ageing;
+mod calls;
 mod charters;
+mod clients;
 mod clocks;
 pub(crate) mod deployment;
 pub(crate) mod differences;
@@ -16,6 +18,7 @@ mod health;
 mod import;
 mod local_reads;
 pub(crate) mod lost_entries;
+mod new_commands;
 mod one_group;
 mod one_way_partition;
 mod online;
@@ -28,7 +31,9 @@ mod restore;
 pub(crate) mod rollback;
 mod shortage;
 mod slow;
+mod slow_snapshot;
 mod stopping;
+mod stored;
 mod three_voters;
 mod timers;
 mod unreadable;

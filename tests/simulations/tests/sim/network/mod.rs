@@ -2,6 +2,7 @@
 
 mod deletion;
 mod handles;
+mod lifecycle;
 mod per_request;
 mod protocols;
 mod sessions;

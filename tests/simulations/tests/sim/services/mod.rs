@@ -1,6 +1,7 @@
 //! Services under faults, under load, and across versions.
 
 mod arguments;
+mod calls;
 mod choice;
 mod closing;
 mod endings;

@@ -2,6 +2,7 @@
 
 mod consumers;
 mod delivery;
+mod handles;
 mod handover;
 mod history;
 mod lag;

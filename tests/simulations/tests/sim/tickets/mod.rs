@@ -6,6 +6,7 @@ mod attestation;
 mod printing;
 mod providers;
 mod renewal;
+mod requirements;
 
 use std::time::Duration;
 

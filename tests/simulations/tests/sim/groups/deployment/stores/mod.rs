@@ -427,6 +427,7 @@ fn lone_collection_with_stated_schema_gains_every_kind() {
 }
 
 #[test]
+#[ignore = "long"]
 fn unfit_newcomer_founds_no_empty_store() {
     with_hosts(async |deployment| {
         deployment.start(0, alone!(First)).await;

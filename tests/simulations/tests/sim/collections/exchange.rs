@@ -3,8 +3,10 @@
 use anyhow::Result;
 use futures::StreamExt as _;
 use mosaik::collections::{Cell, Map, MapChange, Once, PriorityQueue, Set, Vec};
-use mosaik_tests::{node, unique, within};
+use mosaik_tests::{Simulation, within};
 use serde::{Deserialize, Serialize};
+
+use crate::nodes::{node, three};
 
 type OrderId = u64;
 type Cents = u64;
@@ -70,41 +72,42 @@ async fn documented(x: ExchangeWriter, r: ExchangeReader) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn documented_exchange_works() -> Result<()> {
-    let name = unique("exchange");
-    let networks = super::three(&name).await;
-    let [x, two, three] = networks.each_ref().map(Exchange::writer);
-    let reading = node(&name, &[&networks[0]]).await;
-    let r = Exchange::reader(&reading);
-    within(documented(x.clone(), r.clone())).await?;
+#[test]
+fn documented_exchange_works() -> Result<()> {
+    Simulation::DEFAULT.run(async |world| {
+        let networks = three(world).await;
+        let [x, two, three] = networks.each_ref().map(Exchange::writer);
+        let reading = node(world, &[&networks[0]]).await;
+        let r = Exchange::reader(&reading);
+        within(documented(x.clone(), r.clone())).await?;
 
-    // Writes to all collections, from all nodes, share one log.
-    within(two.bids.insert(5, 1, Order { cents: 5 })).await?;
-    within(three.halted.set(true)).await?;
-    within(two.venues.insert("here".into())).await?;
-    assert_eq!(within(three.genesis.set("block 0".into())).await?, Ok(()));
-    let version = three.version();
-    within(r.when().reaches(version)).await;
-    assert_eq!(r.bids.peek_max().map(|bid| bid.1), Some(1));
-    assert_eq!(
-        (r.halted.get(), r.venues.contains(&"here".into())),
-        (Some(true), true)
-    );
-    assert_eq!(within(r.genesis.wait()).await?, "block 0");
+        // Writes to all collections, from all nodes, share one log.
+        within(two.bids.insert(5, 1, Order { cents: 5 })).await?;
+        within(three.halted.set(true)).await?;
+        within(two.venues.insert("here".into())).await?;
+        assert_eq!(within(three.genesis.set("block 0".into())).await?, Ok(()));
+        let version = three.version();
+        within(r.when().reaches(version)).await;
+        assert_eq!(r.bids.peek_max().map(|bid| bid.1), Some(1));
+        assert_eq!(
+            (r.halted.get(), r.venues.contains(&"here".into())),
+            (Some(true), true)
+        );
+        assert_eq!(within(r.genesis.wait()).await?, "block 0");
 
-    // A view is a consistent snapshot of all collections.
-    let view = r.view();
-    within(x.transaction(|x| {
-        x.bids.pop_max()?;
-        x.halted.set(false);
-        Some(())
-    }))
-    .await?;
-    within(r.refresh()).await?;
-    assert_eq!((view.bids.len(), view.halted.get()), (1, Some(&true)));
-    assert!(view.version() >= version && view.version() < r.view().version());
-    assert_eq!((r.bids.len(), r.halted.get()), (0, Some(false)));
-    assert_eq!(r.name(), "exchange");
-    Ok(())
+        // A view is a consistent snapshot of all collections.
+        let view = r.view();
+        within(x.transaction(|x| {
+            x.bids.pop_max()?;
+            x.halted.set(false);
+            Some(())
+        }))
+        .await?;
+        within(r.refresh()).await?;
+        assert_eq!((view.bids.len(), view.halted.get()), (1, Some(&true)));
+        assert!(view.version() >= version && view.version() < r.view().version());
+        assert_eq!((r.bids.len(), r.halted.get()), (0, Some(false)));
+        assert_eq!(r.name(), "exchange");
+        Ok(())
+    })
 }
