@@ -32,6 +32,9 @@ use crate::{
     tickets::AccessTicket,
 };
 
+/// How long a node may take to give its status before it counts as silent, unless `--timeout` is given.
+pub(super) const ANSWER_TIME: Duration = Duration::from_secs(2);
+
 const ABOUT: &str = "\
 Publishes to, reads from and inspects a mosaik network.
 
@@ -527,6 +530,8 @@ pub(super) struct Repair {
     #[command(flatten)]
     pub(super) key: GroupKey,
     #[command(flatten)]
+    pub(super) survey: SurveyOptions,
+    #[command(flatten)]
     pub(super) network: NetworkName,
     #[command(flatten)]
     pub(super) node: Node,
@@ -545,6 +550,8 @@ pub(super) struct Recover {
     /// from now on are lost
     #[arg(long)]
     pub(super) yes: bool,
+    #[command(flatten)]
+    pub(super) survey: SurveyOptions,
     #[command(flatten)]
     pub(super) network: NetworkName,
     #[command(flatten)]
@@ -597,6 +604,8 @@ pub(super) struct Export {
     #[command(flatten)]
     pub(super) key: GroupKey,
     #[command(flatten)]
+    pub(super) survey: SurveyOptions,
+    #[command(flatten)]
     pub(super) network: NetworkName,
     #[command(flatten)]
     pub(super) node: Node,
@@ -622,6 +631,8 @@ pub(super) struct Import {
     pub(super) json: bool,
     #[command(flatten)]
     pub(super) key: GroupKey,
+    #[command(flatten)]
+    pub(super) survey: SurveyOptions,
     #[command(flatten)]
     pub(super) network: NetworkName,
     #[command(flatten)]
@@ -697,6 +708,20 @@ pub(super) struct NetworkName {
         default_value = DEFAULT_NETWORK
     )]
     pub(super) name: String,
+}
+
+/// The `--timeout` of a command that has no other use for that option than its survey of the nodes.
+#[derive(Debug, Args)]
+pub(super) struct SurveyOptions {
+    /// How long to wait for each node's status, such as `5s` [default: 2s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    timeout: Option<Duration>,
+}
+
+impl SurveyOptions {
+    pub(super) fn answer_time(&self) -> Duration {
+        self.timeout.unwrap_or(ANSWER_TIME)
+    }
 }
 
 /// Options of every command that runs a node.

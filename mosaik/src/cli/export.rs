@@ -46,7 +46,7 @@ async fn export(network: &Network, args: &Export) -> anyhow::Result<()> {
     let failed = || format!("cannot export `{}`", args.group);
     let key = args.key.get();
     let groups = network.groups();
-    let at = resolve_any(network, args.at.as_deref()).await?;
+    let at = resolve_any(network, args.at.as_deref(), args.survey.answer_time()).await?;
     let exporting = groups.export(&args.group, at, key).await;
     if let Err(ExportError::NoMember { .. }) = exporting {
         // If no node takes part in the group, the advice to name a member would be wrong.

@@ -63,7 +63,7 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
     let header = export.header.clone();
     let key = args.key.get();
     let groups = network.groups();
-    let at = resolve_any(network, args.at.as_deref()).await?;
+    let at = resolve_any(network, args.at.as_deref(), args.survey.answer_time()).await?;
     let at = match at {
         Some(at) => at,
         None => groups.importer(&args.group).await.with_context(failed)?,

@@ -32,7 +32,8 @@ pub(super) async fn run(args: Recover, interrupt: &Interrupt) -> anyhow::Result<
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
         keyed::check_name(&network, &args.group).await?;
-        let (groups, at) = (network.groups(), resolve(&network, &args.at).await?);
+        let groups = network.groups();
+        let at = resolve(&network, &args.at, args.survey.answer_time()).await?;
         let recovered = groups.recover_at(&args.group, at, args.key.get());
         let bar = bar(&args, at)?;
         let recovered = recovered.await;

@@ -5,7 +5,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::{
-    args::GroupKey,
+    args::{GroupKey, SurveyOptions},
     keyed, node,
     output::{note, print, printable},
     peers::settled,
@@ -115,6 +115,8 @@ struct Common {
     #[command(flatten)]
     key: GroupKey,
     #[command(flatten)]
+    survey: SurveyOptions,
+    #[command(flatten)]
     watcher: Watcher,
 }
 
@@ -148,7 +150,8 @@ impl GroupCommand {
 
 impl Drain {
     async fn run(&self, network: Network) -> anyhow::Result<Vec<Steered>> {
-        let peer = watcher::resolve(&network, &self.target).await?;
+        let limit = self.common.survey.answer_time();
+        let peer = watcher::resolve(&network, &self.target, limit).await?;
         let keys = self.also_key.iter().map(String::as_str);
         let keys: Vec<_> = self.common.key().into_iter().chain(keys).collect();
         if self.undo {
@@ -168,7 +171,7 @@ impl Drain {
                 peer.short()
             )),
         }
-        let survey = watcher::survey(&network).await;
+        let survey = watcher::survey(&network, limit).await;
         let mut statuses = survey.nodes.iter().filter_map(|it| it.status.as_ref());
         if statuses.any(|it| it.peer == peer && it.health.is_ready) {
             note("the node stays ready, because the drain has proved none of its credentials");
@@ -181,10 +184,8 @@ impl Drain {
 impl Transfer {
     async fn run(&self, network: Network) -> anyhow::Result<Vec<Steered>> {
         keyed::check_name(&network, &self.group).await?;
-        let to = match &self.to {
-            Some(given) => Some(watcher::resolve(&network, given).await?),
-            None => None,
-        };
+        let limit = self.common.survey.answer_time();
+        let to = watcher::resolve_any(&network, self.to.as_deref(), limit).await?;
         let moved = network
             .groups()
             .transfer(&self.group, to, self.common.key());
@@ -199,7 +200,8 @@ impl Transfer {
 impl Remove {
     async fn run(&self, network: Network) -> anyhow::Result<Vec<Steered>> {
         keyed::check_name(&network, &self.group).await?;
-        let peer = watcher::resolve_member(&network, &self.group, &self.target).await?;
+        let limit = self.common.survey.answer_time();
+        let peer = watcher::resolve_member(&network, &self.group, &self.target, limit).await?;
         let removed = network
             .groups()
             .remove(&self.group, peer, self.common.key());

@@ -84,7 +84,7 @@ pub(super) async fn repair(args: Repair, interrupt: &Interrupt) -> anyhow::Resul
         settled(&network).await;
         let groups = network.groups();
         keyed::check_name(&network, &args.group).await?;
-        let from = resolve(&network, &args.from).await?;
+        let from = resolve(&network, &args.from, args.survey.answer_time()).await?;
         let key = args.key.get();
         let repaired = match args.run_effects {
             true => {

@@ -22,8 +22,6 @@ use crate::{
     network::{Builder, Network},
 };
 
-/// How long a node may take to answer before it counts as silent.
-const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// The shortest beginning of an id that stands for a node.
 pub(super) const MIN_PREFIX: usize = 4;
 
@@ -79,25 +77,30 @@ fn unless_only_commands(network: &Network, mut survey: Survey) -> Survey {
     survey
 }
 
-/// Asks all nodes for their status. Takes at most two seconds.
-pub(super) async fn survey(network: &Network) -> Survey {
-    unless_only_commands(network, network.survey(ANSWER_TIME).await)
+/// Asks all nodes for their status. A node that has not answered within `limit` counts as silent.
+pub(super) async fn survey(network: &Network, limit: Duration) -> Survey {
+    unless_only_commands(network, network.survey(limit).await)
 }
 
 /// Finds the node that has this name, id or beginning of an id. A full id needs no live node.
-pub(super) async fn resolve(network: &Network, given: &str) -> anyhow::Result<PeerId> {
+pub(super) async fn resolve(
+    network: &Network,
+    given: &str,
+    limit: Duration,
+) -> anyhow::Result<PeerId> {
     if let Ok(peer) = given.parse() {
         return Ok(peer);
     }
-    find(&first_survey(network, ANSWER_TIME).await, given)
+    find(&first_survey(network, limit).await, given)
 }
 
 /// Like [`resolve`], for an option that may be absent.
 pub(super) async fn resolve_any(
     network: &Network,
     given: Option<&str>,
+    limit: Duration,
 ) -> anyhow::Result<Option<PeerId>> {
-    OptionFuture::from(given.map(|given| resolve(network, given)))
+    OptionFuture::from(given.map(|given| resolve(network, given, limit)))
         .await
         .transpose()
 }
@@ -107,11 +110,12 @@ pub(super) async fn resolve_member(
     network: &Network,
     group: &str,
     given: &str,
+    limit: Duration,
 ) -> anyhow::Result<PeerId> {
     if let Ok(peer) = given.parse() {
         return Ok(peer);
     }
-    let survey = first_survey(network, ANSWER_TIME).await;
+    let survey = first_survey(network, limit).await;
     let (peer, names) = (find(&survey, given)?, survey.names());
     let mut found = vec![peer];
     if survey.statuses().any(|(_, it)| it.name == given) {

@@ -28,6 +28,8 @@ pub(super) const RETRY: Duration = Duration::from_millis(250);
 pub(super) struct Access {
     pub(super) keys: Keys,
     timeout: Duration,
+    /// How long a survey waits for each node's status.
+    pub(super) answer_time: Duration,
     /// Whether a member that awaits a restore counts as online.
     is_for_import: bool,
 }
@@ -51,7 +53,8 @@ impl Access {
     pub(super) fn new(target: &Target) -> anyhow::Result<Self> {
         Ok(Self {
             keys: target.keys.read()?,
-            timeout: target.timeout,
+            timeout: target.timeout(),
+            answer_time: target.answer_time(),
             is_for_import: false,
         })
     }

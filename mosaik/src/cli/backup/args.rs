@@ -4,7 +4,12 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 
-use crate::cli::{args::parse_duration, keys::KeyOptions, replace::Saving, watcher::Watcher};
+use crate::cli::{
+    args::{ANSWER_TIME, parse_duration},
+    keys::KeyOptions,
+    replace::Saving,
+    watcher::Watcher,
+};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Backup {
@@ -67,11 +72,26 @@ pub(in crate::cli) struct Verify {
 /// How a command reaches the groups.
 #[derive(Debug, Args)]
 pub(super) struct Target {
-    /// How long to wait for a group that is not found, not online or busy
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_duration)]
-    pub(super) timeout: Duration,
+    /// How long to wait for a group that is not found, not online or busy [default: 30s], and for each node's status
+    /// [default and minimum: 2s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    timeout: Option<Duration>,
     #[command(flatten)]
     pub(super) keys: KeyOptions,
     #[command(flatten)]
     pub(super) watcher: Watcher,
+}
+
+impl Target {
+    /// How long to wait for a group that is not found, not online or busy.
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(Duration::from_secs(30))
+    }
+
+    /// How long a survey waits for each node's status.
+    pub(super) fn answer_time(&self) -> Duration {
+        // A script gives a tiny timeout to fail at once on a missing group. That must not silence the healthy
+        // nodes, because their statuses name the receivers of outboxes and the holds to release.
+        self.timeout.unwrap_or(ANSWER_TIME).max(ANSWER_TIME)
+    }
 }

@@ -63,7 +63,7 @@ pub(super) async fn run(args: Backup, interrupt: &Interrupt) -> anyhow::Result<E
         builder,
         interrupt,
         access.keys.clone(),
-        args.target.timeout,
+        args.target.timeout(),
         work,
     )
     .await

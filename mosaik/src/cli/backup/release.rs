@@ -3,6 +3,8 @@
 //! A delivery would make an empty receiver refuse its restore. A live receiver would confirm messages, and lose them at its
 //! replacement. So after a partial restore, a sender stays held until a run restores its receivers, or an operator resumes it.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, bail, ensure};
 use futures::future::join_all;
 
@@ -21,9 +23,13 @@ use crate::{
 const STILL_HELD: &str = "the groups are restored, but outboxes are still held; run the command again, or see `mosaik status`";
 
 /// Ends the imported holds that the leaders report, for a lift without a manifest.
-pub(super) async fn all(network: &Network, operator: &Operator) -> anyhow::Result<()> {
+pub(super) async fn all(
+    network: &Network,
+    operator: &Operator,
+    answer_time: Duration,
+) -> anyhow::Result<()> {
     let mut failed = 0;
-    for (name, group) in watcher::survey(network).await.groups() {
+    for (name, group) in watcher::survey(network, answer_time).await.groups() {
         if group.outboxes.iter().any(|it| it.flow == OutboxFlow::Held)
             && let Err(error) = operator.end_restore(name).await
         {

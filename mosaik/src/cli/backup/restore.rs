@@ -115,7 +115,7 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
         builder,
         interrupt,
         access.keys.clone(),
-        args.target.timeout,
+        args.target.timeout(),
         work,
     )
     .await
@@ -136,7 +136,7 @@ async fn only_lift(args: &Restore, interrupt: &Interrupt) -> anyhow::Result<End>
         settled(network).await;
         while !is_found() {
             ensure!(
-                rt::now() - began < args.target.timeout,
+                rt::now() - began < args.target.timeout(),
                 "no writer of any group was found\n{}",
                 network.explain()
             );
@@ -145,14 +145,14 @@ async fn only_lift(args: &Restore, interrupt: &Interrupt) -> anyhow::Result<End>
         match network.groups().is_restore_awaited() {
             true => {
                 lift(network).await?;
-                release::all(network, operator).await?;
+                release::all(network, operator, args.target.answer_time()).await?;
             }
             false => note("no running node awaits a restore"),
         }
         print(results(&[], &[], args.json))?;
         Ok(End::Done)
     };
-    operator::with(builder, interrupt, keys, args.target.timeout, work).await
+    operator::with(builder, interrupt, keys, args.target.timeout(), work).await
 }
 
 async fn lift(network: &Network) -> anyhow::Result<()> {
@@ -428,7 +428,7 @@ impl Restorer<'_> {
         let (mut ready, mut refused, mut waits_since) = (VecMap::new(), 0, None);
         loop {
             let is_late =
-                waits_since.is_some_and(|since| rt::now() - since >= self.args.target.timeout);
+                waits_since.is_some_and(|since| rt::now() - since >= self.args.target.timeout());
             let checks = stream::iter(std::mem::take(&mut asked)).map(|at| async move {
                 (
                     at,

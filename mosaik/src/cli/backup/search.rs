@@ -134,7 +134,7 @@ impl<'a> Search<'a> {
             let Some(why) = incomplete.or_else(|| self.missing()) else {
                 break;
             };
-            ensure!(rt::now() - began < self.args.target.timeout, why);
+            ensure!(rt::now() - began < self.args.target.timeout(), why);
             if !std::mem::replace(&mut has_waited, true) {
                 note(format_args!("waiting, because {why}"));
             }

@@ -66,7 +66,7 @@ pub(super) async fn save(
         .flatten()
         .any(|(_, ends)| ends.lacks_receiver())
     {
-        true => Some(watcher::survey(saver.network).await),
+        true => Some(watcher::survey(saver.network, saver.access.answer_time).await),
         false => None,
     };
     for (group, member) in groups.iter().zip(found) {

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use crate::{
     cli::{
-        args::{GroupKey, parse_duration},
+        args::{ANSWER_TIME, GroupKey, parse_duration},
         readable::Readable,
         variables::Credential,
         watcher::Watcher,
@@ -208,11 +208,23 @@ pub(super) struct Common {
     pub(super) json: bool,
     #[command(flatten)]
     pub(super) readable: Readable,
-    /// Time to wait for a connection, and for each answer
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
-    pub(super) timeout: Duration,
+    /// Time to wait for a connection and for each answer [default: 10s], and for each node's status [default: 2s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    timeout: Option<Duration>,
     #[command(flatten)]
     pub(super) key: GroupKey,
     #[command(flatten)]
     pub(super) watcher: Watcher,
+}
+
+impl Common {
+    /// How long to wait for a connection, and for each answer.
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(Duration::from_secs(10))
+    }
+
+    /// How long a survey waits for each node's status.
+    pub(super) fn answer_time(&self) -> Duration {
+        self.timeout.unwrap_or(ANSWER_TIME)
+    }
 }

@@ -39,10 +39,8 @@ impl Calling<'_> {
     /// If a service and a group share the name, the service's methods come first.
     async fn call(&self, network: &Network) -> anyhow::Result<()> {
         let name = &self.args.subject;
-        let at = match &self.args.at {
-            Some(node) => Some(watcher::resolve(network, node).await?),
-            None => None,
-        };
+        let limit = self.args.common.answer_time();
+        let at = watcher::resolve_any(network, self.args.at.as_deref(), limit).await?;
         let has_servers = !servers_of(network, name).is_empty();
         let has_group = at.is_none() && is_group(network, name);
         if has_group && (self.args.write || !has_servers) {

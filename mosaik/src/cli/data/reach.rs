@@ -36,7 +36,7 @@ pub(super) async fn with_node(
 pub(super) fn client(network: &Network, common: &Common) -> Client {
     Client::new(network)
         .key(common.key.get())
-        .timeout(common.timeout)
+        .timeout(common.timeout())
         .readable(common.readable.is_on)
 }
 

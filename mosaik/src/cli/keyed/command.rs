@@ -9,7 +9,7 @@ use serde_json::json;
 use super::family::{Family, is_hosted, is_keyed};
 use crate::{
     cli::{
-        args::parse_duration,
+        args::{ANSWER_TIME, parse_duration},
         names, node,
         output::{note, print, printable},
         peers::settled,
@@ -116,13 +116,25 @@ struct Common {
     /// Print one JSON object a line
     #[arg(long)]
     json: bool,
-    /// How long to wait for the directory and the hosts
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_duration)]
-    timeout: Duration,
+    /// How long to wait for the directory and the hosts [default: 30s], and for each node's status [default: 2s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    timeout: Option<Duration>,
     #[command(flatten)]
     key: GroupKey,
     #[command(flatten)]
     watcher: Watcher,
+}
+
+impl Common {
+    /// How long to wait for the directory and the hosts.
+    fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(Duration::from_secs(30))
+    }
+
+    /// How long a survey waits for each node's status.
+    fn answer_time(&self) -> Duration {
+        self.timeout.unwrap_or(ANSWER_TIME)
+    }
 }
 
 impl Command {
@@ -151,7 +163,7 @@ impl Command {
             is_keyed(network, name).await,
             "no live peer hosts a keyed group `{name}`"
         );
-        let family = Family::new(network, name, common.key.get(), Some(common.timeout));
+        let family = Family::new(network, name, common.key.get(), Some(common.timeout()));
         let (operator, group) = (&family.operator, group_name(name, key));
         let (result, outcome) = match self {
             Self::List(_) => {
@@ -185,8 +197,9 @@ impl Command {
             } => (delete(operator, key, *force, *no_export).await, "deleted"),
             Self::Forget(_) => (operator.forget(key).await, "forgotten"),
             Self::Move { from, to, .. } => {
-                let from = watcher::resolve_member(network, &group, from).await?;
-                let to = watcher::resolve_any(network, to.as_deref()).await?;
+                let limit = common.answer_time();
+                let from = watcher::resolve_member(network, &group, from, limit).await?;
+                let to = watcher::resolve_any(network, to.as_deref(), limit).await?;
                 (operator.move_key(key, from, to).await, "moved")
             }
         };

@@ -8,7 +8,7 @@ use clap::Args;
 use super::{list, mend::Mender};
 use crate::{
     cli::{
-        args::parse_duration,
+        args::{ANSWER_TIME, parse_duration},
         keys::KeyOptions,
         operator,
         peers::settled,
@@ -104,13 +104,25 @@ pub(in crate::cli) struct Common {
     /// Print one JSON object a line
     #[arg(long)]
     json: bool,
-    /// How long to wait for each answer of a group
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
-    timeout: Duration,
+    /// How long to wait for each answer of a group [default: 5s], and for each node's status [default: 2s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    timeout: Option<Duration>,
     #[command(flatten)]
     keys: KeyOptions,
     #[command(flatten)]
     watcher: Watcher,
+}
+
+impl Common {
+    /// How long to wait for each answer of a group.
+    fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(Duration::from_secs(5))
+    }
+
+    /// How long a survey waits for each node's status.
+    fn answer_time(&self) -> Duration {
+        self.timeout.unwrap_or(ANSWER_TIME)
+    }
 }
 
 impl Command {
@@ -125,7 +137,7 @@ impl Command {
             builder,
             interrupt,
             keys,
-            common.timeout,
+            common.timeout(),
             async |network, operator| {
                 settled(network).await;
                 // A member may have written a part of the text.
@@ -147,7 +159,9 @@ impl Command {
             );
         }
         match self {
-            Self::List { .. } => list::run(network, operator, group, common.json).await,
+            Self::List { .. } => {
+                list::run(network, operator, group, common.answer_time(), common.json).await
+            }
             Self::Show { one, from, limit } => one.mender(operator).show(*from, *limit).await,
             Self::Retry(one) => one.mender(operator).retry().await,
             Self::Skip {
@@ -182,7 +196,7 @@ impl One {
         }
         let (name, key) = split_lane(&self.outbox);
         for _ in 0..SURVEYS {
-            let survey = watcher::survey(network).await;
+            let survey = watcher::survey(network, self.common.answer_time()).await;
             let reports = survey.groups();
             let reported = reports.get(self.group.as_str());
             let mut outboxes = reported.into_iter().flat_map(|group| &group.outboxes);

@@ -49,9 +49,10 @@ pub(super) async fn run(
     network: &Network,
     operator: &Operator,
     only: Option<&str>,
+    answer_time: Duration,
     json: bool,
 ) -> anyhow::Result<()> {
-    let survey = watcher::survey(network).await;
+    let survey = watcher::survey(network, answer_time).await;
     ensure!(
         !survey.nodes.is_empty() && !admission::is_locked_out(network).await,
         "no node was found\n{}",

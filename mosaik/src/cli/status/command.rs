@@ -1,12 +1,10 @@
 //! The arguments and help texts of `status`, `top` and `explain`.
 
-use std::time::Duration;
-
 use clap::{Args, Subcommand};
 
 use super::{once, top};
 use crate::cli::{
-    args::parse_duration,
+    args::SurveyOptions,
     signal::{End, Interrupt},
     watcher::{self, Watcher},
 };
@@ -57,9 +55,6 @@ pub(in crate::cli) enum Command {
         /// Only tell whether this node may stop now; takes a name, an id, or the beginning of an id
         #[arg(long, value_name = "NODE", conflicts_with = "all")]
         may_stop: Option<String>,
-        /// How long to wait for each node's answer, such as `5s`
-        #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_duration)]
-        timeout: Duration,
         #[command(flatten)]
         common: Common,
     },
@@ -83,6 +78,8 @@ pub(in crate::cli) struct Common {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
+    survey: SurveyOptions,
+    #[command(flatten)]
     watcher: Watcher,
 }
 
@@ -105,18 +102,22 @@ impl Command {
     }
 
     pub(in crate::cli) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
-        let Common { json, watcher } = self.common();
+        let Common {
+            json,
+            survey,
+            watcher,
+        } = self.common();
+        let limit = survey.answer_time();
         let builder = watcher.builder()?;
         watcher::with(builder, interrupt, async |network| match &self {
             Self::Status {
                 may_stop: Some(asked),
-                timeout,
                 ..
-            } => once::may_stop(network, asked, *timeout, *json).await,
-            Self::Status { all, timeout, .. } => once::status(network, *timeout, *all, *json).await,
-            Self::Explain { asked, .. } => once::explain(network, asked, *json).await,
-            Self::Top(_) if *json => once::repeat(network).await,
-            Self::Top(_) => top::run(network).await,
+            } => once::may_stop(network, asked, limit, *json).await,
+            Self::Status { all, .. } => once::status(network, limit, *all, *json).await,
+            Self::Explain { asked, .. } => once::explain(network, asked, limit, *json).await,
+            Self::Top(_) if *json => once::repeat(network, limit).await,
+            Self::Top(_) => top::run(network, limit).await,
         })
         .await
     }

@@ -21,7 +21,7 @@ use crate::{
 
 /// The rows of each table, and the problems, that `status` prints without `--all`.
 const MAX_ROWS: usize = 15;
-/// The time that a node has for its explanation.
+/// The time that a node has for its explanation, unless `--timeout` is longer.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two surveys of a live view.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
@@ -109,17 +109,23 @@ async fn nonempty_survey(network: &Network, limit: Duration) -> anyhow::Result<S
 }
 
 /// Prints a survey as JSON at each interval.
-pub(super) async fn repeat(network: &Network) -> anyhow::Result<End> {
+pub(super) async fn repeat(network: &Network, limit: Duration) -> anyhow::Result<End> {
     loop {
         rt::sleep(INTERVAL).await;
-        if print(&as_json(&watcher::survey(network).await).to_string())? == Reader::Gone {
+        let survey = watcher::survey(network, limit).await;
+        if print(&as_json(&survey).to_string())? == Reader::Gone {
             return Ok(End::Done);
         }
     }
 }
 
-pub(super) async fn explain(network: &Network, asked: &str, json: bool) -> anyhow::Result<End> {
-    let peer = watcher::resolve(network, asked).await?;
+pub(super) async fn explain(
+    network: &Network,
+    asked: &str,
+    limit: Duration,
+    json: bool,
+) -> anyhow::Result<End> {
+    let peer = watcher::resolve(network, asked, limit).await?;
     let failed = || format!("`{}` gives no explanation", escaped(asked));
     if !network.discovery().catalog().contains(&peer) {
         crate::cli::peers::settled(network).await;
@@ -128,7 +134,7 @@ pub(super) async fn explain(network: &Network, asked: &str, json: bool) -> anyho
     let entry = entry
         .context("it is not among the live nodes")
         .with_context(failed)?;
-    let text = insight::explanation(network.insight(), &entry, EXPLAIN_TIMEOUT).await;
+    let text = insight::explanation(network.insight(), &entry, limit.max(EXPLAIN_TIMEOUT)).await;
     let text = text
         .map_err(|silence| anyhow::anyhow!(escaped(&silence.to_string())))
         .with_context(failed)?;

@@ -38,7 +38,7 @@ const PAGE: isize = 10;
 /// The further lines of a problem begin below its subject.
 const INDENT: &str = "       ";
 
-pub(super) async fn run(network: &Network) -> anyhow::Result<End> {
+pub(super) async fn run(network: &Network, limit: Duration) -> anyhow::Result<End> {
     if !io::stdout().is_terminal() {
         bail!("`top` needs a terminal; `top --json` and `status` do not");
     }
@@ -46,7 +46,7 @@ pub(super) async fn run(network: &Network) -> anyhow::Result<End> {
     let mut terminal = ratatui::try_init().context("cannot set up the terminal")?;
     let mut surveys = pin!(stream::repeat(()).then(|()| async {
         rt::sleep(INTERVAL).await;
-        watcher::survey(network).await
+        watcher::survey(network, limit).await
     }));
     let (mut screen, mut has_changed) = (Screen::default(), true);
     loop {

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     cli::{
-        args::parse_duration,
+        args::{ANSWER_TIME, parse_duration},
         keys::KeyOptions,
         node,
         peers::settled,
@@ -153,13 +153,25 @@ pub(in crate::cli) struct Common {
     /// Print one JSON object a line
     #[arg(long)]
     json: bool,
-    /// How long to wait for each answer of a topic
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
-    timeout: Duration,
+    /// How long to wait for each answer of a topic [default: 10s], and for each node's status [default: 2s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    timeout: Option<Duration>,
     #[command(flatten)]
     keys: KeyOptions,
     #[command(flatten)]
     watcher: Watcher,
+}
+
+impl Common {
+    /// How long to wait for each answer of a topic.
+    fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(Duration::from_secs(10))
+    }
+
+    /// How long a survey waits for each node's status.
+    fn answer_time(&self) -> Duration {
+        self.timeout.unwrap_or(ANSWER_TIME)
+    }
 }
 
 impl Command {
@@ -172,7 +184,7 @@ impl Command {
         let keys = common.keys.read()?;
         node::with(common.watcher.builder()?, interrupt, |network| async move {
             let mut operator = Operator::new(network.groups())
-                .timeout(common.timeout)
+                .timeout(common.timeout())
                 .keys(move |topic| {
                     keys.of(&format!("{GROUP_PREFIX}{topic}"))
                         .map(str::to_owned)
@@ -210,7 +222,7 @@ impl Command {
         };
         let ordered = |order: &Order| mender(&order.one, order.yes);
         match self {
-            Self::List(_) => show::list(network, operator, json).await,
+            Self::List(_) => show::list(network, operator, self.common().answer_time(), json).await,
             Self::Show(one) => show::topic(operator, &one.topic, json).await,
             Self::Verify(one) => show::verify(operator, &one.topic, json).await,
             Self::Limits { order, new } => ordered(order).limits(new).await,

@@ -1,6 +1,6 @@
 //! `mosaik topic list`, `show` and `verify`.
 
-use std::ops::RangeInclusive;
+use std::{ops::RangeInclusive, time::Duration};
 
 use anyhow::ensure;
 use futures::{StreamExt as _, stream};
@@ -26,8 +26,13 @@ use crate::{
 /// The number of topics that are asked at a time.
 const MAX_ASKED: usize = 32;
 
-pub(super) async fn list(network: &Network, operator: &Operator, json: bool) -> anyhow::Result<()> {
-    let survey = watcher::survey(network).await;
+pub(super) async fn list(
+    network: &Network,
+    operator: &Operator,
+    answer_time: Duration,
+    json: bool,
+) -> anyhow::Result<()> {
+    let survey = watcher::survey(network, answer_time).await;
     ensure!(
         !survey.nodes.is_empty() && !admission::is_locked_out(network).await,
         "no node was found\n{}",

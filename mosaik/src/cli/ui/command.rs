@@ -15,6 +15,7 @@ use tokio::net::TcpListener;
 use super::{flow::Flow, notation, server, tracker::Tracker, view::Viewer};
 use crate::{
     cli::{
+        args::SurveyOptions,
         node,
         output::{note, print},
         peers,
@@ -73,6 +74,8 @@ pub(in crate::cli) struct Ui {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
+    survey: SurveyOptions,
+    #[command(flatten)]
     watcher: Watcher,
 }
 
@@ -84,6 +87,8 @@ pub(in crate::cli) struct Graph {
     /// Print the boxes and edges as one JSON object
     #[arg(long, conflicts_with = "format")]
     json: bool,
+    #[command(flatten)]
+    survey: SurveyOptions,
     #[command(flatten)]
     watcher: Watcher,
 }
@@ -139,18 +144,18 @@ async fn ui(network: &Network, args: &Ui) -> anyhow::Result<End> {
     });
     tokio::select! {
         biased;
-        failed = refresh(network, &view) => failed,
+        failed = refresh(network, &view, args.survey.answer_time()) => failed,
         _ = serving => anyhow::bail!("the page's server has stopped"),
     }
 }
 
 /// Replaces `view` after each survey. Runs also while no browser asks, so that the timeline has no gaps.
-async fn refresh(network: &Network, view: &Mutex<Bytes>) -> anyhow::Result<End> {
+async fn refresh(network: &Network, view: &Mutex<Bytes>, limit: Duration) -> anyhow::Result<End> {
     peers::settled(network).await;
     let mut viewer = Viewer::default();
     loop {
         let next = rt::now() + INTERVAL;
-        let survey = watcher::survey(network).await;
+        let survey = watcher::survey(network, limit).await;
         let json;
         (json, viewer) =
             rt::blocking(move || (viewer.render(survey, rt::unix_millis()), viewer)).await;
@@ -161,12 +166,13 @@ async fn refresh(network: &Network, view: &Mutex<Bytes>) -> anyhow::Result<End> 
 
 async fn graph(network: &Network, args: &Graph) -> anyhow::Result<End> {
     peers::settled(network).await;
+    let limit = args.survey.answer_time();
     // Rates need two surveys.
     let mut tracker = Tracker::default();
     let next = rt::now() + INTERVAL;
-    tracker.update(&mut watcher::survey(network).await);
+    tracker.update(&mut watcher::survey(network, limit).await);
     rt::sleep_until(next).await;
-    let mut survey = watcher::survey(network).await;
+    let mut survey = watcher::survey(network, limit).await;
     tracker.update(&mut survey);
     anyhow::ensure!(
         !survey.nodes.is_empty(),
