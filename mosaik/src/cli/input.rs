@@ -1,6 +1,6 @@
 //! Reads lines from standard input on a blocking thread.
 
-use std::io::{self, BufRead, BufReader, Cursor, Read as _, Stdin};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use anyhow::{anyhow, bail};
 use tokio::sync::mpsc;
@@ -42,14 +42,29 @@ impl Lines<Vec<u8>> {
 impl<T: AsRef<[u8]> + Send + 'static> Lines<T> {
     /// Starts the reader thread. The thread cannot be interrupted, only abandoned.
     fn of_stdin(
-        split: impl FnOnce(BufReader<Stdin>) -> Splitter<'static, T> + Send + 'static,
+        split: impl FnOnce(BufReader<Box<dyn Read>>) -> Splitter<'static, T> + Send + 'static,
     ) -> Self {
         let (sender, batches) = mpsc::channel(AHEAD);
+        let batches_of = move |input: Box<dyn Read>| {
+            split(BufReader::with_capacity(READ_SIZE, input)).into_batches()
+        };
+        #[cfg(feature = "sim")]
+        if let Some(stdin) = super::console::with(|attached| attached.console.stdin.clone()) {
+            // A simulation has only one thread, so it waits for the whole input instead of blocking on a read.
+            Tasks::new(Span::none()).spawn(async move {
+                let input = stdin.await;
+                let all: Vec<_> = batches_of(Box::new(Cursor::new(input))).collect();
+                for batch in all {
+                    if sender.send(batch).await.is_err() {
+                        return;
+                    }
+                }
+            });
+            return Self { batches };
+        }
         let read = move || {
-            let mut splitter = split(BufReader::with_capacity(READ_SIZE, io::stdin()));
-            while let Some(batch) = splitter.batch().transpose() {
-                let failed = batch.is_err();
-                if sender.blocking_send(batch).is_err() || failed {
+            for batch in batches_of(Box::new(io::stdin())) {
+                if sender.blocking_send(batch).is_err() {
                     return;
                 }
             }
@@ -111,6 +126,19 @@ impl<'a> Splitter<'a, Vec<u8>> {
 }
 
 impl<T: AsRef<[u8]>> Splitter<'_, T> {
+    /// Yields the batches up to the end of input, or through the first error.
+    fn into_batches(mut self) -> impl Iterator<Item = anyhow::Result<Vec<T>>> {
+        let mut has_failed = false;
+        std::iter::from_fn(move || {
+            if has_failed {
+                return None;
+            }
+            let batch = self.batch().transpose()?;
+            has_failed = batch.is_err();
+            Some(batch)
+        })
+    }
+
     /// Returns the lines that one read completes, without newlines, or `None` at the end of input.
     /// An error is returned only after all preceding lines.
     fn batch(&mut self) -> anyhow::Result<Option<Vec<T>>> {

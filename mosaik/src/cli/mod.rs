@@ -26,6 +26,8 @@ mod beacon;
 mod charter;
 mod compact;
 mod completions;
+#[cfg(feature = "sim")]
+mod console;
 mod data;
 mod delete;
 mod delivery;
@@ -76,3 +78,10 @@ mod watcher;
 pub use run::main;
 #[cfg(feature = "sim")]
 pub use simulated::simulate;
+// These items serve only the tests of mosaik, and may change in any release.
+#[cfg(feature = "sim")]
+#[doc(hidden)]
+pub use {
+    console::Console,
+    simulated::{keep_inventory, simulate_with},
+};

@@ -27,10 +27,19 @@ pub(super) async fn start(mut builder: Builder) -> anyhow::Result<Network> {
     if !rt::is_simulated() {
         NODE.get_or_init(|| network.discovery().clone());
     }
+    #[cfg(feature = "sim")]
+    super::console::with(|attached| {
+        attached.node.get_or_init(|| network.discovery().clone());
+    });
     Ok(network)
 }
 
 pub(super) fn known() -> PeerNames {
+    #[cfg(feature = "sim")]
+    if let Some(names) = super::console::with(|attached| attached.node.get().map(Discovery::names))
+    {
+        return names.unwrap_or_default();
+    }
     NODE.get().map(Discovery::names).unwrap_or_default()
 }
 

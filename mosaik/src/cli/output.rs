@@ -3,7 +3,7 @@
 use std::{
     borrow::Cow,
     fmt,
-    io::{self, BufWriter, StdoutLock, Write as _},
+    io::{self, BufWriter, IsTerminal as _, StdoutLock, Write as _},
 };
 
 use anyhow::Context as _;
@@ -20,12 +20,17 @@ const BUFFER: usize = 64 * 1024;
 /// Prints a message to standard error, with the names of the nodes that it mentions.
 pub(super) fn note(what: impl fmt::Display) {
     let what = names::after_lines(&what.to_string());
+    let message = format!("mosaik: {}", sanitized(&what));
+    #[cfg(feature = "sim")]
+    if super::console::with(|attached| (attached.console.stderr)(&message)).is_some() {
+        return;
+    }
     if rt::is_simulated() {
         print_in_test(&what);
         return;
     }
     // A failed write to standard error cannot be reported anywhere.
-    let _ = writeln!(io::stderr().lock(), "mosaik: {}", sanitized(&what));
+    let _ = writeln!(io::stderr().lock(), "{message}");
 }
 
 #[expect(
@@ -33,6 +38,10 @@ pub(super) fn note(what: impl fmt::Display) {
     reason = "`cargo test` captures only the print macros"
 )]
 fn print_in_test(line: &str) {
+    #[cfg(feature = "sim")]
+    if super::console::with(|attached| (attached.console.stdout)(line)).is_some() {
+        return;
+    }
     println!("{line}");
 }
 
@@ -62,7 +71,8 @@ pub(super) fn print(lines: impl IntoIterator<Item = impl AsRef<str>>) -> anyhow:
 
 /// Buffered standard output.
 pub(super) struct Output {
-    out: BufWriter<StdoutLock<'static>>,
+    /// `None` in a simulation, where the lock would block the commands of all other tests in the process.
+    out: Option<BufWriter<StdoutLock<'static>>>,
 }
 
 /// Whether standard output still has a reader.
@@ -77,9 +87,16 @@ pub(super) enum Reader {
 
 impl Output {
     pub(super) fn new() -> Self {
+        let lock = || BufWriter::with_capacity(BUFFER, io::stdout().lock());
         Self {
-            out: BufWriter::with_capacity(BUFFER, io::stdout().lock()),
+            out: (!rt::is_simulated()).then(lock),
         }
+    }
+
+    pub(super) fn is_terminal(&self) -> bool {
+        self.out
+            .as_ref()
+            .is_some_and(|out| out.get_ref().is_terminal())
     }
 
     /// Writes a line that is safe for a terminal; it appears after [`flush`](Self::flush) at the latest.
@@ -92,16 +109,19 @@ impl Output {
 
     /// Like [`line`](Self::line), for a datum that must arrive byte for byte.
     pub(super) fn verbatim(&mut self, line: &[u8]) -> anyhow::Result<Reader> {
-        if rt::is_simulated() {
+        let Some(out) = &mut self.out else {
             print_in_test(&String::from_utf8_lossy(line));
             return Ok(Reader::There);
-        }
-        let written = self.out.write_all(line);
-        reader(written.and_then(|()| self.out.write_all(b"\n")))
+        };
+        let written = out.write_all(line);
+        reader(written.and_then(|()| out.write_all(b"\n")))
     }
 
     pub(super) fn flush(&mut self) -> anyhow::Result<Reader> {
-        reader(self.out.flush())
+        match &mut self.out {
+            Some(out) => reader(out.flush()),
+            None => Ok(Reader::There),
+        }
     }
 }
 

@@ -24,12 +24,17 @@ pub fn main() -> ExitCode {
     if !matches!(&cli.command, Command::Status(command) if command.owns_terminal()) {
         log(cli.command.verbosity());
     }
-    match run(cli.command) {
-        Ok(End::Done) => ExitCode::SUCCESS,
-        Ok(End::Interrupted) => ExitCode::from(INTERRUPTED),
+    ExitCode::from(conclude(run(cli.command)))
+}
+
+/// Prints the error of a command that has failed, and returns the exit code.
+pub(super) fn conclude(end: anyhow::Result<End>) -> u8 {
+    match end {
+        Ok(End::Done) => 0,
+        Ok(End::Interrupted) => INTERRUPTED,
         Err(error) => {
             output::note(format_args!("error: {error:#}"));
-            ExitCode::FAILURE
+            1
         }
     }
 }

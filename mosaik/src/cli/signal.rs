@@ -51,6 +51,17 @@ impl Interrupt {
         Self { raised }
     }
 
+    /// Takes the completion of `signal` for the first signal. Nothing forces a simulated command to exit.
+    #[cfg(feature = "sim")]
+    pub(super) fn after(signal: futures::future::BoxFuture<'static, ()>) -> Self {
+        let (raise, raised) = watch::channel(false);
+        Tasks::new(Span::none()).spawn(async move {
+            signal.await;
+            raise.send_replace(true);
+        });
+        Self { raised }
+    }
+
     pub(super) fn is_raised(&self) -> bool {
         *self.raised.borrow()
     }

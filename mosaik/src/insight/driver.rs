@@ -30,12 +30,8 @@ pub(crate) fn start(
     if is_simulated {
         return;
     }
-    let witness = insight.clone();
-    mesh.tasks.spawn(async move {
-        Sightings::keep(&witness.sightings, &witness.sources.mesh.discovery).await;
-    });
+    keep_inventory(insight);
     if let Some(dir) = insight.sources.data_dir.clone() {
-        insight.sources.groups.find_unjoined();
         let insight = insight.clone();
         // A disk that hangs must not stop the metrics, so it has a task of its own.
         mesh.tasks.spawn(async move {
@@ -59,4 +55,15 @@ pub(crate) fn start(
             }
         }
     });
+}
+
+/// Starts to track the groups that exist without a running member: those that have stopped, and those on the disk.
+pub(crate) fn keep_inventory(insight: &Insight) {
+    let witness = insight.clone();
+    insight.sources.mesh.tasks.spawn(async move {
+        Sightings::keep(&witness.sightings, &witness.sources.mesh.discovery).await;
+    });
+    if insight.sources.data_dir.is_some() {
+        insight.sources.groups.find_unjoined();
+    }
 }

@@ -47,6 +47,8 @@ pub use crate::status::{
 };
 pub use deletion::proto::{DeleteError, Deletion};
 pub(crate) use deletion::{deleter::Deleter, operator::DeletionPlan};
+#[cfg(all(feature = "cli", feature = "sim"))]
+pub(crate) use driver::keep_inventory;
 pub(crate) use driver::start;
 pub(crate) use exchange::{description_of, rejection_at, survey};
 pub(crate) use facts::Sources;

@@ -1,7 +1,5 @@
 //! Prints JSON values that are safe for a terminal.
 
-use std::io::{self, IsTerminal as _};
-
 use serde_json::Value;
 
 use crate::cli::output::{Output, Reader};
@@ -15,9 +13,10 @@ pub(in crate::cli) struct Printer {
 impl Printer {
     /// Values are indented only on a terminal, and only without `--json`.
     pub(in crate::cli) fn new(is_json: bool) -> Self {
+        let out = Output::new();
         Self {
-            out: Output::new(),
-            indents: !is_json && io::stdout().is_terminal(),
+            indents: !is_json && out.is_terminal(),
+            out,
             reader: Reader::There,
         }
     }
