@@ -1,15 +1,11 @@
-//! `mosaik delete`.
+//! `mosaik delete` keeps a copy of dead letters, which an operator can move back into place.
 
 use std::fs;
 
 use mosaik::{Network, streams::Job};
-use mosaik_tests::{machines::Counter, until, within};
+use mosaik_tests::{until, within};
 
-use crate::{
-    remedies::{check_green, until_green},
-    site::Site,
-    terminal::World,
-};
+use crate::{site::Site, terminal::World};
 
 const SECRET: &str = "sesame";
 
@@ -43,58 +39,6 @@ fn run(site: &Site, args: &[&str]) -> (String, i32) {
 fn check(site: &Site, args: &[&str], code: i32, part: &str) {
     let (output, found) = run(site, args);
     assert!(found == code && output.contains(part), "{output}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn deletion_makes_status_backup_and_drain_clean() {
-    let mut site = Site::new(World::new("deleting"));
-    let gateway = site.add_node(site.builder()).await;
-    let nodes = [
-        start(&mut site, "stays").await,
-        start(&mut site, "lost").await,
-    ];
-    let join = |node: &Network| node.groups().builder::<Counter>("old").founders(2).join();
-    for member in nodes.each_ref().map(join) {
-        within(member.execute(1)).await.unwrap();
-    }
-    within(gateway.groups().join::<Counter>("other").execute(1))
-        .await
-        .unwrap();
-    check(&site, &["delete", "old", "--yes"], 1, "still runs it");
-    check(&site, &["backup", &site.path("before")], 0, "old");
-    site.nodes.remove(0);
-    stop_all(&mut site).await;
-    site.nodes.push(gateway);
-    start(&mut site, "stays").await;
-
-    let backup = ["backup", &site.path("after"), "--timeout", "5s"];
-    check(&site, &backup, 1, "`mosaik delete NAME`");
-    check(
-        &site,
-        &["status", "--timeout", "20s"],
-        1,
-        "`mosaik delete old`",
-    );
-    check(&site, &["delete", "old", "--yes"], 1, "`--without NODE`");
-    check(
-        &site,
-        &["delete", "old", "--without", "lost"],
-        1,
-        "unsent messages",
-    );
-    check(
-        &site,
-        &["delete", "old", "--without", "lost", "--yes"],
-        0,
-        "erase  old, charter",
-    );
-    until_green(&site.nodes, &[]).await;
-    let (status, code) = run(&site, &["status", "--timeout", "20s"]);
-    check_green(&status, code);
-    assert!(status.contains("other") && !status.contains("`old`"));
-    check(&site, &backup[..2], 0, "other");
-    check(&site, &["drain", "stays"], 0, "may be stopped");
 }
 
 #[tokio::test(flavor = "multi_thread")]

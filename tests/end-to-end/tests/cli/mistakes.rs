@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use futures::FutureExt as _;
-use mosaik::{Network, collections::Map};
-use mosaik_tests::{loopback, node, unique, until, within};
+use mosaik::collections::Map;
+use mosaik_tests::{loopback, unique, until};
 
 use crate::terminal::{Mosaik, World};
 
@@ -14,41 +13,6 @@ fn start(world: &World, line: &str, variables: &[(&str, &str)]) -> Mosaik {
     let line = format!("{line} --offline --bind 127.0.0.1:0");
     let variables = [&[("MOSAIK_NETWORK", &*world.network)], variables].concat();
     Mosaik::start_with(world, &Vec::from_iter(line.split(' ')), &variables)
-}
-
-#[test]
-#[ignore = "long"]
-fn wrong_secret_is_named_by_each_command() {
-    let world = World::new("wrong secret");
-    let mut beacon = start(&world, "beacon --shared-secret right", &[]);
-    let ticket = beacon.out.line().unwrap();
-    let variables = [
-        ("MOSAIK_BOOTSTRAP", &*ticket),
-        ("MOSAIK_SHARED_SECRET", "sesame"),
-    ];
-    // These commands find each other, so none of them is alone.
-    let lines = "status,get s,call s m,follow g,explain n,drain n,schema g,graph,peers,groups,group show g,\
-                 group wait g,top --json,peers --watch,beacon";
-    let mut commands = Vec::from_iter(lines.split(',').map(|it| start(&world, it, &variables)));
-    let mut without = start(&world, "get s", &variables[..1]);
-    let _also_without = start(&world, "peers --watch", &variables[..1]);
-    let mut status = start(&world, "status", &variables[..1]);
-    let elsewhere = World::new("elsewhere");
-    let _other_command = start(&elsewhere, "peers --watch", &[]);
-    let mut alone = start(&elsewhere, "get s", &[]);
-    for command in &mut commands {
-        let line = command.err.expect("refused this node");
-        assert!(line.contains(DIFFER) && !line.contains("sesame"), "{line}");
-    }
-    without.err.expect("this command has no secret");
-    status.err.expect("no node was found");
-    assert_eq!(status.code(), 1);
-    alone.err.expect("no other node answered");
-    // The commands that still run refuse this one, but the beacon admits it.
-    let mut right = start(&world, "get s --shared-secret right", &variables);
-    let error = right.err.expect("mosaik: error");
-    assert!(!error.contains(DIFFER), "{error}");
-    assert_eq!([without.code(), alone.code(), right.code()], [1; 3]);
 }
 
 #[test]
@@ -137,72 +101,6 @@ fn command_reads_variables_like_a_node() {
         assert!(!command.err.expect(bad.0).contains("sesame"));
         assert_eq!(command.code(), 2);
     }
-}
-
-#[mosaik::group(name = "kept", join = tag("keeper"), observe = tag("peeper"))]
-#[derive(Default)]
-struct Kept {
-    count: u64,
-}
-
-#[mosaik::group]
-impl Kept {
-    #[command]
-    fn add(&mut self) {
-        self.count += 1;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn similar_tag_is_named_until_the_group_is_held() {
-    let name = unique("tags");
-    let tagged = async |tag| loopback(&name).tags([tag]).build().await.unwrap();
-    let says = |node: &Network| node.health().to_string().contains("needs the tag `keeper`");
-    for (tag, expected) in [
-        ("Keeper", true),
-        ("keepre", true),
-        ("web keeper", true),
-        ("peeper", false),
-        ("web", false),
-    ] {
-        assert_eq!(says(&tagged(tag).await), expected, "{tag}");
-    }
-    let mistaken = tagged("keepers").await;
-    let caller = node(&name, &[&mistaken]).await;
-    let _client = Kept::connect(&caller);
-    until(|| says(&caller) && caller.explain().to_string().contains("`keepers`")).await;
-    let keeper = tagged("keeper").await;
-    keeper
-        .discovery()
-        .dial(mistaken.local().addr())
-        .await
-        .unwrap();
-    until(|| !says(&mistaken) && !says(&caller)).await;
-}
-
-#[test]
-fn bad_group_name_is_refused_for_its_group_only() {
-    let world = mosaik::sim::World::new(1);
-    world.run(async {
-        let open =
-            |node: &Network, name: &str| Map::<u8, u8>::builder(node, name).founders(3).writer();
-        let mut members = Vec::new();
-        for host in world.make_hosts(3) {
-            let node = mosaik_tests::simulated(&world, &host).await;
-            for name in ["tenant\n", &"x".repeat(513)] {
-                let error = open(&node, name)
-                    .insert(1, 1)
-                    .await
-                    .unwrap_err()
-                    .to_string();
-                assert!(error.contains("cannot be announced"), "{error}");
-            }
-            assert!(node.health().to_string().contains("control character"));
-            assert!(node.run().now_or_never().is_none());
-            members.push((open(&node, &"x".repeat(512)), node));
-        }
-        within(members[0].0.when().online()).await;
-    });
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,19 +1,18 @@
-//! The page and the graph show a real network.
+//! The page shows a real network.
 
 mod browser;
 
 use std::{
     io::{Read as _, Write as _},
     net::{TcpListener, TcpStream},
-    thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use browser::Browser;
 use futures::future::select_all;
 use mosaik::*;
 use mosaik_tests::{DEADLINE, loopback, within};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::runtime::{self, Runtime};
 
 use crate::terminal::{Mosaik, World};
@@ -79,86 +78,6 @@ impl Host {
         let ticket = self.network.local().ticket().to_string();
         world.start(&[args, &["--bootstrap", &ticket]].concat())
     }
-}
-
-#[test]
-fn graph_shows_folded_and_escaped_flow() {
-    let world = World::new("graph");
-    let feed = Host::start(&world, "feed", None);
-    feed.produce("prices");
-    feed.produce(MARKUP);
-    let names = ["ticker-1", "ticker-2", "desk", "legacy"];
-    let [one, two, desk, legacy] = names.map(|name| Host::start(&world, name, Some(&feed)));
-    let _mistyped = desk.subscribe("prizes");
-    let _entered = legacy.runtime.enter();
-    let _other_type = legacy.network.streams().topic::<bool>("prices").consume();
-    for ticker in [&one, &two] {
-        ticker.consume("prices");
-        ticker.consume(MARKUP);
-    }
-
-    // On a busy machine, a node may answer too late, or may not have met its producer yet.
-    let graph = |args: &[&str]| {
-        let began = Instant::now();
-        loop {
-            let mut graph = feed.command(&world, &[&["graph"], args].concat());
-            let printed = graph.out.rest().join("\n");
-            let (code, notes) = (graph.code(), graph.err.rest());
-            let parts = ["similar name", "types differ", "2 nodes", "/s"];
-            if code == 0
-                && parts.iter().all(|part| printed.contains(part))
-                && !printed.contains("silent")
-            {
-                return printed;
-            }
-            assert!(began.elapsed() < 2 * DEADLINE, "{printed}\n{notes:#?}");
-        }
-    };
-    let [json, dot, mermaid] = thread::scope(|scope| {
-        let formats = [&["--json"][..], &[], &["--format", "mermaid"]];
-        let running = formats.map(|args| scope.spawn(move || graph(args)));
-        running.map(|it| it.join().unwrap())
-    });
-
-    let flow = crate::value(&json);
-    let block = |end: &Value| &flow["boxes"][end.as_u64().unwrap() as usize];
-    let edge = |from: &str, to: &str| {
-        let mut edges = flow["edges"].as_array().unwrap().iter();
-        let edge =
-            edges.find(|it| block(&it["from"])["name"] == from && block(&it["to"])["name"] == to);
-        edge.unwrap_or_else(|| panic!("no edge from {from} to {to}: {flow:#}"))
-    };
-    assert_eq!(flow["edges"].as_array().unwrap().len(), 6, "{flow:#}");
-    assert_eq!(block(&edge(MARKUP, "ticker")["to"])["detail"], "2 nodes");
-    assert_eq!(edge("feed", "prices")["verb"], "produces");
-    assert_eq!(edge("prices", "ticker")["missing"], Value::Null);
-    assert_eq!(
-        edge("prices", "desk")["label"],
-        json!(["similar name:", "prizes"])
-    );
-    assert_eq!(edge("prices", "legacy")["missing"]["obstacle"], "type");
-
-    for part in [
-        r#"[label="<img src=x>\"];\\N&amp;lt;`%%\ntopic""#,
-        r#"[label="types differ", style=dashed"#,
-    ] {
-        assert!(dot.contains(part), "{part}: {dot}");
-    }
-    for part in [
-        r##"(["#60;img src#61;x#62;#34;#93;#59;#92;N#38;lt#59;#96;#37;#37;<br>"##,
-        r#"-.->|"types differ"|"#,
-    ] {
-        assert!(mermaid.contains(part), "{part}: {mermaid}");
-    }
-}
-
-#[test]
-fn graph_without_nodes_fails() {
-    let world = World::new("empty graph");
-    let mut graph = world.start(&["graph"]);
-    assert_eq!(graph.out.rest(), [""; 0]);
-    assert_eq!(graph.code(), 1);
-    graph.err.expect("no node was found");
 }
 
 #[test]

@@ -1,220 +1,56 @@
-//! The shell takes and prints values as people write them.
+//! Variables stand for the options `--readable`, `--key` and `--group-key`.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::net::IpAddr;
 
-use bytes::Bytes;
-use mosaik::{Ctx, collections::Map, outbox::Seen};
+use mosaik::collections::Map;
 use mosaik_tests::within;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use tokio::task::block_in_place;
+use serde_json::json;
 
 use crate::{
     site::Site,
-    terminal::{Mosaik, World},
+    terminal::{Mosaik, World, run},
     value,
 };
 
-#[mosaik::stream(name = "visits", history = 1, online_when = 0)]
-#[derive(Clone)]
+const KEY: &str = "sesame";
+
+#[mosaik::stream(name = "visits", retain = "7d", join = tag("never"))]
 struct Visit {
-    #[serde(alias = "address")]
     host: IpAddr,
-    token: Bytes,
-    #[serde(default = "usual_port")]
-    port: u16,
-}
-
-fn usual_port() -> u16 {
-    443
-}
-
-const TYPED: &str = r#"{"host":"10.0.0.1","token":"0xAB01"}"#;
-
-fn printed() -> Value {
-    json!({ "host": "10.0.0.1", "token": "0xab01", "port": 443 })
-}
-
-#[mosaik::stream(name = "visit log", retain = "7d", join = tag("never"))]
-struct Logged {
-    #[key]
-    site: String,
-    visit: Visit,
-}
-
-#[mosaik::stream(name = "older visit log", retain = "7d", join = tag("never"))]
-struct OlderLogged {
-    visit: Visit,
-    #[key]
-    site: String,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Rule {
-    #[serde(default)]
-    is_strict: bool,
-}
-
-#[mosaik::group(name = "door", event = Visit)]
-#[derive(Default)]
-struct Door {
-    #[remember("24h", limit = 100)]
-    entered: Seen<u64, Visit>,
-}
-
-#[mosaik::group]
-impl Door {
-    #[command(once = entered[request])]
-    fn enter(&mut self, ctx: &Ctx, request: u64, visit: Visit) -> Visit {
-        ctx.emit(visit.clone());
-        visit
-    }
-
-    #[query]
-    fn count(&self, rules: BTreeMap<String, Rule>) -> usize {
-        rules.len()
-    }
-
-    #[query]
-    fn names(&self, tree: BTreeMap<String, BTreeMap<String, u8>>) -> Vec<String> {
-        tree.into_keys().collect()
-    }
-}
-
-async fn start_site() -> Site {
-    let mut site = Site::new(World::new("readable"));
-    site.add_node(site.durable()).await;
-    site
-}
-
-fn output(mut command: Mosaik) -> String {
-    block_in_place(|| {
-        let lines = command.out.rest();
-        assert_eq!(command.code(), 0, "{:#?}", command.err.rest());
-        lines.join("\n")
-    })
-}
-
-/// The line has no spaces in its arguments.
-fn ask(site: &Site, line: &str) -> Value {
-    value(&output(site.command(&Vec::from_iter(line.split(' ')))))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn store_is_readable_only_on_request() {
-    let site = start_site().await;
-    let guests = Map::<IpAddr, Visit>::writer(&site.nodes[0], "guests");
-    within(guests.when().online()).await;
-    output(site.command(&["put", "guests", "::1", TYPED]));
-    let plain = json!({ "address": { "V4": [10, 0, 0, 1] }, "token": [171, 1], "port": 443 });
-    assert_eq!(ask(&site, "get guests ::1"), plain);
+async fn variables_give_the_key_and_ask_for_readable_values() {
+    let mut site = Site::new(World::new("readable"));
+    let node = site.add_node(site.durable()).await;
+    let guests = Map::<IpAddr, u8>::builder(&node, "guests")
+        .key(KEY)
+        .writer();
+    within(guests.insert("::1".parse().unwrap(), 7))
+        .await
+        .unwrap();
+    within(Visit::topic_builder(&node).key(KEY).join().when().online()).await;
 
-    let ticket = site.nodes[0].local().ticket().to_string();
+    let ticket = node.local().ticket().to_string();
     let variables = [
         ("MOSAIK_READABLE", "yes"),
+        ("MOSAIK_GROUP_KEY", KEY),
         ("MOSAIK_NETWORK", &site.world.network),
         ("MOSAIK_BOOTSTRAP", &ticket),
     ];
-    let args = ["get", "guests", "--offline", "--bind", "127.0.0.1:0"];
-    let listing = output(Mosaik::start_with(&site.world, &args, &variables));
-    assert_eq!(value(&listing), json!({ "key": "::1", "value": printed() }));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn group_takes_arguments_by_name() {
-    let site = start_site().await;
-    let door = Door::join(&site.nodes[0]);
-    within(door.when().online()).await;
-    assert!(!output(site.command(&["schema", "door"])).contains("enter(request"));
-    let schema = output(site.command(&["schema", "door", "--arguments"]));
-    let names = "enter(request, visit), once for each `request`";
-    assert!(schema.contains(names), "{schema}");
-
-    let enter = format!(r#"call --write --readable door enter {{"visit":{TYPED},"request":1}}"#);
-    assert_eq!(ask(&site, &enter), printed());
-    let followed = ask(&site, "follow door --readable --after 0 --count 1");
-    assert_eq!(followed["event"], printed());
-
-    let by_name = ask(&site, r#"call door names {"tree":{"a":{}}}"#);
-    assert_eq!(by_name, json!(["a"]));
-    // This object has always been the argument itself.
-    let by_position = ask(&site, r#"call door names {"tree":{}}"#);
-    assert_eq!(by_position, json!(["tree"]));
-    let mut ambiguous = site.command(&["call", "door", "count", r#"{"rules":{}}"#]);
-    block_in_place(|| ambiguous.err.expect("fits both the argument and the list"));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn topics_are_described_and_readable() {
-    let site = start_site().await;
-    let node = &site.nodes[0];
-    let topic = Logged::topic_builder(node).named("log");
-    within(topic.join().when().online()).await;
-    assert!(
-        output(site.command(&["schema", "log"]))
-            .starts_with("// durable topic `log`, with the key `site`\nstruct Logged {")
-    );
-
-    let mut publisher = site.command(&["pub", "log", "--durable"]);
-    publisher.feed(format!(r#"{{"site":"a","visit":{TYPED}}}"#));
-    output(publisher);
-    assert_eq!(
-        ask(&site, "sub log --readable --to-end")["visit"],
-        printed()
-    );
-
-    let visits = node.streams().produce::<Visit>();
-    let visit = Visit {
-        host: [10, 0, 0, 1].into(),
-        token: vec![171, 1].into(),
-        port: usual_port(),
+    let output = async |line: &str, input: &str| {
+        let args = line
+            .split(' ')
+            .chain(["--offline", "--bind", "127.0.0.1:0"]);
+        let mut command = Mosaik::start_with(&site.world, &Vec::from_iter(args), &variables);
+        command.feed(input);
+        let (lines, code, notes) = run(command).await;
+        assert_eq!(code, 0, "{line}: {notes:#?}");
+        lines.join("\n")
     };
-    let older = OlderLogged::topic_builder(node).named("log").producer();
-    let logged = OlderLogged {
-        visit: visit.clone(),
-        site: "b".into(),
-    };
-    assert!(within(older.send(logged)).await.is_ok());
-    let stored = ask(&site, "sub log --readable --to-end --after 1");
-    assert_eq!(stored["visit"], printed());
-
-    assert!(within(visits.send(visit)).await.is_ok());
-    assert_eq!(ask(&site, "sub visits --readable --count 1"), printed());
-}
-
-#[mosaik::stream(name = "passes", retain = "7d", join = tag("never"))]
-struct Pass {
-    #[key]
-    site: String,
-    #[serde(default = "one_day")]
-    days: Option<u8>,
-}
-
-fn one_day() -> Option<u8> {
-    Some(1)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn given_key_and_none_stay_with_warnings() {
-    let site = start_site().await;
-    within(Pass::topic_builder(&site.nodes[0]).join().when().online()).await;
-    let mut publisher = site.command(&["pub", "passes", "--key", "b"]);
-    publisher.feed(r#"{"site":"a"}"#);
-    let notes = block_in_place(|| publisher.err.rest()).join("\n");
-    for words in ["not its default", "differs from `--key`"] {
-        assert!(notes.contains(words), "{notes}");
-    }
-    let stored = ask(&site, "sub passes --key b --to-end");
-    assert_eq!(stored, json!({ "site": "a", "days": null }));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn text_for_typed_consumer_gets_warning() {
-    let mut site = start_site().await;
-    site.add_node(site.durable()).await;
-    let texts = site.nodes[0].streams().topic::<String>("mixed").consume();
-    let mut publisher = site.command(&["pub", "mixed"]);
-    within(texts.when().subscribed()).await;
-    let _numbers = site.nodes[1].streams().topic::<u8>("mixed").consume();
-    block_in_place(|| publisher.err.expect("consumes another type"));
+    let listing = output("get guests", "").await;
+    assert_eq!(value(&listing), json!({ "key": "::1", "value": 7 }));
+    let visit = json!({ "host": "10.0.0.1" });
+    output("pub visits --durable", &visit.to_string()).await;
+    assert_eq!(value(&output("sub visits --to-end", "").await), visit);
 }

@@ -22,16 +22,6 @@ pub(crate) async fn advised(nodes: &[Network], code: Code, start: &str) -> Strin
         .await
 }
 
-/// The charter that a node holds, as `--charter` takes it.
-pub(crate) async fn charter_of(node: &Network, group: &str) -> String {
-    let report = node.groups().report(group).await.unwrap();
-    let own = report
-        .answers()
-        .find(|member| member.peer == node.local().id());
-    let charter = own.and_then(|member| member.charter).unwrap();
-    format!("{:032x}", u128::from_be_bytes(charter))
-}
-
 /// Waits until the nodes are ready, and have no problems apart from the `lasting` kinds.
 pub(crate) async fn until_green(nodes: &[Network], lasting: &[Code]) {
     // The disk belongs to the machine that runs the test.
@@ -45,15 +35,6 @@ pub(crate) async fn until_green(nodes: &[Network], lasting: &[Code]) {
         false => Err(healths(nodes)),
     };
     Wait::DEFAULT.find("no problem", check).await;
-}
-
-/// Checks the output and the exit code of `mosaik status`, which must report no problem of the network.
-#[track_caller]
-pub(crate) fn check_green(output: &str, code: i32) {
-    // The disk belongs to the machine that runs the test.
-    let count = output.matches("[disk_nearly_full]").count();
-    let only_disks = format!("the network has {count} problem(s)");
-    assert!(code == 0 || output.contains(&only_disks), "{output}");
 }
 
 fn healths(nodes: &[Network]) -> String {

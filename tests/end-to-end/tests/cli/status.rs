@@ -7,20 +7,16 @@ use std::{
 };
 
 use mosaik::{
-    insight::{Code, Obstacle, Role, Status},
+    insight::{Code, Role, Status},
     *,
 };
-use mosaik_tests::{
-    DEADLINE, Wait, loopback,
-    machines::{Counter, Ledger},
-    within,
-};
+use mosaik_tests::{Wait, loopback, machines::Counter, within};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
 };
 
-use crate::{operating::run, terminal::World, value};
+use crate::terminal::World;
 
 const HOSTILE: &str = "<b>\"a\\b\"\n\u{1b}[2J\r";
 const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../book/src/alerts.yml");
@@ -55,7 +51,7 @@ async fn exchange(node: &Network, request: &[u8]) -> String {
     String::from_utf8(response).expect("text")
 }
 
-pub(crate) async fn get(node: &Network, path: &str) -> (u16, String) {
+async fn get(node: &Network, path: &str) -> (u16, String) {
     let response = exchange(
         node,
         format!("GET {path} HTTP/1.1\r\nHost: pod\r\n\r\n").as_bytes(),
@@ -171,42 +167,6 @@ async fn node_is_ready_once_its_program_has_begun() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refused_group_keeps_its_node_unready() {
-    let world = World::new("refused");
-    let start = async || {
-        let builder = loopback(&world.network).data_dir(world.runtime.path());
-        builder.build().await.unwrap()
-    };
-    let node = start().await;
-    within(node.groups().join::<Counter>("counts").execute(1))
-        .await
-        .unwrap();
-    node.shutdown().await;
-
-    let node = start().await;
-    drop(node.groups().join::<Ledger>("counts"));
-    let status = until_status(&node, |it| {
-        it.groups.iter().any(|group| group.role == Role::Ended)
-    })
-    .await;
-    assert!(!status.health.is_ready, "{status:#?}");
-    let _group = node.groups().join::<Counter>("counts");
-    until_status(&node, has_no_problem).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn slow_workers_hold_the_producer_back() {
-    let node = probed(&World::new("workers"), "node", &[]).await;
-    let topic = || node.streams().topic::<u64>("jobs").stall(DEADLINE);
-    let (producer, _worker) = (
-        topic().produce(),
-        topic().consumer_builder().share("work").build(),
-    );
-    tokio::spawn(async move { while producer.send(1).await.is_ok() {} });
-    until_status(&node, |it| says(it, "share `work` lag")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn slow_or_oversized_requests_are_cut_off() {
     let node = probed(&World::new("requests"), "node", &[]).await;
     let mut idle = Vec::new();
@@ -223,148 +183,6 @@ async fn slow_or_oversized_requests_are_cut_off() {
     let large = format!("GET /live HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(1 << 20));
     assert!(!exchange(&node, large.as_bytes()).await.contains(" 200 "));
     assert_eq!(exchange(&node, b"GET /live HTTP/1.1\r\nHost:").await, "");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn stream_problems_name_their_cause() {
-    let world = World::new("streams");
-    let first = probed(&world, "first", &[]).await;
-    let second = probed(&world, "second", &[&first]).await;
-    let producer = first
-        .streams()
-        .topic::<u64>("prices")
-        .stall(DEADLINE)
-        .produce();
-    for (obstacle, _handle) in [
-        (
-            Obstacle::Name,
-            Box::new(second.streams().topic::<u64>("prises").consume()) as Box<dyn Send>,
-        ),
-        (
-            Obstacle::Type,
-            Box::new(second.streams().topic::<String>("prices").consume()),
-        ),
-    ] {
-        until_status(&second, |it| {
-            it.consumers
-                .iter()
-                .flat_map(|it| &it.waits)
-                .any(|it| it.obstacle == obstacle)
-        })
-        .await;
-    }
-    let topic = || second.streams().topic::<u64>("prices");
-    let (mut slow, mut other) = (topic().consume(), topic().consume());
-    until_status(&first, |it| it.producers[0].channels.len() == 2).await;
-    within(producer.send(7)).await.unwrap();
-    assert_eq!(within(other.next()).await, Some(7));
-    drop(other);
-    until_status(&second, |it| says(it, "the consumer lags")).await;
-    assert_eq!(within(slow.next()).await, Some(7));
-    let status = until_status(&second, has_no_problem).await;
-    assert_eq!(
-        status.consumers[0].datums, 2,
-        "a dropped consumer still counts"
-    );
-
-    tokio::spawn(async move { while producer.send(u64::MAX).await.is_ok() {} });
-    until_status(&first, |it| says(it, "holds the producer back")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn status_lists_problems_and_silent_nodes() {
-    let world = World::new("status");
-    let first = serving(&world, "first", &[]).build().await.unwrap();
-    let second = serving(&world, HOSTILE, &[&first]).build().await.unwrap();
-    let ticket = first.local().ticket().to_string();
-    let command = |args: &[&str]| world.start(&[args, &["--bootstrap", &ticket]].concat());
-    let _handles = (
-        first.streams().topic::<u64>("prices").produce(),
-        second.streams().topic::<u64>("prices").consume(),
-    );
-    for node in [&first, &second] {
-        until_status(node, has_no_problem).await;
-    }
-    let (lines, code, notes) = run(command(&["status", "--timeout", "20s"])).await;
-    assert_eq!(
-        (&*lines[0], code),
-        ("2 node(s), 2 ready, no problems", 0),
-        "{lines:#?} {notes:#?}"
-    );
-    assert!(
-        lines
-            .iter()
-            .any(|line| line.starts_with(r#"<b>"a\b"\n\u{1b}[2J\r"#)),
-        "{lines:#?}"
-    );
-
-    let _mistyped = first.streams().topic::<u64>("prises").consume();
-    for node in ["first", &first.local().id().short()] {
-        let (lines, code, notes) = run(command(&["explain", node])).await;
-        assert!(
-            code == 0 && lines[0].starts_with("no live peer produces `prises`"),
-            "{lines:#?} {notes:#?}"
-        );
-    }
-    let (_, code, notes) = run(command(&["explain", "nobody"])).await;
-    assert!(code == 1 && notes[0].contains("`nobody`"), "{notes:#?}");
-
-    let secret = world.runtime.path().join("secret");
-    std::fs::write(&secret, "another\n").unwrap();
-    let (_, code, notes) = run(command(&[
-        "status",
-        "--shared-secret-file",
-        secret.to_str().unwrap(),
-    ]))
-    .await;
-    assert!(
-        code == 1 && notes.concat().contains("no node was found"),
-        "{notes:#?}"
-    );
-
-    let untagged = || {
-        let catalog = first.discovery().catalog();
-        catalog.iter().filter(|it| it.tags().count() == 0).count()
-    };
-    // With a longer timeout, the frozen node would always be found dead. On a busy machine, a live node can miss this one.
-    let answered = Wait::DEFAULT.retry("the answers of both live nodes", async || {
-        // Each attempt needs a frozen node that is not yet found dead.
-        until_status(&first, |_| untagged() == 1).await;
-        let frozen = command(&["beacon"]);
-        until_status(&first, |_| untagged() == 2).await;
-        frozen.signal("-STOP");
-        let (lines, code, notes) = run(command(&["status", "--json", "--timeout", "3s"])).await;
-        let json = value(lines.first().ok_or_else(|| notes.concat())?);
-        let nodes = json["nodes"].as_array().unwrap();
-        match nodes
-            .iter()
-            .filter(|node| !node["status"].is_null())
-            .count()
-        {
-            2 => Ok((json, code)),
-            _ => Err(json.to_string()),
-        }
-    });
-    let (json, code) = answered.await;
-    let causes = json["problems"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|it| it["cause"].as_str().unwrap());
-    let causes: Vec<_> = causes.collect();
-    assert!(
-        code == 1
-            && causes
-                .iter()
-                .any(|it| it.contains("but first produces `prices`")),
-        "{json}"
-    );
-    // A loaded machine can take so long that the others have already found the frozen node dead.
-    assert_eq!(
-        causes.contains(&"it does not answer in time"),
-        json["nodes"].as_array().unwrap().len() == 3,
-        "{json}"
-    );
 }
 
 struct Clock;
@@ -434,51 +252,6 @@ async fn promtool_accepts_metrics_and_alerts() {
         let name = line.split(' ').next().unwrap();
         assert!(book.contains(&format!("`{name}`")), "the book lacks {name}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn stored_group_without_member_is_a_fault() {
-    const FAULT: &str = "`stored`: its log is in the data directory, but no member runs";
-    let world = World::new("unjoined");
-    let start = async |dir: &str, peers: &[&Network]| {
-        let builder = loopback(&world.network).data_dir(world.runtime.path().join(dir));
-        let builder = builder.bootstrap(peers.iter().map(|peer| peer.local().addr()));
-        builder.build().await.unwrap()
-    };
-    let join = |node: &Network, name: &str, founders| {
-        let builder = node.groups().builder::<Counter>(name);
-        builder.founders(founders).join()
-    };
-    let has_fault = |status: &Status| status.health.to_string().contains(FAULT);
-    let first = start("first", &[]).await;
-    let left = join(&first, "left", 1);
-    within(left.execute(1)).await.unwrap();
-    within(left.leave()).await;
-    let second = start("second", &[&first]).await;
-    for member in [join(&first, "stored", 2), join(&second, "stored", 2)] {
-        within(member.execute(1)).await.unwrap();
-    }
-    within(futures::future::join(first.shutdown(), second.shutdown())).await;
-
-    let first = start("first", &[]).await;
-    let status = until_status(&first, has_fault).await;
-    assert!(!status.health.to_string().contains("`left`"), "{status:#?}");
-    assert!(status.health.is_ready, "{status:#?}");
-    let ticket = first.local().ticket().to_string();
-    let args = ["status", "--bootstrap", &ticket, "--timeout", "20s"];
-    let (lines, code, notes) = run(world.start(&args)).await;
-    assert!(
-        code == 1 && lines.iter().any(|line| line.contains("no member runs")),
-        "{lines:#?} {notes:#?}"
-    );
-
-    // A running member reports the group itself.
-    let second = start("second", &[&first]).await;
-    let _member = join(&second, "stored", 2);
-    until_status(&first, |status| !has_fault(status)).await;
-    within(second.shutdown()).await;
-    until_status(&first, has_fault).await;
 }
 
 /// With one thread, the `leave` comes before the member's task first runs.

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mosaik_tests::{DEADLINE, unique};
+use mosaik_tests::{DEADLINE, unique, within};
 use tempfile::TempDir;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_command");
@@ -40,6 +40,14 @@ impl World {
         assert!(ticket.starts_with("mosaik1"), "{ticket}");
         (beacon, ticket)
     }
+}
+
+/// Runs a command to completion. Returns stdout, the exit code and stderr.
+pub(crate) async fn run(mut command: Mosaik) -> (Vec<String>, i32, Vec<String>) {
+    let ended = tokio::task::spawn_blocking(move || {
+        (command.out.rest(), command.code(), command.err.rest())
+    });
+    within(ended).await.unwrap()
 }
 
 /// A running command. Killed when dropped.

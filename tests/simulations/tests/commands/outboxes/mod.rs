@@ -2,7 +2,6 @@
 
 mod backups;
 mod mending;
-mod stuck;
 mod switches;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -16,10 +15,9 @@ use mosaik_tests::{Wait, extends, within};
 use serde_json::Value;
 
 use crate::{
-    operating::run,
     remedies::advised,
     site::Site,
-    terminal::{Mosaik, World},
+    terminal::{Mosaik, World, run},
     value,
 };
 
@@ -112,10 +110,7 @@ impl Banks {
                 .key("sesame")
         });
         let mut site = Site::new(world);
-        let mut builder = site
-            .durable()
-            .resource(next)
-            .http(([127, 0, 0, 1], 0).into());
+        let mut builder = site.durable().resource(next);
         if awaits_restore {
             builder = builder.await_restore();
         }
@@ -141,7 +136,7 @@ impl Banks {
 
     fn start(&self, args: &[&str]) -> Mosaik {
         match args[0] {
-            "verify" => Mosaik::start(&self.world, args),
+            "verify" => Mosaik::start(args),
             "status" | "graph" | "schema" => self.command(args),
             _ => self.command(&[args, &["--key", "sesame"]].concat()),
         }
@@ -149,18 +144,6 @@ impl Banks {
 
     async fn run(&self, expected: i32, args: &[&str]) -> Said {
         Said::of(self.start(args), expected).await
-    }
-
-    /// Repeats a command until it prints `text`. The survey of a command gives each node only two seconds.
-    async fn until_says(&self, args: &[&str], text: &str) -> Said {
-        WAIT.retry(text, async || {
-            let said = self.run(0, args).await;
-            match said.all.contains(text) {
-                true => Ok(said),
-                false => Err(said.all),
-            }
-        })
-        .await
     }
 
     /// Runs the command that health suggests. `number` fills its placeholder, or else follows it.

@@ -20,9 +20,9 @@ use mosaik_tests::{Simulation, groups::rests, loopback, machines::Counter, until
 use tokio::task::JoinHandle;
 
 use crate::{
-    operating::run,
     remedies::{advised, until_green},
-    terminal::World,
+    site::Start as _,
+    terminal::{World, run, simulate, simulation},
     value,
 };
 
@@ -59,7 +59,7 @@ async fn start(world: &World, count: usize) -> Vec<Member> {
         let peers = members.iter().map(|it| it.network.local().addr());
         let dir = world.runtime.path().join(format!("data-{at}"));
         let built = loopback(&world.network).bootstrap(peers).data_dir(dir);
-        let network = built.build().await.expect("a node on loopback");
+        let network = built.start().await;
         let group = counts(&network).join();
         members.push(Member { network, group });
     }
@@ -112,131 +112,135 @@ impl Load {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "long"]
-async fn five_members_scale_to_three_without_failed_call() {
-    let world = World::new("scale down");
-    let mut members = start(&world, 5).await;
-    members.sort_by_key(|it| it.group.is_leader());
-    // Five debug builds share this process, and a denser load would take both cores. A simulation has the dense load.
-    let load = |group: &Group<Counter>| Load::start(group, Duration::from_millis(200));
-    let mut loads: Vec<_> = members.iter().map(|it| load(&it.group)).collect();
-    let mut others = Vec::new();
-    for member in &members {
-        let other = member
-            .network
-            .groups()
-            .builder::<Counter>("other")
-            .founders(3);
-        others.push(other.key("second").durable(Durability::Volatile).join());
-    }
-    for other in &others {
-        within(other.when().voters(5).online()).await;
-    }
-    // One missing key keeps all groups as they are.
-    let args = ["drain", &members[4].id().to_string(), "--key", KEY];
-    let (_, notes) = check(&world, &members[0], &args, 1).await;
-    assert!(notes.contains("`other` refuses"), "{notes}");
-    assert_eq!(members[4].voters(), ids(&members));
-    let mut sent = 0;
-    // The leader goes first.
-    for voters in [4, 3] {
-        let (leaving, other) = (members.pop().unwrap(), others.pop().unwrap());
-        let (id, other) = (leaving.id().to_string(), load(&other));
-        let args = ["drain", &id, "--key", KEY, "--also-key", "second", "--json"];
-        let (out, _) = check(&world, &members[0], &args, 0).await;
-        let left: Vec<_> = out.iter().map(|it| value(it)["voters"].clone()).collect();
-        assert_eq!(left, [voters; 2]);
-        other.finish().await;
+fn five_members_scale_to_three_without_failed_call() {
+    simulate(async {
+        let world = World::new("scale down");
+        let mut members = start(&world, 5).await;
+        members.sort_by_key(|it| it.group.is_leader());
+        // `drains_under_load_delay_no_call_for_long` has a denser load.
+        let load = |group: &Group<Counter>| Load::start(group, Duration::from_millis(200));
+        let mut loads: Vec<_> = members.iter().map(|it| load(&it.group)).collect();
+        let mut others = Vec::new();
+        for member in &members {
+            let other = member
+                .network
+                .groups()
+                .builder::<Counter>("other")
+                .founders(3);
+            others.push(other.key("second").durable(Durability::Volatile).join());
+        }
+        for other in &others {
+            within(other.when().voters(5).online()).await;
+        }
+        // One missing key keeps all groups as they are.
+        let args = ["drain", &members[4].id().to_string(), "--key", KEY];
+        let (_, notes) = check(&world, &members[0], &args, 1).await;
+        assert!(notes.contains("`other` refuses"), "{notes}");
+        assert_eq!(members[4].voters(), ids(&members));
+        let mut sent = 0;
+        // The leader goes first.
+        for voters in [4, 3] {
+            let (leaving, other) = (members.pop().unwrap(), others.pop().unwrap());
+            let (id, other) = (leaving.id().to_string(), load(&other));
+            let args = ["drain", &id, "--key", KEY, "--also-key", "second", "--json"];
+            let (out, _) = check(&world, &members[0], &args, 0).await;
+            let left: Vec<_> = out.iter().map(|it| value(it)["voters"].clone()).collect();
+            assert_eq!(left, [voters; 2]);
+            other.finish().await;
+            sent += loads.pop().unwrap().finish().await;
+            assert!(!leaving.network.health().is_ready);
+            within(leaving.network.shutdown()).await;
+            until(|| members.iter().all(|it| it.voters() == ids(&members))).await;
+        }
+        // Three of five voters would not survive this.
+        let lost = members.pop().unwrap();
         sent += loads.pop().unwrap().finish().await;
-        assert!(!leaving.network.health().is_ready);
-        within(leaving.network.shutdown()).await;
-        until(|| members.iter().all(|it| it.voters() == ids(&members))).await;
-    }
-    // Three of five voters would not survive this.
-    let lost = members.pop().unwrap();
-    sent += loads.pop().unwrap().finish().await;
-    within(lost.network.shutdown()).await;
-    for load in loads {
-        sent += load.finish().await;
-    }
-    assert_eq!(within(members[0].group.query(())).await.unwrap(), sent);
-    assert_eq!(members[0].voters().len(), 3);
+        within(lost.network.shutdown()).await;
+        for load in loads {
+            sent += load.finish().await;
+        }
+        assert_eq!(within(members[0].group.query(())).await.unwrap(), sent);
+        assert_eq!(members[0].voters().len(), 3);
+    });
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "long"]
-async fn commands_transfer_remove_and_refuse() {
-    let world = World::new("steering");
-    let mut members = start(&world, 3).await;
-    members.sort_by_key(|it| it.group.is_leader());
-    let [first, second, _] = &members[..] else {
-        unreachable!()
-    };
-    let [a, b, c] = [0, 1, 2].map(|at| members[at].id().to_string());
-    let refused = async |args: &[&str], why: &str| {
-        let (out, notes) = check(&world, first, args, 1).await;
-        assert!(out.is_empty() && notes.contains(why), "{args:?}: {notes}");
-    };
-    let transfer = [
-        "group",
-        "transfer",
-        "counts",
-        "--to",
-        &a[..8],
-        "--key",
-        KEY,
-        "--json",
-    ];
-    let stranger = mosaik::SecretKey::generate().peer().to_string();
-    let ((out, _), ..) = tokio::join!(
-        check(&world, first, &transfer, 0),
-        async { refused(&["drain", &b, "--key", "wrong"], "key").await },
-        async { refused(&["group", "remove", "counts", &b], "key").await },
-        async {
-            refused(
-                &["group", "remove", "counts", &stranger, "--key", KEY],
-                "not a member",
-            )
-            .await
-        },
-    );
-    assert_eq!(value(&out[0])["leader"], a);
-    assert_eq!(first.voters(), ids(&members));
-    // A durable voter keeps its vote after a shutdown.
-    within(members[2].network.shutdown()).await;
-    tokio::join!(
-        async { refused(&["drain", &b, "--key", KEY], "would have no quorum").await },
-        async {
-            refused(
-                &["group", "transfer", "counts", "--to", &c, "--key", KEY],
-                "cannot take over",
-            )
-            .await
-        },
-    );
-    assert_eq!(first.voters(), ids(&members));
-    let (_, notes) = check(
-        &world,
-        first,
-        &["group", "remove", "counts", &c[..8], "--key", KEY],
-        0,
-    )
-    .await;
-    assert!(notes.contains("fewer than three voters"), "{notes}");
-    let (out, _) = check(
-        &world,
-        first,
-        &["group", "remove", "counts", &a, "--key", KEY],
-        0,
-    )
-    .await;
-    assert_eq!(
-        out,
-        [format!("counts  leader {}, voters 1", second.id().short())]
-    );
-    assert_eq!(within(first.group.execute(7)).await.unwrap(), 7);
-    refused(&["drain", &b, "--key", KEY], "is the only voter").await;
+fn commands_transfer_remove_and_refuse() {
+    simulate(async {
+        let world = World::new("steering");
+        let mut members = start(&world, 3).await;
+        members.sort_by_key(|it| it.group.is_leader());
+        let [first, second, _] = &members[..] else {
+            unreachable!()
+        };
+        let [a, b, c] = [0, 1, 2].map(|at| members[at].id().to_string());
+        let refused = async |args: &[&str], why: &str| {
+            let (out, notes) = check(&world, first, args, 1).await;
+            assert!(out.is_empty() && notes.contains(why), "{args:?}: {notes}");
+        };
+        let transfer = [
+            "group",
+            "transfer",
+            "counts",
+            "--to",
+            &a[..8],
+            "--key",
+            KEY,
+            "--json",
+        ];
+        let stranger = simulation().host("stranger").peer().to_string();
+        let ((out, _), ..) = tokio::join!(
+            check(&world, first, &transfer, 0),
+            async { refused(&["drain", &b, "--key", "wrong"], "key").await },
+            async { refused(&["group", "remove", "counts", &b], "key").await },
+            async {
+                refused(
+                    &["group", "remove", "counts", &stranger, "--key", KEY],
+                    "not a member",
+                )
+                .await
+            },
+        );
+        assert_eq!(value(&out[0])["leader"], a);
+        assert_eq!(first.voters(), ids(&members));
+        // A durable voter keeps its vote after a shutdown.
+        within(members[2].network.shutdown()).await;
+        tokio::join!(
+            async { refused(&["drain", &b, "--key", KEY], "would have no quorum").await },
+            async {
+                refused(
+                    &["group", "transfer", "counts", "--to", &c, "--key", KEY],
+                    "cannot take over",
+                )
+                .await
+            },
+        );
+        assert_eq!(first.voters(), ids(&members));
+        let (_, notes) = check(
+            &world,
+            first,
+            &["group", "remove", "counts", &c[..8], "--key", KEY],
+            0,
+        )
+        .await;
+        assert!(notes.contains("fewer than three voters"), "{notes}");
+        let (out, _) = check(
+            &world,
+            first,
+            &["group", "remove", "counts", &a, "--key", KEY],
+            0,
+        )
+        .await;
+        assert_eq!(
+            out,
+            [format!("counts  leader {}, voters 1", second.id().short())]
+        );
+        assert_eq!(within(first.group.execute(7)).await.unwrap(), 7);
+        refused(&["drain", &b, "--key", KEY], "is the only voter").await;
+    });
 }
 
 /// Durable members on simulated hosts. The first member leads.
@@ -589,86 +593,92 @@ fn is_draining(network: &Network) -> bool {
     !health.is_ready && format!("{health:?}").contains("draining")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "long"]
-async fn remedies_undo_a_drain_and_recover_a_quorum() {
-    let world = World::new("remedies");
-    let members = start(&world, 3).await;
-    let nodes = Vec::from_iter(members.iter().map(|it| it.network.clone()));
-    let follow = async |line: String| {
+fn remedies_undo_a_drain_and_recover_a_quorum() {
+    simulate(async {
+        let world = World::new("remedies");
+        let members = start(&world, 3).await;
+        let nodes = Vec::from_iter(members.iter().map(|it| it.network.clone()));
+        let follow = async |line: String| {
+            let args = Vec::from_iter(line.split(' ').chain(["--key", KEY]));
+            check(&world, &members[0], &args, 0).await;
+        };
+        follow(format!("drain {}", members[2].id())).await;
+        follow(advised(&nodes, Code::NodeDrained, "drain --undo").await).await;
+        until_green(&nodes, &[]).await;
+
+        for node in &nodes[1..] {
+            within(node.shutdown()).await;
+        }
+        let recover = advised(&nodes[..1], Code::NoQuorum, "group recover").await;
+        follow(recover.replace("PEER", &members[0].id().to_string()) + " --yes").await;
+        until_green(&nodes[..1], &[Code::TooFewVoters, Code::VotersUnfenced]).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn remedy_gives_a_new_member_the_vote_of_a_missing_voter() {
+    simulate(async {
+        let world = World::new("awaits vote");
+        let mut members = start(&world, 5).await;
+        let gone = members.remove(4);
+        within(gone.network.shutdown()).await;
+        let builder = loopback(&world.network).bootstrap([members[0].network.local().addr()]);
+        let builder = builder.data_dir(world.runtime.path().join("new"));
+        let new = [builder.start().await];
+        let _member = counts(&new[0]).join();
+        let remove = advised(&new, Code::AwaitsVote, "group remove").await;
+        let line = remove.replace("ID", &gone.id().to_string());
         let args = Vec::from_iter(line.split(' ').chain(["--key", KEY]));
         check(&world, &members[0], &args, 0).await;
-    };
-    follow(format!("drain {}", members[2].id())).await;
-    follow(advised(&nodes, Code::NodeDrained, "drain --undo").await).await;
-    until_green(&nodes, &[]).await;
-
-    for node in &nodes[1..] {
-        within(node.shutdown()).await;
-    }
-    let recover = advised(&nodes[..1], Code::NoQuorum, "group recover").await;
-    follow(recover.replace("PEER", &members[0].id().to_string()) + " --yes").await;
-    until_green(&nodes[..1], &[Code::TooFewVoters, Code::VotersUnfenced]).await;
+        until_green(&new, &[]).await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test]
 #[ignore = "long"]
-async fn remedy_gives_a_new_member_the_vote_of_a_missing_voter() {
-    let world = World::new("awaits vote");
-    let mut members = start(&world, 5).await;
-    let gone = members.remove(4);
-    within(gone.network.shutdown()).await;
-    let builder = loopback(&world.network).bootstrap([members[0].network.local().addr()]);
-    let builder = builder.data_dir(world.runtime.path().join("new"));
-    let new = [builder.build().await.unwrap()];
-    let _member = counts(&new[0]).join();
-    let remove = advised(&new, Code::AwaitsVote, "group remove").await;
-    let line = remove.replace("ID", &gone.id().to_string());
-    let args = Vec::from_iter(line.split(' ').chain(["--key", KEY]));
-    check(&world, &members[0], &args, 0).await;
-    until_green(&new, &[]).await;
-}
+fn remedy_moves_the_lead_from_a_failing_task() {
+    simulate(async {
+        /// The number of failures after which a voter is unfit to lead.
+        const TOLERATED: u32 = 3;
+        static RUNS: [AtomicU32; 3] = [const { AtomicU32::new(0) }; 3];
+        /// Until this is set, the task fails on all members.
+        static ONLY_BROKEN: OnceLock<usize> = OnceLock::new();
+        let world = World::new("failing task");
+        let members = start(&world, 3).await;
+        for (at, member) in members.iter().enumerate() {
+            let task = member.group.lead(move |lead| async move {
+                if RUNS[at].fetch_add(1, Relaxed) >= TOLERATED {
+                    // Otherwise the unfit voters take turns, with or without the command.
+                    Lead::control(&lead).excuse_failure();
+                }
+                let works = ONLY_BROKEN.get().is_some_and(|broken| *broken != at);
+                anyhow::ensure!(works, "no database");
+                Ok(())
+            });
+            task.detach();
+        }
+        until(|| RUNS.iter().all(|runs| runs.load(Relaxed) >= TOLERATED)).await;
+        let leader = || {
+            members
+                .iter()
+                .position(|member| member.group.is_leader())
+                .unwrap()
+        };
+        let nodes = Vec::from_iter(members.iter().map(|member| member.network.clone()));
+        let broken = leader();
+        let transfer = advised(&nodes[broken..=broken], Code::TaskFailed, "group transfer").await;
+        ONLY_BROKEN.set(broken).unwrap();
+        let args = Vec::from_iter(transfer.split(' ').chain(["--key", KEY]));
+        check(&world, &members[0], &args, 0).await;
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long"]
-async fn remedy_moves_the_lead_from_a_failing_task() {
-    /// The number of failures after which a voter is unfit to lead.
-    const TOLERATED: u32 = 3;
-    static RUNS: [AtomicU32; 3] = [const { AtomicU32::new(0) }; 3];
-    /// Until this is set, the task fails on all members.
-    static ONLY_BROKEN: OnceLock<usize> = OnceLock::new();
-    let world = World::new("failing task");
-    let members = start(&world, 3).await;
-    for (at, member) in members.iter().enumerate() {
-        let task = member.group.lead(move |lead| async move {
-            if RUNS[at].fetch_add(1, Relaxed) >= TOLERATED {
-                // Otherwise the unfit voters take turns, with or without the command.
-                Lead::control(&lead).excuse_failure();
-            }
-            let works = ONLY_BROKEN.get().is_some_and(|broken| *broken != at);
-            anyhow::ensure!(works, "no database");
-            Ok(())
-        });
-        task.detach();
-    }
-    until(|| RUNS.iter().all(|runs| runs.load(Relaxed) >= TOLERATED)).await;
-    let leader = || {
-        members
-            .iter()
-            .position(|member| member.group.is_leader())
-            .unwrap()
-    };
-    let nodes = Vec::from_iter(members.iter().map(|member| member.network.clone()));
-    let broken = leader();
-    let transfer = advised(&nodes[broken..=broken], Code::TaskFailed, "group transfer").await;
-    ONLY_BROKEN.set(broken).unwrap();
-    let args = Vec::from_iter(transfer.split(' ').chain(["--key", KEY]));
-    check(&world, &members[0], &args, 0).await;
-
-    // A member without a turn remembers its failures, as a risk.
-    let problems = || nodes.iter().flat_map(|node| node.health().problems);
-    until(|| problems().all(|problem| problem.severity == Severity::Risk)).await;
-    until_green(&nodes, &[Code::TaskFailed]).await;
-    let successor = leader();
-    until_green(&nodes[successor..=successor], &[]).await;
+        // A member without a turn remembers its failures, as a risk.
+        let problems = || nodes.iter().flat_map(|node| node.health().problems);
+        until(|| problems().all(|problem| problem.severity == Severity::Risk)).await;
+        until_green(&nodes, &[Code::TaskFailed]).await;
+        let successor = leader();
+        until_green(&nodes[successor..=successor], &[]).await;
+    });
 }
