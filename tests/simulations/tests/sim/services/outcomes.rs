@@ -74,7 +74,7 @@ async fn scenario(world: &World) -> Vec<Option<Outcome>> {
 }
 
 async fn serve(venues: &mut Venues<'_>, number: usize) {
-    let is_broken = venues.world.random(0..60) == 0;
+    let is_broken = venues.world.random(0..6) == 0;
     venues
         .serve_with(number, is_broken, |it| {
             it.max_concurrent(2).max_queued(2).grace(MS * 200)
@@ -119,6 +119,6 @@ mod campaign {
     #[test]
     #[ignore = "long"]
     fn outcomes_are_true_under_faults() {
-        campaign(campaign_seeds(0..6));
+        campaign(campaign_seeds(0..60));
     }
 }
