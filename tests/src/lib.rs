@@ -7,7 +7,6 @@ pub mod groups;
 pub mod machines;
 mod simulation;
 pub mod transfers;
-pub mod upgrade;
 pub mod values;
 mod wait;
 
