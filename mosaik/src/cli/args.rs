@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// How long a node may take to give its status before it counts as silent, unless `--timeout` is given.
-pub(super) const ANSWER_TIME: Duration = Duration::from_secs(2);
+const ANSWER_TIME: Duration = Duration::from_secs(2);
 
 const ABOUT: &str = "\
 Publishes to, reads from and inspects a mosaik network.
@@ -722,6 +722,14 @@ impl SurveyOptions {
     pub(super) fn answer_time(&self) -> Duration {
         self.timeout.unwrap_or(ANSWER_TIME)
     }
+}
+
+/// The time for each node's status in a command whose `--timeout` also limits other waits.
+///
+/// Scripts give such a command a tiny timeout in order to fail at once, for example on a missing group. That must not
+/// silence the healthy nodes, whose statuses hold names and the reports of outboxes. So the option only raises this time.
+pub(super) fn raised_answer_time(timeout: Option<Duration>) -> Duration {
+    timeout.map_or(ANSWER_TIME, |timeout| timeout.max(ANSWER_TIME))
 }
 
 /// Options of every command that runs a node.

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::Args;
 
 use crate::cli::{
-    args::{ANSWER_TIME, parse_duration},
+    args::{parse_duration, raised_answer_time},
     keys::KeyOptions,
     replace::Saving,
     watcher::Watcher,
@@ -90,8 +90,6 @@ impl Target {
 
     /// How long a survey waits for each node's status.
     pub(super) fn answer_time(&self) -> Duration {
-        // A script gives a tiny timeout to fail at once on a missing group. That must not silence the healthy
-        // nodes, because their statuses name the receivers of outboxes and the holds to release.
-        self.timeout.unwrap_or(ANSWER_TIME).max(ANSWER_TIME)
+        raised_answer_time(self.timeout)
     }
 }

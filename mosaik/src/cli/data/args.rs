@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use crate::{
     cli::{
-        args::{ANSWER_TIME, GroupKey, parse_duration},
+        args::{GroupKey, parse_duration, raised_answer_time},
         readable::Readable,
         variables::Credential,
         watcher::Watcher,
@@ -208,7 +208,7 @@ pub(super) struct Common {
     pub(super) json: bool,
     #[command(flatten)]
     pub(super) readable: Readable,
-    /// Time to wait for a connection and for each answer [default: 10s], and for each node's status [default: 2s]
+    /// Time to wait for a connection and for each answer [default: 10s], and for each node's status [default and minimum: 2s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     timeout: Option<Duration>,
     #[command(flatten)]
@@ -225,6 +225,6 @@ impl Common {
 
     /// How long a survey waits for each node's status.
     pub(super) fn answer_time(&self) -> Duration {
-        self.timeout.unwrap_or(ANSWER_TIME)
+        raised_answer_time(self.timeout)
     }
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::family::{Family, is_hosted, is_keyed};
 use crate::{
     cli::{
-        args::{ANSWER_TIME, parse_duration},
+        args::{parse_duration, raised_answer_time},
         names, node,
         output::{note, print, printable},
         peers::settled,
@@ -116,7 +116,7 @@ struct Common {
     /// Print one JSON object a line
     #[arg(long)]
     json: bool,
-    /// How long to wait for the directory and the hosts [default: 30s], and for each node's status [default: 2s]
+    /// How long to wait for the directory and the hosts [default: 30s], and for each node's status [default and minimum: 2s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     timeout: Option<Duration>,
     #[command(flatten)]
@@ -133,7 +133,7 @@ impl Common {
 
     /// How long a survey waits for each node's status.
     fn answer_time(&self) -> Duration {
-        self.timeout.unwrap_or(ANSWER_TIME)
+        raised_answer_time(self.timeout)
     }
 }
 

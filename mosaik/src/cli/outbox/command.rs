@@ -8,7 +8,7 @@ use clap::Args;
 use super::{list, mend::Mender};
 use crate::{
     cli::{
-        args::{ANSWER_TIME, parse_duration},
+        args::{parse_duration, raised_answer_time},
         keys::KeyOptions,
         operator,
         peers::settled,
@@ -104,7 +104,7 @@ pub(in crate::cli) struct Common {
     /// Print one JSON object a line
     #[arg(long)]
     json: bool,
-    /// How long to wait for each answer of a group [default: 5s], and for each node's status [default: 2s]
+    /// How long to wait for each answer of a group [default: 5s], and for each node's status [default and minimum: 2s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     timeout: Option<Duration>,
     #[command(flatten)]
@@ -121,7 +121,7 @@ impl Common {
 
     /// How long a survey waits for each node's status.
     fn answer_time(&self) -> Duration {
-        self.timeout.unwrap_or(ANSWER_TIME)
+        raised_answer_time(self.timeout)
     }
 }
 

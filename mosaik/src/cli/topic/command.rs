@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     cli::{
-        args::{ANSWER_TIME, parse_duration},
+        args::{parse_duration, raised_answer_time},
         keys::KeyOptions,
         node,
         peers::settled,
@@ -153,7 +153,7 @@ pub(in crate::cli) struct Common {
     /// Print one JSON object a line
     #[arg(long)]
     json: bool,
-    /// How long to wait for each answer of a topic [default: 10s], and for each node's status [default: 2s]
+    /// How long to wait for each answer of a topic [default: 10s], and for each node's status [default and minimum: 2s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     timeout: Option<Duration>,
     #[command(flatten)]
@@ -170,7 +170,7 @@ impl Common {
 
     /// How long a survey waits for each node's status.
     fn answer_time(&self) -> Duration {
-        self.timeout.unwrap_or(ANSWER_TIME)
+        raised_answer_time(self.timeout)
     }
 }
 

@@ -87,7 +87,7 @@ fn outbox_list_has_the_report_of_a_slow_leader_only_with_a_timeout() {
 
 /// These commands have a longer default for their other waits, which must not reach the survey.
 #[test]
-fn survey_of_a_listing_lasts_as_long_as_the_timeout() {
+fn timeout_only_lengthens_the_survey_of_a_listing() {
     simulate(async {
         let nodes = Twins::new(FAR).await;
         for line in ["topic list", "outbox list"] {
@@ -95,7 +95,7 @@ fn survey_of_a_listing_lasts_as_long_as_the_timeout() {
             for (timeout, expected) in [
                 ("2s", usual),
                 ("3s", usual + Duration::from_secs(1)),
-                ("1s", usual - Duration::from_secs(1)),
+                ("1s", usual),
             ] {
                 let line = format!("{line} --timeout {timeout}");
                 let took = nodes.time_to_first_note(&line).await;
