@@ -19,3 +19,13 @@ fn report(bytes: &[u8]) -> Option<()> {
     assert!(!notes.contains(char::is_control));
     Some(())
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types! {
+    "admin/request": AdminRequest,
+    "admin/response": AdminResponse,
+    "admin/frame of an import": ImportFrame,
+    "admin/response with a report": ReportResponse,
+    "admin/report": MemberReport,
+    "admin/list of timers": super::timers::TimerList,
+}

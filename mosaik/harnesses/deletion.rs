@@ -6,3 +6,10 @@ use crate::{fuzz::round_trips, groups::layer::Erasure};
 round_trips!("frames": Request, Answer);
 
 round_trips!("records": Erasure);
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types! {
+    "insight/request of a deletion": Request,
+    "insight/answer to a deletion": Answer,
+    "insight/marker of a deletion": Erasure,
+}

@@ -1,5 +1,9 @@
 //! Harnesses for the messages of discovery, catalog entries and their pages, and DHT records.
 
+#[cfg(test)]
+#[path = "formats/lists/discovery.rs"]
+mod formats;
+
 use std::sync::{Arc, LazyLock};
 
 use super::{

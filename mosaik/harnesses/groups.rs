@@ -1,5 +1,9 @@
 //! Harnesses for the messages of groups, and for the values that a member stores.
 
+#[cfg(test)]
+#[path = "formats/lists/groups.rs"]
+mod formats;
+
 use super::{
     member::schema_status::{SchemaStatus, StoredSchemas},
     message::{

@@ -22,3 +22,26 @@ fn announcement(bytes: &[u8]) -> Option<()> {
     assert_eq!(KEYS.open(&KEYS.own.seal(&listed, [1; 24])), Some(listed));
     Some(())
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types!("discovery/announcement on a LAN": Listed);
+
+#[cfg(test)]
+crate::fuzz::formats::pin_layouts!("discovery/sealed announcement on a LAN": sealed);
+
+#[cfg(test)]
+fn sealed() -> Vec<u8> {
+    let keys = Keys {
+        own: Key::new(NetworkId::from_name("network"), Some("secret")),
+        also_opened: Vec::new(),
+    };
+    let listed = Listed {
+        peer: crate::id::PeerId::from_bytes([1; 32]),
+        v4: 300,
+        v6: 301,
+        external: Default::default(),
+    };
+    let sealed = keys.own.seal(&listed, [2; 24]);
+    assert_eq!(keys.open(&sealed), Some(listed));
+    sealed
+}

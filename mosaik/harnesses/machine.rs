@@ -1,5 +1,9 @@
 //! Harnesses for what a replica applies and restores: log entries and the contents of snapshots.
 
+#[cfg(test)]
+#[path = "formats/lists/machine.rs"]
+mod formats;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;

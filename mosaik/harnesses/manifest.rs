@@ -3,7 +3,16 @@
 use super::{Gaps, Links, Manifest, Saved, Segments, file_name};
 use crate::fuzz::harness;
 
-harness!("json", manifest, || {
+harness!("json", manifest, || vec![seed()]);
+
+#[cfg(test)]
+crate::fuzz::formats::pin_json!("backups/manifest": Manifest);
+
+// The checksum covers the text, so here the order of the fields matters too.
+#[cfg(test)]
+crate::fuzz::formats::pin_layouts!("backups/manifest with its checksum": seed);
+
+fn seed() -> Vec<u8> {
     let saved = Saved {
         group: "../orders\n".into(),
         file: file_name("../orders\n"),
@@ -27,8 +36,8 @@ harness!("json", manifest, || {
         ..Links::default()
     };
     let seed = Manifest::new("shop", 1, vec![saved], gaps, links).unwrap();
-    vec![serde_json::to_vec(&seed).unwrap()]
-});
+    serde_json::to_vec(&seed).unwrap()
+}
 
 fn manifest(bytes: &[u8]) -> Option<()> {
     let unrepaired = Manifest::parse(bytes);

@@ -8,7 +8,12 @@
 //! named after, through `#[path]`, and register their harnesses at link time.
 //!
 //! The package `fuzz` runs the harnesses under libFuzzer. `seeded.rs` runs them in `cargo test`.
+//!
+//! The folder `formats` reaches the private types in the same way, to compare them with the pinned
+//! samples in `tests/formats`.
 
+#[cfg(test)]
+pub(crate) mod formats;
 mod schemas;
 #[cfg(test)]
 mod seeded;

@@ -1,5 +1,9 @@
 //! Harnesses for Raft messages and memberships.
 
+#[cfg(test)]
+#[path = "formats/lists/raft.rs"]
+mod formats;
+
 use bytes::Bytes;
 
 use super::{

@@ -1,5 +1,9 @@
 //! The harness for the segment files of durable topics.
 
+#[cfg(test)]
+#[path = "formats/lists/topics.rs"]
+mod formats;
+
 use super::{Header, PREFIX_LEN, Parser, encode, verify};
 use crate::{
     fuzz::harness,

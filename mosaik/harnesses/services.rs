@@ -1,5 +1,9 @@
 //! Harnesses for the messages and frames of services.
 
+#[cfg(test)]
+#[path = "formats/lists/services.rs"]
+mod formats;
+
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};

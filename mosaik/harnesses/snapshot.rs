@@ -1,5 +1,9 @@
 //! Harnesses for the files of exports, snapshots and saved events.
 
+#[cfg(test)]
+#[path = "formats/lists/snapshots.rs"]
+mod formats;
+
 use std::{fs, path::Path, sync::Arc};
 
 use bytes::Bytes;

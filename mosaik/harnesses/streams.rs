@@ -1,5 +1,9 @@
 //! Harnesses for the messages and records of streams.
 
+#[cfg(test)]
+#[path = "formats/lists/streams.rs"]
+mod formats;
+
 use bytes::BytesMut;
 
 use super::proto::{

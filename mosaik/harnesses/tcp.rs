@@ -27,3 +27,6 @@ fn frames(bytes: &[u8]) -> Option<()> {
     }
     input.is_empty().then_some(())
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types!("transport/frame of the TCP carrier": Frame);

@@ -1,5 +1,9 @@
 //! Harnesses for the WAL, and for the log records in the database.
 
+#[cfg(test)]
+#[path = "formats/lists/storage.rs"]
+mod formats;
+
 use super::{ALIGNMENT, recover};
 use crate::{
     fuzz::{encode, harness, samples},

@@ -34,6 +34,9 @@ mod counter;
 mod declared;
 mod double_buffer;
 mod feed;
+#[cfg(test)]
+#[path = "../../harnesses/formats/lists/collections.rs"]
+mod formats;
 mod handle;
 mod lock;
 mod map;

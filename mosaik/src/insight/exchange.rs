@@ -363,3 +363,18 @@ fn make_names_unique(nodes: &mut [Node]) {
         node.name = format!("{}#{}", node.name, node.peer.short());
     }
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types! {
+    "insight/question": Question,
+    "insight/answer": Answer,
+    "insight/value to check": Unchecked,
+    "insight/rejection of a value": Rejection,
+}
+
+#[cfg(test)]
+crate::fuzz::formats::pin_json! {
+    "insight/status": Status,
+    "insight/inventory": Inventory,
+    "insight/description": Description,
+}

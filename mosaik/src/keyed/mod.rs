@@ -34,6 +34,9 @@
 mod access;
 mod deletion;
 mod error;
+#[cfg(test)]
+#[path = "../../harnesses/formats/lists/keyed.rs"]
+mod formats;
 mod handle;
 mod host;
 #[cfg(feature = "cli")]

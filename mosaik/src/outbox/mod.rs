@@ -57,6 +57,9 @@ pub mod declare;
 mod empty_link;
 mod failure;
 mod fields;
+#[cfg(test)]
+#[path = "../../harnesses/formats/lists/outboxes.rs"]
+mod formats;
 mod hooks;
 mod inquiry;
 mod message;

@@ -18,7 +18,7 @@ mod leaves;
 mod lengths;
 mod model;
 mod parts;
-mod reader;
+pub(crate) mod reader;
 mod render;
 mod resolve;
 #[cfg(test)]
@@ -549,3 +549,6 @@ impl SchemaError {
         self
     }
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types!("schemas/schema": Kind);

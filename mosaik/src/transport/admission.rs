@@ -320,3 +320,6 @@ fn refuse(connection: &Connection, code: CloseCode, reason: &str) -> ConnectErro
     }
     .into()
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types!("transport/handshake": Message);

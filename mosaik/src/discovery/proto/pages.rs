@@ -204,6 +204,9 @@ impl Lists {
 }
 
 #[cfg(test)]
+crate::fuzz::formats::pin_types!("discovery/page of an entry": Vec<Item>);
+
+#[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 

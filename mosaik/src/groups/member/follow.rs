@@ -684,6 +684,9 @@ impl LocalMember {
 }
 
 #[cfg(test)]
+crate::fuzz::formats::pin_types!("groups/frame to an observer": Frame);
+
+#[cfg(test)]
 pub(crate) mod tests {
     use serde::Deserialize;
 

@@ -401,3 +401,6 @@ impl fmt::Debug for PanicPoll {
         f.debug_struct("PanicPoll").finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types!("groups/poll of panics": Request);

@@ -153,3 +153,6 @@ async fn answer(member: &Witness<'_>, replica: &Replica, (index, query): &Questi
         }
     }
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types!("groups/question to a witness": (Question, Scope));

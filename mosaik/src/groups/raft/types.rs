@@ -221,3 +221,6 @@ pub(crate) enum EntryError {
     #[error("a membership is invalid: {0}")]
     Members(String),
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types!("raft/members": Members);

@@ -467,6 +467,9 @@ pub(crate) enum ProtocolViolation {
 }
 
 #[cfg(test)]
+crate::fuzz::formats::pin_types!("raft/head of an append": Head);
+
+#[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 

@@ -58,3 +58,6 @@ pub(crate) enum Placed {
     /// The program cannot run the recorded schema, for this reason.
     Unfit(String),
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types!("schemas/schema for new keys": PlacedSchema);

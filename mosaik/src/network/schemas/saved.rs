@@ -176,3 +176,10 @@ pub(super) fn read<T: DeserializeOwned>(schema: Option<&FullSchema>) -> Result<O
         Err(error) => Err(format!("the saved options are damaged: {error}")),
     }
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types! {
+    "schemas/options of a group": SavedGroup,
+    "schemas/options of a topic": SavedTopic,
+    "schemas/options of a service": SavedService,
+}

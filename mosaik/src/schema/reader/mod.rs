@@ -13,7 +13,6 @@ pub(crate) use deserializer::Reader;
 pub(crate) use erased::{Origin, Read, Readable, Writable};
 pub(crate) use error::ReadError;
 pub(super) use error::{Rejections, TraceError, Wanted};
-pub(crate) use source::Source;
-pub(super) use source::{
-    Container, Empty, Form, Identifier, Layout, Mark, Member, Names, RustType,
+pub(crate) use source::{
+    Container, Empty, Form, Identifier, Layout, Mark, Member, Names, RustType, Source,
 };

@@ -215,3 +215,6 @@ impl Trials<'_> {
         )
     }
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types!("schemas/accepted values": Accepted);

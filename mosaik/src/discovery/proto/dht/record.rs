@@ -184,3 +184,6 @@ pub(crate) fn decode(slot: Slot, bytes: &[u8]) -> Result<Vec<Record>, DecodeErro
     });
     Ok(records.collect())
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types!("discovery/content of a DHT slot": Content);

@@ -196,6 +196,9 @@ impl fmt::Debug for OperatorProof {
 }
 
 #[cfg(test)]
+crate::fuzz::formats::pin_types!("groups/verdict on an operator": Verdict);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -176,3 +176,6 @@ fn check(bytes: &[u8]) -> [u8; 16] {
     check.copy_from_slice(&blake3::hash(bytes).as_bytes()[..16]);
     check
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_layouts!("storage/commit mark": || encode(FORMAT, 77, 5).into());

@@ -1,0 +1,109 @@
+//! The pinned messages of groups, and the values that a member stores beside its log.
+
+use std::time::Duration;
+
+use crate::{
+    compact::VecMap,
+    fuzz::formats::{pin_layouts, pin_types},
+    groups::{
+        Cursor, Refusal, Version,
+        client::pages::PageRequest,
+        member::schema_status::{RunningTypes, SchemaStatus, StoredSchemas},
+        message::{
+            client, peer,
+            request::{Request, Response},
+        },
+        proto::{
+            comparison,
+            declaration::Voters,
+            founding::{self, charter::CharterId},
+            journal::{Bookmark, Page},
+            panics::{Panic, Reply, Runs},
+            versions::StoredVersions,
+        },
+        schema::Count,
+        storage::{LogId, Op, log_metadata},
+    },
+    id::PeerId,
+    wire,
+};
+
+pin_types! {
+    "groups/header of a stream": peer::Header,
+    "groups/control message": peer::Control,
+    "groups/hello of a client": client::Hello,
+    "groups/welcome of a client": client::Welcome,
+    "groups/served schema": client::ServedSchema,
+    "groups/request": Request,
+    "groups/response": Response,
+    "groups/schema status": SchemaStatus,
+    "groups/running types": RunningTypes,
+    "groups/count of early values": Count,
+    "groups/comparison of digests": ((u64, u64), comparison::Report),
+    "groups/reply to a poll of panics": Option<Reply>,
+    "groups/proof of a line": Result<[u8; 32], Refusal>,
+    "groups/request for events after a bookmark": PageRequest<Bookmark>,
+    "groups/request for events after a cursor": PageRequest<Cursor>,
+    "groups/page of events": (Page, Cursor),
+    "groups/version": Version,
+    "metadata/founding": founding::message::Record,
+    "metadata/versions": StoredVersions,
+    "metadata/types": StoredSchemas,
+    "metadata/digests": (CharterId, comparison::Memory),
+    "metadata/round trips": VecMap<PeerId, Duration>,
+    "metadata/panics": (CharterId, Vec<Panic>),
+    "metadata/runs": (CharterId, Runs),
+    "metadata/declarations": Voters,
+    "metadata/purged terms": (CharterId, Vec<LogId>),
+}
+
+pin_layouts! {
+    "metadata/keys": keys,
+    "metadata/values without a type": plain_values,
+}
+
+fn keys() -> Vec<u8> {
+    use log_metadata::*;
+
+    let keys = [
+        ("founding", FOUNDING_KEY),
+        ("snapshot", SNAPSHOT_KEY),
+        ("charter", CHARTER_KEY),
+        ("versions", VERSIONS_KEY),
+        ("yield", YIELD_KEY),
+        ("digests", DIGESTS_KEY),
+        ("kernel", KERNEL_KEY),
+        ("types", TYPES_KEY),
+        ("round_trips", ROUND_TRIPS_KEY),
+        ("name", NAME_KEY),
+        ("left", LEFT_KEY),
+        ("held", HELD_KEY),
+        ("panics", PANICS_KEY),
+        ("contradicted", CONTRADICTED_KEY),
+        ("runs", RUNS_KEY),
+        ("declarations", DECLARATIONS_KEY),
+        ("terms", TERMS_KEY),
+    ];
+    let words = keys.map(|(name, key)| format!("{name}={key}"));
+    words.join(" ").into_bytes()
+}
+
+fn plain_values() -> Vec<u8> {
+    let ours = CharterId::from_bytes([1; 16]);
+    let other = CharterId::from_bytes([2; 16]);
+    let writes = [
+        log_metadata::holds(ours),
+        log_metadata::yields(ours, other),
+        log_metadata::leaves(true),
+        log_metadata::contradicts(Some(300)),
+    ];
+    let mut stored = VecMap::new();
+    for write in &writes {
+        if let Op::SetMetadata(key, Some(value)) = write {
+            stored.insert(*key, value.clone());
+        }
+    }
+    assert_eq!(log_metadata::yielded(&stored), Some((ours, other)));
+    assert_eq!(log_metadata::contradicted(&stored), Some(300));
+    wire::encode(&writes).unwrap()
+}

@@ -1,0 +1,29 @@
+//! The pinned formats of keyed groups: the directory, and what its hosts store and answer.
+
+use super::{
+    access::{Answer, Question, Remains},
+    machine::{Found, Listed},
+    proto::{
+        directory::{Change, Directory, Outcome},
+        duty::Record,
+        notes::Deletion,
+    },
+};
+use crate::fuzz::formats::{fingerprint, pin_layouts, pin_types, signatures};
+
+pin_types! {
+    "keyed/directory": Directory,
+    "keyed/change": Change,
+    "keyed/result of a change": Outcome,
+    "keyed/found key": Found,
+    "keyed/list of keys": Listed,
+    "keyed/question to a host": Question,
+    "keyed/answer of a host": (Answer, Remains),
+    "keyed/record of a host": (String, Record),
+    "keyed/note of a deletion": Deletion,
+}
+
+pin_layouts! {
+    "keyed/fingerprint of the directory": fingerprint::<Directory>,
+    "keyed/signatures of the methods": || signatures::<Directory>(&["change", "find", "list"]),
+}

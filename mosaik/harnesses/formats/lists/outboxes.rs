@@ -1,0 +1,42 @@
+//! The pinned formats of outboxes, inboxes and `once` tables, which lie inside users' states.
+//!
+//! A `u32` stands for the user's message or answer, and a `String` for the user's key.
+
+use super::{
+    Compared, EffectKey, Envelope, Inbox, Inquiry, KeyRecord, KeyedOutbox, Outbox, OutboxMark,
+    Positions, Receipt, Seen, Undelivered,
+    message::{Failure, Listing, Order, Page, Read},
+    state::{final_ends::FinalEnds, position::Position, retries::Failures},
+};
+use crate::fuzz::formats::{fingerprint, pin_layouts, pin_types};
+
+type OnceTable = Seen<String, Compared<u16, u32>>;
+
+pin_types! {
+    "outboxes/outbox": Outbox<u32>,
+    "outboxes/keyed outbox": KeyedOutbox<String, u32>,
+    "outboxes/inbox": Inbox,
+    "outboxes/once table": OnceTable,
+    "outboxes/failed tries": Failures,
+    "outboxes/delivery": (Envelope, Vec<u32>),
+    "outboxes/receipt": Receipt,
+    "outboxes/outputs of effects": (String, Vec<(Position, u32)>),
+    "outboxes/order": Order,
+    "outboxes/failure": (String, Failure),
+    "outboxes/listing": Listing,
+    "outboxes/request for messages": Read,
+    "outboxes/page of messages": Page,
+    "outboxes/inquiry": Inquiry,
+    "outboxes/positions of lanes": Positions,
+    "outboxes/record of a key": Option<KeyRecord>,
+    "outboxes/final ends": FinalEnds,
+    "outboxes/undelivered messages": Undelivered,
+    "outboxes/mark": OutboxMark,
+    "outboxes/key of an effect": EffectKey,
+}
+
+pin_layouts! {
+    "outboxes/fingerprint of the fields":
+        fingerprint::<(Outbox<u32>, KeyedOutbox<String, u32>, Inbox, OnceTable)>,
+    "outboxes/fingerprint of the failure": fingerprint::<(String, Failure)>,
+}

@@ -1,0 +1,46 @@
+//! The pinned messages and records of streams.
+
+use bytes::BytesMut;
+
+use crate::{
+    fuzz::formats::{pin_layouts, pin_types},
+    streams::{
+        Position,
+        proto::{
+            record::{self, Control, Front},
+            subscription::{ConsumerMessage, ProducerMessage},
+        },
+        session::check::Judged,
+    },
+    wire::EncodeError,
+};
+
+pin_types! {
+    "streams/message of a consumer": ConsumerMessage,
+    "streams/message of a producer": ProducerMessage,
+    "streams/control": Control,
+    "streams/verdict on datums": Judged,
+    "streams/saved position": Position,
+}
+
+pin_layouts! {
+    "streams/records": records,
+}
+
+/// The record of a datum, and then a control record.
+fn records() -> Vec<u8> {
+    let mut records = Vec::new();
+    let write_datum = |buffer: &mut Vec<u8>| {
+        buffer.extend(b"datum");
+        Ok::<_, EncodeError>(())
+    };
+    record::append(&mut records, write_datum).unwrap();
+    records.extend(Control::AckNow.to_record().unwrap());
+
+    let mut received = BytesMut::from(&records[..]);
+    let datum = record::split_front(&mut received);
+    assert!(matches!(datum, Ok(Front::Datums { count: 1, .. })));
+    let control = record::split_front(&mut received);
+    assert_eq!(control, Ok(Front::Control(Control::AckNow)));
+    records
+}
