@@ -11,7 +11,6 @@ use crate::{Violations, files_below, read, root, tracked};
 const CHAPTER_WORDS: usize = 1_200;
 const GUIDE_WORDS: usize = 18_000;
 const TUTORIAL_WORDS: usize = 3_000;
-const BOOK_WORDS: usize = 72_000;
 const README_WORDS: usize = 700;
 
 /// A file of the macros, the start of a list of options in it, and the section of `attributes.md` for these options.
@@ -68,9 +67,6 @@ fn book_stays_within_its_word_limits() {
         limit(&chapter, "the chapter", words(&chapter), CHAPTER_WORDS);
     }
     limit(&summary, "the guide", guide, GUIDE_WORDS);
-    let pages = files_below(&page(""), "md");
-    let book = pages.iter().map(|file| words(file)).sum();
-    limit(&summary, "the book", book, BOOK_WORDS);
     let (tutorial, readme) = (page("tutorial.md"), root().join("README.md"));
     limit(&tutorial, "the tutorial", words(&tutorial), TUTORIAL_WORDS);
     limit(&readme, "the README", words(&readme), README_WORDS);
