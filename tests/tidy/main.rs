@@ -79,7 +79,7 @@ const DIRECTION: [(&str, &str); 31] = [
         "dynamic",
         "id wire rt transport discovery schema declare streams groups services collections topics status network",
     ),
-    ("sim", "id rt transport network"),
+    ("sim", "id wire rt transport network"),
     (
         "cli",
         "id wire rt transport discovery tickets schema declare streams groups services collections outbox topics keyed explain insight status network metrics sim dynamic",

@@ -16,7 +16,7 @@
 
 mod digest;
 mod encoder;
-#[cfg_attr(not(test), expect(dead_code, reason = "see the re-export below"))]
+#[allow(dead_code, reason = "only its tests use it so far")]
 mod open;
 mod protocol;
 mod read_back;

@@ -1,5 +1,7 @@
 //! The new options of streams, groups, stores and services.
 
+#![allow(clippy::type_complexity, reason = "the forms spell out their types")]
+
 use std::time::Duration;
 
 use mosaik::{

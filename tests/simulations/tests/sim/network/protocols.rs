@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mosaik::sim::World;
+use mosaik::{sim::World, *};
 use mosaik_tests::{Fleet, Simulation, bank::Bank, until, within};
 
 /// The protocol number of this build.
