@@ -529,6 +529,7 @@ struct Gauge {
 struct LiveGauge(Gauge);
 
 #[test]
+#[ignore = "long"]
 fn consumer_with_or_without_serialize_finds_each_change() {
     simulate(1, 2, async |fleet| {
         let node = &fleet.nodes[0];

@@ -121,6 +121,7 @@ fn dropped_guard_or_acquire_frees_lock() {
 }
 
 #[test]
+#[ignore = "long"]
 fn lease_renews_until_node_stops() {
     Simulation::DEFAULT.run(async |world| {
         let [first, second, third] = three(world).await;

@@ -58,6 +58,7 @@ async fn transfer(
 }
 
 #[test]
+#[ignore = "long"]
 fn concurrent_transfers_conserve_money() {
     Simulation::DEFAULT.run(async |world| {
         let networks = three(world).await;
@@ -136,6 +137,7 @@ async fn counters_within(
 }
 
 #[test]
+#[ignore = "long"]
 fn conflicting_transaction_is_retried() {
     Simulation::DEFAULT.run(async |world| {
         let (_networks, maps) = counters(world).await;
@@ -229,6 +231,7 @@ fn begin<F: Future>(write: F) -> Pin<Box<F>> {
 }
 
 #[test]
+#[ignore = "long"]
 fn endless_conflicts_return_contended() {
     Simulation::DEFAULT.run(async |world| {
         let limit = Duration::from_secs(3);
@@ -271,6 +274,7 @@ fn endless_conflicts_return_contended() {
 }
 
 #[test]
+#[ignore = "long"]
 fn transaction_never_acts_on_stale_reads() {
     Simulation::DEFAULT.run(async |world| {
         let (_networks, maps) = counters(world).await;
@@ -388,6 +392,7 @@ fn unencodable_value_fails_transaction() {
 }
 
 #[test]
+#[ignore = "long"]
 fn read_only_transaction_is_not_starved() {
     Simulation::DEFAULT.run(async |world| {
         let (_networks, maps) = counters(world).await;

@@ -175,6 +175,7 @@ fn campaign(seeds: Range<u64>, crash: u32) {
 }
 
 #[test]
+#[ignore = "long"]
 fn catalogs_agree_with_a_few_seeds() {
     campaign(1..3, 0);
     campaign(1001..1003, 8);

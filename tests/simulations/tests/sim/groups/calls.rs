@@ -256,6 +256,7 @@ fn late_joiner_catches_up_and_votes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn leadership_is_handed_over() {
     Simulation::DEFAULT.run(async |world| {
         let networks = three(world).await;

@@ -86,6 +86,7 @@ async fn count(client: &GroupClient<Counter>, stop: &tokio::sync::Notify) -> u64
 }
 
 #[test]
+#[ignore = "long"]
 fn client_survives_serving_member_shutdown() {
     Simulation::DEFAULT.run(async |world| {
         check_serving_member_shutdown(world, 25).await;

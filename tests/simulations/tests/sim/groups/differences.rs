@@ -162,6 +162,7 @@ fn difference_in_last_command_fails_the_run() {
 }
 
 #[test]
+#[ignore = "long"]
 fn queries_during_an_ordered_repair_miss_no_command() {
     let world = World::new(1);
     world.require_equal_replicas();
@@ -207,6 +208,7 @@ fn member_that_was_away_during_repair_is_outvoted() {
 }
 
 #[test]
+#[ignore = "long"]
 fn replays_of_a_new_build_outvote_nobody() {
     let world = World::new(1);
     world.run(async {

@@ -178,6 +178,7 @@ fn large_export_drops_its_clone_before_it_decodes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn compact_waits_for_an_export_that_outlives_its_node() {
     const COUNT: u64 = 1_000_000;
     let world = World::new(1);

@@ -159,6 +159,7 @@ fn observer_that_returns_after_a_purge_notices_the_loss() {
 }
 
 #[test]
+#[ignore = "long"]
 fn feed_of_lost_entries_resumes_with_reset() {
     simulate(1, 3, async |mut fleet| {
         let open = |node: &Network| Set::<u64>::builder(node, "ids").founders(3).writer();

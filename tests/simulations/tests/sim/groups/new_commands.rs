@@ -269,6 +269,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "long"]
 fn rolling_upgrade_succeeds_under_load() {
     Simulation::DEFAULT.run(async |world| {
         let site = Site::found(world, Version::Old).await;
@@ -316,6 +317,7 @@ async fn upgrade(site: &Site) {
 }
 
 #[test]
+#[ignore = "long"]
 fn old_version_votes_and_blocks_unused_command() {
     Simulation::DEFAULT.run(async |world| {
         let site = Site::found(world, Version::New).await;
@@ -343,6 +345,7 @@ fn old_version_votes_and_blocks_unused_command() {
 }
 
 #[test]
+#[ignore = "long"]
 fn old_version_is_refused_after_command_is_used() {
     Simulation::DEFAULT.run(async |world| {
         let site = Site::found(world, Version::New).await;

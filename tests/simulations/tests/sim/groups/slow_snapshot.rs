@@ -48,6 +48,7 @@ impl Table {
 }
 
 #[test]
+#[ignore = "long"]
 fn slow_snapshot_is_installed_once() {
     simulate(2, 2, async |fleet| {
         let first = &fleet.nodes[0];

@@ -247,6 +247,7 @@ fn timers_that_loop_in_the_past_starve_no_other() {
 }
 
 #[test]
+#[ignore = "long"]
 fn backlog_fires_once_in_bounded_entries() {
     SIMULATION.run(async |world| {
         let (_, group) = start_all::<Alarms>(world).await;

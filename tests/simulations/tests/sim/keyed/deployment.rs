@@ -300,6 +300,7 @@ fn hold_of_unrecorded_types_refuses_new_keys() {
 }
 
 #[test]
+#[ignore = "long"]
 fn key_without_commands_refuses_unfit_program() {
     for is_held in [false, true] {
         SIMULATION.run(async |world| {

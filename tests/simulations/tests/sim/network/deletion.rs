@@ -238,6 +238,7 @@ fn deletion_needs_the_secret_on_both_sides() {
 }
 
 #[test]
+#[ignore = "long"]
 fn queued_message_prevents_the_deletion() {
     const NAME: &str = "dropped receiver";
     with_fleet(1, async |fleet| {

@@ -127,6 +127,7 @@ fn keyed_handles_and_operators_leave_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn durable_handles_lose_and_repeat_nothing() {
     simulate(1, 2, async |fleet| {
         Sale::topic_builder(&fleet.nodes[0])

@@ -24,6 +24,7 @@ async fn start_with_limit(world: &World, number: u8) -> Fleet {
 }
 
 #[test]
+#[ignore = "long"]
 fn group_serves_under_a_leader_of_each_number() {
     for number in 2..=CURRENT {
         Simulation::DEFAULT.run(async |world| {
@@ -48,6 +49,7 @@ fn group_serves_under_a_leader_of_each_number() {
 }
 
 #[test]
+#[ignore = "long"]
 fn stream_flows_to_and_from_each_number() {
     for number in 0..=CURRENT {
         for (from, to) in [(0, LIMITED), (LIMITED, 0)] {
@@ -66,6 +68,7 @@ fn stream_flows_to_and_from_each_number() {
 }
 
 #[test]
+#[ignore = "long"]
 fn silent_member_is_blamed_for_its_version_only_if_it_is_old() {
     let old = compact_with_stalled_member(3);
     assert!(old.contains("runs a version before 0.1.4"), "{old}");

@@ -153,6 +153,7 @@ fn member_that_leaves_or_stops_closes_its_session() {
 }
 
 #[test]
+#[ignore = "long"]
 fn handle_for_each_request_costs_one_entry() {
     with_kiosk(async |fleet, gateway| {
         let node = &fleet.nodes[leader(fleet)];

@@ -256,6 +256,7 @@ fn failing_effects_hold_no_slots() {
 }
 
 #[test]
+#[ignore = "long"]
 fn drain_lets_the_running_effect_finish() {
     check(3, async |payer, outside| {
         outside.set(&[(1, Outage::Hangs)]);

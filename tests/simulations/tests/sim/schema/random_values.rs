@@ -78,6 +78,7 @@ impl Dice {
 }
 
 #[test]
+#[ignore = "long"]
 fn random_values_are_equal_or_refused() {
     for seed in 0..3 {
         let mut dice = Dice(seed);

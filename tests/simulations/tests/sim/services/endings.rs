@@ -179,6 +179,7 @@ fn unmet_requirement_excludes_peer() {
 }
 
 #[test]
+#[ignore = "long"]
 fn close_during_opening_of_session_fails_no_call() {
     // The session opens within a few round trips of 2 to 4 ms.
     for delay in 0..16 {

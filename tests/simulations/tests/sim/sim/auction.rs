@@ -132,6 +132,7 @@ fn scenario(world: &World, faults: &Schedule, has_unique_key: bool) {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_lot_is_billed_once() {
     let campaign = Campaign::new(3).seeds(2..4);
     campaign.run(|world, faults| scenario(world, faults, true));

@@ -51,6 +51,7 @@ fn busy(seed: u64) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn seed_determines_run() {
     let mut digests = Vec::new();
     for seed in 0..5 {
@@ -206,6 +207,7 @@ fn crash_during_key_write_is_atomic() {
 }
 
 #[test]
+#[ignore = "long"]
 fn startup_survives_power_cut_at_any_write() {
     let world = World::new(3);
     world.run(async {

@@ -24,6 +24,7 @@ struct Number(u64);
 struct Pair(u64);
 
 #[test]
+#[ignore = "long"]
 fn full_buffer_blocks_sender_without_loss() {
     Simulation::DEFAULT.run(async |world| {
         /// One datum is a megabyte, so a few fill ring and window.

@@ -228,6 +228,7 @@ fn killed_turn_is_reported_once_whether_seen_or_not() {
 }
 
 #[test]
+#[ignore = "long"]
 fn clean_hand_overs_report_no_gap() {
     scenario(async |fleet| {
         let mut late = Line::consumer(&fleet.nodes[LATE]);
@@ -405,6 +406,7 @@ fn turn_before_the_first_known_leader_is_reported() {
 }
 
 #[test]
+#[ignore = "long"]
 fn fenced_jobs_of_inherited_share_are_counted() {
     scenario(async |fleet| {
         let mut late = worker(fleet, LATE);

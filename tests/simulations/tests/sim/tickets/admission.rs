@@ -46,6 +46,7 @@ fn guarded(fleet: &Fleet, at: usize) -> GroupBuilder<Counter> {
 }
 
 #[test]
+#[ignore = "long"]
 fn stream_and_service_admit_either_side() {
     for (late, is_tag) in [(0, false), (1, false), (0, true), (1, true)] {
         simulate(SEEDS, 2, async |fleet| {

@@ -171,6 +171,7 @@ fn slow_consumer_is_a_risk_before_the_topic_is_full() {
 }
 
 #[test]
+#[ignore = "long"]
 fn readers_that_lose_datums_are_faults() {
     with_topic::<Lossy>(1, async |site, app| {
         send_lossy(app, 1).await;

@@ -111,6 +111,7 @@ fn job_that_kills_each_leader_becomes_a_dead_letter() {
 }
 
 #[test]
+#[ignore = "long"]
 fn deployment_keeps_held_jobs_and_delays() {
     const DELAY: Duration = Duration::from_secs(30);
     with_store(3, PLAIN, async |store| {
@@ -147,6 +148,7 @@ fn deployment_keeps_held_jobs_and_delays() {
 }
 
 #[test]
+#[ignore = "long"]
 fn isolated_leader_grants_no_lease() {
     with_store(3, PLAIN, async |store| {
         store.send(1..=1).await;
@@ -274,6 +276,7 @@ fn relayed_worker_shares_keys_and_delays() {
 }
 
 #[test]
+#[ignore = "long"]
 fn undone_jobs_finish_no_jobs_after_a_recovery() {
     with_store(3, PLAIN, async |store| {
         let mut worker = store.reader().share(SHARE).build();

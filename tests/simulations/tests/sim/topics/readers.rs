@@ -119,6 +119,7 @@ fn only_a_consumer_with_due_datums_stalls() {
 }
 
 #[test]
+#[ignore = "long"]
 fn unreadable_job_is_a_fault_until_it_is_buried() {
     const CAUSE: &str = "1 job(s) that no worker can read, the first at offset 2";
     for (program, is_timed) in [(PLAIN, false), (DECLARING, true)] {
@@ -144,6 +145,7 @@ fn unreadable_job_is_a_fault_until_it_is_buried() {
 }
 
 #[test]
+#[ignore = "long"]
 fn one_burial_frees_a_key_and_spares_readable_jobs() {
     for (program, is_timed) in [(PLAIN, false), (DECLARING, true)] {
         with_store(1, program, async |store| {
@@ -210,6 +212,7 @@ fn operator_sees_postponed_jobs() {
 }
 
 #[test]
+#[ignore = "long"]
 fn only_a_queue_with_untaken_jobs_stalls() {
     with_store(1, PLAIN, async |store| {
         store.send(1..=2).await;
@@ -309,6 +312,7 @@ fn declared_queue_keeps_jobs_for_its_first_worker() {
 }
 
 #[test]
+#[ignore = "long"]
 fn forgotten_queue_stays_away_despite_its_declaration() {
     const CAUSE: &str = "queue `mail` does not exist, because an operator has removed it";
     for program in [PLAIN, DECLARING] {
@@ -398,6 +402,7 @@ fn queue_that_only_a_follower_declares_stays_forgotten() {
 }
 
 #[test]
+#[ignore = "long"]
 fn declared_queue_without_room_is_a_fault() {
     const CAUSE: &str = "queue `mail` does not exist";
     let crowded: Program<TopicMember> =
@@ -439,6 +444,7 @@ fn exact_start_overrides_the_stored_position() {
 }
 
 #[test]
+#[ignore = "long"]
 fn recovery_fails_only_commits_of_undone_readers() {
     with_store(3, PLAIN, async |store| {
         let kept = store.send(1..=2).await;

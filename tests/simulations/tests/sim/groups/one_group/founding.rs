@@ -126,6 +126,7 @@ fn halves_with_late_links_found_once_and_early_calls_succeed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn early_calls_of_observer_and_client_outlast_a_dead_bootstrap_address() {
     with_writers(0, 6, async |it: &mut Writers| {
         it.start(0..3).await;

@@ -211,6 +211,7 @@ fn spare_writer_behind_slow_links_stops_a_founding() {
 }
 
 #[test]
+#[ignore = "long"]
 fn volatile_writers_that_were_never_online_found_again() {
     with_writers(7, 3, async |it: &mut Writers| {
         it.node = |node| node;

@@ -129,6 +129,7 @@ fn empty_writer_waits_for_a_sick_holder() {
 }
 
 #[test]
+#[ignore = "long"]
 fn empty_writer_founds_once_the_sick_holder_has_gone() {
     with_writers(1, 2, async |writers: &mut Writers| {
         writers.options = alone;

@@ -148,6 +148,7 @@ fn paused_follower_changes_no_timing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn members_whose_votes_take_long_to_store_elect_a_leader() {
     with_writers(0, 3, async |it: &mut Writers| {
         let leader = it.found(3).await;

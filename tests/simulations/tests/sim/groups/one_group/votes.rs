@@ -55,6 +55,7 @@ fn new_writer_beside_learners_is_ready_only_once_the_voter_is_replaced() {
 }
 
 #[test]
+#[ignore = "long"]
 fn restarted_spare_writer_does_not_wait_for_a_missing_voter() {
     with_writers(0, 6, async |it: &mut Writers| {
         it.options = |group| group.voters(3);

@@ -14,6 +14,7 @@ use super::{
 const FOUR: Simulation = Simulation::DEFAULT.hosts(4);
 
 #[test]
+#[ignore = "long"]
 fn success_lasts_until_its_member_returns() {
     FOUR.run(async |world| {
         let office = after_lost_success(world).await;

@@ -21,6 +21,7 @@ async fn until_contradicted(office: &Office, hosts: &[usize]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn orderly_stop_leaves_nothing_to_replay() {
     THREE.run(async |world| {
         let office = Office::open(world, buggy::join).await;

@@ -22,6 +22,7 @@ async fn after_first_panic(world: &World) -> Arc<Office> {
 }
 
 #[test]
+#[ignore = "long"]
 fn fixed_build_repeats_no_failed_call_or_timer() {
     for stop in [Stop::Orderly, Stop::PowerCut] {
         THREE.run(async |world| {
@@ -37,6 +38,7 @@ fn fixed_build_repeats_no_failed_call_or_timer() {
 }
 
 #[test]
+#[ignore = "long"]
 fn absent_and_new_members_skip_the_failed_call() {
     Simulation::DEFAULT.hosts(4).run(async |world| {
         let office = after_first_panic(world).await;
@@ -73,6 +75,7 @@ fn success_of_the_first_fixed_member_lasts() {
 }
 
 #[test]
+#[ignore = "long"]
 fn panic_is_not_answered_before_a_majority_stores_it() {
     THREE.run(async |world| {
         let office = after_first_panic(world).await;

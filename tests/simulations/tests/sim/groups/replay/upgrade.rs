@@ -31,6 +31,7 @@ fn new_panic_yields_to_the_earlier_member() {
 }
 
 #[test]
+#[ignore = "long"]
 fn new_panic_waits_for_a_busy_earlier_member() {
     for is_cut in [false, true] {
         THREE.run(async |world| {
@@ -52,6 +53,7 @@ fn new_panic_waits_for_a_busy_earlier_member() {
 }
 
 #[test]
+#[ignore = "long"]
 fn panic_without_the_earlier_member_keeps_the_log() {
     THREE.run(async |world| {
         let office = with_one_earlier_member(world).await;

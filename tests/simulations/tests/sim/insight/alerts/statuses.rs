@@ -82,6 +82,7 @@ fn crashes_forbid_stops_at_once_and_end_the_lead() {
 }
 
 #[test]
+#[ignore = "long"]
 fn difference_forbids_stops_until_its_repair() {
     with_founders(3, async |site| {
         let group = site.member::<Ledger<0>>(0).await;

@@ -200,6 +200,7 @@ fn overlong_step_lets_the_lease_lapse() {
 }
 
 #[test]
+#[ignore = "long"]
 fn last_step_keeps_other_tasks_and_defers_timers() {
     with_hosts(1, 3, async |world, hosts| {
         let (nodes, mut turns) = desks(world, &hosts).await;

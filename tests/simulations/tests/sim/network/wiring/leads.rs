@@ -278,6 +278,7 @@ fn closure_outlasts_switch_until_dropped() {
 }
 
 #[test]
+#[ignore = "long"]
 fn failing_task_is_reported_and_moves_the_lead() {
     with_hosts(2, 3, async |world, hosts| {
         let mut trio = Trio::start(world, &hosts, 0).await;

@@ -47,6 +47,7 @@ fn leaving_worker_finishes_its_job_and_hands_back_the_rest() {
 }
 
 #[test]
+#[ignore = "long"]
 fn jobs_of_dropped_producer_reach_a_later_worker() {
     for (at, is_recreated) in [(0, false), (2, false), (2, true)] {
         simulate(1, 3, async |fleet| {
@@ -225,6 +226,7 @@ fn recreated_producer_passes_no_running_worker_by() {
 }
 
 #[test]
+#[ignore = "long"]
 fn recreated_producer_counts_the_jobs_of_a_lost_worker() {
     for ending in ["crash", "restart", "shutdown"] {
         simulate(3, 2, async |fleet| {

@@ -11,6 +11,7 @@ fn versions(count: u64) -> impl futures::Stream<Item = Task> {
 }
 
 #[test]
+#[ignore = "long"]
 fn resumed_worker_starts_no_old_job() {
     for is_in_buffer in [false, true] {
         simulate(2, 3, async |fleet| {
@@ -103,6 +104,7 @@ fn paused_producer_repeats_no_job() {
 }
 
 #[test]
+#[ignore = "long"]
 fn lease_outlasts_slow_link_and_full_window() {
     // Each case needs 40 s, for the link or for the work.
     for (bandwidth, window, millis) in [

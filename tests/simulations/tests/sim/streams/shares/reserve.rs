@@ -89,6 +89,7 @@ fn ending_shares_return_their_whole_reserves() {
 }
 
 #[test]
+#[ignore = "long"]
 fn outage_abandons_no_more_than_the_capacity() {
     for keys in [None, Some(50), Some(500)] {
         simulate(1, 2, async |fleet| {

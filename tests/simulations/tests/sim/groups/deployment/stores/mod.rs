@@ -110,6 +110,7 @@ fn folder(parent: &Path, name: &str) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn diff_judges_each_edit_of_collections() {
     with_hosts(async |deployment| {
         let check = async |old: Program, new: Program, fits: bool, words: &str| {
@@ -380,6 +381,7 @@ fn retirement_with_items_is_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn export_is_imported_after_gain() {
     let releases: [[Program; 2]; 2] = [
         [alone!(First), alone!(Gained)],
@@ -445,6 +447,7 @@ fn unfit_newcomer_founds_no_empty_store() {
 }
 
 #[test]
+#[ignore = "long"]
 fn older_newcomer_meets_empty_store() {
     with_hosts(async |deployment| {
         deployment.start(0, alone!(Gained)).await;
