@@ -22,7 +22,6 @@ fn survive(name: &str, seeds: Range<u64>) {
 }
 
 #[test]
-#[ignore = "long"]
 fn durable_group_survives_one_seed() {
     survive("durable, 3 and an observer", 1..2);
 }
