@@ -159,16 +159,21 @@ pub(crate) struct StaleFiles {
 impl StaleFiles {
     /// Removes the queued files. If a removal fails, the file is removed when the store is
     /// reopened.
-    pub(crate) fn sweep(&self) {
-        for path in std::mem::take(&mut *rt::lock(&self.paths)) {
-            if let Err(error) = fs::remove_if_present(&path) {
-                tracing::warn!(%error, path = %path.display(), "cannot remove an old snapshot");
-            }
+    pub(crate) async fn sweep(&self) {
+        // The thread gets the paths, and never the queue itself. It can outlive a cancelled caller, and a store
+        // that is dropped meanwhile queues its *current* snapshot, which the next start needs.
+        let paths = std::mem::take(&mut *rt::lock(&self.paths));
+        if paths.is_empty() {
+            return;
         }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        rt::lock(&self.paths).is_empty()
+        rt::blocking(move || {
+            for path in paths {
+                if let Err(error) = fs::remove_if_present(&path) {
+                    tracing::warn!(%error, path = %path.display(), "cannot remove an old snapshot");
+                }
+            }
+        })
+        .await;
     }
 
     fn add(stale_files: &Weak<Self>, path: &Path) {
@@ -234,6 +239,7 @@ impl SnapshotFile {
 impl Drop for SnapshotFile {
     fn drop(&mut self) {
         // The store holds its current file until the pointer to the next is synced, so no start needs this file.
+        // The exception is a store that is itself being dropped, and nothing sweeps its queue afterwards.
         StaleFiles::add(&self.stale_files, &self.path);
         StaleFiles::add(&self.stale_files, &events::path(&self.path));
     }

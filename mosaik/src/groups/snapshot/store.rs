@@ -440,10 +440,7 @@ impl SnapshotStoreInner {
 
     /// Removes stale files.
     pub(crate) async fn sweep(&self) {
-        if !self.stale_files.is_empty() {
-            let stale_files = self.stale_files.clone();
-            rt::blocking(move || stale_files.sweep()).await;
-        }
+        self.stale_files.sweep().await;
     }
 }
 

@@ -490,3 +490,35 @@ async fn encoding_failure_is_reported() {
         assert_eq!(home.files().len(), usize::from(dir.is_some()));
     }
 }
+
+/// A shutdown can cancel a sweep whose thread has yet to run. The simulator has no such threads, so this test holds
+/// up the only blocking thread of a real runtime.
+#[test]
+fn sweep_that_outlives_its_store_keeps_current_snapshot() {
+    use futures::FutureExt as _;
+
+    let dir = tempfile::tempdir().unwrap();
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().max_blocking_threads(1).build();
+    runtime.unwrap().block_on(async {
+        let home = StoreFixture::open(None).await.unwrap();
+        let store = SnapshotStore::fresh(Some(dir.path()), group(), CHARTER_ID);
+        let current = store.write(frozen(1, 10)).await.unwrap();
+        let kept = current.path().unwrap().to_path_buf();
+        store.publish(&home.log, current).await.unwrap();
+        let unused = store.write(frozen(2, 10)).await.unwrap();
+        drop(unused);
+
+        let (release, released) = std::sync::mpsc::sync_channel(1);
+        let busy = crate::rt::blocking(move || released.recv());
+        assert!(busy.now_or_never().is_none());
+        assert!(store.shared.sweep().now_or_never().is_none());
+        drop(store);
+        release.send(()).unwrap();
+
+        // The thread takes its jobs in order, so the sweep precedes this listing.
+        let folder = dir.path().to_path_buf();
+        let files = crate::rt::blocking(move || fs::list(&folder)).await;
+        assert_eq!(files.unwrap(), [kept]);
+    });
+}
