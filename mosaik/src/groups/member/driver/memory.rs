@@ -16,7 +16,7 @@ use super::{
     founding::new_charter_id,
     host::Host,
     parts::DriverExit,
-    recover::{Recovery, later_charter},
+    recover::{Recovery, later_charter, unheard_holder},
     rivals::is_held,
     types::file,
 };
@@ -63,6 +63,8 @@ pub(super) struct Memory {
     follows: Option<CharterId>,
     /// The log, and the time since which the writer is stranded and reaches no member.
     stranded: Option<(Stranded, Instant)>,
+    /// When this stranded writer last saw an [`unheard_holder`]. `recover_after` counts from then at the earliest.
+    holder_seen: Option<Instant>,
     /// Describes the wait of a requested recovery.
     waits: Option<String>,
 }
@@ -82,6 +84,7 @@ impl Memory {
             next: None,
             follows: None,
             stranded: None,
+            holder_seen: None,
             waits: None,
         }
     }
@@ -173,6 +176,9 @@ impl Memory {
             .stranded
             .filter(|(log, _)| !host.member().is_announced(log.charter_id));
         let since = alone.map_or_else(rt::now, |(_, since)| since);
+        if self.stranded.is_some() && unheard_holder(host, []).is_some() {
+            self.holder_seen = Some(rt::now());
+        }
         let is_asked = recovery.is_asked() || self.is_overdue(host);
         let log = own_log(host, is_asked);
         let is_served = |id: &CharterId| !host.member().served(*id).is_zero();
@@ -220,6 +226,7 @@ impl Memory {
     fn is_overdue(&self, host: &Host) -> bool {
         let limit = host.member().declarations().recover_after();
         self.stranded.zip(limit).is_some_and(|((_, since), limit)| {
+            let since = self.holder_seen.map_or(since, |seen| seen.max(since));
             since.elapsed() >= limit && host.member().candidates().is_empty()
         })
     }

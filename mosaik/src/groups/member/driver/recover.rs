@@ -15,6 +15,8 @@
 //! A [stranded](super::memory) writer may have a later log than all survivors. The survivors then stop for that
 //! writer, and it founds the descendant.
 //!
+//! Only an operator recovers beside a member that is reachable but cannot report its log: see [`unheard_holder`].
+//!
 //! A report is valid for [`REPORT_VALID`]. A bound member stops reporting long before it restarts
 //! Raft.
 //!
@@ -41,7 +43,7 @@ use crate::{
         client::group_inner::RecoveryRequests,
         common::{
             error::{RecoverError, peers},
-            status::GroupStatus,
+            status::{GroupStatus, PeerRefusal},
         },
         message::peer::{Control, Report, Stranded},
         proto::{
@@ -56,7 +58,7 @@ use crate::{
         },
         storage::{GroupState, Op, log_metadata},
     },
-    id::MemberId,
+    id::{MemberId, PeerId},
     rt::{self, Instant, watch},
     status::suggest,
 };
@@ -290,6 +292,15 @@ impl Recovery {
         let reports = reports(host, &lost);
         let loss = self.loss(host, &lost, since, &reports);
         let next = match self.known(host, rivals, &lost.charter, &loss, stopped_for) {
+            Successor::None
+                if loss.ends_in_time()
+                    && !loss.operator
+                    && let Some(waits) = unheard_holder(host, reports.keys()) =>
+            {
+                // The holder gets the whole timeout again for the restart that mends it.
+                self.postpone();
+                Step::Wait(waits)
+            }
             Successor::None => step(host, &lost, &loss, &reports, stopped_for),
             Successor::Joins(descendant) => {
                 return Ok(Some(self.give_up(&descendant, loss.unfenced())));
@@ -649,6 +660,47 @@ fn reports(host: &Host, lost: &LostCharter) -> VecMap<MemberId, Report> {
         counts.then_some((peer_session.member, report))
     });
     reports.collect()
+}
+
+/// Describes a reachable peer that may hold acknowledged commands, but cannot say how long its log is.
+///
+/// Its replica has stopped, its disk is full, or the two members reject each other. A timeout stands for the belief that
+/// the other voters are gone. This peer is evidently there, so a descendant must not discard its commands.
+pub(super) fn unheard_holder<'a>(
+    host: &Host,
+    survivors: impl IntoIterator<Item = &'a MemberId>,
+) -> Option<String> {
+    // A member counts as sick until it is online again, although it may already report its log.
+    let mut heard: BTreeSet<PeerId> = survivors.into_iter().map(|member| member.peer).collect();
+    for (writer, stance) in host.member().stances() {
+        if stance.stranded.is_some() {
+            heard.insert(writer.peer);
+        }
+    }
+    let membership = host.membership();
+    let is_voter = |peer: PeerId| {
+        let mut voters = membership.iter().flat_map(Membership::configs).flatten();
+        voters.any(|voter| voter.peer == peer)
+    };
+
+    let mut holders = Vec::new();
+    for (peer, sickness) in host.peer_table().sick_peers(&host.group()) {
+        // Our membership may be stale, so a writer with values counts even if we don't know of its vote.
+        if sickness.has_values || is_voter(peer) {
+            holders.push((peer, sickness.why));
+        }
+    }
+    for (peer, PeerRefusal::Sent(why) | PeerRefusal::Received(why)) in host.member().refusals() {
+        if is_voter(peer) {
+            holders.push((peer, why.to_string()));
+        }
+    }
+    let (peer, why) = holders.iter().find(|(peer, _)| !heard.contains(peer))?;
+    let recover = suggest("group recover --at PEER {}", &[host.shared().name()]);
+    Some(format!(
+        "{} may hold later commands, but does not take part ({why}); mend that node, or give its commands up with {recover}",
+        peer.short()
+    ))
 }
 
 /// Describes a stranded writer that has the state of a later charter. A descendant of `ours` would lack that state.
