@@ -18,7 +18,8 @@ const LOG_PER_SNAPSHOT: u64 = 3;
 /// The same multiple if the log grows so slowly that its snapshots are rare anyway. The log then takes less of the disk.
 const SLOW_LOG_PER_SNAPSHOT: u64 = 1;
 
-/// The log that is kept for the receiver of a snapshot is at most this multiple of that snapshot, or of [`Limits::every`].
+/// The log that is kept for a slow follower or for the receiver of a snapshot is at most this multiple of the snapshot,
+/// or of [`Limits::every`].
 const LOG_PER_TRANSFER: u64 = 4;
 
 /// While the copies of a costly state have used up their time, the log grows to this multiple of [`Limits::every`].
@@ -100,8 +101,12 @@ pub(crate) struct Compaction {
     forced: Option<(u64, u64)>,
     /// The size of the last snapshot on disk, in bytes.
     stored: u64,
-    /// The first entry that the receiver of a snapshot needs, and the most bytes of log that are kept for it.
-    needed: Option<(u64, u64)>,
+    /// The first entry that the receiver of a snapshot needs.
+    needed: Option<u64>,
+    /// The first entry that the slowest connected follower needs.
+    slowest_follower: Option<u64>,
+    /// The most bytes of log that are kept for either of them, although a snapshot covers the entries.
+    max_backlog: u64,
     /// Whether a copy of the state would now hold the commands up for too much of their time.
     is_copy_early: bool,
     /// Whether the last snapshot is long ago, compared with the time that it took.
@@ -120,6 +125,8 @@ impl Compaction {
             forced: None,
             stored: 0,
             needed: None,
+            slowest_follower: None,
+            max_backlog: limits.every.bytes.saturating_mul(LOG_PER_TRANSFER),
             is_copy_early: false,
             is_rested: false,
         }
@@ -143,10 +150,20 @@ impl Compaction {
 
     /// Keeps the log from the entry `first` on, for the receiver of a snapshot of this size.
     pub(crate) fn keep_from(&mut self, first: Option<u64>, snapshot_bytes: u64) {
-        let most = snapshot_bytes
+        self.max_backlog = snapshot_bytes
             .max(self.limits.every.bytes)
             .saturating_mul(LOG_PER_TRANSFER);
-        self.needed = first.map(|first| (first, most));
+        self.needed = first;
+    }
+
+    /// Keeps the log from the entry `first` on, for the slowest connected follower.
+    pub(crate) fn set_slowest_follower(&mut self, first: Option<u64>) {
+        self.slowest_follower = first;
+    }
+
+    /// The index below which a purge has been requested, and must wait for no follower.
+    pub(crate) fn given_up(&self, log: &LogSizeIndex, covered: u64) -> u64 {
+        self.kept.min(log.tail(covered, self.max_backlog))
     }
 
     /// Asks to drop the log up to and including `index`, regardless of the limits.
@@ -207,15 +224,20 @@ impl Compaction {
         self.last_step.is_some()
     }
 
-    /// The first entry that the limits or a transfer keep.
+    /// The first entry that the limits, a transfer or a follower keep.
     fn first_to_keep(&self, log: &LogSizeIndex, covered: u64) -> u64 {
         let keep = self.limits.keep;
         let kept = covered.saturating_sub(keep.entries);
         let kept = kept.max(log.tail(covered, keep.bytes));
         let kept = kept.max(self.expired.min(covered));
-        self.needed.map_or(kept, |(first, most)| {
-            kept.min(first.max(log.tail(covered, most)))
-        })
+        let mut needed = self.needed.unwrap_or(kept);
+        if let Some(next) = self.slowest_follower.filter(|next| *next < kept) {
+            // A purge costs syncs, so it waits for a whole step instead of trailing each acknowledgement.
+            let is_step = next.saturating_sub(log.first()) >= PURGE_STEP.entries
+                || log.bytes(log.first()..next) >= PURGE_STEP.bytes;
+            needed = needed.min(if is_step { next } else { log.first() });
+        }
+        kept.min(needed.max(log.tail(covered, self.max_backlog)))
     }
 
     /// One past the last entry that the next step may remove.

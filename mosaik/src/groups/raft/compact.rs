@@ -2,7 +2,7 @@
 //!
 //! openraft's own policies are disabled because they only count entries, so a log of large entries
 //! would exhaust memory. openraft ignores a snapshot request while it builds a snapshot. It also
-//! defers purging entries that it is still replicating.
+//! defers purging entries that it is still replicating, which [`backlog`](super::backlog) deals with.
 
 use std::{sync::Arc, time::Duration};
 
@@ -59,6 +59,7 @@ pub(super) async fn compact(
         compaction.set_copy_early(copies.is_some_and(|budget| !budget.allows_copy()));
         let snapshot_bytes = server.store.current().map_or(0, |it| it.header().bytes);
         compaction.keep_from(server.store.transfers().first_needed(), snapshot_bytes);
+        compaction.set_slowest_follower(server.backlogs.first_needed());
         let is_due = server
             .log
             .sizes(|log| compaction.snapshot(log, covered, applied));
@@ -80,6 +81,8 @@ pub(super) async fn compact(
             }
             next_step = rt::now() + STEP_PAUSE;
         }
+        let given_up = server.log.sizes(|log| compaction.given_up(log, covered));
+        server.backlogs.end_before(given_up);
         let has_expired = *expired.borrow() >= Some(server.log.sizes(|log| log.first()));
         let changed = tokio::select! {
             biased;

@@ -20,6 +20,7 @@
 //! - [`log_filter`] keeps openraft's messages out of the application's log.
 
 mod applied;
+mod backlog;
 mod clock;
 mod commit_delay;
 mod compact;

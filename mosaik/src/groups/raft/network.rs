@@ -29,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::{
+    backlog::{Backlog, Backlogs},
     favourite::Candidate,
     heartbeat::Heartbeat,
     log_filter::LogFilter,
@@ -126,6 +127,7 @@ pub(super) struct NetworkContext {
     pub(super) heartbeat: Arc<Heartbeat>,
     pub(super) store: SnapshotStore,
     pub(super) caution: Arc<Caution>,
+    pub(super) backlogs: Arc<Backlogs>,
 }
 
 impl NetworkContext {
@@ -254,10 +256,11 @@ impl Client {
         answer
     }
 
-    /// Sends entries, and returns their answers.
+    /// Sends entries from `first_index` on, and returns their answers.
     async fn replicate(
         &mut self,
         requests: BoxStream<'static, AppendEntriesRequest<Types>>,
+        first_index: u64,
     ) -> BoxStream<'_, Result<AppendResult<Types>, CallError>> {
         // A silent leader sends nothing, but may still receive answers to earlier requests.
         let heartbeat = self.shared.heartbeat.clone();
@@ -270,8 +273,13 @@ impl Client {
             }
         });
         let idle_timeout = self.shared.idle_timeout(self.target);
+        let backlogs = self.shared.backlogs.clone();
+        let follower = self.target;
         match self.append_stream().await {
-            Ok(append_stream) => pipeline::session(append_stream, requests.boxed(), idle_timeout),
+            Ok(append_stream) => {
+                let answers = pipeline::session(append_stream, requests.boxed(), idle_timeout);
+                tracked(answers, backlogs.open(follower, first_index))
+            }
             Err(error) => stream::iter([Err(error)]).boxed(),
         }
     }
@@ -328,6 +336,24 @@ impl Client {
             CallError::Violation(violation).of(&self.shared, self.target, RPCTypes::Vote)
         })
     }
+}
+
+/// Records each acknowledgement in `backlog`, and ends `answers` with an error if the follower falls too far behind.
+fn tracked(
+    answers: BoxStream<'_, Result<AppendResult<Types>, CallError>>,
+    backlog: Arc<Backlog>,
+) -> BoxStream<'_, Result<AppendResult<Types>, CallError>> {
+    let overrun = backlog.overrun.clone();
+    let answers = answers.take_until(overrun.clone().cancelled_owned());
+    let answers = answers.inspect(move |answer| {
+        if let Ok(Ok(matched)) = answer {
+            backlog.advance(LogId::behind(ours(matched.as_ref())));
+        }
+    });
+    // Only an error makes openraft plan again, and find that the follower needs a snapshot.
+    let error = stream::iter([Err(CallError::TooSlow)]);
+    let error = error.filter(move |_| std::future::ready(overrun.is_cancelled()));
+    answers.chain(error).boxed()
 }
 
 /// Opens a stream within the member's idle timeout.
@@ -390,8 +416,9 @@ impl RaftNetworkV2<Types> for Client {
                     return stream::empty().boxed();
                 };
                 let stopped = shared.replication_stopped(target, first.vote.leader_id.term);
+                let first_index = LogId::behind(ours(first.prev_log_id.as_ref()));
                 let requests = stream::iter([first]).chain(input).boxed();
-                stream::once(self.replicate(requests).boxed())
+                stream::once(self.replicate(requests, first_index).boxed())
                     .flatten()
                     .take_until(stopped)
                     .boxed()
@@ -530,6 +557,8 @@ pub(super) enum CallError {
     Busy,
     #[error("no majority answers this leader, so it pauses its messages")]
     Silent,
+    #[error("the follower is too far behind, so it gets a snapshot")]
+    TooSlow,
     #[error("no answer for {0:?}")]
     Late(Duration),
     #[error(transparent)]

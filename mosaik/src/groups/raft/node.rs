@@ -23,6 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
     applied::Applied,
+    backlog::Backlogs,
     clock::Scope,
     compact,
     dyn_raft::{self, DynRaft, ScopedRaft, SnapshotSource},
@@ -205,6 +206,7 @@ impl Node {
         let caution = Arc::new(Caution::new(may_lack_entries));
         let heartbeat = Arc::new(Heartbeat::new(timing));
         let scope = Scope::new(heartbeat.clock.clone(), slots.log_filter.current());
+        let backlogs = Arc::new(Backlogs::default());
         let network = Network::new(NetworkContext {
             me,
             connections: connections.clone(),
@@ -212,6 +214,7 @@ impl Node {
             heartbeat: heartbeat.clone(),
             store: store.clone(),
             caution: caution.clone(),
+            backlogs: backlogs.clone(),
         });
         let applied = machine.applied();
         let log = log.applied_by(applied.as_ref().map(Applied::watch));
@@ -231,6 +234,7 @@ impl Node {
             heartbeat: heartbeat.clone(),
             connections,
             caution: caution.clone(),
+            backlogs,
             contradiction: watch::Sender::new(None),
         });
         let tasks = tasks.child();
@@ -532,6 +536,11 @@ impl Node {
     pub(crate) async fn secure_snapshot(&self) {
         self.server().store.verify().await;
         rewrite::if_damaged(self.server()).await;
+    }
+
+    /// The followers that recently fell so far behind this leader that they needed a snapshot.
+    pub(crate) fn slow_followers(&self) -> Vec<MemberId> {
+        self.server().backlogs.too_slow()
     }
 
     /// Describes how a power cut or a lost entry restricts this member's votes, until the restriction ends.

@@ -22,6 +22,7 @@ use openraft::{
 use tokio::sync::mpsc;
 
 use super::{
+    backlog::Backlogs,
     contradiction::Contradiction,
     dyn_raft::DynRaft,
     favourite::Candidate,
@@ -99,6 +100,7 @@ pub(super) struct Server {
     pub(super) heartbeat: Arc<Heartbeat>,
     pub(super) connections: Arc<dyn MemberConnections>,
     pub(super) caution: Arc<Caution>,
+    pub(super) backlogs: Arc<Backlogs>,
     /// Set once a leader has contradicted a committed entry.
     pub(super) contradiction: watch::Sender<Option<Contradiction>>,
 }

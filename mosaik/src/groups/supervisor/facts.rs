@@ -241,16 +241,21 @@ pub(crate) struct LogPosition {
     pub(crate) committed: Option<u64>,
     /// On a leader, the match index of each member.
     pub(crate) matched: VecMap<MemberId, Option<u64>>,
+    /// The members that recently fell so far behind this leader that they needed a snapshot.
+    pub(crate) slow_followers: Vec<MemberId>,
 }
 
 impl LogPosition {
     fn of(replica: &Replica) -> Option<Self> {
-        let status = replica.node()?.status();
+        let node = replica.node()?;
+        let slow_followers = node.slow_followers();
+        let status = node.status();
         let status = status.borrow();
         Some(Self {
             leads: status.leader == Some(replica.me()),
             committed: status.committed.map(|at| at.index),
             matched: status.replication.clone(),
+            slow_followers,
         })
     }
 }

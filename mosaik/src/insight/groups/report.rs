@@ -306,6 +306,7 @@ impl Report {
             self.problems.extend(failures.problem(&subject));
         }
         self.problems.extend(facts.layers.problems.iter().cloned());
+        self.problems.extend(slow_followers(&subject, facts));
         self.incidents.extend(incidents(&subject, facts));
         let replica = facts.replica.as_ref();
         self.problems
@@ -664,6 +665,19 @@ fn risks(subject: &Subject, status: &GroupStatus, group: &Group) -> Vec<Problem>
         found.push(subject.fault(Code::FoundedTwice, cause, &details(subject)));
     }
     found
+}
+
+/// The members that cannot keep up with the writes of this leader.
+fn slow_followers(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
+    const CAUSE: &str = " cannot keep up with the writes, and has needed a snapshot to catch up";
+    const REMEDY: &str = "give that member a faster link or disk, or write less";
+    let slow = facts
+        .position()
+        .into_iter()
+        .flat_map(|position| &position.slow_followers);
+    slow.map(|member| Sentence::about("member ", member.peer, CAUSE))
+        .map(|cause| subject.risk(Code::MemberLags, cause, REMEDY))
+        .collect()
 }
 
 /// The callers that have a session are still served, so a full table blocks no readiness.

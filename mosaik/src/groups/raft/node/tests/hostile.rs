@@ -15,6 +15,7 @@ use crate::groups::{
 /// Asks `to` for a pre-vote as `host` would.
 pub(super) async fn pre_vote(host: &Host, to: MemberId) -> Result<bool, RPCError<Types>> {
     let mut network = Network::new(NetworkContext {
+        backlogs: Default::default(),
         me: host.me,
         connections: host.connections.clone(),
         slots: Slots::default(),
