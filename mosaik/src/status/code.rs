@@ -113,4 +113,5 @@ codes! {
     ServerPaused = "server_paused",
     CallsFail = "calls_fail",
     ArgumentsUnknown = "arguments_unknown",
+    CallsRejected = "calls_rejected",
 }

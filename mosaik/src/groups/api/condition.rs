@@ -115,6 +115,26 @@ states! {
     voters(count: usize) => Requirement::Voters(count);
     /// Waits until the local state has reached `version`.
     reaches(version: Version) => Requirement::Reaches(version);
+    /// Waits until the group uses the types of this program, so that calls may carry its new fields and variants.
+    ///
+    /// During a rolling deployment, the group keeps its old schema until all members have run the new release for
+    /// `upgrade_after`. Until that switch, a call that fills a new field fails with
+    /// [`GroupError::Unsupported`](crate::GroupError::Unsupported). Await this condition in the task that needs the
+    /// field, or ask without waiting:
+    ///
+    /// ```no_run
+    /// # fn run<M>(group: mosaik::Group<M>) {
+    /// let venue = group.when().schema_in_force().holds().then_some("XNAS");
+    /// # }
+    /// ```
+    ///
+    /// A node that starts without the group's data must first come online to learn the answer. From then on, an
+    /// election or an outage doesn't change it. On a member, the condition also waits for a new `revision`. A client
+    /// compares only the types.
+    ///
+    /// Don't make the node's readiness depend on this condition, because the switch waits for the deployment to end.
+    #[doc(alias = "migrated", alias = "upgraded")]
+    schema_in_force() => Requirement::SchemaInForce;
 }
 
 /// One of the states that have to hold.
@@ -125,6 +145,7 @@ pub(crate) enum Requirement {
     LeaderIs(PeerId),
     Voters(usize),
     Reaches(Version),
+    SchemaInForce,
     Ended,
 }
 
@@ -139,6 +160,7 @@ impl Requirement {
                 membership.is_some_and(|m| m.leaving.is_none() && m.voters.len() >= count)
             }
             Self::Reaches(version) => reached >= Some(version.0),
+            Self::SchemaInForce => status.is_schema_in_force,
             Self::Ended => matches!(status.phase, Phase::Ended(_)),
         }
     }

@@ -132,6 +132,7 @@ impl SoloGroup {
             });
             (status.me, status.leader, status.term) = (me, me, Some(TERM));
             (status.phase, status.online) = (Phase::Voter, true);
+            status.is_schema_in_force = true;
         });
         let joined = JoinedGroup {
             shared,

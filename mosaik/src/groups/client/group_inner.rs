@@ -6,6 +6,7 @@ use std::{
         Arc, Mutex, OnceLock, Weak,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use super::{
@@ -35,13 +36,16 @@ use crate::{
             founding::{charter::CharterId, message::Awaited},
             upgrade::Wait,
         },
-        schema::Untranslatable,
+        schema::{SchemaTag, Untranslatable},
     },
     id::{GroupId, PeerId},
     rt::{self, Instant, Tasks, watch},
     status::{Calls, LayerStatus, Tally, suggest},
     transport::CONNECTION_IDLE,
 };
+
+/// How long health reports a call that did not fit the group's schema, unless the schema changes first.
+const UNFIT_CALL_REPORTED: Duration = Duration::from_secs(600);
 
 /// The state that a group's handles share with its driver.
 pub(crate) struct GroupInner {
@@ -67,6 +71,7 @@ pub(crate) struct GroupInner {
     awaits_check: AtomicBool,
     /// The time of the last warning about a wait, and whether that warning included a cause.
     reported: Mutex<Option<(Instant, bool)>>,
+    unfit_call: Mutex<Option<UnfitCall>>,
     charter_requests: CharterRequests,
     founding_delay: FoundingDelay,
     pub(crate) commands: Tally,
@@ -119,6 +124,14 @@ impl fmt::Debug for GroupInner {
             .field("name", &self.name)
             .finish_non_exhaustive()
     }
+}
+
+/// The latest call that was rejected because it did not fit the group's schema.
+#[derive(Clone, Copy)]
+struct UnfitCall {
+    method: u64,
+    schema: Option<SchemaTag>,
+    at: Instant,
 }
 
 /// Recovery requests from operators to the driver.
@@ -229,6 +242,7 @@ impl GroupInner {
             holds_calls: AtomicBool::new(false),
             awaits_check: AtomicBool::new(false),
             reported: Mutex::default(),
+            unfit_call: Mutex::default(),
             charter_requests: CharterRequests::default(),
             founding_delay: FoundingDelay::new(),
             commands: Tally::default(),
@@ -404,12 +418,18 @@ impl GroupInner {
         }))
     }
 
-    /// The error for a call that does not fit the schema that `asked` serves.
+    /// The error for a call that does not fit the schema that `asked` serves. Also records the call for health.
     pub(crate) fn untranslatable(
         &self,
         Untranslatable { method, why }: Untranslatable,
         asked: PeerId,
     ) -> GroupError {
+        let call = UnfitCall {
+            method,
+            schema: self.served_schema(),
+            at: rt::now(),
+        };
+        *rt::lock(&self.unfit_call) = Some(call);
         let wait = self.program.schemas().upgrade().wait.clone();
         let peer = match &wait {
             Some(Wait::Peers(peers)) => peers.first().copied(),
@@ -424,6 +444,19 @@ impl GroupInner {
             peer: peer.unwrap_or(asked),
             schema: Some(format!("{why}; {wait}")),
         }))
+    }
+
+    /// The method of a recent call that did not fit the schema which the group still has.
+    pub(crate) fn unfit_method(&self) -> Option<String> {
+        let call = (*rt::lock(&self.unfit_call))?;
+        let is_recent = call.at.elapsed() < UNFIT_CALL_REPORTED;
+        (is_recent && call.schema == self.served_schema()).then(|| self.program.name(call.method))
+    }
+
+    /// The schema in which calls are sent now, if there is a route.
+    fn served_schema(&self) -> Option<SchemaTag> {
+        let route = self.route.borrow().clone().ok()??;
+        Some(route.translation(self.program.schemas()).tag())
     }
 
     pub(crate) fn founding_delay(&self) -> &FoundingDelay {

@@ -737,6 +737,10 @@ impl Connector {
             let refused = known.refused();
             now.unavailable = refused.map(|(by, why)| Unavailable::Refused { by, why });
         }
+        now.is_schema_in_force = match served.filter(|_| now.online) {
+            Some(served) => served.remote.translation.is_identity(),
+            None => self.shared.status().borrow().is_schema_in_force,
+        };
         self.shared.status().send_if_modified(|status| {
             // `Ended` is final.
             if matches!(status.phase, Phase::Ended(_)) || *status == now {

@@ -40,7 +40,7 @@ pub(crate) struct NodeFacts {
     pub(crate) joined: Vec<GroupFacts>,
     /// The members and clients that were refused or have stopped for good.
     pub(crate) failed: Vec<(Side, GroupFacts)>,
-    /// Leaves out the clients of placed groups that are online.
+    /// Leaves out the clients of placed groups that have no problem.
     pub(crate) clients: Vec<GroupFacts>,
     pub(crate) unjoined: Unjoined,
     /// The marker that damaged logs have left behind.
@@ -81,7 +81,10 @@ impl NodeFacts {
             .map(|((_, side), shared)| (*side, GroupFacts::of_handle(shared)));
         let mut clients = node.clients();
         clients.retain(|it| !it.is_internal.load(Relaxed));
-        clients.retain(|it| it.placer().is_none() || !it.status().borrow().online);
+        clients.retain(|client| {
+            let is_online = client.status().borrow().online;
+            client.placer().is_none() || !is_online || client.unfit_method().is_some()
+        });
         let syncs = match &*node.durable.borrow() {
             Disk::Open(storage) => storage.syncs(),
             Disk::Opening | Disk::OpenFailed { .. } => Latency::default(),
@@ -122,6 +125,8 @@ pub(crate) struct GroupFacts {
     pub(crate) timer_loop: Option<Looping>,
     pub(crate) layers: LayerStatus,
     pub(crate) early_sends: EarlySends,
+    /// A method whose calls are being rejected, because they do not fit the group's schema.
+    pub(crate) unfit_method: Option<String>,
     pub(crate) commands: Calls,
     pub(crate) queries: Calls,
     /// The zone of each voter that has announced a zone.
@@ -173,6 +178,7 @@ impl GroupFacts {
             timer_loop,
             layers: shared.layer_status(),
             early_sends: shared.program().schemas().early_sends(),
+            unfit_method: shared.unfit_method(),
             commands,
             queries,
             zones,

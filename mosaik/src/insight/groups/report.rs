@@ -307,6 +307,7 @@ impl Report {
         }
         self.problems.extend(facts.layers.problems.iter().cloned());
         self.problems.extend(slow_followers(&subject, facts));
+        self.problems.extend(rejected_calls(&subject, facts));
         self.incidents.extend(incidents(&subject, facts));
         let replica = facts.replica.as_ref();
         self.problems
@@ -678,6 +679,19 @@ fn slow_followers(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
     slow.map(|member| Sentence::about("member ", member.peer, CAUSE))
         .map(|cause| subject.risk(Code::MemberLags, cause, REMEDY))
         .collect()
+}
+
+/// This fault leaves the node ready, because finishing the deployment is one of the ways to end it.
+fn rejected_calls(subject: &Subject, facts: &GroupFacts) -> Option<Problem> {
+    let method = facts.unfit_method.as_ref()?;
+    let cause = format!(
+        "calls of `{method}` are rejected, because they do not fit the group's present schema"
+    );
+    let upgrade = suggest("group upgrade {}", &[&subject.name]);
+    let remedy = format!(
+        "finish the deployment and switch with {upgrade}, or roll back; a program can check `when().schema_in_force()` before it uses new fields"
+    );
+    Some(subject.fault(Code::CallsRejected, cause, &remedy))
 }
 
 /// The callers that have a session are still served, so a full table blocks no readiness.

@@ -42,10 +42,12 @@ pub(super) fn begin(
     let is_current = is_caught_up && behind < MAX_ONLINE_LAG;
     let votes = membership.as_ref().is_some_and(|it| it.votes(&me));
     let machine = running.map(|running| running.machine()).unwrap_or_default();
+    let online = unavailable.is_none() && is_current && !superseded;
     GroupStatus {
         me: Some(me),
         phase: phase(host, data_loss, repair, votes),
-        online: unavailable.is_none() && is_current && !superseded,
+        online,
+        is_schema_in_force: is_schema_in_force(host, online),
         leader,
         term,
         unavailable,
@@ -62,6 +64,14 @@ pub(super) fn begin(
         timer_panics: machine.timer_panics,
         ..GroupStatus::default()
     }
+}
+
+fn is_schema_in_force(host: &Host, is_online: bool) -> bool {
+    let was_in_force = host.shared().status().borrow().is_schema_in_force;
+    // An empty member assumes its own types until it has met the group.
+    let is_known = is_online || was_in_force || host.schemas().upgrade().has_values;
+    let selection = host.schemas().get();
+    is_known && selection.runs.is_ok() && !selection.is_pending()
 }
 
 fn phase(host: &Host, data_loss: &DataLoss, repair: &Repair, votes: bool) -> Phase {
