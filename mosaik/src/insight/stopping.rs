@@ -1,12 +1,12 @@
 //! Decides whether a node may stop. Only a node's own answer counts as evidence, so each doubt is a reason against.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::survey::{Node, Survey};
 use crate::{
     compact::VecMap,
-    id::PeerId,
-    status::{Code, Group, Recent, Role, Server, Severity, Status, Voter},
+    id::{PeerId, keyed},
+    status::{Code, Group, Kind, Recent, Role, Server, Severity, Status, Voter, line_name},
 };
 
 /// A voter that lacks more committed entries than this does not count. Under load, some entries are always in flight.
@@ -34,37 +34,86 @@ impl Survey {
                 groups.entry(&group.name).or_default().push((status, group));
             }
         }
+        let unfounded = Unfounded::take_from(&mut groups);
         let keyed = self.keyed_names();
-        let reasons = |node: &Node| {
-            if let Some(silence) = &node.silence {
-                return vec![format!("its work is unknown, because {silence}")];
-            }
-            let mut alike: VecMap<_, Vec<&str>> = VecMap::new();
-            for (name, views) in &groups {
-                let why = objection(views, node.peer).or_else(|| rollback(views, node.peer));
-                if let Some(why) = why {
-                    alike.entry((keyed.line(name), why)).or_default().push(name);
+        let reasons =
+            |node: &Node| {
+                if let Some(silence) = &node.silence {
+                    return vec![format!("its work is unknown, because {silence}")];
                 }
-            }
-            let groups = alike.iter().map(|((_, why), names)| match names.len() - 1 {
-                0 => format!("group `{}` {why}", names[0]),
-                more => format!("group `{}`, like {more} more key(s), {why}", names[0]),
-            });
-            let servers = node.status.iter().flat_map(|it| &it.servers);
-            groups
-                .chain(servers.filter_map(|it| service_objection(self, node.peer, it)))
-                .collect()
-        };
+                let mut alike: VecMap<_, Vec<&str>> = VecMap::new();
+                for (name, views) in &groups {
+                    let why = objection(views, node.peer, &unfounded)
+                        .or_else(|| rollback(views, node.peer));
+                    if let Some(why) = why {
+                        alike.entry((keyed.line(name), why)).or_default().push(name);
+                    }
+                }
+                let groups = alike.iter().map(|((_, why), names)| match names.len() - 1 {
+                    0 => format!("group `{}` {why}", names[0]),
+                    more => format!("group `{}`, like {more} more key(s), {why}", names[0]),
+                });
+                let servers = node.status.iter().flat_map(|it| &it.servers);
+                groups
+                    .chain(servers.filter_map(|server| {
+                        service_objection(self, node.peer, server, &unfounded)
+                    }))
+                    .collect()
+            };
         let wanted = self.nodes.iter().filter(|node| is_wanted(node));
         wanted.map(|node| (node.peer, reasons(node))).collect()
     }
 }
 
+/// The names of the groups whose members all wait for further founders.
+///
+/// A release that adds a group leaves it in this state until enough nodes are replaced. Such a group has nothing to lose,
+/// and only the rest of the deployment can found it. So it must not keep any node from stopping.
+struct Unfounded(BTreeSet<String>);
+
+impl Unfounded {
+    fn take_from(groups: &mut VecMap<&str, Vec<View<'_>>>) -> Self {
+        let mut names = BTreeSet::new();
+        groups.retain(|name, views| {
+            let is_unfounded = views.iter().all(|(_, group)| group.awaits_founders);
+            if is_unfounded {
+                names.insert((*name).to_owned());
+                // A host that waits for its key directory reports that under the name of all its keys.
+                names.extend(keyed::family_of_directory(name).map(line_name));
+            }
+            !is_unfounded
+        });
+        Self(names)
+    }
+
+    /// Whether the node is ready, or would be without these groups.
+    fn is_otherwise_ready(&self, status: &Status) -> bool {
+        let problems = status.health.problems.iter();
+        let mut blocking = problems
+            .filter(|problem| problem.blocks_readiness)
+            .peekable();
+        if blocking.peek().is_none() {
+            return status.health.is_ready;
+        }
+        blocking.all(|problem| {
+            problem.subject.kind == Kind::Group && self.0.contains(&problem.subject.name)
+        })
+    }
+}
+
 /// Why a service needs the peer's server.
-fn service_objection(survey: &Survey, peer: PeerId, own: &Server) -> Option<String> {
+fn service_objection(
+    survey: &Survey,
+    peer: PeerId,
+    own: &Server,
+    unfounded: &Unfounded,
+) -> Option<String> {
     let name = &own.service;
     let others = survey.statuses().filter(|(it, status)| {
-        it.peer != peer && it.offers.services.contains(name) && serves(survey, status, name)
+        it.peer != peer
+            && it.offers.services.contains(name)
+            && unfounded.is_otherwise_ready(status)
+            && serves(survey, status, name)
     });
     let others: Vec<_> = others.collect();
     if others.is_empty() {
@@ -92,7 +141,7 @@ fn service_objection(survey: &Survey, peer: PeerId, own: &Server) -> Option<Stri
     ))
 }
 
-/// Whether a server is ready, and neither the server nor any client sees one of its methods fail.
+/// Whether neither the server nor any client sees one of its methods fail.
 fn serves(survey: &Survey, server: &Status, service: &str) -> bool {
     let own = server.servers.iter().filter(|it| it.service == service);
     let clients = survey.statuses().flat_map(|(_, it)| &it.clients);
@@ -101,11 +150,11 @@ fn serves(survey: &Survey, server: &Status, service: &str) -> bool {
         .flat_map(|it| &it.recent)
         .chain(clients.flat_map(|it| &it.recent));
     let fails = |it: &Recent| it.has_last_failed || it.severity == Some(Severity::Fault);
-    server.health.is_ready && !recent.any(|it| it.server == server.peer && fails(it))
+    !recent.any(|it| it.server == server.peer && fails(it))
 }
 
 /// Why a group needs the peer, as the rest of a sentence.
-fn objection(views: &[View<'_>], peer: PeerId) -> Option<&'static str> {
+fn objection(views: &[View<'_>], peer: PeerId, unfounded: &Unfounded) -> Option<&'static str> {
     let own = view_of(views, peer).map(|(_, group)| group);
     let mut groups = views.iter().map(|(_, group)| *group);
     // A voter that has just started may not have joined yet.
@@ -151,7 +200,7 @@ fn objection(views: &[View<'_>], peer: PeerId) -> Option<&'static str> {
             "has outvoted another member, so restart that member first, with a correct build",
         );
     }
-    (!keeps_quorum(views, led, peer)).then_some("needs this node for its quorum")
+    (!keeps_quorum(views, led, peer, unfounded)).then_some("needs this node for its quorum")
 }
 
 /// Objects if the peer's working replica would not start with the newer program.
@@ -169,11 +218,13 @@ fn rollback(views: &[View<'_>], peer: PeerId) -> Option<&'static str> {
 }
 
 /// Whether a majority of the voters works without the peer. `led` is the leader's view.
-fn keeps_quorum(views: &[View<'_>], led: &Group, peer: PeerId) -> bool {
+fn keeps_quorum(views: &[View<'_>], led: &Group, peer: PeerId, unfounded: &Unfounded) -> bool {
     let counted = led.voters.iter().filter(|it| it.missing.is_none());
     let others = counted.clone().filter(|it| it.peer != peer);
     let working: Vec<_> = others
-        .filter_map(|voter| view_of(views, voter.peer).filter(|view| works(*view, voter, led)))
+        .filter_map(|voter| {
+            view_of(views, voter.peer).filter(|view| works(*view, voter, led, unfounded))
+        })
         .collect();
     // The peer may be the only voter that reaches all others.
     let is_cut = |voter: &Voter| voter.missing.is_some() && view_of(&working, voter.peer).is_some();
@@ -186,9 +237,9 @@ fn keeps_quorum(views: &[View<'_>], led: &Group, peer: PeerId) -> bool {
 }
 
 /// A leader notices a failure only after a while, so the voter must agree. A node that stops or drains is not ready.
-fn works((status, own): View<'_>, voter: &Voter, led: &Group) -> bool {
+fn works((status, own): View<'_>, voter: &Voter, led: &Group, unfounded: &Unfounded) -> bool {
     let has_log = own.role == Role::Leader || voter.behind.is_some_and(|it| it <= MAX_LAG);
-    status.health.is_ready
+    unfounded.is_otherwise_ready(status)
         && own.is_online
         && has_log
         && !own.is_catching_up

@@ -390,6 +390,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         committed,
         behind: behind(applied),
         is_catching_up: status.joining || status.behind > 0,
+        awaits_founders: awaits_founders(status),
         is_incomplete: status.incomplete.is_some(),
         voters: voters.into_iter().map(voter).collect(),
         spare: membership
@@ -415,6 +416,14 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         keys: None,
         is_key: is_key(facts),
     }
+}
+
+fn awaits_founders(status: &GroupStatus) -> bool {
+    matches!(status.phase, Phase::Founding(_))
+        && status.unavailable == Some(Unavailable::NotFounded)
+        && status.held.is_none()
+        && !status.is_held_elsewhere
+        && status.refusals.is_empty()
 }
 
 fn is_key(facts: &GroupFacts) -> Option<bool> {
