@@ -4,6 +4,7 @@ use std::future::pending;
 
 use tokio::sync::mpsc;
 
+use super::loading::Loading;
 use crate::{
     compact::VecMap,
     discovery::{Catalog, Discovery, Entry},
@@ -21,6 +22,7 @@ pub(crate) struct Mesh {
     pub(crate) discovery: Discovery,
     pub(crate) tasks: Tasks,
     pub(crate) validators: ValidatorsInUse,
+    pub(crate) loading: Loading,
     pool: Pool,
 }
 
@@ -31,6 +33,7 @@ impl Mesh {
             discovery,
             tasks,
             validators: ValidatorsInUse::default(),
+            loading: Loading::new(),
             pool,
         }
     }

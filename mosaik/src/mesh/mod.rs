@@ -6,6 +6,7 @@
 //! - [`Admission`] checks a peer's tickets and predicates, and watches them afterwards.
 //! - [`Requests`] is a table of the requests in flight on one stream.
 //! - [`condition`] waits for the state of a handle.
+//! - [`Loading`] keeps the application's code from running before the node's stored state is readable.
 //!
 //! Discovery needs two more of these parts, so they are in lower layers: `rt::Backoff`, and the steps of a single
 //! request in `transport/request.rs`.
@@ -13,10 +14,12 @@
 mod admission;
 pub(crate) mod condition;
 mod connections;
+mod loading;
 mod peer_tasks;
 pub(crate) mod requests;
 
 pub(crate) use admission::{Admission, Denied};
 pub(crate) use connections::Mesh;
+pub(crate) use loading::Loading;
 pub(crate) use peer_tasks::{Claim, PeerTasks};
 pub(crate) use requests::Requests;

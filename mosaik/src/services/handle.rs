@@ -410,7 +410,7 @@ impl ServerBuilder {
             grace: settings.grace,
             requirements: settings.requirements,
         };
-        let server = Arc::new(Server::new(config, &settings.node.mesh.tasks));
+        let server = Arc::new(Server::new(config, &settings.node.mesh));
         settings.node.add_server(&server, checked);
         Serving {
             node: Opaque::new(settings.node),

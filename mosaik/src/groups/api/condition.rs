@@ -115,6 +115,26 @@ states! {
     voters(count: usize) => Requirement::Voters(count);
     /// Waits until the local state has reached `version`.
     reaches(version: Version) => Requirement::Reaches(version);
+    /// Waits until this node has loaded the state that it had stored, without waiting for a quorum.
+    ///
+    /// A handle is returned before its files are read, and until then local reads see an empty state. Service
+    /// handlers, leader tasks and lock tasks wait for all stores and groups of their node by themselves. Any other
+    /// code should await this condition before its first local read:
+    ///
+    /// ```no_run
+    /// # async fn run(network: mosaik::Network) {
+    /// let halted = mosaik::collections::Cell::<bool>::writer(&network, "kill switch");
+    /// halted.when().loaded().await;
+    /// let may_trade = halted.get() == Some(false);
+    /// # }
+    /// ```
+    ///
+    /// The loaded state may be stale. It is empty if the node has nothing to load: on a new disk, without a data
+    /// directory, and on a reader, an observer or a spare writer, which copy the state from a member at each start.
+    /// Await [`online`](Self::online) if you need the group's current state.
+    ///
+    /// While the files cannot be read, the condition doesn't hold, and the node's health says why.
+    loaded() => Requirement::Loaded;
     /// Waits until the group uses the types of this program, so that calls may carry its new fields and variants.
     ///
     /// During a rolling deployment, the group keeps its old schema until all members have run the new release for
@@ -145,6 +165,7 @@ pub(crate) enum Requirement {
     LeaderIs(PeerId),
     Voters(usize),
     Reaches(Version),
+    Loaded,
     SchemaInForce,
     Ended,
 }
@@ -160,6 +181,7 @@ impl Requirement {
                 membership.is_some_and(|m| m.leaving.is_none() && m.voters.len() >= count)
             }
             Self::Reaches(version) => reached >= Some(version.0),
+            Self::Loaded => !status.is_loading && !Self::Ended.holds(status, reached),
             Self::SchemaInForce => status.is_schema_in_force,
             Self::Ended => matches!(status.phase, Phase::Ended(_)),
         }

@@ -45,6 +45,8 @@ pub(crate) struct GroupStatus {
     pub(crate) phase: Phase,
     /// Whether commands can be applied and queries answered.
     pub(crate) online: bool,
+    /// Whether this durable member has yet to load its files for the first time, so that local reads see an empty state.
+    pub(crate) is_loading: bool,
     /// Whether the group is known to use this program's types. The value outlasts an outage.
     pub(crate) is_schema_in_force: bool,
     pub(crate) leader: Option<MemberId>,

@@ -16,6 +16,7 @@ use crate::{
         common::{
             error::{Refusal, Unavailable},
             options::ResolvedOptions,
+            status::{GroupStatus, Phase},
         },
         member::{
             driver::{Driver, DriverExit, DriverParts, MakeMachine, Stop, may_have_run},
@@ -23,6 +24,7 @@ use crate::{
         },
         storage::{Failure, Storage, aside::SNAPSHOTS},
     },
+    id::GroupKind,
     rt::{self, lock, watch},
     tickets::Denial,
 };
@@ -43,7 +45,31 @@ impl MemberTask {
     pub(crate) fn start(self, name: &str) {
         let span = info_span!("group", name);
         let tasks = self.node.tasks.clone();
+        // The groups of higher layers come and go while the node serves, and the application doesn't read them locally.
+        if self.resolved.durable && self.resolved.options.kind.0 == GroupKind::Plain {
+            tasks.spawn(self.count_as_loading());
+        }
         tasks.spawn(self.run().instrument(span));
+    }
+
+    /// Holds the node's handlers and tasks back from this call on, until the member has loaded its files or has ended.
+    fn count_as_loading(&self) -> impl Future<Output = ()> + use<> {
+        let loading = self.node.peer_table.mesh().loading.clone();
+        let mut token = Some(loading.begin());
+        let mut changes = self.shared.status().subscribe();
+        async move {
+            let is_over = |status: &GroupStatus| {
+                if matches!(status.unavailable, Some(Unavailable::Ticket { .. })) {
+                    // The files stay closed without the ticket, which one of the node's own handlers may have to issue.
+                    token = None;
+                } else {
+                    token.get_or_insert_with(|| loading.begin());
+                }
+                !status.is_loading || matches!(status.phase, Phase::Ended(_))
+            };
+            // A closed channel also means that the member has ended.
+            drop(changes.wait_for(is_over).await);
+        }
     }
 
     async fn run(self) {

@@ -277,9 +277,10 @@ impl Node {
             ..self.setup(&resolved.options)
         };
         let shared = self.open(name, setup, &self.tasks);
-        shared
-            .status()
-            .send_modify(|it| it.durable = resolved.durable);
+        shared.status().send_modify(|status| {
+            status.durable = resolved.durable;
+            status.is_loading = resolved.durable;
+        });
         // The member before this one may have stopped.
         self.peer_table.set_sickness(shared.id(), None);
         lock(&self.failed).remove(&(shared.id(), Side::Member));

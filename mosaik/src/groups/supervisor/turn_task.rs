@@ -225,7 +225,14 @@ impl Supervisor {
     /// Returns once the node shuts down, and no step is open.
     async fn take_turns(&mut self) {
         let stopping = self.set.stopping.clone();
+        let loading = self.node.peer_table.mesh().loading.clone();
         while let Some(turn) = stopping.run_until_cancelled(self.next_turn()).await {
+            if !loading.is_done() && !self.shared.serves_jobs.load(Relaxed) {
+                // The task may read any store of the node. The turn could end during the wait, so take a new one.
+                drop(turn);
+                stopping.run_until_cancelled(loading.done()).await;
+                continue;
+            }
             let began = rt::now();
             let outcome = match turn {
                 Ok(turn) => self.take(turn).await,
@@ -244,7 +251,8 @@ impl Supervisor {
     }
 
     async fn next_turn(&mut self) -> Result<Turn, GroupError> {
-        let (mut next, mut memory) = ((self.task.next_turn)(), self.memory);
+        let mut next = (self.task.next_turn)();
+        let mut memory = self.memory;
         if self.failures > 0 || self.is_marked() {
             if let Ok(turn) = rt::timeout(memory.step(), &mut next).await {
                 return turn;

@@ -23,6 +23,7 @@ use super::{
 use crate::{
     compact::Order as _,
     id::{PeerId, PeerNames},
+    mesh::{Loading, Mesh},
     rt::{self, Instant, Tasks, lock, watch},
     services::{
         condition::Status,
@@ -79,6 +80,7 @@ pub(crate) struct Server {
     /// The handlers and the sessions. Only the network's end cancels the handlers.
     work: Tasks,
     gate: Mutex<Gate<Job>>,
+    loading: Loading,
     /// Why the server takes no calls.
     closed: Mutex<Option<String>>,
     /// Whether a mistake of the program has kept the server from starting.
@@ -108,9 +110,10 @@ pub(super) trait ReplyTo: std::fmt::Debug + Send + Sync {
 }
 
 impl Server {
-    pub(crate) fn new(config: Config, tasks: &Tasks) -> Self {
-        let work = tasks.nested();
+    pub(crate) fn new(config: Config, mesh: &Mesh) -> Self {
+        let work = mesh.tasks.nested();
         Self {
+            loading: mesh.loading.clone(),
             gate: Mutex::new(Gate::new(config.limits)),
             config,
             status: watch::Sender::new(Status {
@@ -160,6 +163,9 @@ impl Server {
     fn start(self: &Arc<Self>, job: Job) {
         let server = self.clone();
         self.work.spawn(async move {
+            if !server.loading.is_done() {
+                Box::pin(server.await_replicas(&job.request.caller)).await;
+            }
             let (id, caller, began) = (job.request.id, job.request.caller.clone(), rt::now());
             caller.enter(Stage::Running);
             let is_wanted = !caller.is_cancelled();
@@ -192,6 +198,15 @@ impl Server {
             drop(job.awaited);
             next.into_iter().for_each(|job| server.start(job));
         });
+    }
+
+    /// Waits until the handler can read the node's stored state, or the caller has gone.
+    async fn await_replicas(&self, caller: &Caller) {
+        tokio::select! {
+            biased;
+            () = self.loading.done() => {}
+            () = caller.cancelled() => {}
+        }
     }
 
     /// Cancels a call whose caller has gone, and watches its handler.

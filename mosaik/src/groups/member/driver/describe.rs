@@ -43,10 +43,14 @@ pub(super) fn begin(
     let votes = membership.as_ref().is_some_and(|it| it.votes(&me));
     let machine = running.map(|running| running.machine()).unwrap_or_default();
     let online = unavailable.is_none() && is_current && !superseded;
+    // The driver's first turn has replayed the log by now, unless a damaged snapshot has kept the replica from starting.
+    let was_loading = host.shared().status().borrow().is_loading;
+    let is_loading = was_loading && running.is_none() && repair.is_needed();
     GroupStatus {
         me: Some(me),
         phase: phase(host, data_loss, repair, votes),
         online,
+        is_loading,
         is_schema_in_force: is_schema_in_force(host, online),
         leader,
         term,
