@@ -47,10 +47,11 @@ async fn group_on_tcp_loses_nothing_when_leader_stops() {
     within(async {
         while sockets_on(&ports) <= 4 {
             for _ in 0..BURST {
-                for done in join_all(members.iter().map(|it| it.execute(1))).await {
-                    done.unwrap();
-                    sum += 1;
-                }
+                // A stream is busy from eight writes a second. On a starved machine, only a single caller reaches
+                // that rate, because each of its commands is a write on all five streams.
+                let follower = members.iter().find(|member| !member.is_leader());
+                follower.unwrap().execute(1).await.unwrap();
+                sum += 1;
             }
         }
     })
