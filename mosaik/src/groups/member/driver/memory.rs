@@ -176,7 +176,10 @@ impl Memory {
             .stranded
             .filter(|(log, _)| !host.member().is_announced(log.charter_id));
         let since = alone.map_or_else(rt::now, |(_, since)| since);
-        if self.stranded.is_some() && unheard_holder(host, []).is_some() {
+        let has_timeout =
+            self.stranded.is_some() && host.member().declarations().recover_after().is_some();
+        let holder = has_timeout.then(|| unheard_holder(host, [])).flatten();
+        if holder.is_some() {
             self.holder_seen = Some(rt::now());
         }
         let is_asked = recovery.is_asked() || self.is_overdue(host);
@@ -184,7 +187,7 @@ impl Memory {
         let is_served = |id: &CharterId| !host.member().served(*id).is_zero();
         self.follows = log.map(|it| it.charter_id).filter(is_served);
         self.stranded = log.filter(|_| self.follows.is_none()).map(|it| (it, since));
-        self.waits = None;
+        self.waits = holder;
         if let Some(ours) = host.dormant() {
             let next = self.successor(host, ours);
             // The log ties this writer to its types, so members with another base cannot announce their charter.

@@ -680,7 +680,8 @@ pub(super) fn unheard_holder<'a>(
     let membership = host.membership();
     let is_voter = |peer: PeerId| {
         let mut voters = membership.iter().flat_map(Membership::configs).flatten();
-        voters.any(|voter| voter.peer == peer)
+        // An incarnation that is known to be dead has lost its log, whatever runs on its node now.
+        voters.any(|voter| voter.peer == peer && host.member().departure(voter).1.is_none())
     };
 
     let mut holders = Vec::new();
@@ -691,7 +692,8 @@ pub(super) fn unheard_holder<'a>(
         }
     }
     for (peer, PeerRefusal::Sent(why) | PeerRefusal::Received(why)) in host.member().refusals() {
-        if is_voter(peer) {
+        // A rejection is remembered after its peer has gone.
+        if is_voter(peer) && host.peer_table().conn(&peer).is_some() {
             holders.push((peer, why.to_string()));
         }
     }
