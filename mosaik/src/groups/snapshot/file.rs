@@ -118,8 +118,12 @@ fn prefix(group: GroupId) -> String {
 
 /// Removes all snapshot files of a group and their events, except those of `kept`.
 pub(crate) fn remove_others(dir: &Path, group: GroupId, kept: Option<&Path>) -> io::Result<()> {
-    let paths = others(dir, group, kept)?;
-    for path in &paths {
+    remove_all(dir, &others(dir, group, kept)?)
+}
+
+/// Durably removes these files of `dir`.
+pub(super) fn remove_all(dir: &Path, paths: &[PathBuf]) -> io::Result<()> {
+    for path in paths {
         // The file of an export has a name only for a moment.
         fs::remove_if_present(path)?;
     }

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::{
     events,
-    file::{Draft, Pointer, SnapshotFile, StaleFiles, others, remove_others},
+    file::{Draft, Pointer, SnapshotFile, StaleFiles, others, remove_all},
     format::{Chunker, Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
     receive::{Incoming, Receiving},
     transfers::Transfers,
@@ -100,29 +100,29 @@ impl SnapshotStore {
     ) -> Result<Self, OpenError> {
         let group = log.group();
         let stored_pointer = log.state().metadata.get(&SNAPSHOT_KEY).cloned();
-        let dir = dir.to_path_buf();
+        let folder = dir.to_path_buf();
         let stale_files = Arc::new(StaleFiles::default());
-        rt::blocking(move || {
-            let current = match stored_pointer {
-                Some(stored_pointer) => Some(open_current(
-                    &dir,
-                    group,
-                    charter_id,
-                    stored_pointer,
-                    &stale_files,
-                )?),
-                None => None,
-            };
+        let (store, unused) = rt::blocking(move || {
+            let open = |pointer| open_current(&folder, group, charter_id, pointer, &stale_files);
+            let current = stored_pointer.map(open).transpose()?;
             let kept = current.as_ref().and_then(|held| held.snapshot.path());
             // Only the stored pointer makes a file part of the state, and its file was verified above. No start reads the others.
-            remove_others(&dir, group, kept).map_err(|error| io_error(&dir, &error))?;
+            let unused = others(&folder, group, kept).map_err(|error| io_error(&folder, &error))?;
             let state = State {
                 current,
                 ..State::default()
             };
-            Ok(Self::new(group, charter_id, Some(dir), state, stale_files))
+            let store = Self::new(group, charter_id, Some(folder), state, stale_files);
+            Ok::<_, OpenError>((store, unused))
         })
-        .await
+        .await?;
+        if !unused.is_empty() {
+            // The job above can outlive a cancelled start, and may then list the files of a later start. So it removes nothing itself.
+            let folder = dir.to_path_buf();
+            let removed = rt::blocking(move || remove_all(&folder, &unused)).await;
+            removed.map_err(|error| io_error(dir, &error))?;
+        }
+        Ok(store)
     }
 
     /// Verifies and returns the snapshot that `log` points to. Unlike [`open`](Self::open), changes no file.
