@@ -450,7 +450,10 @@ impl GroupInner {
     pub(crate) fn unfit_method(&self) -> Option<String> {
         let call = (*rt::lock(&self.unfit_call))?;
         let is_recent = call.at.elapsed() < UNFIT_CALL_REPORTED;
-        (is_recent && call.schema == self.served_schema()).then(|| self.program.name(call.method))
+        let has_switched = self
+            .served_schema()
+            .is_some_and(|tag| Some(tag) != call.schema);
+        (is_recent && !has_switched).then(|| self.program.name(call.method))
     }
 
     /// The schema in which calls are sent now, if there is a route.
