@@ -34,32 +34,30 @@ impl Survey {
                 groups.entry(&group.name).or_default().push((status, group));
             }
         }
-        let unfounded = Unfounded::take_from(&mut groups);
+        let unfounded = Unfounded::of(self);
+        groups.retain(|name, _| !unfounded.0.contains(*name));
         let keyed = self.keyed_names();
-        let reasons =
-            |node: &Node| {
-                if let Some(silence) = &node.silence {
-                    return vec![format!("its work is unknown, because {silence}")];
+        let reasons = |node: &Node| {
+            if let Some(silence) = &node.silence {
+                return vec![format!("its work is unknown, because {silence}")];
+            }
+            let mut alike: VecMap<_, Vec<&str>> = VecMap::new();
+            for (name, views) in &groups {
+                let why =
+                    objection(views, node.peer, &unfounded).or_else(|| rollback(views, node.peer));
+                if let Some(why) = why {
+                    alike.entry((keyed.line(name), why)).or_default().push(name);
                 }
-                let mut alike: VecMap<_, Vec<&str>> = VecMap::new();
-                for (name, views) in &groups {
-                    let why = objection(views, node.peer, &unfounded)
-                        .or_else(|| rollback(views, node.peer));
-                    if let Some(why) = why {
-                        alike.entry((keyed.line(name), why)).or_default().push(name);
-                    }
-                }
-                let groups = alike.iter().map(|((_, why), names)| match names.len() - 1 {
-                    0 => format!("group `{}` {why}", names[0]),
-                    more => format!("group `{}`, like {more} more key(s), {why}", names[0]),
-                });
-                let servers = node.status.iter().flat_map(|it| &it.servers);
-                groups
-                    .chain(servers.filter_map(|server| {
-                        service_objection(self, node.peer, server, &unfounded)
-                    }))
-                    .collect()
-            };
+            }
+            let groups = alike.iter().map(|((_, why), names)| match names.len() - 1 {
+                0 => format!("group `{}` {why}", names[0]),
+                more => format!("group `{}`, like {more} more key(s), {why}", names[0]),
+            });
+            let servers = node.status.iter().flat_map(|it| &it.servers);
+            let services =
+                servers.filter_map(|server| service_objection(self, node.peer, server, &unfounded));
+            groups.chain(services).collect()
+        };
         let wanted = self.nodes.iter().filter(|node| is_wanted(node));
         wanted.map(|node| (node.peer, reasons(node))).collect()
     }
@@ -72,17 +70,22 @@ impl Survey {
 struct Unfounded(BTreeSet<String>);
 
 impl Unfounded {
-    fn take_from(groups: &mut VecMap<&str, Vec<View<'_>>>) -> Self {
+    fn of(survey: &Survey) -> Self {
+        let groups = survey.statuses().flat_map(|(_, status)| &status.groups);
+        let members = groups.filter(|group| group.role != Role::Client);
+        // No release adds a key. A member of a key that waits is replacing a lost one.
+        let (waiting, others): (Vec<_>, Vec<_>) =
+            members.partition(|group| group.awaits_founders && group.is_key != Some(true));
+        // These include the members that have stopped, which may hold data.
+        let founded: BTreeSet<_> = others.iter().map(|group| &group.name).collect();
         let mut names = BTreeSet::new();
-        groups.retain(|name, views| {
-            let is_unfounded = views.iter().all(|(_, group)| group.awaits_founders);
-            if is_unfounded {
-                names.insert((*name).to_owned());
+        for group in waiting {
+            if !founded.contains(&group.name) {
+                names.insert(group.name.clone());
                 // A host that waits for its key directory reports that under the name of all its keys.
-                names.extend(keyed::family_of_directory(name).map(line_name));
+                names.extend(keyed::family_of_directory(&group.name).map(line_name));
             }
-            !is_unfounded
-        });
+        }
         Self(names)
     }
 

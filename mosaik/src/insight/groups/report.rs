@@ -423,7 +423,6 @@ fn awaits_founders(status: &GroupStatus) -> bool {
         && status.unavailable == Some(Unavailable::NotFounded)
         && status.held.is_none()
         && !status.is_held_elsewhere
-        && status.refusals.is_empty()
 }
 
 fn is_key(facts: &GroupFacts) -> Option<bool> {

@@ -1,4 +1,5 @@
 //! The statuses, alerts and explanations that an operator reads.
 
+mod added_group;
 mod alerts;
 pub(crate) mod reasons;
