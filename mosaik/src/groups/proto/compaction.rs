@@ -274,6 +274,24 @@ mod tests {
     }
 
     #[test]
+    fn slow_follower_keeps_entries_up_to_the_limit() {
+        // Each entry has 1 MiB. The columns: all entries, the follower's next entry, and the first entry that stays.
+        for (entries, next, expected) in
+            [(200, 200, 168), (200, 50, 50), (200, 3, 1), (400, 50, 144)]
+        {
+            let mut log = LogSizeIndex::default();
+            for index in 0..entries {
+                log.append(index, 1024 * 1024);
+            }
+            let mut compaction = Compaction::new(Limits::default());
+            compaction.set_slowest_follower(Some(next));
+            let last = std::iter::from_fn(|| compaction.purge(&log, entries)).last();
+            assert_eq!(last, Some(expected - 1), "{entries} {next}");
+            assert_eq!(compaction.given_up(&log, entries) > next, expected > next);
+        }
+    }
+
+    #[test]
     fn early_copy_delays_a_snapshot_only_so_far() {
         for (entries, is_early, expected) in
             [(100, false, true), (399, true, false), (400, true, true)]
