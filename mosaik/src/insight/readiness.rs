@@ -27,11 +27,20 @@ pub struct Readiness(Arc<Mutex<Rules>>);
 #[derive(Debug, Default)]
 struct Rules {
     unmet: BTreeSet<String>,
-    ignored: BTreeSet<String>,
+    ignored: watch::Sender<BTreeSet<String>>,
     changed: watch::Sender<()>,
 }
 
 impl Readiness {
+    /// Creates the rules of a node, which shares its set of ignored groups with them.
+    pub(crate) fn new(ignored: watch::Sender<BTreeSet<String>>) -> Self {
+        let rules = Rules {
+            ignored,
+            ..Rules::default()
+        };
+        Self(Arc::new(Mutex::new(rules)))
+    }
+
     /// Records whether a named condition holds. The node is not ready while any condition does not hold.
     pub fn set(&self, condition: &str, holds: bool) {
         let mut rules = lock(&self.0);
@@ -43,11 +52,14 @@ impl Readiness {
     }
 
     /// Lets the node be ready while the named group or store is not online. Its problems are still listed.
-    /// [`Network::run`](crate::Network::run) also continues if that member stops.
+    /// [`Network::run`](crate::Network::run) also continues if that member stops, and the node's handlers and tasks
+    /// don't wait until it has [loaded](crate::groups::When::loaded) its files.
     ///
     /// The name `market/*` keeps a starting host from waiting for the keys of `market`.
     pub fn ignore_group(&self, name: &str) {
-        lock(&self.0).ignored.insert(name.into());
+        lock(&self.0)
+            .ignored
+            .send_if_modified(|ignored| ignored.insert(name.into()));
     }
 
     /// Changes with each condition of the program.
@@ -56,7 +68,7 @@ impl Readiness {
     }
 
     pub(crate) fn ignores(&self, group: &str) -> bool {
-        lock(&self.0).ignored.contains(group)
+        lock(&self.0).ignored.borrow().contains(group)
     }
 
     /// Applies the rules to the problems of a node.
@@ -66,7 +78,7 @@ impl Readiness {
             .iter_mut()
             .filter(|it| it.subject.kind == Kind::Group)
         {
-            problem.blocks_readiness &= !rules.ignored.contains(&problem.subject.name);
+            problem.blocks_readiness &= !rules.ignored.borrow().contains(&problem.subject.name);
         }
         let unmet = |condition| {
             let cause = format!("the program's condition `{condition}` does not hold");

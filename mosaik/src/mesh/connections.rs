@@ -33,7 +33,7 @@ impl Mesh {
             discovery,
             tasks,
             validators: ValidatorsInUse::default(),
-            loading: Loading::new(),
+            loading: Loading::default(),
             pool,
         }
     }

@@ -4,32 +4,45 @@
 //! wait for ever. Until the files are loaded, it would see an empty state, in which a kill switch is off. So the code that
 //! mosaik itself starts waits here instead.
 
+use std::collections::BTreeSet;
+
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
+
+use crate::rt::watch;
 
 /// Counts the replicas that a node is loading. Clones share the count.
 #[derive(Clone, Debug)]
-pub(crate) struct Loading(TaskTracker);
+pub(crate) struct Loading {
+    tracker: TaskTracker,
+    /// The groups without which the program can serve, as it has told its `Readiness`.
+    pub(crate) ignored: watch::Sender<BTreeSet<String>>,
+}
 
-impl Loading {
-    pub(super) fn new() -> Self {
+impl Default for Loading {
+    fn default() -> Self {
         let tracker = TaskTracker::new();
         // A closed tracker still hands out tokens, and its wait ends whenever none is left.
         tracker.close();
-        Self(tracker)
+        Self {
+            tracker,
+            ignored: watch::Sender::default(),
+        }
     }
+}
 
+impl Loading {
     /// Counts a replica until the token is dropped.
     pub(crate) fn begin(&self) -> TaskTrackerToken {
-        self.0.token()
+        self.tracker.token()
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.0.is_empty()
+        self.tracker.is_empty()
     }
 
     pub(crate) async fn done(&self) {
         while !self.is_done() {
-            self.0.wait().await;
+            self.tracker.wait().await;
         }
     }
 }

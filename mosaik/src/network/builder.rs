@@ -712,7 +712,7 @@ impl Builder {
         if self.spread || self.zone.is_some() {
             groups.peer_table().spreading().enable(self.zone.as_deref());
         }
-        let readiness = Readiness::default();
+        let readiness = Readiness::new(status_mesh.loading.ignored.clone());
         self.conditions
             .iter()
             .for_each(|it| readiness.set(it, false));

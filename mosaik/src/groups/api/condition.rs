@@ -118,8 +118,9 @@ states! {
     /// Waits until this node has loaded the state that it had stored, without waiting for a quorum.
     ///
     /// A handle is returned before its files are read, and until then local reads see an empty state. Service
-    /// handlers, leader tasks and lock tasks wait for all stores and groups of their node by themselves. Any other
-    /// code should await this condition before its first local read:
+    /// handlers, leader tasks and lock tasks don't start while a store or group that their node has already opened is
+    /// loading. Any other code, and a handler that opens a store itself, should await this condition before its first
+    /// local read:
     ///
     /// ```no_run
     /// # async fn run(network: mosaik::Network) {

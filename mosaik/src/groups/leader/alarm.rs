@@ -153,8 +153,8 @@ impl Alarm {
 
     /// Proposes a firing, and waits until the next may follow.
     async fn fire(&self, lead: &mut Lead) {
-        // The wait for the tasks must not run out while the group awaits a restore.
-        if self.gate.is_closed() {
+        // The wait for the tasks must not run out while the group awaits a restore, or the node loads its replicas.
+        if self.gate.is_closed() || self.state.tasks.is_loading() {
             return rt::sleep(RETRY).await;
         }
         // An import restarts the tasks and revokes this permit, so the firing cannot slip in between.
@@ -166,6 +166,10 @@ impl Alarm {
         };
         let opened = self.state.tasks.opened(permit.term);
         let is_task_late = rt::timeout(patience, opened).await.is_err();
+        if self.state.tasks.is_loading() {
+            // A task has got its turn meanwhile, and found the node loading.
+            return;
+        }
         let mut fired = self.state.fired.lock().await;
         if self.state.tasks.is_stopping() {
             drop(fired);

@@ -14,6 +14,8 @@ pub(crate) struct TaskGate(watch::Sender<VecMap<u64, Stage>>);
 pub(crate) enum Stage {
     /// The task has had no turn.
     Absent,
+    /// The task waits until its node has loaded all replicas. Timers wait with it, however long that takes.
+    Loading,
     /// The task has first yielded, or has returned, in the turn with this permit.
     Started(Arc<Permit>),
     /// The task has failed in this term. Timers do not wait for its back-off.
@@ -49,10 +51,17 @@ impl TaskGate {
             .any(|it| matches!(it, Stage::Stopping))
     }
 
+    pub(super) fn is_loading(&self) -> bool {
+        self.0
+            .borrow()
+            .values()
+            .any(|stage| matches!(stage, Stage::Loading))
+    }
+
     /// Waits until each task has started or failed in `term`.
     pub(super) async fn opened(&self, term: u64) {
         let is_ready = |stage: &Stage| match stage {
-            Stage::Absent | Stage::Stopping => false,
+            Stage::Absent | Stage::Loading | Stage::Stopping => false,
             Stage::Started(permit) => permit.term == term && !permit.revoked.is_cancelled(),
             Stage::Failed(failed) => *failed == term,
         };

@@ -52,11 +52,14 @@ impl MemberTask {
         tasks.spawn(self.run().instrument(span));
     }
 
-    /// Holds the node's handlers and tasks back from this call on, until the member has loaded its files or has ended.
+    /// Holds the node's handlers and tasks back from this call on, until the member has loaded its files, has ended,
+    /// or is ignored by the program.
     fn count_as_loading(&self) -> impl Future<Output = ()> + use<> {
         let loading = self.node.peer_table.mesh().loading.clone();
         let mut token = Some(loading.begin());
         let mut changes = self.shared.status().subscribe();
+        let mut ignored = loading.ignored.subscribe();
+        let name = self.shared.name().to_owned();
         async move {
             let is_over = |status: &GroupStatus| {
                 if matches!(status.unavailable, Some(Unavailable::Ticket { .. })) {
@@ -68,7 +71,11 @@ impl MemberTask {
                 !status.is_loading || matches!(status.phase, Phase::Ended(_))
             };
             // A closed channel also means that the member has ended.
-            drop(changes.wait_for(is_over).await);
+            tokio::select! {
+                biased;
+                _ = changes.wait_for(is_over) => {}
+                _ = ignored.wait_for(|names| names.contains(&name)) => {}
+            }
         }
     }
 

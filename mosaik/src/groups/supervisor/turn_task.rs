@@ -53,6 +53,8 @@ const MEMORY: Backoff = Backoff::new(Duration::from_secs(600), Duration::from_se
 const RELEASE: Duration = Duration::from_millis(500);
 /// How long a turn waits for the cancelled future of the last turn.
 const BLOCKED: Duration = Duration::from_secs(2);
+/// How long a leader task waits for its node to load other groups, before another voter should lead.
+const LOADING: Duration = Duration::from_secs(5);
 /// How long a leader tries a task that fails on all voters, before the next voter does.
 const TRIAL: Duration = RESTART.longest;
 /// If a shutdown still waits for other tasks this long after a group's tasks have ended, the group's lead moves.
@@ -230,7 +232,7 @@ impl Supervisor {
             if !loading.is_done() && !self.shared.serves_jobs.load(Relaxed) {
                 // The task may read any store of the node. The turn could end during the wait, so take a new one.
                 drop(turn);
-                stopping.run_until_cancelled(loading.done()).await;
+                stopping.run_until_cancelled(self.await_replicas()).await;
                 continue;
             }
             let began = rt::now();
@@ -248,6 +250,20 @@ impl Supervisor {
             let failure = outcome.err().map(|error| self.fail(&error));
             stopping.run_until_cancelled(self.end_turn(failure)).await;
         }
+    }
+
+    /// Waits until the node has loaded its replicas. A failed disk can prolong that without limit, so the lead moves meanwhile.
+    async fn await_replicas(&mut self) {
+        let loading = &self.node.peer_table.mesh().loading;
+        self.shared.alarm.tasks.set(self.id, Stage::Loading);
+        if rt::timeout(LOADING, loading.done()).await.is_err() {
+            warn!("the task waits until this node has loaded all its groups and stores from disk");
+            let was_marked = self.is_marked();
+            mark(&self.shared, self.id, self.leads());
+            loading.done().await;
+            mark(&self.shared, self.id, was_marked);
+        }
+        self.shared.alarm.tasks.set(self.id, Stage::Absent);
     }
 
     async fn next_turn(&mut self) -> Result<Turn, GroupError> {
