@@ -279,7 +279,7 @@ mod tests {
         for (entries, next, expected) in
             [(200, 200, 168), (200, 50, 50), (200, 3, 1), (400, 50, 144)]
         {
-            let mut log = LogSizeIndex::default();
+            let mut log = LogSizeIndex::new(0);
             for index in 0..entries {
                 log.append(index, 1024 * 1024);
             }

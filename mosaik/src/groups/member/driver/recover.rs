@@ -693,7 +693,9 @@ pub(super) fn unheard_holder<'a>(
     }
     for (peer, PeerRefusal::Sent(why) | PeerRefusal::Received(why)) in host.member().refusals() {
         // A rejection is remembered after its peer has gone.
-        if is_voter(peer) && host.peer_table().conn(&peer).is_some() {
+        let entry = host.peer_table().catalog().get(&peer);
+        let is_present = entry.is_some_and(|entry| entry.group(host.group()).is_some());
+        if is_voter(peer) && is_present {
             holders.push((peer, why.to_string()));
         }
     }
