@@ -116,11 +116,6 @@ fn prefix(group: GroupId) -> String {
     format!("{group}.")
 }
 
-/// Removes all snapshot files of a group and their events, except those of `kept`.
-pub(crate) fn remove_others(dir: &Path, group: GroupId, kept: Option<&Path>) -> io::Result<()> {
-    remove_all(dir, &others(dir, group, kept)?)
-}
-
 /// Durably removes these files of `dir`.
 pub(super) fn remove_all(dir: &Path, paths: &[PathBuf]) -> io::Result<()> {
     for path in paths {
