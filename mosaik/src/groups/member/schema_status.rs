@@ -62,7 +62,14 @@ impl SchemaStatus {
 impl LocalMember {
     pub(crate) fn schema_status(&self, is_full: bool) -> SchemaStatus {
         let schemas = self.shared().program().schemas();
-        let (now, upgrade) = (schemas.get(), schemas.upgrade().clone());
+        let now = schemas.get();
+        let upgrade = schemas.upgrade().clone();
+        // Members before 0.1.5 admit a peer only if they can run the schema that it reports. So a new
+        // member that cannot run the base reports the schema of the snapshot that it waits for.
+        let state = match &upgrade.adopted {
+            Some(adopted) if now.runs.is_err() && now.state.tag.number == 0 => adopted,
+            _ => &now.state,
+        };
         SchemaStatus {
             number: now.state.tag.number,
             program: schemas.ids(),
@@ -74,7 +81,7 @@ impl LocalMember {
             rank: (upgrade.has_values, self.serving().borrow().is_some()),
             schemas: is_full.then(|| StoredSchemas {
                 base: now.base.clone(),
-                state: now.state.clone(),
+                state: state.clone(),
             }),
         }
     }

@@ -140,7 +140,7 @@ impl Founding {
             holders.extend(sick_holders(host));
             let former = former.filter(|holder| !base.will_yield(&holder.peer));
             self.holder = next_holder(holders, former);
-            let may_found = host.may_found() && self.holder.is_none();
+            let may_found = host.may_found() && self.holder.is_none() && !base.needs_snapshot(host);
             local_member.set_may_found(may_found);
         }
         // Only the catalog shows whether a refused peer holds a charter.

@@ -579,9 +579,8 @@ impl Host {
             ..before
         };
         self.write(orphan::erasure(me.boot, self.held())).await?;
-        if self.dormant.take().is_some() {
-            self.schemas().upgrade().has_values = false;
-        }
+        self.dormant = None;
+        self.schemas().upgrade().has_values = false;
         self.member.set_may_found(self.may_found());
         self.snapshots = None;
         self.member.set_claim(None);

@@ -2,6 +2,10 @@
 //!
 //! Members with different bases refuse each other. A member whose log holds no values may take the
 //! base of such a peer. Any member may add commands that its own base lacks.
+//!
+//! The base never changes at a switch, so a later release may be unable to run it, for example once it
+//! has dropped `previous`. A new member of that release still takes the base, because the base identifies
+//! the group. Its first snapshot then brings it to the group's current schema.
 
 use std::{cmp::Ordering, collections::BTreeSet, sync::Arc};
 
@@ -16,11 +20,12 @@ use crate::{
     compact::VecMap,
     groups::{
         member::schema_status::{SchemaStatus, StoredSchemas},
-        schema::{GroupSchema, Runs, Selection, runs},
+        schema::{GroupSchema, Runs, SchemaState, Selection, runs},
         storage::{Op, log_metadata},
     },
     id::PeerId,
     status::suggest,
+    transport::Connection,
     wire::Protocol,
 };
 
@@ -38,6 +43,8 @@ pub(crate) struct BaseSchema {
     readable: BTreeSet<PeerId>,
     /// The peers without values whose newer types can read this member's base.
     yielding: BTreeSet<PeerId>,
+    /// The connection to the peer whose base this member has taken, until the local log holds values.
+    source: Option<Connection>,
 }
 
 /// A request to stop the replica, to call [`BaseSchema::adopt`], and to start the replica again.
@@ -55,6 +62,7 @@ impl BaseSchema {
             misfits: VecMap::new(),
             readable: BTreeSet::new(),
             yielding: BTreeSet::new(),
+            source: None,
         }
     }
 
@@ -72,6 +80,7 @@ impl BaseSchema {
     pub(crate) async fn update(&mut self, host: &mut Host) -> Result<(), DriverExit> {
         self.store_schemas(host).await?;
         self.copy_types(host).await?;
+        self.drop_obsolete_base(host).await?;
         let strangers = host.member().strangers();
         self.misfits.retain(|peer, _| strangers.contains_key(peer));
         self.readable.retain(|peer| strangers.contains_key(peer));
@@ -151,6 +160,42 @@ impl BaseSchema {
             .await
     }
 
+    /// Whether this member has no state, and a base that its program cannot run. It can join the group
+    /// from a snapshot, but a group that it founded could apply no command.
+    pub(crate) fn needs_snapshot(&self, host: &Host) -> bool {
+        let schemas = host.schemas();
+        let is_empty = host.running().is_none() && !schemas.upgrade().has_values;
+        if !is_empty || self.stored.state.tag.number == 0 {
+            return false;
+        }
+        let founded = schemas.preview(&self.stored.base, &SchemaState::default());
+        founded.runs.is_err()
+    }
+
+    /// Returns to the program's own types, as a restart would, if no peer is left to send the snapshot
+    /// that this member needs. That happens when an operator ends the group, or when its last replica is lost.
+    async fn drop_obsolete_base(&mut self, host: &mut Host) -> Result<(), DriverExit> {
+        let has_values = host.schemas().upgrade().has_values;
+        self.source
+            .take_if(|source| has_values || host.peer_table().conn(source).is_none());
+        if self.source.is_some() || !self.needs_snapshot(host) {
+            return Ok(());
+        }
+        let sessions = host.member().peer_sessions();
+        if sessions
+            .iter()
+            .any(|session| has_charter(host, &session.member.peer))
+        {
+            return Ok(());
+        }
+        info!("no peer holds the group, returning to this program's own schema");
+        let own = Adoption {
+            schemas: file::unswitched(host.schemas().current().schema.clone()),
+            needs_empty_log: true,
+        };
+        Box::pin(self.adopt(host, own)).await
+    }
+
     /// Compares the base of a peer with the local base.
     pub(crate) async fn examine(
         &mut self,
@@ -164,15 +209,40 @@ impl BaseSchema {
         let schemas = host.schemas().clone();
         let has_values = file::holds_values(host.log()).await?;
         schemas.upgrade().has_values = has_values;
-        let joined = schemas.preview(&theirs.base, &theirs.state);
+        let (peer_has_values, _) = status.rank;
         let ours = &self.stored.base;
+        let is_same_base =
+            ours.fingerprints == theirs.base.fingerprints && !ours.differs_from(&theirs.base);
+        // A peer that is new, was away or is replaying its log has yet to reach the group's schema.
+        let state = if is_same_base && theirs.state.tag.number < self.stored.state.tag.number {
+            self.stored.state.clone()
+        } else if is_same_base || peer_has_values {
+            theirs.state.clone()
+        } else {
+            // This peer has no snapshot that would bring the local member past the base.
+            self.source.take_if(|source| source.peer() == peer);
+            SchemaState::default()
+        };
+        let joined = schemas.preview(&theirs.base, &state);
         self.yielding.remove(&peer);
         if let Err(why) = &joined.runs {
             let current = &schemas.current().schema;
-            if !has_values && theirs.state.has_retired(current, &joined.written) {
+            if !has_values && state.has_retired(current, &joined.written) {
                 return Err(DriverExit::Halted(why.clone()));
             }
-            let (peer_has_values, _) = status.rank;
+        }
+        let extended = is_same_base
+            .then(|| ours.with_commands(&theirs.base, |number| schemas.has_command(number)));
+        if extended
+            .as_ref()
+            .is_some_and(|base| Arc::ptr_eq(base, ours))
+        {
+            // Only the bases were in doubt. If this program cannot run a later schema, its replica stops
+            // at that switch and gives the reason, as it does when the digests alone have admitted a peer.
+            end_doubt(host, &peer);
+            return Ok(None);
+        }
+        if let Err(why) = &joined.runs {
             let (_, previous) = status.program;
             // A schema does not say whether its program still runs an older revision.
             let is_readable =
@@ -194,21 +264,17 @@ impl BaseSchema {
                 needs_empty_log,
             })
         };
-        if ours.fingerprints == theirs.base.fingerprints && !ours.differs_from(&theirs.base) {
-            let base = ours.with_commands(&theirs.base, |number| schemas.has_command(number));
-            if !Arc::ptr_eq(&base, ours) {
-                return Ok(adoption(base, self.stored.state.clone(), false));
-            }
-            end_doubt(host, &peer);
-        } else if !has_values
-            && yields((&host.member().schema_status(false), ours), status, &joined)
-        {
+        if let Some(base) = extended {
+            return Ok(adoption(base, self.stored.state.clone(), false));
+        }
+        if !has_values && yields((&host.member().schema_status(false), ours), status, &joined) {
             info!(peer = %peer.short(), "adopting the schema of a peer");
             let base = joined.extended_base(|_| false);
-            return Ok(adoption(base, theirs.state.clone(), true));
-        } else {
-            self.readable.insert(peer);
+            let stranger = host.member().strangers().remove(&peer);
+            self.source = stranger.map(|(_, connection)| connection);
+            return Ok(adoption(base, state, true));
         }
+        self.readable.insert(peer);
         Ok(None)
     }
 
@@ -218,6 +284,11 @@ impl BaseSchema {
         host.write(Vec::new()).await?;
         if !(new.needs_empty_log && file::holds_values(host.log()).await?) {
             file::store(host.parts(), &new.schemas).await?;
+            if new.needs_empty_log {
+                // The switches of an erased log do not belong to the new base.
+                host.schemas().set_state(&SchemaState::default());
+                host.schemas().upgrade().adopted = Some(Arc::new(new.schemas.state.clone()));
+            }
             host.member().set_base(new.schemas.base.clone());
             self.stored = new.schemas;
             self.strangers = Survey::default();
@@ -249,14 +320,7 @@ impl BaseSchema {
 
     /// Whether a member of an established charter has another base, which this program could take without its log.
     pub(crate) fn has_readable_stranger(&self, host: &Host) -> bool {
-        let catalog = host.peer_table().catalog();
-        let is_member = |peer| {
-            catalog.get(peer).is_some_and(|it| {
-                it.group(host.group())
-                    .is_some_and(|it| it.charter.is_some())
-            })
-        };
-        self.readable.iter().any(is_member)
+        self.readable.iter().any(|peer| has_charter(host, peer))
     }
 
     /// Returns status messages about the peers' types and the next switch.
@@ -298,6 +362,13 @@ fn yields(
 /// Whether a program with the types `new` can read the types `old`.
 fn follows(new: &GroupSchema, old: &GroupSchema) -> bool {
     new.revision() >= old.revision() && runs(new, None, old).is_ok()
+}
+
+/// Whether the catalog lists a peer with an established charter of this group.
+fn has_charter(host: &Host, peer: &PeerId) -> bool {
+    let entry = host.peer_table().catalog().get(peer);
+    let charter = entry.and_then(|entry| entry.group(host.group())?.charter);
+    charter.is_some()
 }
 
 fn end_doubt(host: &Host, peer: &PeerId) {

@@ -230,7 +230,7 @@ async fn decode_values(
     }
 }
 
-fn unswitched(base: Arc<GroupSchema>) -> StoredSchemas {
+pub(super) fn unswitched(base: Arc<GroupSchema>) -> StoredSchemas {
     StoredSchemas {
         base,
         state: SchemaState::default(),
