@@ -55,6 +55,20 @@ pub(crate) const VALID: [&str; 34] = [
 /// Options that need `per`.
 const OF_KEYS: [&str; 2] = ["retain_exports", "retain_exports_bytes"];
 
+/// Options of groups that users also try on a store, each with the way to get its effect there.
+const NOT_OF_STORES: [(&str, &str); 2] = [
+    (
+        "previous",
+        "a store has no `previous`: add fields with `#[serde(default)]` and rename them with `#[serde(alias = \"old\")]`; \
+         for other changes, append a collection, move the items, and mark the old one `#[collection(retired)]`",
+    ),
+    (
+        "revision",
+        "a store has no `revision`, because it has no commands of yours whose behaviour could change: \
+         remove this option; new types need no revision",
+    ),
+];
+
 /// Options that may be given more than once.
 const REPEATED: [&str; 3] = ["ticket", "member_ticket", "withdraw_ticket"];
 
@@ -121,6 +135,7 @@ pub(crate) fn parse(args: TokenStream, without: &[&str]) -> (Options, Vec<syn::E
     let names = Names {
         valid: &valid,
         repeated: &REPEATED,
+        absent: &NOT_OF_STORES,
         ..Names::default()
     };
     let mut conflicts = Vec::new();

@@ -45,6 +45,11 @@ pub(super) fn parse(attribute: &Attribute, errors: &mut Vec<syn::Error>) -> Opti
     };
     let names = Names {
         valid: &["inbox", "once", "compare", "mismatch"],
+        absent: &[(
+            "name",
+            "the log identifies a command by its method's name, so a command has no `name`: to rename it, \
+             add a second command and keep the old one, or remove the old one with `previous`",
+        )],
         ..Names::default()
     };
     let mut wrapper = None;
