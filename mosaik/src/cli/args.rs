@@ -683,10 +683,10 @@ pub(super) enum SchemaAction {
         deployed: PathBuf,
         /// File with the `ProgramSchemas` of the next program
         next: PathBuf,
-        /// A declared name that the next program drops on purpose; may be repeated
+        /// A declared name, `service.method` or unused `group.command` that the next program drops on purpose; may be repeated
         #[arg(long, value_name = "NAME")]
         dropping: Vec<String>,
-        /// A field or type that accepts other values on purpose; may be repeated
+        /// A field or type that accepts other values on purpose, or a new variant in a service's types; may be repeated
         #[arg(long, value_name = "LEAF")]
         accepting: Vec<String>,
     },

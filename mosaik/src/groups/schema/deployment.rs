@@ -137,6 +137,17 @@ impl GroupTypes {
         }
     }
 
+    /// The commands of `deployed` that this program could not apply if the log held them.
+    pub(crate) fn removed_commands<'a>(&'a self, deployed: &'a Self) -> Vec<&'a str> {
+        match runs(&self.current, self.previous.as_deref(), &deployed.current) {
+            Ok(Runs::Current) => deployed
+                .current
+                .commands_missing_in(&self.current)
+                .collect(),
+            Ok(Runs::Previous) | Err(_) => Vec::new(),
+        }
+    }
+
     /// Describes the deployment over `deployed`. An error says why the members would be refused.
     pub(crate) fn replacing(&self, deployed: &Self) -> Result<String, String> {
         let (old, new) = (&deployed.current, &self.current);
@@ -174,13 +185,6 @@ impl GroupTypes {
                     a.what
                 );
             }
-        }
-        let removed: Vec<_> = old.commands_missing_in(new).collect();
-        if runs == Runs::Current && !removed.is_empty() {
-            return Err(format!(
-                "the log may hold the removed commands: {}",
-                removed.join(", ")
-            ));
         }
         Ok(text + self.check_events(deployed)?)
     }

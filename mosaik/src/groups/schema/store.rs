@@ -177,7 +177,8 @@ impl GroupSchema {
         } else if self.retired_slots() != written.retired_slots() {
             "; a collection keeps its types until the switch that retires it"
         } else if self.is_store() {
-            "; for such a change, append a collection, move the items, and retire the old collection"
+            "; give a renamed field or variant its old name with `#[serde(alias = \"old\")]`; for other changes, \
+             append a collection, move the items, and retire the old collection"
         } else {
             ""
         }

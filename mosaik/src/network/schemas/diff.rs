@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use super::{
-    edits::Verdict,
+    edits::{Conditional, Confirmation, Verdict},
     program::ProgramSchemas,
     saved::{self, SERVICE_PREFIX, SavedGroup, SavedService, SavedTopic},
 };
@@ -57,6 +57,9 @@ impl SchemaDiff {
     ///
     /// Otherwise a name that vanishes does not fit if it has data, takes calls, or seems to be renamed.
     /// The name of a method is `service.method`.
+    ///
+    /// The name of a command is `group.command`. Confirm its removal only if the group has never received that command,
+    /// which this comparison cannot see. Otherwise the new members cannot apply the log, and you need `previous`.
     #[must_use]
     pub fn dropping(mut self, name: &str) -> Self {
         self.dropped.push(name.into());
@@ -66,6 +69,9 @@ impl SchemaDiff {
     /// Confirms that a string or a number accepts other values on purpose, as a numbered enum with a new variant does.
     ///
     /// The objection names the `leaf`, such as `Order.kind`.
+    ///
+    /// This also confirms a new variant in a service's request or response, such as `Side::Short`. Old nodes fail only
+    /// the calls that hold the variant, so deploy everywhere before you send it.
     #[must_use]
     pub fn accepting(mut self, leaf: &str) -> Self {
         self.accepted.push(leaf.into());
@@ -74,7 +80,10 @@ impl SchemaDiff {
 
     fn verdict(&self, finding: &Finding) -> Verdict {
         match finding {
-            Finding::Compared(verdict) => verdict.clone().judge_values(&self.accepted),
+            Finding::Compared(verdict) => verdict
+                .clone()
+                .judge_values(&self.accepted)
+                .judge_conditional(&self.dropped, &self.accepted),
             Finding::Vanished(gone) => gone.judge(self.dropped.contains(&gone.name)).into(),
             Finding::Unserved { path, .. } if self.dropped.contains(path) => {
                 Ok("removed".into()).into()
@@ -185,7 +194,7 @@ impl ProgramSchemas {
         if let Some(family) = self.family_of(name) {
             // All keys have the same types. The line of the directory covers the options and the name.
             return Ok(match next.any_key(family) {
-                Some(new) => Finding::Compared(compare_groups(old, new)),
+                Some(new) => Finding::Compared(compare_groups(family, old, new)),
                 None if next.groups.contains_key(&keyed::directory_name(family)) => {
                     return Err("the next program lists no key, so the types cannot be compared; list the group with `with_group`".into());
                 }
@@ -206,7 +215,7 @@ impl ProgramSchemas {
                 successor: self.successor(next, old),
             }));
         };
-        let mut verdict = compare_groups(old, new);
+        let mut verdict = compare_groups(declared_name(name), old, new);
         if let Some(old) = old_options.and_then(|options| options.member)
             && let Some(new) = saved::read::<SavedGroup>(new.state())?
         {
@@ -222,6 +231,7 @@ impl ProgramSchemas {
 
     fn successor(&self, next: &Self, old: &GroupTypes) -> Option<String> {
         added(&self.groups, &next.groups)
+            .filter(|name| next.groups[*name].removed_commands(old).is_empty())
             .find(|name| next.groups[*name].replacing(old).is_ok())
             .map(|name| declared_name(name).into())
     }
@@ -259,8 +269,19 @@ impl ProgramSchemas {
     }
 }
 
-fn compare_groups(old: &GroupTypes, new: &GroupTypes) -> Verdict {
-    Verdict::from(new.replacing(old))
+fn compare_groups(group: &str, old: &GroupTypes, new: &GroupTypes) -> Verdict {
+    let mut verdict = Verdict::from(new.replacing(old));
+    for command in new.removed_commands(old) {
+        verdict.conditional.push(Conditional {
+confirmation: Confirmation::Dropping,
+name: format!("{group}.{command}"),
+text: format!(
+                "the log may hold the removed commands: {command}; a removal needs `previous`, unless the \
+                 command has never been sent and no node will send it"
+),
+});
+    }
+    verdict
         .with_values(new.value_changes(old))
         .with_json(new.json_places())
 }
@@ -270,7 +291,8 @@ fn diff_method(old: &SavedService, new: &SavedService, path: &str, method: &str)
         (None, _) => Finding::plain("added, so its calls need a new server"),
         (_, None) => Finding::unserved(path, method),
         (Some(old), Some(new)) => Finding::Compared(
-            Verdict::from(compare_methods(old, new))
+            compare_methods(old, new)
+                .unwrap_or_else(|why| Err(why).into())
                 .with_values(old.request.value_changes(&new.request))
                 .with_values(old.answer.value_changes(&new.answer))
                 .with_json(new.request.schema.json_places())
@@ -279,7 +301,7 @@ fn diff_method(old: &SavedService, new: &SavedService, path: &str, method: &str)
     }
 }
 
-fn compare_methods(old: &MethodTypes, new: &MethodTypes) -> Result<String, String> {
+fn compare_methods(old: &MethodTypes, new: &MethodTypes) -> Result<Verdict, String> {
     if old.is_stream != new.is_stream {
         return Err(
             "only one program declares an answer stream; add a method with another name".into(),
@@ -287,35 +309,36 @@ fn compare_methods(old: &MethodTypes, new: &MethodTypes) -> Result<String, Strin
     }
     check_codec(&old.request, &new.request)?;
     check_codec(&old.answer, &new.answer)?;
+    let mut verdict = Verdict::default();
     let mut note = "unchanged";
-    for (written, read, harm) in [
-        (
-            &old.request,
-            &new.request,
-            "new servers cannot read old requests",
-        ),
-        (
-            &new.request,
-            &old.request,
-            "old servers cannot read new requests",
-        ),
-        (
-            &old.answer,
-            &new.answer,
-            "new clients cannot read old answers",
-        ),
-        (
-            &new.answer,
-            &old.answer,
-            "old clients cannot read new answers",
-        ),
+    for (old, new, readers, values) in [
+        (&old.request, &new.request, "servers", "requests"),
+        (&old.answer, &new.answer, "clients", "answers"),
     ] {
-        if written.differs_from(read) {
-            Transcoder::check_reader(written, read).map_err(|why| format!("{harm}: {why}"))?;
-            note = "read by name in both directions; by default, a server ignores an argument that it does not know";
+        if !old.differs_from(new) && !new.differs_from(old) {
+            continue;
         }
+        Transcoder::check_reader(old, new)
+            .map_err(|why| format!("new {readers} cannot read old {values}: {why}"))?;
+        let harm = format!("old {readers} cannot read new {values}");
+        for name in added_variants(old, new).map_err(|why| format!("{harm}: {why}"))? {
+            verdict.conditional.push(Conditional {
+                confirmation: Confirmation::Accepting,
+                text: format!("{harm} with `{name}`: deploy all {readers} before you send it"),
+                name,
+            });
+        }
+        note = "read by name in both directions; by default, a server ignores an argument that it does not know";
     }
-    Ok(note.into())
+    verdict.notes.push(note.into());
+    Ok(verdict)
+}
+
+/// Lists the variants that only `new` has. Fails if an old reader cannot read all other values.
+fn added_variants(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<Vec<String>, String> {
+    let transcoder = Transcoder::new(new, old)?;
+    transcoder.check_common_variants()?;
+    Ok(transcoder.changes().lost_variants.clone())
 }
 
 fn compare_datums(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<String, String> {

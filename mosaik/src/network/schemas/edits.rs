@@ -11,6 +11,23 @@ pub(super) struct Verdict {
     pub(super) objections: Vec<String>,
     /// The changes that are objections unless the user accepts them.
     values: Vec<ValueChange>,
+    pub(super) conditional: Vec<Conditional>,
+}
+
+/// A change that is safe under a condition which the schemas don't show, so the user must confirm it.
+#[derive(Clone, Debug)]
+pub(super) struct Conditional {
+    pub(super) confirmation: Confirmation,
+    /// The name that the user confirms.
+    pub(super) name: String,
+    /// The harm, and the condition that avoids it.
+    pub(super) text: String,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Confirmation {
+    Dropping,
+    Accepting,
 }
 
 impl From<Result<String, String>> for Verdict {
@@ -45,6 +62,29 @@ impl Verdict {
         for place in places {
             let note = format!("`{place}` is JSON, whose content is not compared");
             self.note_if(!self.notes.contains(&note), &note);
+        }
+        self
+    }
+
+    /// Turns each conditional change into a note if the user has confirmed it, and otherwise into an objection.
+    pub(super) fn judge_conditional(mut self, dropped: &[String], accepted: &[String]) -> Self {
+        for Conditional {
+            confirmation,
+            name,
+            text,
+        } in std::mem::take(&mut self.conditional)
+        {
+            let (option, confirmed) = match confirmation {
+                Confirmation::Dropping => ("dropping", dropped),
+                Confirmation::Accepting => ("accepting", accepted),
+            };
+            if confirmed.contains(&name) {
+                self.notes.push(text);
+            } else {
+                self.objections.push(format!(
+                    "{text}; confirm it with `--{option} {name:?}` or `SchemaDiff::{option}`"
+                ));
+            }
         }
         self
     }

@@ -3,6 +3,7 @@
 mod accepted_values;
 mod changed_types;
 mod checked_types;
+mod confirmations;
 mod foreign_types;
 mod hidden_changes;
 mod json;
