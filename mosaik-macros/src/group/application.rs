@@ -141,6 +141,7 @@ impl Expansion<'_> {
                 #(#conditions)* interface.arguments(#name, #names);
             }
         });
+        let ctx_calls = &self.ctx_calls;
         let hazards = self.hazards.iter();
         let hazards = hazards.map(|hazard| hazard.statement(self.is_generic, private));
         quote! {
@@ -150,6 +151,7 @@ impl Expansion<'_> {
             #(#entries)*
             #timers
             #(#hazards)*
+            #ctx_calls
             #order
             <Self as #private::DeclaredGroup>::declare_event(&mut interface);
             if let ::core::option::Option::Some(__layer) = <Self as #private::DeclaredGroup>::declared_layer() {

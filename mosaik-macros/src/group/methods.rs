@@ -8,7 +8,7 @@ use syn::{
 };
 
 use super::{
-    derived_ident,
+    ctx_calls, derived_ident,
     hazards::{self, Hazard},
     lead,
     method::{self, Kind, Method},
@@ -60,6 +60,7 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
     (expansion.taken, expansion.hazards) = (taken, hazards);
     lead::add_bounds(&mut block, &tasks, &expansion.generics);
     expansion.tasks = tasks;
+    expansion.ctx_calls = ctx_calls::statements(&block);
     if let Some(stubs) = expansion.misplaced(&block) {
         return quote!(#error #block const _: () = { #stubs };);
     }
@@ -143,6 +144,7 @@ pub(super) struct Expansion<'a> {
     /// User functions that clash with generated functions. An error replaces each generated one.
     pub(super) taken: Vec<String>,
     pub(super) hazards: Vec<Hazard>,
+    pub(super) ctx_calls: TokenStream,
     pub(super) root: TokenStream,
     pub(super) private: TokenStream,
 }
@@ -198,6 +200,7 @@ impl<'a> Expansion<'a> {
             tasks: Vec::new(),
             taken: Vec::new(),
             hazards: Vec::new(),
+            ctx_calls: TokenStream::new(),
             root: runtime.root(),
             private,
         }

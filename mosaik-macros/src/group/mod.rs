@@ -5,6 +5,7 @@
 //! that a state already has commands.
 
 mod application;
+mod ctx_calls;
 pub(crate) mod fields;
 mod handles;
 mod hazards;

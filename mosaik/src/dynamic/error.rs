@@ -103,15 +103,9 @@ impl Error {
     pub(super) fn of_method(error: GroupError, is_command: bool) -> Self {
         match error {
             GroupError::Refused(Refusal::Machine) => ErrorKind::Rejected.because(REJECTED),
-            // `Encoding` can concern the output or an event of an applied command.
-            GroupError::Timeout(_)
-            | GroupError::SessionExpired
-            | GroupError::Stopped(_)
-            | GroupError::Encoding(_)
-            | GroupError::Closed
-                if is_command =>
-            {
-                Self::of_group(error).with_outcome(Outcome::MayHaveRun)
+            error if is_command => {
+                let outcome = error.outcome();
+                Self::of_group(error).with_outcome(outcome)
             }
             error => Self::of_group(error),
         }
@@ -143,16 +137,15 @@ impl Error {
     }
 
     pub(super) fn of_append(error: AppendError) -> Self {
-        let (kind, outcome) = match error {
-            AppendError::Full(_) | AppendError::Unavailable(_) => {
-                (ErrorKind::Unavailable, Outcome::DidNotRun)
+        let kind = match error {
+            AppendError::Full(_) | AppendError::Unavailable(_) | AppendError::InDoubt(_) => {
+                ErrorKind::Unavailable
             }
-            AppendError::InDoubt(_) => (ErrorKind::Unavailable, Outcome::MayHaveRun),
-            AppendError::Refused(_) => (ErrorKind::Refused, Outcome::DidNotRun),
-            AppendError::Encode(_) => (ErrorKind::Invalid, Outcome::DidNotRun),
-            AppendError::Closed => (ErrorKind::Failed, Outcome::MayHaveRun),
+            AppendError::Refused(_) => ErrorKind::Refused,
+            AppendError::Encode(_) => ErrorKind::Invalid,
+            AppendError::Closed => ErrorKind::Failed,
         };
-        kind.because(error).with_outcome(outcome)
+        kind.because(&error).with_outcome(error.outcome())
     }
 
     pub(super) fn of_send(error: SendError) -> Self {

@@ -23,11 +23,12 @@ use super::{
 };
 use crate::{
     compact::{VecMap, VecSet},
-    groups::{GroupBuilder, GroupClient, layer::CharterId, number},
+    groups::{GroupBuilder, GroupClient, GroupError, layer::CharterId, number},
     id::{GroupId, PeerId, keyed},
     operator::Reach,
     outbox::Undelivered,
     rt::{self, Backoff, Instant, lock},
+    status,
     wire::{self, Protocol},
 };
 
@@ -366,17 +367,27 @@ impl Access {
     ) -> Result<(), KeyError> {
         let patience = self.reach.patience();
         let mut poll = POLL;
-        loop {
+        let mut is_in_doubt = false;
+        let error = loop {
             let error = match attempt().await {
+                Ok(()) => return Ok(()),
                 Err(error) if error.is_transient() => error,
-                result => return result,
+                Err(error) => break error,
             };
+            is_in_doubt |= matches!(error, KeyError::Directory(GroupError::Timeout(_)));
             let pause = match error {
                 KeyError::Held | KeyError::TooFewHosts { .. } => rt::jitter(AFTER_REFUSAL),
                 _ => poll.step(),
             };
-            patience.wait_or(pause, error).await?;
+            if let Err(error) = patience.wait_or(pause, error).await {
+                break error;
+            }
+        };
+        // A change that has timed out can still commit, although a later attempt was rejected.
+        if is_in_doubt && error.outcome() == status::Outcome::DidNotRun {
+            return Err(KeyError::Unconfirmed(error.to_string()));
         }
+        Err(error)
     }
 }
 

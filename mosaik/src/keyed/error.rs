@@ -7,6 +7,7 @@ use super::proto::{
 use crate::{
     groups::{GroupError, Refusal},
     id::keyed::{MAX_HOSTED, MAX_KEYS},
+    status::{Outcome, WriteError},
 };
 
 /// Why an operation on the keys of a keyed group has failed. Each operation is safe to repeat.
@@ -66,6 +67,29 @@ fn directory_failure(error: &GroupError) -> String {
 }
 
 impl KeyError {
+    /// Whether the operation has created, deleted or moved its key.
+    ///
+    /// These operations take several steps, and the hosts finish one that has begun even if its caller gives up. So the
+    /// result is [`Outcome::DidNotRun`] only if the deciding step was rejected: by a limit, a lack of hosts, a backup
+    /// or undelivered messages. Each other error can also occur in a later step, and gives [`Outcome::MayHaveRun`].
+    /// For the same reason, don't rely on the outcome of the error inside [`Directory`](Self::Directory).
+    ///
+    /// The operations are idempotent, so you can repeat them after any outcome. To pass the error on from a service's
+    /// handler, convert it into a [`WriteError`].
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::TooManyKeys | Self::TooFewHosts { .. } | Self::Held | Self::Undelivered(_) => {
+                Outcome::DidNotRun
+            }
+            Self::Directory(_)
+            | Self::Invalid(_)
+            | Self::Unknown
+            | Self::Deleted
+            | Self::OtherDirectory
+            | Self::Unconfirmed(_) => Outcome::MayHaveRun,
+        }
+    }
+
     /// Whether the same operation may succeed later without an operator.
     pub fn is_transient(&self) -> bool {
         match self {
@@ -87,5 +111,11 @@ impl KeyError {
             Denial::OtherDirectory => Self::OtherDirectory,
             Denial::Short(Shortage { have, need, full }) => Self::TooFewHosts { have, need, full },
         }
+    }
+}
+
+impl From<KeyError> for WriteError {
+    fn from(error: KeyError) -> Self {
+        Self::new(error.outcome(), error)
     }
 }

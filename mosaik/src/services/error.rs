@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::proto::message::{Cause, Failure, Outcome};
-use crate::{id::PeerId, metrics};
+use crate::{id::PeerId, metrics, status::WriteError};
 
 /// A call has no answer. The service's own errors are part of its answers instead.
 ///
@@ -70,6 +70,12 @@ impl fmt::Display for CallError {
 }
 
 impl std::error::Error for CallError {}
+
+impl From<CallError> for WriteError {
+    fn from(error: CallError) -> Self {
+        Self::new(error.outcome(), error)
+    }
+}
 
 /// The decision of a hook or a handler not to run a call. The caller gets a [`CallError`] with the reason.
 ///

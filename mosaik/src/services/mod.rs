@@ -65,6 +65,7 @@ mod tests;
 mod unknown;
 mod value;
 
+pub use crate::status::WriteError;
 pub use client::{Answers, Call, Client, ClientBuilder, Replies, WithMetadata};
 pub(crate) use client::{DynamicAnswers, DynamicMethod};
 pub use condition::{Condition, When};

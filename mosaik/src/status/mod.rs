@@ -10,6 +10,7 @@ mod latency;
 mod layers;
 mod node;
 mod outbox;
+mod outcome;
 pub(crate) mod peer_text;
 mod stall;
 pub(crate) mod suggestion;
@@ -24,10 +25,11 @@ pub use latency::Latency;
 pub(crate) use latency::Stopwatch;
 pub(crate) use layers::LayerStatus;
 pub use node::{
-    Calls, Channel, Client, Consumer, Disk, Group, KeyCounts, Link, Missing, NamedPeer, Obstacle,
-    Producer, Recent, Role, Route, Server, Share, Status, Voter,
+    Calls, Channel, Client, CommandPanic, Consumer, Disk, Group, KeyCounts, Link, Missing,
+    NamedPeer, Obstacle, Producer, Recent, Role, Route, Server, Share, Status, Voter,
 };
 pub use outbox::{OutboxFlow, OutboxStatus};
+pub use outcome::{Outcome, WriteError};
 pub(crate) use stall::{STALL_AFTER, Stall};
 pub(crate) use suggestion::suggest;
 pub(crate) use topic::{Attendance, QueueAbsence, split_feed};

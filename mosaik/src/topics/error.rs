@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::state::position::TopicPosition;
-use crate::groups::GroupError;
+use crate::{
+    groups::GroupError,
+    status::{Outcome, WriteError},
+};
 
 /// Why a datum is not acknowledged. Only after `InDoubt` and `Closed` may the topic have the datum.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,6 +33,25 @@ pub enum AppendError {
 }
 
 impl AppendError {
+    /// Whether the topic has stored the message.
+    ///
+    /// After [`Outcome::DidNotRun`], this attempt has not stored the message and never will. After
+    /// [`Outcome::MayHaveRun`], sending it again can store it twice, unless both attempts use
+    /// [`send_once`](super::DurableProducer::send_once) with the same idempotency key.
+    ///
+    /// `send_all` and `flush` cover many messages. Their error describes only the message that failed, and earlier
+    /// messages may be stored whatever its outcome is.
+    ///
+    /// To pass the error on from a service's handler, convert it into a [`WriteError`].
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::Full(_) | Self::Unavailable(_) | Self::Refused(_) | Self::Encode(_) => {
+                Outcome::DidNotRun
+            }
+            Self::InDoubt(_) | Self::Closed => Outcome::MayHaveRun,
+        }
+    }
+
     pub(super) fn of_group(error: GroupError) -> Self {
         match error {
             GroupError::Closed => Self::Closed,
@@ -40,6 +62,12 @@ impl AppendError {
             }
             _ => Self::InDoubt(error.to_string()),
         }
+    }
+}
+
+impl From<AppendError> for WriteError {
+    fn from(error: AppendError) -> Self {
+        Self::new(error.outcome(), error)
     }
 }
 
@@ -129,4 +157,20 @@ pub enum CommitError {
     /// The topic has not answered. It is safe to commit again.
     #[error("the position may not be stored: {0}")]
     Unavailable(String),
+}
+
+impl CommitError {
+    /// Whether the topic has stored the position. A commit is idempotent, so you can repeat it after any outcome.
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::Unnamed | Self::NotReceived | Self::Replaced => Outcome::DidNotRun,
+            Self::Unavailable(_) => Outcome::MayHaveRun,
+        }
+    }
+}
+
+impl From<CommitError> for WriteError {
+    fn from(error: CommitError) -> Self {
+        Self::new(error.outcome(), error)
+    }
 }

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use crate::{
     fuzz::formats::{pin_layouts, pin_types},
     services::{
-        CallError, Cause, Outcome,
+        CallError, Cause, Outcome, WriteError,
         proto::{
             frame::{FrameQueue, FrameReader, LARGE},
             message::{Description, Failure, Opening, ToClient, ToServer, Welcome},
@@ -20,9 +20,10 @@ pin_types! {
     "services/description": Description,
     "services/message to a server": ToServer,
     "services/message to a client": ToClient,
-    // Programs send and store these two in their own types.
+    // Programs send and store these three in their own types.
     "services/call error": CallError,
     "services/cause": Cause,
+    "services/write error": WriteError,
 }
 
 pin_layouts! {

@@ -159,7 +159,12 @@ impl Caller {
         } = self;
         if let Some(solo) = &shared.solo {
             check_len(&commands)?;
-            return finish.finish(check_events(&solo.submit(count, commands)?)?);
+            return match solo.submit(count, commands.clone()) {
+                Err(GroupError::Panicked { command, message }) => {
+                    Err(shared.program().panic_error(&commands, command, message))
+                }
+                outputs => finish.finish(check_events(&outputs?)?),
+            };
         }
         let began = rt::now();
         let span = command_span(&shared);

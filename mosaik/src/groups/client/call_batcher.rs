@@ -37,6 +37,7 @@ use crate::{
         proto::blob::Blob,
     },
     rt::{self, lock},
+    status::Outcome,
 };
 
 /// The number of calls in flight at which batching starts. Fewer calls are answered sooner without
@@ -100,7 +101,9 @@ pub(crate) enum BatchResult {
     RetryAlone,
     /// The call may or may not have been applied.
     Unknown,
-    /// The network is shut down.
+    /// The charter has ended, perhaps after the call was applied.
+    Superseded,
+    /// The member has ended or the network is shut down, perhaps after the call was applied.
     Ended,
 }
 
@@ -328,12 +331,13 @@ async fn send(shared: Arc<GroupInner>, mut calls: Vec<QueuedCall>) -> usize {
     let (applied, returned) = match outcome {
         Ok(outputs) => (deliver_outputs(calls, &outputs), outputs.len()),
         Err(error) => {
-            debug!(%error, "batch of calls was not applied");
+            debug!(%error, "batch of calls has failed");
             let joined = match error {
-                GroupError::SessionExpired => BatchResult::Unknown,
-                // A retry is safe: either the batch was not applied, or the group is closed and
-                // nothing can be sent.
-                _ => BatchResult::RetryAlone,
+                // A call that retries alone starts as unsent, so its next error could deny an applied batch.
+                _ if error.outcome() == Outcome::DidNotRun => BatchResult::RetryAlone,
+                GroupError::Superseded => BatchResult::Superseded,
+                GroupError::Stopped(_) | GroupError::Closed => BatchResult::Ended,
+                _ => BatchResult::Unknown,
             };
             complete_all(calls, &joined);
             (0, 0)

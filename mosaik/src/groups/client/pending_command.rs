@@ -175,7 +175,8 @@ impl PendingCommand {
                 BatchResult::Applied(outputs) => return Ok(outputs),
                 BatchResult::RetryAlone => {}
                 BatchResult::Unknown => return Err(GroupError::SessionExpired),
-                BatchResult::Ended => return Err(self.shared.gone()),
+                BatchResult::Superseded => return Err(GroupError::Superseded),
+                BatchResult::Ended => return Err(after_send(self.shared.gone())),
             }
         }
         // Most calls under load are batched. Without this box, each of them would allocate and copy room for `send_alone`.
@@ -220,7 +221,8 @@ impl PendingCommand {
                         // A sent item may still be applied, so keep waiting even if the local log
                         // is unavailable.
                         None if self.sends > 0 => {
-                            wait_for_route(&self.shared, &mut routes).boxed().await?
+                            let route = wait_for_route(&self.shared, &mut routes).boxed().await;
+                            route.map_err(after_send)?
                         }
                         // Fail the batch, so that each call gets its own error.
                         None if self.independent => {
@@ -357,7 +359,11 @@ impl PendingCommand {
                     return Ok(true);
                 }
                 ItemReply::Panicked { command, message } => {
-                    return Err(GroupError::Panicked { command, message });
+                    return Err(self.shared.program().panic_error(
+                        &self.commands,
+                        command,
+                        message,
+                    ));
                 }
                 ItemReply::Superseded => return Err(GroupError::Superseded),
                 ItemReply::Expired if !first && self.shared.client().is_closed() => {
@@ -404,6 +410,16 @@ impl PendingCommand {
     }
 }
 
+/// The error for a command that was in flight when its member ended.
+///
+/// A member can be refused when it reopens its storage, but `Refused` would promise that nothing was applied.
+fn after_send(error: GroupError) -> GroupError {
+    match error {
+        GroupError::Refused(why) => GroupError::Stopped(why.to_string()),
+        error => error,
+    }
+}
+
 pub(crate) fn check_len(commands: &[u8]) -> Result<(), GroupError> {
     match commands.len() {
         len if len > MAX_ITEM => Err(GroupError::TooLarge {
@@ -435,6 +451,7 @@ mod tests {
             proto::session::SessionId,
         },
         rt::Tasks,
+        status::Outcome,
     };
 
     fn shared(tasks: &Tasks) -> Arc<GroupInner> {
@@ -472,6 +489,23 @@ mod tests {
             matches!(executed, Some(Err(GroupError::Superseded))),
             "{executed:?}"
         );
+    }
+
+    #[tokio::test]
+    async fn end_of_member_leaves_sent_command_in_doubt() {
+        let tasks = Tasks::new(tracing::Span::none());
+        for reason in [
+            CloseReason::Refused(Refusal::Machine),
+            CloseReason::Stopped("broken".into()),
+            CloseReason::Superseded,
+            CloseReason::Closed,
+        ] {
+            let mut pending = placed(&tasks);
+            sent(&mut pending, Err(SubmitError::Unknown)).unwrap();
+            pending.shared.end(reason);
+            let error = pending.outcome().await.unwrap_err();
+            assert_eq!(error.outcome(), Outcome::MayHaveRun, "{error}");
+        }
     }
 
     #[tokio::test]

@@ -3,10 +3,15 @@
 use std::{fmt, path::PathBuf};
 
 use super::pending::Pending;
-use crate::id::{MemberId, PeerId};
+use crate::{
+    id::{MemberId, PeerId},
+    status::{Outcome, WriteError},
+};
 
 /// Why a command or query has no answer. An error that the command itself returns is part of its
 /// answer.
+///
+/// Check the [`outcome`](Self::outcome) before you send a command again.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum GroupError {
@@ -53,18 +58,18 @@ pub enum GroupError {
     #[error("{0}")]
     Unsupported(Box<Unsupported>),
     /// The command panicked on every replica, and changed nothing. Fix the command.
-    #[error("command {command} of the batch panicked: {message}")]
+    #[error("{} panicked: {message}", command_at(*.command))]
     Panicked {
         /// The command's position in the batch, or 0 for a single command.
         command: u32,
-        /// The panic's message.
+        /// The panic's message. For a `#[command]` method, its name follows, as in ``no such account (in `withdraw`)``.
         message: String,
     },
     /// The query panicked on the member that ran it. The state is unchanged. Fix the query.
     #[error("the query panicked: {0}")]
     QueryPanicked(String),
     /// Another charter has superseded this one. The state can still be read, but commands are
-    /// rejected.
+    /// rejected. A command that was in flight may have been applied before the charter ended.
     #[error("the group's charter was superseded by another")]
     Superseded,
     /// The command or batch exceeds the limit for a log entry and was not sent. Split it.
@@ -100,6 +105,60 @@ pub enum GroupError {
 }
 
 impl GroupError {
+    /// Whether the failed command, batch, transaction or write to a store was applied.
+    ///
+    /// [`Outcome::DidNotRun`] is a guarantee: the write has changed nothing and never will, so sending it again cannot
+    /// apply it twice. That includes a command that panicked, because its changes are undone. To learn whether another
+    /// attempt can succeed, ask [`is_transient`](Self::is_transient).
+    ///
+    /// The result is [`Outcome::MayHaveRun`] for each error that can occur after the write was sent, even if this
+    /// write never left the node. After a [`Timeout`](Self::Timeout), await [`Pending::outcome`] to find out. Otherwise
+    /// read the state, or retry with an idempotency key. A query changes nothing, whatever this method returns.
+    ///
+    /// To pass the error on from a service's handler, convert it into a [`WriteError`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use mosaik::{GroupError, services::Outcome};
+    ///
+    /// fn order_status(error: &GroupError) -> &'static str {
+    ///     match error.outcome() {
+    ///         Outcome::DidNotRun => "rejected",
+    ///         Outcome::MayHaveRun | Outcome::Ran => "needs reconciliation",
+    ///     }
+    /// }
+    ///
+    /// assert_eq!(order_status(&GroupError::Busy), "rejected");
+    /// ```
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::Unavailable(_)
+            | Self::Refused(_)
+            | Self::Busy
+            | Self::Contended
+            | Self::Unsupported(_)
+            | Self::Panicked { .. }
+            | Self::QueryPanicked(_)
+            | Self::TooLarge { .. }
+            | Self::LeadLost {
+                may_be_applied: false,
+            }
+            | Self::UnknownKey(_) => Outcome::DidNotRun,
+            // `Encoding` can concern the output of an applied command. `Superseded`, `Stopped` and `Closed` also
+            // end the retries of a command whose response was lost.
+            Self::Timeout(_)
+            | Self::SessionExpired
+            | Self::Encoding(_)
+            | Self::Superseded
+            | Self::Stopped(_)
+            | Self::Closed
+            | Self::LeadLost {
+                may_be_applied: true,
+            } => Outcome::MayHaveRun,
+        }
+    }
+
     /// Whether the same call may succeed later without a change to the program or its options. If
     /// so, nothing was applied; try again after a pause.
     ///
@@ -111,6 +170,20 @@ impl GroupError {
             Self::Busy | Self::Contended => true,
             _ => false,
         }
+    }
+}
+
+impl From<GroupError> for WriteError {
+    fn from(error: GroupError) -> Self {
+        Self::new(error.outcome(), error)
+    }
+}
+
+/// Names a command by its position. A single command has position 0 too, so that text mentions no batch.
+fn command_at(position: u32) -> String {
+    match position {
+        0 => "a command".into(),
+        _ => format!("command {position} of the batch"),
     }
 }
 
@@ -352,7 +425,11 @@ impl Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Key => write!(f, "the group keys differ (1); give both the same `key`"),
+            Self::Key => write!(
+                f,
+                "the group keys differ (1); give both the same `key`, which the CLI takes from `--key`; \
+                 `backup` and `restore` take one for each group from `--keys FILE`"
+            ),
             Self::Machine => write!(
                 f,
                 "the state machines differ (2); run versions on both whose state has the same layout, \

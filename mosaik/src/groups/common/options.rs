@@ -37,6 +37,8 @@ pub struct Options {
     /// node searches for peers for at most 5 seconds and then founds the group alone.
     pub founders: Option<usize>,
     /// The target number of voters: odd, up to 9. Default 5.
+    ///
+    /// A number below `founders` has no effect, and the member logs a warning if you have set one.
     pub voters: usize,
     /// Whether the log is kept on disk. Default: if the network has a data directory.
     pub durable: Durability,
@@ -287,6 +289,18 @@ impl fmt::Debug for ResolvedOptions {
 }
 
 impl ResolvedOptions {
+    /// The warning for a `voters` that has no effect, because a group never aims at fewer voters than founders.
+    pub(crate) fn overruled_voters(&self) -> Option<String> {
+        let founders = self.founders;
+        let voters = self.options.voters;
+        // Neither the default nor the options of a placed group are the user's choice.
+        let is_chosen = voters != Options::default().voters && self.options.generation.is_none();
+        (is_chosen && voters < founders).then(|| format!(
+                "`voters = {voters}` has no effect, because `founders = {founders}` is also the least \
+                 number of voters: lower `founders`, or raise `voters`"
+))
+    }
+
     /// Whether a call or an order needs a key or a ticket.
     pub(crate) fn is_guarded(&self) -> bool {
         !self.keys.is_open() || !self.options.tickets.is_empty()

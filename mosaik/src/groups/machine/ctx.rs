@@ -145,6 +145,9 @@ impl Ctx {
     /// ```
     ///
     /// After the switch, a later program can drop the old branch and declare `revision = 2`.
+    ///
+    /// If a method in the group's `impl` block calls this although no revision above 1 is declared, the member logs a
+    /// warning when it joins.
     pub fn revision(&self) -> u32 {
         self.settings()
             .map_or(FIRST_REVISION, |settings| settings.revision)
@@ -158,6 +161,7 @@ impl Ctx {
     ///
     /// # Panics
     /// Panics if no type of this program has that field or variant. Names are the names that serde uses.
+    /// If a method in the group's `impl` block passes such a name as a literal, the member logs a warning when it joins.
     pub fn schema_has(&self, member: &str) -> bool {
         let known = self
             .members

@@ -57,7 +57,9 @@ pub struct Interface {
     program: ProgramSchema,
     pub(super) event: Option<Arc<EventType>>,
     /// The warnings about commands that read a clock or the like, each with its place.
-    pub(super) hazards: Vec<String>,
+    hazards: Vec<String>,
+    /// The place and the argument of each `ctx.schema_has("…")`.
+    asked_members: Vec<(String, &'static str)>,
     /// Whether each member keeps files beside the state, without which the state is of no use.
     pub(crate) keeps_files: bool,
     pub(super) guarded: Vec<GuardedCommand>,
@@ -314,6 +316,7 @@ impl Interface {
             program: ProgramSchema::default(),
             event: None,
             hazards: Vec::new(),
+            asked_members: Vec::new(),
             keeps_files: false,
             guarded: Vec::new(),
         }
@@ -361,6 +364,34 @@ impl Interface {
     /// Adds a warning about a command that the macro takes for not deterministic.
     pub fn hazard(&mut self, file: &str, line: u32, text: &str) {
         self.hazards.push(format!("{file}:{line}: {text}"));
+    }
+
+    /// Notes a call of `Ctx::revision`. The revisions must be declared first.
+    pub fn asks_revision(&mut self, file: &str, line: u32) {
+        if self.program.revisions.newest == FIRST_REVISION {
+            let text = "`revision()` always returns 1, because the group declares no later revision: \
+                add `revision = 1..=2` to `#[mosaik::group]` on the state";
+            self.hazard(file, line, text);
+        }
+    }
+
+    /// Notes a call of `Ctx::schema_has`, whose argument is checked once all types are known.
+    pub fn asks_schema(&mut self, file: &str, line: u32, member: &'static str) {
+        self.asked_members.push((format!("{file}:{line}"), member));
+    }
+
+    /// Describes the probable mistakes in the commands, each with its place in the source.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.hazards.clone();
+        for (place, member) in &self.asked_members {
+            if !self.program.members.contains_key(*member) {
+                warnings.push(format!(
+                    "{place}: `schema_has({member:?})` will panic, because no type of this group has that \
+                     field or variant: write `Type.field` or `Type::Variant`, with the names that serde uses"
+));
+            }
+        }
+        warnings
     }
 
     /// Refuses the program if `T` holds a `HashMap` or the like, at any depth.
@@ -619,6 +650,12 @@ impl ProgramSchema {
         }
         None
     }
+}
+
+/// The name of the application's own method with this number. Commands that the library adds have none.
+pub(super) fn declared_name(program: &ProgramSchema, method: u64) -> Option<&'static str> {
+    let mut names = program.arguments.iter().map(|(name, ..)| *name);
+    names.find(|name| number(name) == method)
 }
 
 fn fingerprint(layout: &[[u8; 32]], schema: &GroupSchema, checks_overflow: bool) -> [u8; 32] {

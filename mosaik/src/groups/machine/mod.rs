@@ -38,6 +38,7 @@ pub(crate) mod lost_event;
 mod outage;
 mod previous;
 mod program;
+mod recent_panics;
 pub(crate) mod recorder;
 pub(crate) mod replay;
 pub(crate) mod solo;

@@ -10,22 +10,26 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    Application, ProgramType,
+    Application, MAX_COMMANDS, ProgramType,
     emitter::Emitter,
     event_budget::EventBudget,
-    interface::{Interface, InterfaceError},
+    interface::{Interface, InterfaceError, declared_name},
+    recent_panics::RecentPanics,
 };
 use crate::{
     compact::VecMap,
     declare::{TypeCache, once},
     groups::{
-        common::{error::Refusal, right::GuardedCommand},
+        common::{
+            error::{GroupError, Refusal},
+            right::GuardedCommand,
+        },
         proto::{
             journal::Journal,
             panics::Build,
             versions::{Announced, MAX_METHODS},
         },
-        schema::{GroupSchema, ProgramSchema, Selector},
+        schema::{GroupSchema, ProgramSchema, Role, Selector},
     },
     rt::{self, lock},
     wire::Rules,
@@ -49,8 +53,9 @@ pub(crate) struct Program {
     rules: Arc<Rules>,
     previous_rules: Arc<Rules>,
     schemas: Arc<Selector>,
-    /// The warnings about commands that read a clock or the like.
+    /// The warnings about probable mistakes in commands, such as reading a clock.
     hazards: Vec<String>,
+    pub(crate) recent_panics: Arc<RecentPanics>,
     /// The emitters of the current type and of the `previous` type, which share a journal.
     pub(super) emitters: [Option<Arc<Emitter>>; 2],
     /// For a program that fetches its types: the schema that a member has served last.
@@ -111,7 +116,8 @@ impl Program {
                 .collect(),
             announced: Arc::new(interface.announced()?),
             names: interface.names(),
-            hazards: types.flat_map(|one| one.0.hazards.clone()).collect(),
+            hazards: types.flat_map(|one| one.0.warnings()).collect(),
+            recent_panics: Arc::default(),
             rules: interface.rules().clone(),
             previous_rules: previous.unwrap_or(current).0.rules().clone(),
             schemas: Arc::new(Selector::new(schema, old)),
@@ -223,6 +229,28 @@ impl Program {
             None if number == 0 => "the call".into(),
             None => format!("{number:016x}"),
         }
+    }
+
+    /// The error for a panic of the command at position `command` in the encoded batch `commands`.
+    ///
+    /// The caller adds the method's name, because replicas of all versions must store the same reply.
+    pub(crate) fn panic_error(
+        &self,
+        commands: &[u8],
+        command: u32,
+        mut message: String,
+    ) -> GroupError {
+        // The commands have no length prefix, so only a walk through their types finds the later ones.
+        let roles = [Role::Arguments, Role::Output];
+        let count = command.saturating_add(1).min(MAX_COMMANDS);
+        let walked = self.schemas.get().translation.send(roles, count, commands);
+        if let Ok(walked) = walked
+            && let Some(number) = walked.methods.get(command as usize)
+            && let Some(name) = declared_name(self.schemas.current(), *number)
+        {
+            message = format!("{message} (in `{name}`)");
+        }
+        GroupError::Panicked { command, message }
     }
 
     /// If `announced` equals this program's methods, makes both share one allocation. A thousand

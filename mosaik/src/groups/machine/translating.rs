@@ -11,9 +11,11 @@ use super::{
         CheckError, CommandError, ErasedMachine, FireError, FrozenState, IndependentCalls, Machine,
         Numbers, QueryError, Replace, Restore, RestoreError, RestoreIn, SwitchError,
     },
+    interface::declared_name,
     layer::{AnyState, Layer},
     outage::Outage,
     previous::PreviousState,
+    recent_panics::RecentPanics,
     stored_state::{
         read_state, read_stored, split_timers, stored, switched_state, unstored_fields,
     },
@@ -53,6 +55,7 @@ pub(crate) fn host(
     let schemas = program.schemas().clone();
     let emitters = program.emitters.clone();
     let seated_name = program.seated_name.clone();
+    let recent_panics = program.recent_panics.clone();
     let previous = (of.program.previous)().map(|previous| {
         let old_rules = program.previous_rules().clone();
         let rules = program.rules().clone();
@@ -70,6 +73,7 @@ pub(crate) fn host(
             previous.clone(),
             timers.clone(),
             seated_name.clone(),
+            recent_panics.clone(),
         )
     })
 }
@@ -83,6 +87,7 @@ struct Translating {
     /// `None` if neither type has timer methods.
     timers: Option<Arc<SharedTimers>>,
     seated_name: Option<Arc<str>>,
+    recent_panics: Arc<RecentPanics>,
 }
 
 /// Commands in the program's types, and their method numbers if they were converted.
@@ -96,6 +101,7 @@ impl Translating {
         previous: Option<Arc<PreviousState>>,
         timers: Option<Arc<SharedTimers>>,
         seated_name: Option<Arc<str>>,
+        recent_panics: Arc<RecentPanics>,
     ) -> Box<dyn Machine> {
         Box::new(Self {
             emitters,
@@ -104,6 +110,7 @@ impl Translating {
             previous: previous.map(|state| (state.machine(), state)),
             timers,
             seated_name,
+            recent_panics,
         })
     }
 
@@ -138,6 +145,18 @@ impl Translating {
         if let Some((_, state)) = &self.previous {
             state.changed();
         }
+    }
+
+    /// Notes the panic of the command at `position` for the node's status.
+    #[cold]
+    fn record_panic(&self, selection: &Selection, count: u32, commands: &[u8], position: u32) {
+        let mut numbers = Vec::new();
+        let checked = self
+            .machine(selection)
+            .check(count, commands, &mut |number| numbers.push(number));
+        let number = numbers.get(position as usize).filter(|_| checked.is_ok());
+        let method = number.and_then(|number| declared_name(&selection.running, *number));
+        self.recent_panics.record(method);
     }
 
     /// Completes the context of an item with the parts that depend on the schema.
@@ -313,6 +332,7 @@ impl Machine for Translating {
             self.previous.as_ref().map(|(_, state)| state.clone()),
             self.timers.clone(),
             self.seated_name.clone(),
+            self.recent_panics.clone(),
         )
     }
 
@@ -340,7 +360,13 @@ impl Machine for Translating {
                 .map(|method| selection.translation.output(method))
                 .collect(),
         );
-        machine.apply(&ctx, count, &commands, out, numbers, independent)
+        // A call that panics among independent calls is sent again alone, and is counted then.
+        let counts_panic = independent.is_none();
+        let applied = machine.apply(&ctx, count, &commands, out, numbers, independent);
+        if counts_panic && let Err(CommandError::Panicked { command, .. }) = &applied {
+            self.record_panic(&selection, count, &commands, *command);
+        }
+        applied
     }
 
     fn run_timer(&mut self, ctx: &Ctx, method: &str, key: &AnyKey) -> Result<(), String> {

@@ -85,7 +85,7 @@ pub(crate) struct ProgramSchema {
     pub(crate) slots: Vec<Slot>,
     /// The list of a store's collections, as the fingerprint covers it.
     pub(crate) store_layout: Option<Schema>,
-    pub(super) members: Arc<Members>,
+    pub(crate) members: Arc<Members>,
     /// Finds the end of each unchanged value. A stated schema cannot do that.
     pub(super) skips: VecMap<Key, Skip>,
 }

@@ -31,7 +31,7 @@ use crate::{
     },
     id::{GroupId, MemberId},
     rt::lock,
-    status::{Calls, Latency, LayerStatus},
+    status::{Calls, CommandPanic, Latency, LayerStatus},
 };
 
 /// The facts about all groups of a node, and about their storage.
@@ -125,6 +125,7 @@ pub(crate) struct GroupFacts {
     pub(crate) timer_loop: Option<Looping>,
     pub(crate) layers: LayerStatus,
     pub(crate) early_sends: EarlySends,
+    pub(crate) panics: Vec<CommandPanic>,
     /// A method whose calls are being rejected, because they do not fit the group's schema.
     pub(crate) unfit_method: Option<String>,
     pub(crate) commands: Calls,
@@ -178,6 +179,7 @@ impl GroupFacts {
             timer_loop,
             layers: shared.layer_status(),
             early_sends: shared.program().schemas().early_sends(),
+            panics: shared.program().recent_panics.list(shared.name()),
             unfit_method: shared.unfit_method(),
             commands,
             queries,

@@ -258,6 +258,9 @@ impl Node {
         for hazard in program.hazards() {
             warn!(group = name, "{hazard}");
         }
+        if let Some(warning) = resolved.overruled_voters() {
+            warn!(group = name, "{warning}");
+        }
         let generation = resolved.options.generation;
         let awaited = if resolved.founders == 1 && generation.is_none() {
             warn!(

@@ -4,14 +4,18 @@ use std::sync::{Arc, Mutex};
 
 use super::key_ledger::KeyLedger;
 use crate::{
+    compact::Order as _,
     groups::{
         Groups,
         facts::{GroupFacts, GroupInner, NodeFacts},
     },
     id::{GroupId, keyed},
     rt::lock,
-    status::Problem,
+    status::{CommandPanic, Problem},
 };
+
+/// Maximum number of panicking methods that a status lists.
+const MAX_PANICS: usize = 32;
 
 /// A node's host of one keyed group. Each is a [singleton](Groups::singleton) of the type `Arc<dyn KeyHost>`.
 pub(crate) trait KeyHost: Send + Sync {
@@ -51,6 +55,14 @@ impl AllGroups {
             hosts,
             keys: keys.clone(),
         }
+    }
+
+    pub(crate) fn recent_panics(&self) -> Vec<CommandPanic> {
+        let members = self.node.joined.iter();
+        let mut panics: Vec<_> = members.flat_map(|member| member.panics.clone()).collect();
+        panics.order_by(|a, b| a.age_secs.cmp(&b.age_secs));
+        panics.truncate(MAX_PANICS);
+        panics
     }
 }
 

@@ -14,6 +14,7 @@ use super::{
     revision::Revision,
     transit::Stamp,
 };
+pub use crate::status::Outcome;
 use crate::wire::trace_context::TraceContext;
 
 /// The largest encoded request, answer or item of a stream, in bytes: 16 MiB.
@@ -266,27 +267,6 @@ impl Failure {
             self.cause = Cause::Refused;
         }
         self
-    }
-}
-
-/// Whether the handler of a failed call has run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Outcome {
-    /// No handler has started, and none will start, or each handler has refused the call. The call is safe to repeat.
-    DidNotRun,
-    /// A handler may have run in whole or in part. It may still be running, or start later.
-    MayHaveRun,
-    /// The handler has produced an answer, or the first items of a stream.
-    Ran,
-}
-
-impl fmt::Display for Outcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::DidNotRun => "did not run",
-            Self::MayHaveRun => "may have run",
-            Self::Ran => "ran",
-        })
     }
 }
 

@@ -47,7 +47,7 @@ fn processes_share_a_counter_and_a_ledger_in_memory() {
     ask(
         cluster.member(2),
         "break",
-        "error command 0 of the batch panicked: broken on purpose",
+        "error a command panicked: broken on purpose",
     );
     ask(cluster.member(0), "total", "total 100");
     // Kill one member. The other two continue.

@@ -450,3 +450,53 @@ fn clock_in_command_is_named_at_first_join() {
         }
     });
 }
+
+#[mosaik::group(name = "slips", founders = 5, voters = 3)]
+#[derive(Default)]
+struct Slips {
+    fees: u32,
+}
+
+#[mosaik::group]
+impl Slips {
+    const FIRST_LINE: u32 = line!();
+
+    #[command]
+    fn charge(&mut self, ctx: &mosaik::Ctx) {
+        if ctx.schema_has("Slips.fees") && ctx.schema_has("Slips.feez") {
+            self.fees += ctx.revision();
+        }
+    }
+}
+
+#[mosaik::group(name = "no slips", founders = 7, revision = 1..=2)]
+#[derive(Default)]
+struct NoSlips(u32);
+
+#[mosaik::group]
+impl NoSlips {
+    #[command]
+    fn charge(&mut self, ctx: &mosaik::Ctx) {
+        self.0 += ctx.revision();
+    }
+}
+
+#[test]
+fn slips_in_declaration_are_named_at_join() {
+    logged(|world, log| async move {
+        let hosts = world.make_hosts(1);
+        let network = simulated(&world, &hosts[0]).await;
+        let _handles = (Slips::join(&network), NoSlips::join(&network));
+        let line = Slips::FIRST_LINE + 4;
+        let expected = [
+            format!("reasons.rs:{}: `revision()` always returns 1", line + 1),
+            format!("reasons.rs:{line}: `schema_has(\"Slips.feez\")` will panic"),
+            "`voters = 3` has no effect, because `founders = 5`".into(),
+        ];
+        let warnings = log.warnings("slips");
+        assert_eq!(warnings.len(), expected.len(), "{warnings:#?}");
+        for (warning, words) in warnings.iter().zip(expected) {
+            assert!(warning.contains(&words), "{warning}");
+        }
+    });
+}
