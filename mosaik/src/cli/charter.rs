@@ -11,6 +11,7 @@ use super::{
     output::note,
     peers::settled,
     signal::{End as Ended, Interrupt},
+    waiting::announced,
 };
 use crate::{groups::GroupReport, network::Network};
 
@@ -30,7 +31,9 @@ pub(super) async fn end(args: End, interrupt: &Interrupt) -> anyhow::Result<Ende
         let charter = matching(&network, &args.group, &args.charter).await?;
         let key = args.key.get();
         let ended = network.groups().end_charter(&args.group, charter, key);
-        ended.await.context("the charter did not end")?;
+        announced("the members to end the charter", ended)
+            .await
+            .context("the charter did not end")?;
         let charter = HEXLOWER.encode(&charter);
         note(format_args!(
             "charter {charter} of `{}` has ended",
@@ -47,7 +50,9 @@ pub(super) async fn resume(args: Resume, interrupt: &Interrupt) -> anyhow::Resul
         let charter = matching(&network, &args.group, &args.charter).await?;
         let key = args.key.get();
         let resumed = network.groups().resume_charter(&args.group, charter, key);
-        resumed.await.context("the charter was not resumed")?;
+        announced("the members to resume the charter", resumed)
+            .await
+            .context("the charter was not resumed")?;
         let charter = HEXLOWER.encode(&charter);
         note(format_args!(
             "charter {charter} of `{}` was resumed",

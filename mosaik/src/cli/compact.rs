@@ -9,6 +9,7 @@ use super::{
     output::{Output, note, printable},
     peers::settled,
     signal::{End, Interrupt},
+    waiting::announced,
 };
 use crate::network::Network;
 
@@ -27,7 +28,8 @@ async fn compact(network: &Network, args: &Compact, name: String) -> anyhow::Res
     let name = name.as_str();
     keyed::check_name(network, name).await?;
     let prefix = keyed::prefix(&args.group, name);
-    let compacted = network.groups().compact(name, args.key.get()).await?;
+    let what = format!("the members of `{name}` to rewrite their files, one after another");
+    let compacted = announced(what, network.groups().compact(name, args.key.get())).await?;
     let mut out = Output::new();
     for (peer, result) in &compacted.members {
         let outcome = match result {

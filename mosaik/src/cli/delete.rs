@@ -8,6 +8,7 @@ use super::{
     output::{note, print, printable},
     peers::settled,
     signal::{End, Interrupt},
+    waiting::announced,
     watcher::{MIN_PREFIX, Watcher},
 };
 use crate::{
@@ -57,7 +58,7 @@ impl Command {
             settled(&network).await;
             let name = printable(&self.target);
             let failed = || format!("`{name}` is not deleted");
-            let plan = self.plan(&network).await.with_context(failed)?;
+            let plan = announced("all nodes to list their data", self.plan(&network)).await.with_context(failed)?;
             print(lines(&plan.deletion))?;
             for peer in &plan.deletion.skipped {
                 note(format_args!(
@@ -82,7 +83,8 @@ impl Command {
                 "warning: this erases `{name}` for good; the unsent messages of its own outboxes are lost too"
             ));
             ensure!(self.yes, "nothing was done; give `--yes` to confirm, before any `--`");
-            plan.carry_out(network.groups()).await.with_context(failed)?;
+            let erasing = plan.carry_out(network.groups());
+            announced("the nodes to erase their data", erasing).await.with_context(failed)?;
             note(format_args!("`{name}` is deleted"));
             Ok(End::Done)
         })

@@ -16,6 +16,7 @@ use super::{
     output::{note, printable},
     peers::settled,
     signal::{End, Interrupt},
+    waiting::announced,
     watcher::resolve_any,
 };
 use crate::{
@@ -47,7 +48,8 @@ async fn export(network: &Network, args: &Export) -> anyhow::Result<()> {
     let key = args.key.get();
     let groups = network.groups();
     let at = resolve_any(network, args.at.as_deref(), args.survey.answer_time()).await?;
-    let exporting = groups.export(&args.group, at, key).await;
+    let what = format!("a member of `{}` to prepare its state", args.group);
+    let exporting = announced(what, groups.export(&args.group, at, key)).await;
     if let Err(ExportError::NoMember { .. }) = exporting {
         // If no node takes part in the group, the advice to name a member would be wrong.
         groups.report(&args.group).await.with_context(failed)?;

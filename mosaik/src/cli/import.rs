@@ -14,6 +14,7 @@ use super::{
     peers::settled,
     replace::{self, UNSAVED},
     signal::{End, Interrupt},
+    waiting,
     watcher::resolve_any,
 };
 use crate::{
@@ -66,7 +67,10 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
     let at = resolve_any(network, args.at.as_deref(), args.survey.answer_time()).await?;
     let at = match at {
         Some(at) => at,
-        None => groups.importer(&args.group).await.with_context(failed)?,
+        None => waiting::for_group(network, &args.group, groups.importer(&args.group))
+            .await
+            .with_context(failed)?
+            .with_context(failed)?,
     };
     if args.replace && !args.saving.no_save {
         save(network, args, at)

@@ -73,6 +73,7 @@ mod ui;
 mod variables;
 mod verify;
 mod wait;
+mod waiting;
 mod watcher;
 
 pub use run::main;

@@ -11,6 +11,7 @@ use super::{
     output::{note, printable},
     peers::settled,
     signal::{End, Interrupt},
+    waiting::announced,
     watcher::resolve,
 };
 use crate::{id::PeerId, status::suggest};
@@ -36,7 +37,8 @@ pub(super) async fn run(args: Recover, interrupt: &Interrupt) -> anyhow::Result<
         let at = resolve(&network, &args.at, args.survey.answer_time()).await?;
         let recovered = groups.recover_at(&args.group, at, args.key.get());
         let bar = bar(&args, at)?;
-        let recovered = recovered.await;
+        let what = format!("{} to found `{}` again", at.short(), args.group);
+        let recovered = announced(what, recovered).await;
         bar.finish_and_clear();
         recovered.with_context(|| format!("{} did not recover `{}`", at.short(), args.group))?;
         let wait = suggest("group wait {}", &[&args.group]);

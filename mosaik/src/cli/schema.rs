@@ -11,6 +11,7 @@ use super::{
     output::{note, print, printable},
     peers::settled,
     signal::{End, Interrupt},
+    waiting::announced,
 };
 use crate::{
     collections::outline::Outline,
@@ -346,10 +347,11 @@ fn order_of(args: &args::Upgrade) -> (Upgrade, &'static str) {
 async fn upgrade_one(network: &Network, args: &args::Upgrade, group: &str) -> anyhow::Result<u32> {
     let (order, effect) = order_of(args);
     keyed::check_name(network, group).await?;
-    let (number, early) = network
+    let ordered = network
         .groups()
-        .upgrade_and_list(group, order, args.key.get())
-        .await?;
+        .upgrade_and_list(group, order, args.key.get());
+    let what = format!("the leader of `{group}` to carry out the order");
+    let (number, early) = announced(what, ordered).await?;
     for values in early {
         note(format_args!("{}", values.after_switch()));
     }

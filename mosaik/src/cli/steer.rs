@@ -10,6 +10,7 @@ use super::{
     output::{note, print, printable},
     peers::settled,
     signal::{End, Interrupt},
+    waiting::announced,
     watcher::{self, Watcher},
 };
 use crate::{groups::Steered, network::Network};
@@ -155,11 +156,13 @@ impl Drain {
         let keys = self.also_key.iter().map(String::as_str);
         let keys: Vec<_> = self.common.key().into_iter().chain(keys).collect();
         if self.undo {
-            network.groups().undrain_at(peer, &keys).await?;
+            let what = format!("{} to join its groups again", peer.short());
+            announced(what, network.groups().undrain_at(peer, &keys)).await?;
             note(format_args!("{} is not drained any more", peer.short()));
             return Ok(Vec::new());
         }
-        let drained = network.groups().drain_at(peer, &keys).await;
+        let what = format!("the groups of {} to take over its votes", peer.short());
+        let drained = announced(what, network.groups().drain_at(peer, &keys)).await;
         let drained = drained.with_context(|| format!("{} is not drained", peer.short()))?;
         match drained.is_empty() {
             true => note(format_args!(
@@ -189,7 +192,7 @@ impl Transfer {
         let moved = network
             .groups()
             .transfer(&self.group, to, self.common.key());
-        let moved = moved.await?;
+        let moved = announced(format!("a new leader of `{}`", self.group), moved).await?;
         if let Some(leader) = moved.leader {
             note(format_args!("{} leads", leader.short()));
         }
@@ -205,7 +208,8 @@ impl Remove {
         let removed = network
             .groups()
             .remove(&self.group, peer, self.common.key());
-        let removed = vec![removed.await?];
+        let what = format!("`{}` to commit the removal", self.group);
+        let removed = vec![announced(what, removed).await?];
         note(format_args!(
             "{} is removed; if its process was only frozen or cut off, stop it, or it joins again",
             peer.short()

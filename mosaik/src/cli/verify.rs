@@ -9,6 +9,7 @@ use super::{
     output::{Output, note, printable},
     peers::settled,
     signal::{End, Interrupt},
+    waiting::announced,
     watcher::resolve,
 };
 use crate::network::Network;
@@ -29,7 +30,8 @@ async fn verify(network: &Network, args: &Verify, name: String) -> anyhow::Resul
     keyed::check_name(network, name).await?;
     let prefix = keyed::prefix(&args.group, name);
     let groups = network.groups();
-    let found = groups.verify(name, args.key.get()).await?;
+    let what = format!("the members of `{name}` to compare their states");
+    let found = announced(what, groups.verify(name, args.key.get())).await?;
     let mut out = Output::new();
     for (peer, digest) in &found.members {
         let line = match digest {
@@ -86,13 +88,10 @@ pub(super) async fn repair(args: Repair, interrupt: &Interrupt) -> anyhow::Resul
         keyed::check_name(&network, &args.group).await?;
         let from = resolve(&network, &args.from, args.survey.answer_time()).await?;
         let key = args.key.get();
+        let what = format!("the members to copy the state of {}", from.short());
         let repaired = match args.run_effects {
-            true => {
-                groups
-                    .repair_and_run_effects(&args.group, from, key)
-                    .await?
-            }
-            false => groups.repair(&args.group, from, key).await?,
+            true => announced(what, groups.repair_and_run_effects(&args.group, from, key)).await?,
+            false => announced(what, groups.repair(&args.group, from, key)).await?,
         };
         let count = repaired.len();
         note(format_args!(

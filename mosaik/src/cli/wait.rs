@@ -13,6 +13,7 @@ use super::{
     output::{note, print, printable},
     peers::settled,
     signal::{End, Interrupt},
+    waiting::{self, QUIET, announced},
 };
 use crate::{
     compact::VecMap,
@@ -25,6 +26,8 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The least time between two lines about the members that are awaited.
+const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of comparisons, if a voter does not answer or is busy.
 const ATTEMPTS: u32 = 3;
 /// The pause between two comparisons.
@@ -81,10 +84,12 @@ async fn one_group(
             search(network, group, &mut catch_up).await?;
         }
         catch_up.forget_goal();
+        catch_up.has_searched = true;
         for attempt in 1.. {
             let (_, report) = wait(network, group, &mut catch_up).await?;
             is_comparing = true;
-            match Box::pin(compare(network, args, &report)).await? {
+            let what = format!("the members of `{group}` to compare their states");
+            match announced(what, compare(network, args, &report)).await? {
                 None => break,
                 Some(why) if attempt == ATTEMPTS => bail!("not compared: {}", printable(&why)),
                 Some(_) => rt::sleep(RETRY).await,
@@ -213,6 +218,18 @@ fn check_restarts(report: &GroupReport) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Fails if a voter has stopped for good, and so cannot catch up.
+fn check_voters(report: &GroupReport) -> anyhow::Result<()> {
+    // A stopped member reports no membership, so no voter is known if all have stopped.
+    waiting::check_report(report)?;
+    let voters = voters(report);
+    report
+        .parts
+        .iter()
+        .filter(|part| voters.contains(&part.peer))
+        .try_for_each(waiting::check_running)
+}
+
 fn voters(report: &GroupReport) -> Vec<PeerId> {
     let places = report.best().into_iter().flat_map(|best| &best.members);
     places.filter(|it| it.voter).map(|it| it.peer).collect()
@@ -246,6 +263,7 @@ async fn wait(
     catch_up: &mut CatchUp,
 ) -> anyhow::Result<(u64, GroupReport)> {
     let mut bars = Bars::default();
+    let mut next_notice = rt::now() + QUIET;
     loop {
         // The report fails until a member has been discovered.
         if let Ok(report) = network.groups().report(group).await {
@@ -255,6 +273,9 @@ async fn wait(
                 bars.clear();
                 bail!("{} was {why}", peer.short());
             }
+            if catch_up.has_searched {
+                check_voters(&report).inspect_err(|_| bars.clear())?;
+            }
             catch_up.update(&report);
             if !catch_up.is_one_of_many {
                 bars.show(catch_up)?;
@@ -262,6 +283,15 @@ async fn wait(
             if let Some(version) = catch_up.reached() {
                 bars.clear();
                 return Ok((version, report));
+            }
+        }
+        if rt::now() >= next_notice {
+            let missing = missing(network, group, catch_up);
+            if missing != catch_up.last_notice {
+                bars.all
+                    .suspend(|| note(printable(&format!("waiting for `{group}`: {missing}"))));
+                catch_up.last_notice = missing;
+                next_notice = rt::now() + NOTICE_INTERVAL;
             }
         }
         rt::sleep(POLL_INTERVAL).await;
@@ -275,6 +305,9 @@ async fn wait(
 struct CatchUp {
     /// Whether the group belongs to a keyed group. The bars of its keys would overwrite each other.
     is_one_of_many: bool,
+    /// Whether discovery has settled. Until then, the only known member may be one that the group has replaced.
+    has_searched: bool,
+    last_notice: String,
     goal: Option<Goal>,
     /// The version of each member when it was first seen.
     from: VecMap<PeerId, u64>,

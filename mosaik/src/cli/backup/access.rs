@@ -10,6 +10,7 @@ use crate::{
         keyed::Family,
         keys::Keys,
         output::{note, printable},
+        waiting,
     },
     groups::Unavailable,
     id::{PeerId, keyed::directory_name},
@@ -107,6 +108,10 @@ impl Access {
                 Err(Failure::Passing(why)) if rt::now() - began < self.timeout => why,
                 result => return result,
             };
+            // A stopped member still exports its state, so `--allow-stale` may continue after this failure.
+            waiting::check_members(network, group)
+                .await
+                .map_err(Failure::Passing)?;
             if !std::mem::replace(&mut has_waited, true) {
                 let text = format!("waiting for `{group}`: {why:#}");
                 note(printable(&text));
@@ -124,6 +129,9 @@ impl Access {
     ) -> Result<T, Failure> {
         let report = network.groups().report(group).await;
         let report = report.map_err(|error| Failure::Passing(error.into()))?;
+        if self.is_for_import {
+            waiting::check_report(&report).map_err(Failure::Lasting)?;
+        }
         if report.charters().len() > 1 {
             let end = suggest("group end --charter ID {}", &[group]);
             let why = anyhow!("its members hold different charters; {end} ends one");

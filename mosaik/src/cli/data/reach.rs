@@ -11,6 +11,7 @@ use crate::{
         output::note,
         peers::settled,
         signal::{End, Interrupt},
+        waiting::{self, announced},
     },
     dynamic::{Client, Error, Group, Store, is_group},
     network::Network,
@@ -42,7 +43,8 @@ pub(super) fn client(network: &Network, common: &Common) -> Client {
 
 pub(super) async fn group(network: &Network, name: &str, common: &Common) -> anyhow::Result<Group> {
     keyed::check_name(network, name).await?;
-    Ok(client(network, common).group(name).await?)
+    let client = client(network, common);
+    Ok(waiting::for_group(network, name, client.group(name)).await??)
 }
 
 /// Also returns the field that the name selects.
@@ -52,7 +54,9 @@ pub(super) async fn store<'a>(
     common: &Common,
 ) -> anyhow::Result<(Store, Option<&'a str>)> {
     let (store, field) = split(network, name)?;
-    Ok((client(network, common).store(store).await?, field))
+    let client = client(network, common);
+    let store = waiting::for_group(network, store, client.store(store)).await??;
+    Ok((store, field))
 }
 
 /// Splits a name into a store and a field. Both may contain dots, and the longest store wins.
@@ -75,7 +79,7 @@ impl InFlight {
         call: impl Future<Output = Result<T, Error>>,
     ) -> anyhow::Result<T> {
         self.0.set(has_effects);
-        let result = call.await;
+        let result = announced("the response", call).await;
         self.0.set(false);
         result.map_err(|error| match error.outcome() {
             Outcome::MayHaveRun => anyhow!("{error}; {UNKNOWN}"),

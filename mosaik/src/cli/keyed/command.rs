@@ -15,6 +15,7 @@ use crate::{
         peers::settled,
         secrets::GroupKey,
         signal::{End, Interrupt},
+        waiting::announced,
         watcher::{self, Watcher},
     },
     id::{
@@ -150,7 +151,8 @@ impl Command {
                 settled(&network).await;
                 // A host may have written a part of the text.
                 let safe = |error| anyhow!("{}", printable(&format!("{error:#}")));
-                print(self.work(&network).await.map_err(safe)?)?;
+                let what = format!("the key directory and the hosts of `{}`", self.target().0);
+                print(announced(what, self.work(&network)).await.map_err(safe)?)?;
                 Ok(End::Done)
             },
         )

@@ -13,6 +13,7 @@ use crate::{
         operator,
         peers::settled,
         signal::{End, Interrupt},
+        waiting::announced,
         watcher::{self, Watcher},
     },
     id::{GroupId, keyed::group_name},
@@ -142,7 +143,10 @@ impl Command {
                 settled(network).await;
                 // A member may have written a part of the text.
                 let safe = |error| anyhow!("{}", escaped_lines(&format!("{error:#}")).trim_end());
-                self.work(network, operator).await.map_err(safe)?;
+                let what = "the groups that send and receive the messages";
+                announced(what, self.work(network, operator))
+                    .await
+                    .map_err(safe)?;
                 Ok(End::Done)
             },
         )

@@ -13,6 +13,7 @@ use crate::{
         signal::End,
         watcher,
     },
+    compact::VecMap,
     insight::{self, Survey},
     network::Network,
     rt,
@@ -181,6 +182,7 @@ pub(super) fn as_text(survey: &Survey, max_rows: usize) -> String {
         let _ = writeln!(text, "\n{first}\n{second}");
     }
     text += &more(problems.len(), max_rows);
+    text += &recent_panics(survey, max_rows);
     for mut table in tables::all(survey, None)
         .into_iter()
         .filter(|table| !table.rows.is_empty())
@@ -191,6 +193,28 @@ pub(super) fn as_text(survey: &Survey, max_rows: usize) -> String {
         let _ = write!(text, "\n{}{}", columns(&table), more(count, max_rows));
     }
     text
+}
+
+/// Lists each method that has panicked lately. All replicas run a command, so their counts are not added up.
+fn recent_panics(survey: &Survey, max_rows: usize) -> String {
+    let mut methods = VecMap::new();
+    for panic in survey.statuses().flat_map(|(_, status)| &status.panics) {
+        let (count, age) = methods
+            .entry((&panic.group, &panic.method))
+            .or_insert((0, u64::MAX));
+        *count = panic.count.max(*count);
+        *age = panic.age_secs.min(*age);
+    }
+    let mut text = String::new();
+    for ((group, method), (count, age)) in methods.iter().take(max_rows) {
+        let method = method
+            .as_ref()
+            .map_or("a command".into(), |name| format!("`{name}`"));
+        let line =
+            format!("group `{group}`: {method} has panicked {count} time(s), last {age} s ago");
+        let _ = writeln!(text, "\npanic  {}", escaped(&line));
+    }
+    text + more(methods.len(), max_rows).as_str()
 }
 
 fn more(count: usize, shown: usize) -> String {

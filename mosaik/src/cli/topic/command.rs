@@ -17,6 +17,7 @@ use crate::{
         peers::settled,
         readable::Readable,
         signal::{End, Interrupt},
+        waiting::announced,
         watcher::Watcher,
     },
     network::Network,
@@ -202,7 +203,12 @@ impl Command {
             }
             // A member may have written a part of the text.
             let safe = |error| anyhow!("{}", escaped_lines(&format!("{error:#}")).trim_end());
-            self.work(&network, &operator).await.map_err(safe)?;
+            announced(
+                "the nodes that store the topic",
+                self.work(&network, &operator),
+            )
+            .await
+            .map_err(safe)?;
             Ok(End::Done)
         })
         .await

@@ -7,8 +7,9 @@ use serde_json::Value;
 
 use super::reach::{HEADING, TopicAccess};
 use crate::{
-    cli::{encoding::Encoding, input::Lines, output::note},
+    cli::{encoding::Encoding, input::Lines, output::note, waiting},
     dynamic::{Batch, DurablePublisher, Input},
+    id::TOPIC_PREFIX,
     network::Network,
     rt,
     status::text::escaped,
@@ -54,7 +55,9 @@ impl Storing {
             None => found.await,
         };
         let client = client?.timeout(timeout);
-        let publisher = client.any_durable_publisher(topic).await;
+        let opening = client.any_durable_publisher(topic);
+        let publisher =
+            waiting::for_group(network, &format!("{TOPIC_PREFIX}{topic}"), opening).await?;
         let publisher = publisher.map_err(|error| anyhow!(escaped(&error.to_string())))?;
         let producer = &publisher.producer;
         match (

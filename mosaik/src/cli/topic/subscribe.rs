@@ -14,8 +14,10 @@ use crate::{
     cli::{
         data::Printer,
         output::{Reader, note},
+        waiting,
     },
     dynamic::{DurableSubscriber, StoredDatum},
+    id::TOPIC_PREFIX,
     network::Network,
     rt,
     status::text::escaped,
@@ -83,9 +85,8 @@ impl Reading {
             .client(network, topic)
             .await?
             .readable(is_readable);
-        Ok(client
-            .durable_subscriber(topic, place, keys, self.name.as_deref())
-            .await?)
+        let opening = client.durable_subscriber(topic, place, keys, self.name.as_deref());
+        Ok(waiting::for_group(network, &format!("{TOPIC_PREFIX}{topic}"), opening).await??)
     }
 
     pub(in crate::cli) async fn print(

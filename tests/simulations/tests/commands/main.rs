@@ -26,6 +26,7 @@ mod schemas;
 mod site;
 mod status;
 mod steering;
+mod stopped_replicas;
 mod stopping;
 mod surveys;
 mod terminal;
