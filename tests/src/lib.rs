@@ -6,6 +6,7 @@ mod fleet;
 pub mod groups;
 pub mod machines;
 mod simulation;
+mod trade;
 pub mod transfers;
 pub mod values;
 mod wait;
@@ -39,6 +40,7 @@ use mosaik::{
     sim::{Host, World},
 };
 pub use simulation::{Simulation, campaign_faults, campaign_seeds, campaign_size};
+pub use trade::Trade;
 pub use wait::{Observed, Wait, until};
 
 /// The time after which a step counts as hung. Far above the time needed even on a busy machine.

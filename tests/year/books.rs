@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::{Result, bail};
 use futures::future::BoxFuture;
 use mosaik::{Network, groups::Options, topics::DurableProducer};
+use mosaik_tests::Trade;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -29,6 +30,9 @@ pub(super) type Lines = Vec<(u64, u64)>;
 /// Makes a node take part in one version of a declaration.
 pub(super) type Open = fn(&Network, Options) -> Arc<dyn Keeper>;
 
+/// Reads the till on a node that is no member: first as a client, and then as an observer.
+pub(super) type Visit = fn(&Network, Options) -> BoxFuture<'_, Result<[Lines; 2]>>;
+
 /// A node's handle of one declaration.
 pub(super) trait Keeper: Send + Sync {
     fn write(&self, book: Book, number: u64) -> BoxFuture<'_, Result<u64>>;
@@ -50,6 +54,7 @@ macro_rules! till {
             #[derive(Default)]
             struct Till {
                 sales: Lines,
+                last: Trade,
                 shipped: std::collections::BTreeSet<u64>,
             }
 
@@ -62,6 +67,7 @@ macro_rules! till {
                         self.shipped.insert(number);
                     } else {
                         self.sales.push((number, revision));
+                        self.last = Trade::new(number);
                     }
                     revision
                 }
@@ -78,6 +84,15 @@ macro_rules! till {
             pub(in super::super) fn open(network: &Network, options: Options) -> Arc<dyn Keeper> {
                 let builder = Till::group_builder(network).named("till");
                 Arc::new(TillGroup::from(builder.options(options).join()))
+            }
+
+            pub(in super::super) fn visit(network: &Network, options: Options) -> BoxFuture<'_, Result<[Lines; 2]>> {
+                Box::pin(async move {
+                    let builder = || Till::group_builder(network).named("till").options(options.clone());
+                    let called = TillClient::from(builder().connect()).lines(Book::Till).await?;
+                    let observed = TillGroup::from(builder().observe()).lines(Book::Till).await?;
+                    Ok([called, observed])
+                })
             }
 
             impl Keeper for TillGroup {
@@ -106,6 +121,7 @@ macro_rules! tenant {
             #[derive(Default)]
             struct Tenant {
                 charges: Lines,
+                last: Trade,
                 $($new_field: Option<String>,)?
             }
 
@@ -117,6 +133,7 @@ macro_rules! tenant {
                     let has_switched = new_fields.iter().any(|field| ctx.schema_has(field));
                     let version = if has_switched { 2 } else { 1 };
                     self.charges.push((number, version));
+                    self.last = Trade::new(number);
                     version
                 }
 
@@ -169,7 +186,7 @@ pub(super) mod first_stock {
 
     #[mosaik::replicated(name = "year: first stock")]
     struct Stock {
-        narrow: SortedMap<u32, u64>,
+        narrow: SortedMap<u32, Trade>,
     }
 
     pub(in super::super) fn open(network: &Network, options: Options) -> Arc<dyn Keeper> {
@@ -180,7 +197,9 @@ pub(super) mod first_stock {
     impl Keeper for StockWriter {
         fn write(&self, _: Book, number: u64) -> BoxFuture<'_, Result<u64>> {
             Box::pin(async move {
-                self.narrow.insert(number.try_into()?, 1).await?;
+                self.narrow
+                    .insert(number.try_into()?, Trade::new(1))
+                    .await?;
                 Ok(1)
             })
         }
@@ -204,8 +223,8 @@ pub(super) mod moving_stock {
 
     #[mosaik::replicated(name = "year: moving stock")]
     struct Stock {
-        narrow: SortedMap<u32, u64>,
-        wide: SortedMap<u64, u64>,
+        narrow: SortedMap<u32, Trade>,
+        wide: SortedMap<u64, Trade>,
     }
 
     pub(in super::super) fn open(network: &Network, options: Options) -> Arc<dyn Keeper> {
@@ -216,11 +235,13 @@ pub(super) mod moving_stock {
     impl Keeper for StockWriter {
         fn write(&self, _: Book, number: u64) -> BoxFuture<'_, Result<u64>> {
             Box::pin(async move {
-                match self.wide.insert(number, 2).await {
+                match self.wide.insert(number, Trade::new(2)).await {
                     Ok(_) => Ok(2),
                     // The store has yet to switch.
                     Err(GroupError::Unsupported(_)) => {
-                        self.narrow.insert(number.try_into()?, 1).await?;
+                        self.narrow
+                            .insert(number.try_into()?, Trade::new(1))
+                            .await?;
                         Ok(1)
                     }
                     Err(error) => Err(error.into()),
@@ -264,9 +285,9 @@ pub(super) mod moved_stock {
     #[mosaik::replicated(name = "year: moved stock")]
     struct Stock {
         #[collection(retired)]
-        narrow: SortedMap<u32, u64>,
+        narrow: SortedMap<u32, Trade>,
         #[collection(name = "wide")]
-        items: SortedMap<u64, u64>,
+        items: SortedMap<u64, Trade>,
     }
 
     pub(in super::super) fn open(network: &Network, options: Options) -> Arc<dyn Keeper> {
@@ -277,7 +298,7 @@ pub(super) mod moved_stock {
     impl Keeper for StockWriter {
         fn write(&self, _: Book, number: u64) -> BoxFuture<'_, Result<u64>> {
             Box::pin(async move {
-                self.items.insert(number, 2).await?;
+                self.items.insert(number, Trade::new(2)).await?;
                 Ok(2)
             })
         }
@@ -291,14 +312,15 @@ pub(super) mod moved_stock {
     }
 }
 
-fn line<K: Copy + Into<u64>>((number, result): (&K, &u64)) -> (u64, u64) {
-    ((*number).into(), *result)
+fn line<K: Copy + Into<u64>>((number, result): (&K, &Trade)) -> (u64, u64) {
+    ((*number).into(), result.number())
 }
 
 /// A click or a parcel.
 #[mosaik::stream(name = "year: slips", retain = "365d", retain_bytes = "1MiB", join = tag("year: no node"))]
 pub(super) struct Slip {
     pub(super) number: u64,
+    trade: Trade,
     padding: String,
 }
 
@@ -340,7 +362,14 @@ impl Keeper for Topic {
         Box::pin(async move {
             // The first datums fill a segment, which each new disk and each backup must get.
             let padding = " ".repeat(if number < 5 { 20_000 } else { 0 });
-            self.producer.send(Slip { number, padding }).await?;
+            let trade = Trade::new(number);
+            self.producer
+                .send(Slip {
+                    number,
+                    trade,
+                    padding,
+                })
+                .await?;
             Ok(0)
         })
     }
@@ -351,7 +380,7 @@ impl Keeper for Topic {
                 topic(&self.network, self.producer.topic(), &self.options).consumer();
             let mut lines = Vec::new();
             while let Some((slip, _)) = consumer.recv_stored().await? {
-                lines.push((slip.number, 0));
+                lines.push((slip.trade.number(), 0));
             }
             Ok(lines)
         })

@@ -7,6 +7,7 @@
 //! - Each node and each restored backup has every acknowledged write, once, and with its acknowledged result.
 //! - The status is green after each deployment and each drill. While a first key is added, it may call the groups open.
 //! - A long job runs once during a deployment. A postponed job keeps waiting through all drills.
+//! - At the end of the year, a new client and a new observer read every sale.
 //! - A call fails only if a node is killed, or if all nodes stop.
 //!
 //! The simulation `year::campaign` and the program `year` of the trials include this folder, and each supplies the [`Machines`].

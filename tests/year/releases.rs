@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mosaik::groups::{Durability, Options};
 
-use super::books::{self, Book, Open};
+use super::books::{self, Book, Open, Visit};
 
 /// The declarations of a release, and the nodes that run it.
 pub(super) struct Program {
@@ -13,6 +13,7 @@ pub(super) struct Program {
     /// The options of all groups, stores and topics.
     pub(super) options: Options,
     pub(super) till: Open,
+    pub(super) visit_till: Visit,
     pub(super) stock: Open,
     pub(super) clicks: Option<Open>,
     pub(super) parcels: Option<Open>,
@@ -134,7 +135,10 @@ pub(super) const RELEASES: &[Release] = &[
     },
     Release {
         name: "a new revision",
-        edit: |program| program.till = books::revised_till::open,
+        edit: |program| {
+            program.till = books::revised_till::open;
+            program.visit_till = books::revised_till::visit;
+        },
         is_reversible: true,
         before: &[Step::Run("group upgrade till --hold")],
         after: &[
@@ -199,6 +203,7 @@ pub(super) const RELEASES: &[Release] = &[
             program.nodes = 5;
             program.options.voters = 5;
             program.till = books::last_till::open;
+            program.visit_till = books::last_till::visit;
         },
         ..PLAIN
     },
@@ -212,6 +217,7 @@ impl Program {
             has_disks: false,
             options: Options::default(),
             till: books::first_till::open,
+            visit_till: books::first_till::visit,
             stock: books::first_stock::open,
             clicks: None,
             parcels: None,

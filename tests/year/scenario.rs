@@ -74,6 +74,7 @@ impl<M: Machines> Year<'_, M> {
         }
         self.check().await;
         self.site.command(&["status"]).await;
+        self.site.audit_as_newcomer(&self.load.receipts()).await;
         let writes: usize = self.load.receipts().values().map(|book| book.len()).sum();
         self.note(&format!("all {writes} acknowledged writes are kept"));
     }

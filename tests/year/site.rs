@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mosaik::{
     Network, PeerId, SecretKey,
+    groups::Options,
     insight::{Code, Survey},
 };
 use mosaik_tests::Wait;
@@ -141,6 +142,21 @@ impl<'a, M: Machines> Site<'a, M> {
                 if let Err(error) = self.compare(at, *book, receipts).await {
                     panic!("{book:?} on {}: {error}", self.nodes[at].name);
                 }
+            }
+        }
+    }
+
+    /// Checks that a new client and a new observer of the till have all its writes.
+    pub(super) async fn audit_as_newcomer(&self, receipts: &Receipts) {
+        let program = self.program();
+        let mut options = program.options;
+        // The front has no data directory.
+        options.durable = Options::default().durable;
+        let visited = (program.visit_till)(&self.front, options).await;
+        for lines in visited.expect("a till that admits new nodes") {
+            let stored = BTreeMap::from_iter(lines);
+            for (number, result) in &receipts[&Book::Till] {
+                assert_eq!(stored.get(number), Some(result), "write {number}");
             }
         }
     }

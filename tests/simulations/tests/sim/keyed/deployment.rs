@@ -20,6 +20,7 @@ macro_rules! version {
             #[derive(Default)]
             pub(super) struct Market {
                 orders: Vec<u64>,
+                last: mosaik_tests::Trade,
                 $($field)*
             }
 
@@ -28,6 +29,7 @@ macro_rules! version {
                 #[command]
                 fn submit(&mut self, order: u64) -> usize {
                     self.orders.push(order);
+                    self.last = mosaik_tests::Trade::new(order);
                     self.orders.len() - 1
                 }
 
@@ -42,6 +44,7 @@ macro_rules! version {
     };
 }
 
+version!(first(name = "first market") {});
 version!(clearing(name = "clearing market") {} #[command] pub(super) fn clear(&mut self) { self.orders.clear() });
 version!(titled(name = "titled market") { title: Option<String> } #[command] fn clear(&mut self) { self.orders.clear() });
 version!(unfit(name = "unfit market") { limit: u64 });
@@ -53,7 +56,7 @@ fn market<M: Application + DeclaredGroup>(node: &Network) -> GroupBuilder<M> {
     builder.founders(1).upgrade_after(UPGRADE_AFTER)
 }
 
-const FIRST: Program = |node| Box::new(market::<Market>(node).host_keys());
+const FIRST: Program = |node| Box::new(market::<first::Market>(node).host_keys());
 const CLEARING: Program = |node| Box::new(market::<clearing::Market>(node).host_keys());
 const TITLED: Program = |node| Box::new(market::<titled::Market>(node).host_keys());
 const UNFIT: Program = |node| Box::new(market::<unfit::Market>(node).host_keys());
@@ -107,6 +110,18 @@ impl Engines {
         .await;
     }
 
+    /// Checks that a new host joins the key directory, and that a new client reads every key.
+    async fn check_newcomers(&self, program: Program) {
+        self.add(&self.world.host("new host"), program).await;
+        let host = self.world.host("new client");
+        let node = mosaik_tests::build_on(&host, builder(&self.world, &host)).await;
+        let markets = market::<Market>(&node).keyed();
+        for key in self.markets.keys().await.unwrap() {
+            let expected = self.markets.get(key).orders().await.unwrap();
+            assert_eq!(markets.get(key).orders().await.unwrap(), expected);
+        }
+    }
+
     async fn check_serves(&self, key: u32) {
         assert_eq!(self.markets.get(key).submit(0).await.unwrap(), 1, "{key}");
     }
@@ -130,6 +145,7 @@ fn first_key_during_hold_is_rolled_back() {
             engines.deploy(&hosts[0], FIRST).await;
             engines.check_serves(1).await;
             engines.check_serves(2).await;
+            engines.check_newcomers(FIRST).await;
         });
     }
 }
@@ -149,6 +165,7 @@ fn key_on_new_host_during_deployment_is_rolled_back() {
             world.sleep(2 * UPGRADE_AFTER).await;
             engines.deploy(&hosts[1], FIRST).await;
             engines.check_serves(2).await;
+            engines.check_newcomers(FIRST).await;
         });
     }
 }
@@ -169,6 +186,7 @@ fn late_key_switches_with_its_directory() {
         engines.open(2).await;
         let report = engines.schema("market/2").await;
         assert_eq!((report.number, report.revision), (0, 2));
+        engines.check_newcomers(REVISED).await;
     });
 }
 
@@ -198,6 +216,7 @@ fn new_command_reaches_later_keys_and_keeps_the_hold() {
             !report.is_held && report.types.contains("title"),
             "{report:?}"
         );
+        engines.check_newcomers(TITLED).await;
     });
 }
 
@@ -225,6 +244,7 @@ fn key_that_is_restored_during_hold_is_rolled_back() {
             .await;
         engines.deploy(&hosts[0], FIRST).await;
         engines.check_serves(1).await;
+        engines.check_newcomers(FIRST).await;
     });
 }
 
@@ -241,6 +261,7 @@ fn unfit_program_creates_no_key_during_hold() {
         );
         engines.order(DIRECTORY, Upgrade::Now).await;
         engines.open(1).await;
+        engines.check_newcomers(FIRST).await;
     });
 }
 
@@ -260,6 +281,7 @@ fn unfit_program_creates_no_key_beside_older_keys() {
         engines.deploy(&hosts[0], FIRST).await;
         engines.check_serves(1).await;
         engines.open(2).await;
+        engines.check_newcomers(FIRST).await;
     });
 }
 
@@ -276,6 +298,7 @@ fn held_key_restrains_its_directory() {
         assert_eq!(engines.schema(DIRECTORY).await.number, 1);
         engines.order("market/1", Upgrade::Now).await;
         engines.until_schema(DIRECTORY, 2).await;
+        engines.check_newcomers(TITLED).await;
     });
 }
 
@@ -296,6 +319,7 @@ fn hold_of_unrecorded_types_refuses_new_keys() {
         );
         engines.order("market/1", Upgrade::Now).await;
         engines.open(2).await;
+        engines.check_newcomers(TITLED).await;
     });
 }
 
@@ -316,6 +340,7 @@ fn key_without_commands_refuses_unfit_program() {
             engines
                 .until_ok("the key", async || engines.markets.get(1).orders().await)
                 .await;
+            engines.check_newcomers(FIRST).await;
         });
     }
 }
@@ -340,5 +365,6 @@ fn held_key_switches_for_newer_import() {
         engines.order("market/1", Upgrade::Now).await;
         import(&engines.desk, &saved, false).await.unwrap();
         engines.check_serves(1).await;
+        engines.check_newcomers(TITLED).await;
     });
 }

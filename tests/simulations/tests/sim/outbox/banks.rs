@@ -7,6 +7,7 @@ use mosaik::{
     Builder, Ctx, GroupError,
     outbox::{Destination, Inbox, Outbox, Seen},
 };
+use mosaik_tests::Trade;
 use serde::{Deserialize, Serialize};
 
 use super::site::{Hosted, Program, SIMULATION, require};
@@ -52,12 +53,14 @@ pub(crate) struct Books {
     pub(super) balance: i64,
     pub(super) sent: Vec<u64>,
     pub(super) received: Vec<u64>,
+    last_sent: Trade,
 }
 
 impl Books {
     fn debit(&mut self, cents: u64) {
         self.balance -= cents as i64;
         self.sent.push(cents);
+        self.last_sent = Trade::new(cents);
     }
 
     fn credit(&mut self, cents: u64) {
@@ -143,6 +146,11 @@ macro_rules! commands {
                 }
             }
 
+            #[query]
+            pub(crate) fn books(&self) -> Books {
+                self.books.clone()
+            }
+
             $($more)*
         }
 
@@ -160,7 +168,7 @@ pub(crate) enum Misuse {
 }
 
 /// Has none of the fields.
-mod v0 {
+pub(super) mod v0 {
     use super::*;
 
     #[mosaik::group(name = "branch 0")]
@@ -175,6 +183,11 @@ mod v0 {
         #[command]
         pub(crate) fn pay(&mut self, _cents: u64, _hops: u8) -> bool {
             false
+        }
+
+        #[query]
+        pub(crate) fn books(&self) -> Books {
+            self.books.clone()
         }
 
         #[command]

@@ -3,9 +3,30 @@
 use mosaik::{insight::OutboxFlow, outbox::operator::Condition, sim::World};
 
 use super::{
-    banks::{Branch, POISON, V0, V1, V2, V3, durable, pair, v2, v3},
+    banks::{Branch, POISON, V0, V1, V2, V3, durable, pair, v0, v1, v2, v3},
     site::{Hosted, check_words, faults, require},
 };
+
+/// Checks that a new client, a new observer and a new member of this version find the books of the leader.
+macro_rules! check_newcomers {
+    ($branch:ident, $version:ident) => {
+        let leader = $branch.leader().await;
+        let mut nodes = Vec::new();
+        for name in ["new client", "new observer", "new member"] {
+            let host = $branch.world.host(name);
+            let builder = durable(host.builder("outboxes", &$branch.hosts));
+            nodes.push(mosaik_tests::build_on(&host, builder).await);
+        }
+        let bank = |at: usize| $version::Bank::group_builder(&nodes[at]).named(leader.seat.group);
+        let client = $version::BankClient::from(bank(0).connect());
+        let (books, _) = leader.handle.look().unwrap();
+        assert_eq!(client.books().await.unwrap(), books);
+        for replica in [bank(1).observe(), bank(2).join()] {
+            let replica = $version::BankGroup::from(replica);
+            assert_eq!(replica.books().await.unwrap(), books);
+        }
+    };
+}
 
 #[test]
 #[ignore = "heavy"]
@@ -36,6 +57,7 @@ fn running_group_gains_the_fields_by_one_deployment() {
             a.start(V1).await;
         }
         b.until_healthy().await;
+        check_newcomers!(a, v1);
     });
 }
 
@@ -51,6 +73,7 @@ fn deployment_of_the_fields_rolls_back_before_the_switch() {
         a.order(1).await.unwrap();
         a.deploy(V0).await;
         assert_eq!(a.order(1).await.unwrap(), 3);
+        check_newcomers!(a, v0);
     });
 }
 
@@ -81,6 +104,7 @@ fn panic_fixed_node_by_node_runs_once_after_retry() {
         assert_eq!(a.operator().await.retry("a", "transfers").await.unwrap(), 3);
         b.until_received([1, 2, POISON, 4]).await;
         a.until_healthy().await;
+        check_newcomers!(b, v2);
     });
 }
 
@@ -93,6 +117,7 @@ fn member_away_over_a_panic_returns_with_the_fix() {
         a.until_flow(OutboxFlow::Blocked).await;
         b.start(V2).await;
         b.until_received([1]).await;
+        check_newcomers!(b, v2);
     });
 }
 
@@ -122,6 +147,7 @@ fn fix_deployed_before_the_block_leaves_replicas_equal() {
         }
         a.start(V1).await;
         b.until_received([1, 2, POISON, 4]).await;
+        check_newcomers!(b, v2);
     });
 }
 
@@ -223,6 +249,7 @@ fn new_variant_waits_for_the_receiver() {
         assert_eq!(b.switch().await, Ok(1));
         b.until_received(1..=5).await;
         a.until_healthy().await;
+        check_newcomers!(b, v2);
     });
 }
 
@@ -243,6 +270,7 @@ fn renamed_outbox_stays_the_same_link() {
         b.until_received(1..=5).await;
         a.until_received([1, 2, 3, 5]).await;
         assert_eq!(a.status().await.outboxes[0].name, "transfers");
+        check_newcomers!(a, v2);
     });
 }
 
@@ -258,6 +286,7 @@ fn links_work_before_and_after_a_switch_by_previous() {
             assert_eq!(a.switch().await, Ok(1));
         }
         b.until_received([0, 1, 2]).await;
+        check_newcomers!(a, v3);
     });
 }
 
@@ -291,6 +320,7 @@ fn previous_that_would_drop_something_does_not_switch() {
         .await;
         b.pay([3]).await;
         a.until_received([1, 3]).await;
+        check_newcomers!(a, v3);
     });
 }
 
@@ -307,5 +337,6 @@ fn previous_that_forgets_an_outbox_still_delivers() {
         }
         // The empty outbox still has the position of its link.
         check_words(a.switch().await.unwrap_err(), "`From` would drop");
+        check_newcomers!(a, v3);
     });
 }

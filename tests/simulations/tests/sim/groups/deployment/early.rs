@@ -2,13 +2,36 @@
 
 use futures::FutureExt as _;
 use mosaik::collections::Vec as Sequence;
-use mosaik_tests::Observed;
+use mosaik_tests::{Observed, Trade};
 
 use super::{
-    programs::{Orders, Reply},
+    programs::{Orders, Reply, StoreReader, store_reader},
     *,
 };
 use crate::insight::reasons::capture;
+
+macro_rules! desks {
+    ($($handle:ty),+) => {$(
+        impl Desk for $handle {
+            fn place(&self, id: u64, _: Option<&str>) -> Reply<u64> {
+                let desk = self.clone();
+                async move { desk.place(id).await }.boxed()
+            }
+
+            fn orders(&self) -> Reply<Orders> {
+                let desk = self.clone();
+                async move { desk.orders().await }.boxed()
+            }
+
+            fn readers(&self) -> Vec<Program> {
+                vec![
+                    |node| Arc::new(StateGroup::from(desk(node).observe())),
+                    |node| Arc::new(StateClient::from(desk(node).connect())),
+                ]
+            }
+        }
+    )+};
+}
 
 /// Declares a desk whose command stores `$stored` for the order `$id`, and a store of such orders.
 macro_rules! version {
@@ -30,6 +53,7 @@ macro_rules! version {
             #[derive(Debug, Default)]
             struct State {
                 orders: Vec<Order>,
+                last: Trade,
             }
 
             #[mosaik::group]
@@ -37,23 +61,19 @@ macro_rules! version {
                 #[command]
                 fn place(&mut self, id: u64) -> u64 {
                     self.orders.push(order(id));
+                    self.last = Trade::new(id);
                     id
-                }
-            }
-
-            impl Desk for StateGroup {
-                fn place(&self, id: u64, _: Option<&str>) -> Reply<u64> {
-                    let desk = self.clone();
-                    async move { desk.place(id).await }.boxed()
                 }
 
                 /// An order with a value in its new field counts as having a memo.
-                fn orders(&self) -> Reply<Orders> {
-                    let desk = self.clone();
+                #[query]
+                fn orders(&self) -> Orders {
                     let parts = |one: &Order| (one.id, format!("{one:?}").contains("Some").then(String::new));
-                    async move { desk.read(|state| state.orders.iter().map(parts).collect()).await }.boxed()
+                    self.orders.iter().map(parts).collect()
                 }
             }
+
+            desks!(StateGroup, StateClient);
 
             impl Desk for mosaik::collections::VecWriter<Order> {
                 fn place(&self, id: u64, _: Option<&str>) -> Reply<u64> {
@@ -62,8 +82,15 @@ macro_rules! version {
                 }
 
                 fn orders(&self) -> Reply<Orders> {
-                    let orders = self.iter().map(|one| (one.id, None)).collect();
-                    async move { Ok(orders) }.boxed()
+                    let book = self.clone();
+                    store_reader!(book, book.iter().map(|one| (one.id, None))).orders()
+                }
+
+                fn readers(&self) -> Vec<Program> {
+                    vec![|node| {
+                        let book = Sequence::<Order>::builder(node, "desk").reader();
+                        store_reader!(book, book.iter().map(|one| (one.id, None)))
+                    }]
                 }
             }
 

@@ -1,5 +1,6 @@
 //! Groups and stores whose types change member by member, under load and with faults.
 
+mod campaign;
 mod early;
 pub(crate) mod programs;
 mod revisions;
@@ -24,7 +25,7 @@ use mosaik_tests::{Observed, Simulation, Wait};
 
 use programs::{Desk, PATIENCE, fragile, v1, v2, v3};
 
-type Program = fn(&Network) -> Arc<dyn Desk>;
+pub(crate) type Program = fn(&Network) -> Arc<dyn Desk>;
 
 fn desk<M: Application + DeclaredGroup>(network: &Network) -> GroupBuilder<M> {
     network
@@ -51,10 +52,13 @@ struct Deployment {
     hosts: Vec<Host>,
     is_durable: bool,
     nodes: Mutex<BTreeMap<usize, Node>>,
+    /// The program that each host has started last.
+    programs: Mutex<BTreeMap<usize, Program>>,
     /// The last order id. Every order must succeed.
     placed: AtomicU64,
 }
 
+/// Runs a scenario on three members. Afterwards, new nodes must be able to join with the release of host 1.
 fn with_deployment(
     seed: u64,
     is_durable: bool,
@@ -65,6 +69,22 @@ fn with_deployment(
     Simulation::DEFAULT.seed(seed).hosts(5).run(async |world| {
         let deployment = Deployment::found(world, is_durable, first).await;
         scenario(&deployment).await;
+        deployment.check_newcomers(1).await;
+    });
+}
+
+/// Runs a scenario that starts its own nodes. Afterwards, new nodes must be able to join with the release of host 0.
+fn with_hosts(scenario: impl AsyncFnOnce(&Deployment)) {
+    with_idle_hosts(async |deployment| {
+        scenario(deployment).await;
+        deployment.check_newcomers(0).await;
+    });
+}
+
+/// Runs a scenario that leaves no working group behind.
+fn with_idle_hosts(scenario: impl AsyncFnOnce(&Deployment)) {
+    Simulation::DEFAULT.hosts(3).run(async |world| {
+        scenario(&Deployment::new(world, true)).await;
     });
 }
 
@@ -87,6 +107,7 @@ impl Deployment {
             world: world.clone(),
             is_durable,
             nodes: Mutex::default(),
+            programs: Mutex::default(),
             placed: AtomicU64::new(0),
         }
     }
@@ -123,19 +144,43 @@ impl Deployment {
 
     async fn start(&self, at: usize, program: Program) {
         self.stop(at).await;
-        let mut builder = self.hosts[at].builder("deployment", &self.hosts[..3]);
+        let node = self.launch(&self.hosts[at], program).await;
+        self.nodes.lock().unwrap().insert(at, node);
+        self.programs.lock().unwrap().insert(at, program);
+    }
+
+    async fn launch(&self, host: &Host, program: Program) -> Node {
+        let mut builder = host.builder("deployment", &self.hosts[..3]);
         if self.is_durable {
             builder = builder.data_dir("/data");
         }
-        let node = self.hosts[at]
-            .run(async move {
-                let network = builder.build().await.unwrap();
-                let desk = program(&network);
-                (network, desk)
-            })
-            .await
-            .unwrap();
-        self.nodes.lock().unwrap().insert(at, node);
+        host.run(async move {
+            let network = builder.build().await.unwrap();
+            let desk = program(&network);
+            (network, desk)
+        })
+        .await
+        .unwrap()
+    }
+
+    /// Checks that a new member, a new observer and a new client read the same orders as the host `at`, whose release they run.
+    async fn check_newcomers(&self, at: usize) {
+        // Memos are left out, because no snapshot holds an early value.
+        let ids = async |host: &Host, (network, desk): Node| {
+            let orders = host.run(desk.orders()).await.unwrap();
+            let orders = orders.unwrap_or_else(|error| panic!("{error}: {}", network.explain()));
+            let mut ids = Vec::from_iter(orders.into_iter().map(|(id, _)| id));
+            ids.sort();
+            ids
+        };
+        let expected = ids(&self.hosts[at], self.node(at)).await;
+        let mut programs = self.node(at).1.readers();
+        programs.push(self.programs.lock().unwrap()[&at]);
+        for (number, program) in programs.into_iter().enumerate() {
+            let host = self.world.host(&format!("newcomer{number}"));
+            let node = self.launch(&host, program).await;
+            assert_eq!(ids(&host, node).await, expected, "{}", host.name());
+        }
     }
 
     async fn until_all_vote(&self, at: usize) {

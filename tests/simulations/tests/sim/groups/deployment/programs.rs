@@ -1,7 +1,12 @@
 //! Three versions of an order desk, behind one interface.
 
+use std::sync::Arc;
+
 use futures::{FutureExt as _, future::BoxFuture};
 use mosaik::{GroupError, Network};
+use mosaik_tests::Trade;
+
+use super::{Program, desk};
 
 pub(super) type Reply<T> = BoxFuture<'static, Result<T, GroupError>>;
 
@@ -13,7 +18,40 @@ pub(crate) trait Desk: Send + Sync {
     /// Places an order, and returns the id in the output.
     fn place(&self, id: u64, memo: Option<&str>) -> Reply<u64>;
     fn orders(&self) -> Reply<Orders>;
+    /// The programs of an observer and a client with the same types, as far as the declaration has such roles.
+    fn readers(&self) -> Vec<Program>;
 }
+
+/// An observer of a store, as the function that reads its orders.
+pub(super) struct StoreReader(pub(super) Box<dyn Fn() -> Reply<Orders> + Send + Sync>);
+
+impl Desk for StoreReader {
+    fn place(&self, _: u64, _: Option<&str>) -> Reply<u64> {
+        panic!("a reader cannot write")
+    }
+
+    fn orders(&self) -> Reply<Orders> {
+        self.0()
+    }
+
+    fn readers(&self) -> Vec<Program> {
+        Vec::new()
+    }
+}
+
+/// Makes a [`StoreReader`] that refreshes `$store`, and then collects `$orders`.
+macro_rules! store_reader {
+    ($store:ident, $orders:expr) => {
+        Arc::new(StoreReader(Box::new(move || {
+            let $store = $store.clone();
+            Box::pin(async move {
+                $store.refresh().await?;
+                Ok($orders.collect())
+            })
+        })))
+    };
+}
+pub(super) use store_reader;
 
 macro_rules! desks {
     ($($handle:ty),+) => {$(
@@ -26,6 +64,13 @@ macro_rules! desks {
             fn orders(&self) -> Reply<Orders> {
                 let desk = self.clone();
                 async move { Ok(desk.orders().await?.iter().map(Order::parts).collect()) }.boxed()
+            }
+
+            fn readers(&self) -> Vec<Program> {
+                vec![
+                    |node| Arc::new(StateGroup::from(desk(node).observe())),
+                    |node| Arc::new(StateClient::from(desk(node).connect())),
+                ]
             }
         }
     )+};
@@ -80,6 +125,13 @@ macro_rules! book {
                 }
                 .boxed()
             }
+
+            fn readers(&self) -> Vec<Program> {
+                vec![|node| {
+                    let book = Book::builder(node).named("desk").reader();
+                    store_reader!(book, book.view().log.iter().map(Order::parts))
+                }]
+            }
         }
     };
 }
@@ -96,6 +148,7 @@ pub(super) mod v1 {
         /// Makes the compared form of an output differ from the sent form.
         #[serde(skip_serializing_if = "Option::is_none")]
         limit: Option<u64>,
+        trade: Trade,
     }
 
     impl Order {
@@ -103,10 +156,12 @@ pub(super) mod v1 {
             Self {
                 id,
                 limit: id.is_multiple_of(2).then_some(id),
+                trade: Trade::new(id),
             }
         }
 
         fn parts(&self) -> (u64, Option<String>) {
+            assert_eq!(self.trade.number(), self.id);
             (self.id, None)
         }
     }
@@ -143,6 +198,7 @@ pub(crate) mod v2 {
     pub(crate) struct Order {
         memo: Option<String>,
         limit: Option<u64>,
+        trade: Trade,
         pub(super) id: u64,
     }
 
@@ -151,11 +207,13 @@ pub(crate) mod v2 {
             Self {
                 id,
                 limit: id.is_multiple_of(2).then_some(id),
+                trade: Trade::new(id),
                 memo: memo.map(Into::into),
             }
         }
 
         pub(super) fn parts(&self) -> (u64, Option<String>) {
+            assert_eq!(self.trade.number(), self.id);
             (self.id, self.memo.clone())
         }
     }
@@ -236,7 +294,7 @@ macro_rules! with_map {
                 }
             }
 
-            desks!(StateGroup);
+            desks!(StateGroup, StateClient);
         }
     };
 }

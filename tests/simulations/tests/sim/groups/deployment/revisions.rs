@@ -7,12 +7,12 @@ use mosaik::{
     Ctx, Group, Network, ProgramSchemas,
     groups::{Application, Export, GroupBuilder, GroupClient, ImportError, StateMachine, Upgrade},
 };
-use mosaik_tests::{Observed as _, Simulation};
+use mosaik_tests::{Observed as _, Trade};
 
 use super::{
     Deployment, Program, check_words, desk,
     programs::{Desk, Orders, PATIENCE, Reply},
-    with_deployment,
+    with_deployment, with_hosts, with_idle_hosts,
 };
 
 const UPGRADE_AFTER: Duration = Duration::from_secs(20);
@@ -22,7 +22,18 @@ fn memo(ctx: &Ctx) -> Option<String> {
 }
 
 macro_rules! version {
-    ($module:ident($($option:tt)*) { $($field:tt)* } $($handle:ident)*) => {
+    ($module:ident($($option:tt)*) { $($field:tt)* }) => {
+        version!($module($($option)*) { $($field)* } StateGroup StateClient: vec![
+            |node| Arc::new(StateGroup::from(trio(desk(node)).observe())),
+            |node| Arc::new(StateClient::from(desk(node).connect())),
+        ]);
+    };
+    (keyed $module:ident($($option:tt)*)) => {
+        version!($module(per = u32, $($option)*) {} StateClient: vec![
+            |node| Arc::new(desk::<State>(node).keyed().get(7)),
+        ]);
+    };
+    ($module:ident($($option:tt)*) { $($field:tt)* } $($handle:ident)*: $readers:expr) => {
         mod $module {
             use super::*;
 
@@ -30,6 +41,7 @@ macro_rules! version {
             #[derive(Default)]
             pub(super) struct State {
                 pub(super) orders: Orders,
+                pub(super) last: Trade,
                 $($field)*
             }
 
@@ -38,6 +50,7 @@ macro_rules! version {
                 #[command]
                 fn place(&mut self, ctx: &Ctx, id: u64) -> u64 {
                     self.orders.push((id, memo(ctx)));
+                    self.last = Trade::new(id);
                     id
                 }
 
@@ -57,24 +70,29 @@ macro_rules! version {
                     let desk = self.clone();
                     async move { desk.orders().await }.boxed()
                 }
+
+                fn readers(&self) -> Vec<Program> {
+                    $readers
+                }
             })*
         }
     };
 }
 
-version!(one(name = "revision 1") {} StateGroup StateClient);
-version!(both(name = "revisions 1 and 2", revision = 1..=2) {} StateGroup);
-version!(two(name = "revision 2", revision = 2) {} StateGroup StateClient);
-version!(wider(name = "revised types", revision = 1..=3) { note: Option<u8> } StateGroup);
-version!(converted(name = "revised conversion", revision = 3, previous = both::State) { pub(super) count: u8 } StateGroup);
-version!(reread(name = "revised bytes", revision = 1..=2) { nothing: () } StateGroup);
-version!(keyed_one(name = "keyed revision 1", per = u32) {} StateClient);
-version!(keyed_both(name = "keyed revisions", per = u32, revision = 1..=2) {} StateClient);
+version!(one(name = "revision 1") {});
+version!(both(name = "revisions 1 and 2", revision = 1..=2) {});
+version!(two(name = "revision 2", revision = 2) {});
+version!(wider(name = "revised types", revision = 1..=3) { note: Option<u8> });
+version!(converted(name = "revised conversion", revision = 3, previous = both::State) { pub(super) count: u8 });
+version!(reread(name = "revised bytes", revision = 1..=2) { nothing: () });
+version!(keyed keyed_one(name = "keyed revision 1"));
+version!(keyed keyed_both(name = "keyed revisions", revision = 1..=2));
 
 impl From<both::State> for converted::State {
     fn from(old: both::State) -> Self {
         Self {
             orders: old.orders,
+            last: old.last,
             count: 0,
         }
     }
@@ -122,6 +140,13 @@ macro_rules! plain_desks {
                 let desk = self.clone();
                 async move { desk.query(()).await }.boxed()
             }
+
+            fn readers(&self) -> Vec<Program> {
+                vec![
+                    |node| Arc::new(plain::<NEWEST>(node).observe()),
+                    |node| Arc::new(plain::<NEWEST>(node).connect()),
+                ]
+            }
         }
     )*};
 }
@@ -144,13 +169,6 @@ const CONVERTED: Program = |node| Arc::new(converted::StateGroup::from(trio(desk
 const LONE_ONE: Program = |node| Arc::new(one::StateGroup::from(desk(node).founders(1).join()));
 const LONE_BOTH: Program = |node| Arc::new(both::StateGroup::from(desk(node).founders(1).join()));
 const LONE_TWO: Program = |node| Arc::new(two::StateGroup::from(desk(node).founders(1).join()));
-
-/// Runs a scenario that starts its own nodes.
-fn with_hosts(scenario: impl AsyncFnOnce(&Deployment)) {
-    Simulation::DEFAULT.hosts(3).run(async |world| {
-        scenario(&Deployment::new(world, true)).await;
-    });
-}
 
 impl Deployment {
     /// Places an order, and checks the revisions of all orders.
@@ -447,7 +465,7 @@ fn export_fits_its_own_and_later_revisions() {
 
 #[test]
 fn diff_refuses_revision_outside_range() {
-    with_hosts(async |deployment| {
+    with_idle_hosts(async |deployment| {
         let saved = async |program: Program| {
             deployment.start(0, program).await;
             let file = ProgramSchemas::of(&deployment.node(0).0).encode();
@@ -480,5 +498,46 @@ fn held_group_without_commands_keeps_its_revision() {
         deployment.check_next(0, "1").await;
         deployment.start(0, LONE_ONE).await;
         deployment.check_next(0, "11").await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn member_away_over_switch_and_cleanup_returns() {
+    with_deployment(5, true, [ONE; 3], async |deployment| {
+        deployment.restart_all(BOTH).await;
+        deployment.until_all_vote(0).await;
+        deployment.stop(2).await;
+        deployment.place(0).await;
+        assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
+        deployment.check_next(1, "112").await;
+        for (at, program) in [TWO, TWO, BOTH].into_iter().enumerate() {
+            deployment.start(at, program).await;
+        }
+        deployment.check_next(2, "1122").await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn group_ended_after_cleanup_begins_in_current_revision() {
+    with_deployment(6, true, [ONE; 3], async |deployment| {
+        deployment.restart_all(BOTH).await;
+        deployment.until_all_vote(0).await;
+        assert_eq!(deployment.upgrade(0, Upgrade::Now).await, Ok(1));
+        deployment.deploy(TWO).await;
+        for host in &deployment.hosts[1..3] {
+            host.crash().await;
+        }
+        let groups = deployment.node(0).0.groups().clone();
+        let report = groups.report("desk").await.unwrap();
+        let charter = report.charters().pop_first().unwrap();
+        for at in 1..3 {
+            deployment.start_empty(at, TWO).await;
+        }
+        let end = async || groups.end_charter("desk", charter, None).await.is_ok();
+        deployment.until_async("the end of the group", end).await;
+        deployment.until_all_vote(0).await;
+        deployment.check_next(0, "2").await;
     });
 }

@@ -14,9 +14,9 @@ use mosaik::{
     collections::{Map, Store},
     groups::Upgrade,
 };
-use mosaik_tests::{Observed as _, Simulation, machines::Counter};
+use mosaik_tests::{Observed as _, Trade, machines::Counter};
 
-use super::{Deployment, Program, check_words, with_deployment};
+use super::{Deployment, Program, check_words, with_deployment, with_hosts, with_idle_hosts};
 use releases::*;
 
 /// A program whose only member writes orders.
@@ -39,7 +39,7 @@ macro_rules! opening {
     };
 }
 
-const EVERY_KIND: Program = |node| Arc::new(lone(EveryKind::builder(node)).writer().by_number);
+const EVERY_KIND: Program = alone!(EveryKind);
 const WRONG_EDITS: [([Program; 2], &str); 6] = [
     (
         opening!(Inserted),
@@ -51,12 +51,6 @@ const WRONG_EDITS: [([Program; 2], &str); 6] = [
     (opening!(Typeless), "keeps its types until the switch"),
     (opening!(Unmarked), "`#[collection(name = \"count\")]`"),
 ];
-
-fn with_hosts(scenario: impl AsyncFnOnce(&Deployment)) {
-    Simulation::DEFAULT.hosts(3).run(async |world| {
-        scenario(&Deployment::new(world, true)).await;
-    });
-}
 
 impl Deployment {
     /// Runs `steps` while the member `at` places orders.
@@ -112,7 +106,7 @@ fn folder(parent: &Path, name: &str) -> String {
 #[test]
 #[ignore = "long"]
 fn diff_judges_each_edit_of_collections() {
-    with_hosts(async |deployment| {
+    with_idle_hosts(async |deployment| {
         let check = async |old: Program, new: Program, fits: bool, words: &str| {
             let mut schemas = Vec::new();
             for program in [old, new] {
@@ -145,7 +139,7 @@ fn diff_judges_each_edit_of_collections() {
         .await;
         check(FIRST, RETIRED, true, "move its items in an earlier release").await;
         let traced: Program =
-            |node| Arc::new(lone(Map::<u64, u64>::builder(node, "desk")).writer());
+            |node| Arc::new(lone(Map::<u64, Trade>::builder(node, "desk")).writer());
         check(
             traced,
             opening!(EveryKind, false),
@@ -211,7 +205,11 @@ fn gained_collection_before_switch_refuses_writes() {
         deployment.start(0, GAINED).await;
         let early = deployment.on(0, async |(node, _)| {
             let shop = gained(&node);
-            let refusal = shop.by_code.insert("1".into(), 1).await.unwrap_err();
+            let refusal = shop
+                .by_code
+                .insert("1".into(), Trade::new(1))
+                .await
+                .unwrap_err();
             assert!(matches!(refusal, GroupError::Unsupported(_)), "{refusal}");
             check_words(&refusal.to_string(), "gains the collection `by_code`");
             let read = shop.transaction(|shop| {
@@ -366,7 +364,9 @@ fn retirement_with_items_is_refused() {
             deployment.start(0, RETIRED).await;
             assert_eq!(deployment.memos(0).await, 0);
 
-            let late = deployment.on(1, async |(node, _)| gained(&node).old.insert(0, 0).await);
+            let late = deployment.on(1, async |(node, _)| {
+                gained(&node).old.insert(0, Trade::new(0)).await
+            });
             late.await.unwrap();
             let is_reported =
                 async || format!("{:?}", deployment.schema(0).await).contains(not_empty);
@@ -481,7 +481,7 @@ fn restore_with_refused_store_changes_nothing() {
         deployment.start(0, alone!(Gained)).await;
         let filled = deployment.on(0, async |(node, _)| {
             let shop = lone(Gained::builder(&node)).writer();
-            shop.old.insert(1, 1).await
+            shop.old.insert(1, Trade::new(1)).await
         });
         filled.await.unwrap();
         add(1).await;
