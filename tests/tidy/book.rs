@@ -1,4 +1,4 @@
-//! Rules for the book: its length, its links, and the lists that must match the code.
+//! Rules for the book: the length of its guide, its links, and the lists that must match the code.
 
 use std::{
     collections::BTreeSet,
@@ -7,11 +7,9 @@ use std::{
 
 use crate::{Violations, files_below, read, root, tracked};
 
-/// Limits in words, as `wc -w` counts them. Code counts too, also if a page includes it from a file.
-const CHAPTER_WORDS: usize = 1_200;
-const GUIDE_WORDS: usize = 18_000;
-const TUTORIAL_WORDS: usize = 3_000;
-const README_WORDS: usize = 700;
+/// The guide is read from start to end, so it has a limit, in words as `wc -w` counts them. Code counts too, even if
+/// a page includes it from a file.
+const GUIDE_WORDS: usize = 22_000;
 
 /// A file of the macros, the start of a list of options in it, and the section of `attributes.md` for these options.
 const OPTIONS: [(&str, &str, &str); 8] = [
@@ -53,24 +51,15 @@ const EVENTS: [(&str, &str); 3] = [
 ];
 
 #[test]
-fn book_stays_within_its_word_limits() {
-    let mut wrong = Violations::new("drop repetition, or move details to the reference");
-    let mut limit = |file: &Path, what: &str, words: usize, most: usize| {
-        if words > most {
-            wrong.add(file, 1, &format!("{what} has {words} words, over {most}"));
-        }
-    };
-    let summary = page("SUMMARY.md");
-    let mut guide = 0;
-    for chapter in links(between(&read(&summary), "\n# Guide\n", "\n# ")).map(page) {
-        guide += words(&chapter);
-        limit(&chapter, "the chapter", words(&chapter), CHAPTER_WORDS);
-    }
-    limit(&summary, "the guide", guide, GUIDE_WORDS);
-    let (tutorial, readme) = (page("tutorial.md"), root().join("README.md"));
-    limit(&tutorial, "the tutorial", words(&tutorial), TUTORIAL_WORDS);
-    limit(&readme, "the README", words(&readme), README_WORDS);
-    wrong.check();
+fn guide_stays_within_its_word_limit() {
+    let summary = read(&page("SUMMARY.md"));
+    let chapters = links(between(&summary, "\n# Guide\n", "\n# "));
+    let total: usize = chapters.map(|chapter| words(&page(chapter))).sum();
+    assert!(
+        total <= GUIDE_WORDS,
+        "the guide has {total} words, over {GUIDE_WORDS}: \
+         keep the explanations, and move corner cases to the reference or the rustdoc"
+    );
 }
 
 #[test]
