@@ -8,6 +8,12 @@ mod book {
     mod introduction {}
     #[doc = include_str!("../../book/src/tutorial.md")]
     mod tutorial {}
+    #[doc = include_str!("../../book/src/three-machines.md")]
+    mod three_machines {}
+    #[doc = include_str!("../../book/src/coming-from.md")]
+    mod coming_from {}
+    #[doc = include_str!("../../book/src/network.md")]
+    mod network {}
     #[doc = include_str!("../../book/src/testing.md")]
     mod testing {}
     #[doc = include_str!("../../book/src/streams.md")]
