@@ -1,4 +1,7 @@
 //! The attribute macros of the crate `mosaik`, which re-exports them.
+//!
+//! The docs here list the options. `mosaik` puts an introduction from its folder `docs` before each,
+//! because only that crate can compile the examples.
 
 mod common;
 mod group;
@@ -9,19 +12,8 @@ mod stream;
 
 use proc_macro::TokenStream;
 
-/// Declares a topic: a stream of datums of the annotated struct or enum.
-///
-/// ```ignore
-/// /// A price tick.
-/// #[mosaik::stream(name = "oracle.price", capacity = 4096, stall = "2s")]
-/// pub struct Price {
-///     pub symbol: String,
-///     pub cents: u64,
-/// }
-///
-/// let producer = Price::producer(&network);
-/// let mut prices = Price::consumer(&network);
-/// ```
+/// Declares a topic whose messages have the annotated type, with constructors such as
+/// `Price::producer(&network)` and `Price::consumer(&network)`.
 ///
 /// Place the attribute above the derives. The attribute derives `Clone`, `Serialize` and
 /// `Deserialize` unless they are already derived below it. The type is registered in the binary, so
@@ -35,10 +27,10 @@ use proc_macro::TokenStream;
 /// | option | default | meaning |
 /// |---|---|---|
 /// | `name = "…"` or a constant | `<package name>/<type name>` | the topic's name on the wire, 1 to 256 bytes |
-/// | `capacity = N` | 16384 | datums buffered for the slowest consumer, at least 1 |
-/// | `capacity_bytes = N` | 4 MiB | bytes buffered for the slowest consumer, at least 1; one datum always fits |
+/// | `capacity = N` | 16384 | messages buffered for the slowest consumer, at least 1 |
+/// | `capacity_bytes = N` | 4 MiB | bytes buffered for the slowest consumer, at least 1; one message always fits |
 /// | `lag = …` | `block` | the policy for a full buffer: `block`, `drop_oldest` or `disconnect` |
-/// | `history = N` | 0 | past datums for a new consumer, per key if a field has `#[key]` |
+/// | `history = N` | 0 | past messages for a new consumer, per key if a field has `#[key]` |
 /// | `history_bytes = N` | 16 MiB | memory for the history of all keys |
 /// | `reserve_bytes = N` | 64 MiB | memory of each share for the jobs of failing keys |
 /// | `require = …` | none | a predicate on the other side's `mosaik::Entry`; if repeated, all must hold |
@@ -49,25 +41,25 @@ use proc_macro::TokenStream;
 /// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that producers and consumers require of each other; if repeated, all tickets are required |
 /// | `samples("ETH-USD", 8453)` | | further guesses for tracing the types that check their values |
 /// | `schema = "…"` | traced | a version that identifies the type's schema, if the schema cannot be traced |
-/// | `codec = json` | postcard, if the type allows it | sends each datum as JSON |
+/// | `codec = json` | postcard, if the type allows it | sends each message as JSON |
 /// | `derive(none)` | | adds no derives |
 /// | `derive(skip(Clone, …))` | | omits the listed derives out of `Clone`, `Serialize`, `Deserialize` |
 /// | `crate = path` | `::mosaik` | the path of the runtime crate |
 ///
-/// `#[key]` on one field of a struct lets consumers select datums by that field's `Display` text.
+/// `#[key]` on one field of a struct lets consumers select messages by that field's `Display` text.
 ///
 /// # Durable topics
 ///
-/// With `retain`, the datums are stored, and the handles are those of `mosaik::topics`. Such a type is not generic. Of the
+/// With `retain`, the messages are stored, and the handles are those of `mosaik::topics`. Such a type is not generic. Of the
 /// options above, it takes `name`, `lag` (`block` or `drop_oldest`), `ticket`, `samples`, `schema`, `codec`, `derive` and `crate`.
 ///
 /// | option | default | meaning |
 /// |---|---|---|
-/// | `retain = "7d"` | | the time for which datums are kept |
+/// | `retain = "7d"` | | the time for which messages are kept |
 /// | `join = …` | required | the nodes that store the topic: `always` or `tag("…")` |
 /// | `retain_bytes = "50GiB"` | 1 TiB | the most that each member keeps, at least 64 KiB |
-/// | `remember = "…"` | `"2m"` | the least time for which `send_once` knows a request key |
-/// | `queues = ["…"]` | none | the shares that exist from the first datum on, and keep their jobs until a worker starts |
+/// | `remember = "…"` | `"2m"` | the least time for which `send_once` knows an idempotency key |
+/// | `queues = ["…"]` | none | the shares that exist from the first message on, and keep their jobs until a worker starts |
 /// | `bury_unreadable_after = "…"` | never | the time after which a job that no worker can read becomes a dead letter |
 /// | `founders`, `voters`, `key`, `evict_after`, `command_timeout`, `fail_fast`, `heartbeat`, `election_timeout`, `preference` | | as in [`macro@group`] |
 ///
@@ -83,7 +75,7 @@ use proc_macro::TokenStream;
 ///
 /// # Encoding
 ///
-/// Datums are encoded with [postcard], which has no field names. So `skip_serializing_if` is a compile error,
+/// Messages are encoded with [postcard], which has no field names. So `skip_serializing_if` is a compile error,
 /// unless the item has `codec = json`. The serde attributes `untagged`, `tag` and `flatten` imply that option.
 /// The module `mosaik::json` has the rules.
 ///
@@ -93,39 +85,8 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
     stream::stream(args.into(), item.into()).into()
 }
 
-/// Declares a group: a set of members that replicate one state.
-///
-/// Place the attribute on the state type and on the `impl` block with its commands and queries.
-///
-/// ```ignore
-/// /// Accounts.
-/// #[mosaik::group(name = "bank", founders = 3)]
-/// #[derive(Default)]
-/// pub struct Bank {
-///     accounts: BTreeMap<String, u64>,
-/// }
-///
-/// #[mosaik::group]
-/// impl Bank {
-///     /// Adds to an account; returns the new balance.
-///     #[command]
-///     pub fn deposit(&mut self, account: String, cents: u64) -> u64 {
-///         let balance = self.accounts.entry(account).or_default();
-///         *balance += cents;
-///         *balance
-///     }
-///
-///     #[query]
-///     pub fn balance(&self, account: &str) -> Option<u64> {
-///         self.accounts.get(account).copied()
-///     }
-/// }
-///
-/// let bank = Bank::join(&network);
-/// bank.when().online().await;
-/// let now = bank.deposit("alice".into(), 100).await?;
-/// let alice = bank.balance("alice").await?;
-/// ```
+/// Declares a group. Place the attribute both on the state type and on the `impl` block with its
+/// commands and queries.
 ///
 /// # On the state
 ///
@@ -215,10 +176,16 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// and then any values of `Builder::resource`, as `&T` or as a clone. It returns nothing, or a
 /// `Result<(), _>`. See `mosaik::Group::lead` for when it starts and ends.
 ///
+/// A `#[timer]` method changes the state at a given time, and must be deterministic like a command.
+/// It takes `&mut self`, an optional `&Ctx` and an optional key, which is an integer or a `String`,
+/// and returns nothing. For a method `close`, a command sets the timer with
+/// `Self::timers(ctx).close(key).after(duration)`. A `#[timer(every = "1s")]` has no key, and
+/// starts by itself.
+///
 /// A state has one such block, which must use the state's real name, not an alias. The generated
 /// types below must be in scope under the same path as the state.
 ///
-/// # Outboxes and request keys
+/// # Outboxes and idempotency keys
 ///
 /// These attributes go on named fields of a struct without generic parameters. `mosaik::outbox` has the types and an example.
 ///
@@ -229,7 +196,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `#[outbox(topic)]` | `Outbox<T>` | the durable topic of `T` stores each message exactly once, in order |
 /// | `#[outbox(run = function)]` | `Outbox<T>` | the leader calls an `async fn(EffectKey, T, &Resource, …) -> Result<_, _>` for each message, at least once |
 /// | `#[inbox]` | `Inbox` | lets the group receive messages from any number of outboxes |
-/// | `#[remember("24h")]` | `Seen<K, V>` | keeps the answer `V` for each request key `K` for this time |
+/// | `#[remember("24h")]` | `Seen<K, V>` | keeps the answer `V` for each idempotency key `K` for this time |
 ///
 /// | option | beside | default | meaning |
 /// |---|---|---|---|
@@ -246,7 +213,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// `to` names a `#[command(inbox)]`, which takes one message and returns nothing.
 ///
-/// A `#[command(once = field[key])]` does not run for a request key that the `Seen` field has, and returns the first answer. That key
+/// A `#[command(once = field[key])]` does not run for an idempotency key that the `Seen` field has, and returns the first answer. That key
 /// is an expression of the borrowed arguments, such as `order.id` or `(customer, request)`.
 ///
 /// With `compare = (account, cents), mismatch = Err(…)`, a known key gets the answer `mismatch` if the command or that
@@ -260,6 +227,8 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// - `BankGroup`, the handle, has an async method for each command and query, which returns a
 ///   `Result<_, GroupError>`. Each command with arguments also gets a `…_many` method. All methods
 ///   of `mosaik::Group` are available too.
+/// - `BankClient`, returned by `Bank::connect`, has the same commands and queries, for a node that
+///   should hold no replica.
 /// - `BankLocal`, returned by `local()`, answers queries immediately from this node's state.
 /// - `BankBatch`, returned by `batch()`, collects up to 12 commands for one log entry. Await the
 ///   batch to send it.
@@ -273,32 +242,7 @@ pub fn group(args: TokenStream, item: TokenStream) -> TokenStream {
     group::group(args.into(), item.into()).into()
 }
 
-/// Declares a store: replicated collections, which share one log.
-///
-/// ```ignore
-/// use mosaik::collections::{Cell, Map, PriorityQueue, Vec};
-///
-/// /// An exchange.
-/// #[mosaik::replicated(name = "exchange", founders = 3)]
-/// pub struct Exchange {
-///     /// All orders that are open.
-///     pub orders: Map<OrderId, Order>,
-///     pub bids: PriorityQueue<Cents, OrderId, Order>,
-///     pub trades: Vec<Trade>,
-///     pub halted: Cell<bool>,
-/// }
-///
-/// let exchange = Exchange::writer(&network);
-/// exchange.when().online().await;
-/// exchange.orders.insert(id, order).await?;
-/// let traded = exchange
-///     .transaction(|exchange| {
-///         let order = exchange.orders.remove(&id)?;
-///         exchange.trades.push_back(order.fill());
-///         Some(())
-///     })
-///     .await?;
-/// ```
+/// Declares a store, whose collections share one Raft log.
 ///
 /// Place the attribute on a struct whose fields are collections from `mosaik::collections`. The
 /// store is registered in the binary, so `mosaik::declarations()` lists it. The struct only
@@ -350,19 +294,6 @@ pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
 /// Put the attribute on an `impl` block or on a trait, and `#[call]` on each method to offer. A method takes
 /// `&self`, optionally `caller: &Caller`, and owned serde values. It returns a serde value, a stream of them,
 /// or `Result<impl Stream<Item = T>, E>`.
-///
-/// ```ignore
-/// #[mosaik::service(name = "pricing", timeout = "2s")]
-/// impl Venue {
-///     #[call(idempotent)]
-///     pub async fn quote(&self, symbol: String) -> Result<Quote, UnknownSymbol> {
-///         self.book.best(&symbol)
-///     }
-/// }
-///
-/// let serving = Venue::new().serve(&network);
-/// let quote = Venue::client(&network).quote("ETH".into()).await??;
-/// ```
 ///
 /// # Generated items
 ///

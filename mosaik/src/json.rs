@@ -1,6 +1,6 @@
 //! Carries types that need a self-describing format, as JSON inside postcard.
 //!
-//! Examples are `serde_json::Value`, and types with the serde attributes `flatten`, `tag` or `untagged`. A datum,
+//! Examples are `serde_json::Value`, and types with the serde attributes `flatten`, `tag` or `untagged`. A message,
 //! request or answer with such a part travels as JSON by itself. Mark the part, and the rest of the type keeps its
 //! speed and its schema. Groups and stores need the wrapper [`Json`]. Streams, durable topics and services also take
 //! `#[serde(with = "mosaik::json")]`.
@@ -33,10 +33,10 @@
 //! - an `untagged` variant that it sees being read back as another variant.
 //!
 //! serde hides the variant of a nested value. Variants that write the same types are told apart only in a whole
-//! datum, in a marked part, or in a field of a declared datum. That field may also be an `Option` or a `Vec`.
+//! message, in a marked part, or in a field of a declared message. That field may also be an `Option` or a `Vec`.
 //!
 //! To trace a field with the attribute, mosaik makes up a value for it. If the field's type accepts none, the whole
-//! datum travels as JSON. The wrapper needs no such value.
+//! message travels as JSON. The wrapper needs no such value.
 
 use std::{fmt, marker::PhantomData, sync::Arc};
 

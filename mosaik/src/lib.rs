@@ -1,8 +1,12 @@
 //! A runtime for self-organizing distributed systems.
 //!
-//! Annotate structs, start the same binary on any number of machines with the same network id, and the
-//! nodes find each other and stream typed data, with no coordinator and no configuration. Where they have to agree,
-//! they form groups that replicate a state.
+//! Annotate your structs, start your binary on a few machines, and you have a cluster. The nodes
+//! find each other by gossip and the Mainline DHT, connect over QUIC, and exchange typed messages
+//! without a broker. Where they have to agree, they form Raft groups that replicate your own types.
+//!
+//! In this program, three processes share a ticket counter, and each publishes its sale. Give them
+//! all the same long random text in `MOSAIK_SHARED_SECRET`, because without a secret, anyone who
+//! guesses the network's name can join.
 //!
 //! ```no_run
 //! use mosaik::*;
@@ -29,7 +33,8 @@
 //!
 //! #[tokio::main]
 //! async fn main() -> anyhow::Result<()> {
-//!     let network = Network::builder("my-app").build().await?;
+//!     let secret = std::env::var("MOSAIK_SHARED_SECRET")?;
+//!     let network = Network::builder("my-app").shared_secret(secret).build().await?;
 //!     let mut sales = Sale::consumer(&network);
 //!     let producer = Sale::producer(&network);
 //!
@@ -51,37 +56,41 @@
 //!
 //! # Where to look
 //!
-//! - [`Network`] is a node; its [`Builder`] holds the options.
-//! - [`stream`] declares a topic on a struct, which then implements [`Topic`].
-//! - [`streams`] documents producers, consumers and their guarantees.
-//! - [`topics`] documents durable topics, whose datums and jobs are stored.
-//! - [`group`](macro@group) declares a group on the state that its members agree on.
-//! - [`groups`] documents groups and their guarantees. Implement [`groups::StateMachine`] to write
-//!   a state machine by hand.
-//! - [`outbox`] documents messages from a group to another group, a durable topic or the outside world. It also
-//!   documents request keys, which make a repeated command harmless.
-//! - [`keyed`] documents keyed groups: one group for each market or tenant, created while the system runs.
-//! - [`replicated`] declares a store of [`collections`]: std-like containers with the same contents
-//!   on every node.
-//! - [`service`] declares methods that other nodes call. [`services`] documents their guarantees.
-//! - [`discovery`] lists the live peers with their tags, topics and groups.
-//! - [`Network::explain`] reports which parts of a node are waiting, and why.
-//! - [`testing`] runs groups and stores in a unit test, without a node.
-//! - [`insight`] documents statuses, health and metrics.
+//! Every program starts a node with [`Network::builder`]. What comes next depends on the task:
+//!
+//! | task | declare it with | guarantees and handles |
+//! |---|---|---|
+//! | publish and subscribe, in memory | [`#[stream]`](macro@stream) | [`streams`] |
+//! | keep a replayable log or a job queue | `#[stream(retain = …)]` | [`topics`] |
+//! | call another node (RPC) | [`#[service]`](macro@service) | [`services`] |
+//! | replicate your own state machine | [`#[group]`](macro@group) | [`groups`] |
+//! | shard that state by market or tenant | `#[group(per = …)]` | [`keyed`] |
+//! | act on other systems from a command | `#[outbox]` on a group's field | [`outbox`] |
+//! | share maps, queues and locks | [`#[replicated]`](macro@replicated) | [`collections`] |
+//!
+//! [`discovery`] lists the live peers, [`tickets`] restricts what they may use, and [`insight`]
+//! covers health and metrics. [`testing`] runs groups and stores in a unit test. If something waits
+//! for longer than you expect, print [`Network::explain`].
 //!
 //! # Features
 //!
-//! - `cli`: the `mosaik` command.
-//! - `dht`, on by default: nodes that share nothing but a network id find each other on the internet.
-//! - `http`: `Builder::http` serves probes and metrics. `cli` turns it on.
-//! - `lan`, on by default: nodes that share nothing but a network id find each other on a local network.
-//! - `otel`: calls and commands carry their caller's OpenTelemetry trace context.
-//! - `portmap`, on by default: asks the router to forward a port, through UPnP, PCP or NAT-PMP.
-//! - `sim`: whole networks in one test, in virtual time, with faults: see `mosaik::sim`.
-//! - `tdx`: tickets that prove an allowed image in an Intel TDX guest: see `mosaik::tickets::tdx`.
+//! An item that needs a feature says so, and appears in these pages only if the feature was on when
+//! they were built.
+//!
+//! | feature | default | purpose | items |
+//! |---|---|---|---|
+//! | `dht` | on | finds peers on the internet, through the Mainline DHT | `Builder::dht`, `Builder::dht_bootstrap` |
+//! | `lan` | on | finds peers on the local network, by multicast DNS | `Builder::lan` |
+//! | `portmap` | on | asks the router to forward a port, through UPnP, PCP or NAT-PMP | |
+//! | `http` | off | serves probes and Prometheus metrics | `Builder::http`, `Network::http_addr`, `Network::metrics` |
+//! | `otel` | off | carries the caller's OpenTelemetry trace context in calls and commands | |
+//! | `sim` | off | tests whole networks under faults, in virtual time | the module `sim` |
+//! | `tdx` | off | proves that a peer runs an allowed image in an Intel TDX guest | the module `tickets::tdx`, `Builder::attest` |
+//! | `cli` | off | builds the `mosaik` CLI, and turns on `http` | |
 //!
 //! # What it is not
 //!
+//! mosaik is not Byzantine fault tolerant.
 //! Peers are trusted: any peer that knows the network id (and the shared secret, if set) is assumed
 //! to be honest. A peer may still be buggy, slow or unresponsive. No message from a peer can crash
 //! a node or make its memory grow without bound.
@@ -91,17 +100,21 @@
 pub mod collections;
 mod compact;
 pub mod declare;
+#[doc(alias("gossip", "service discovery"))]
 pub mod discovery;
 pub mod dynamic;
 mod explain;
 #[cfg(any(test, fuzzing))]
 #[path = "../harnesses/mod.rs"]
 pub mod fuzz;
+#[doc(alias("raft", "consensus"))]
 pub mod groups;
 mod id;
+#[doc(alias("monitoring", "observability"))]
 pub mod insight;
 pub mod json;
 mod key;
+#[doc(alias("shard", "sharding", "multi-raft"))]
 pub mod keyed;
 mod mesh;
 mod metrics;
@@ -110,13 +123,18 @@ mod operator;
 pub mod outbox;
 mod rt;
 mod schema;
+#[doc(alias("rpc", "request reply"))]
 pub mod services;
 #[cfg(any(test, feature = "sim"))]
+#[doc(alias("simulator", "fault injection"))]
 pub mod sim;
 mod status;
+#[doc(alias("pubsub", "pub/sub"))]
 pub mod streams;
 pub mod testing;
+#[doc(alias("authorization", "acl"))]
 pub mod tickets;
+#[doc(alias("durable queue", "commit log"))]
 pub mod topics;
 mod trace;
 mod transport;
@@ -136,7 +154,14 @@ pub use id::{
     GroupId, MemberId, NetworkId, ParseAddrError, ParseNetworkIdError, PeerAddr, PeerId, SecretKey,
     StoreId, Tag, Ticket, TopicId,
 };
-pub use mosaik_macros::{group, replicated, service, stream};
+#[doc = include_str!("../docs/group.md")]
+pub use mosaik_macros::group;
+#[doc = include_str!("../docs/replicated.md")]
+pub use mosaik_macros::replicated;
+#[doc = include_str!("../docs/service.md")]
+pub use mosaik_macros::service;
+#[doc = include_str!("../docs/stream.md")]
+pub use mosaik_macros::stream;
 pub use network::{
     Bootstrap, BuildError, Builder, Local, Network, ProgramSchemas, SchemaDiff, Topic,
 };

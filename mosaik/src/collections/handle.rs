@@ -332,11 +332,19 @@ macro_rules! collection {
             /// See [`transaction`](super::transaction) for what counts as read.
             ///
             /// # Errors
+            ///
             /// If conflicts persist until the store's `command_timeout`, returns
             /// [`GroupError::Contended`] and writes nothing. See [`GroupError`] for other errors.
             /// After [`GroupError::Timeout`] the writes are still in flight. Their
             /// [outcome](crate::groups::Pending::outcome) is a `bool` that says whether they were
             /// applied.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future stops the retries. An attempt that was already sent may still be
+            /// applied, as a whole and at most once. See [Timeouts](super::transaction#timeouts)
+            /// for an example of how to learn the outcome instead.
+            #[doc(alias = "txn")]
             pub fn transaction<F, O>(
                 &self,
                 mut body: F,

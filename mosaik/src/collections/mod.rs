@@ -17,6 +17,25 @@
 //! | [`Counter`] | `AtomicI64` | a number that is added to |
 //! | [`Lock`] | `Mutex` | one holder at a time, for as long as its lease lasts |
 //!
+//! # Examples
+//!
+//! Nodes that open a collection under the same name share its contents. To change several
+//! collections in one [transaction], declare them together with
+//! [`#[mosaik::replicated]`](macro@crate::replicated).
+//!
+//! ```no_run
+//! # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+//! use mosaik::collections::Map;
+//!
+//! let limits = Map::<String, u64>::writer(&network, "limits");
+//! limits.when().online().await;
+//!
+//! // A write waits for a majority, while a read uses the local replica.
+//! limits.insert("alice".into(), 1_000).await?;
+//! assert_eq!(limits.get(&"alice".into()), Some(1_000));
+//! # Ok(()) }
+//! ```
+//!
 //! # What is promised
 //! An acknowledged write is never lost, undone or applied twice, within the guarantees of
 //! [groups](crate::groups#what-is-promised). Every later read on the same node sees the write. A
@@ -24,6 +43,10 @@
 //!
 //! A node's reads go back in time only if its group does. That happens when the group is founded
 //! again after losing its quorum, or starts on this node without its log.
+//!
+//! Every write is a command of the store's group, so
+//! [Errors and retries](crate::groups#errors-and-retries) applies to it. In particular, a write
+//! that has timed out, or whose future you have dropped, may still be applied once.
 
 mod any_state;
 mod builder;

@@ -96,7 +96,25 @@ impl Store {
     /// concurrent calls share.
     ///
     /// # Errors
-    /// See [`GroupError`].
+    ///
+    /// Returns [`GroupError::Unavailable`] if the read cannot be confirmed within `command_timeout`
+    /// (10 seconds by default), for example on the minority side of a partition. It also fails if
+    /// the handle is closed or was rejected. A read changes nothing, so it is always safe to retry.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it only reads.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(limits: mosaik::collections::MapReader<u32, u64>) -> anyhow::Result<()> {
+    /// // Another node may just have lowered the limit.
+    /// limits.refresh().await?;
+    /// let limit = limits.get(&7);
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("linearizable", "read barrier"))]
     pub fn refresh(&self) -> impl Future<Output = Result<(), GroupError>> + Send + use<> {
         let group = self.group.clone();
         async move { group.read(|()| ()).await }

@@ -4,7 +4,20 @@
 //! submit each declaration to a link-time registry, which [`declarations`] lists. Building a
 //! network checks that declarations of the same kind and name have the same schema.
 //!
-//! This layer is above discovery, because options hold ticket validators that read catalog entries.
+//! Most programs need this module only for [`TopicOptions`] and [`Lag`], to configure a topic at
+//! run time.
+//!
+//! # Examples
+//!
+//! List what a binary declares, including the declarations of its dependencies:
+//!
+//! ```
+//! for declaration in mosaik::declarations() {
+//!     println!("{} {}", declaration.kind(), declaration.name());
+//! }
+//! ```
+
+// This layer is above discovery, because options hold ticket validators that read catalog entries.
 
 mod codec;
 pub(crate) mod comparison;

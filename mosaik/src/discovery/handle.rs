@@ -133,6 +133,20 @@ impl Discovery {
     }
 
     /// Returns a snapshot of the other live peers.
+    ///
+    /// The catalog is this node's own view, and is eventually consistent: it may be empty just
+    /// after the start, and can still list a peer that has just crashed. To wait for a peer, use
+    /// [`watch`](Self::watch).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+    /// for entry in network.discovery().catalog().with_tag("gateway") {
+    ///     println!("{}", entry.peer());
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn catalog(&self) -> Catalog {
         self.shared.snapshots.borrow().clone()
     }
@@ -152,6 +166,18 @@ impl Discovery {
 
     /// Returns a stream of catalog snapshots: the current snapshot, then the latest after each
     /// change.
+    ///
+    /// A slow reader skips the snapshots in between. Waiting for the next snapshot is cancel safe.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+    /// // Wait until a gateway appears.
+    /// let mut catalogs = network.discovery().watch();
+    /// while catalogs.recv().await?.with_tag("gateway").next().is_none() {}
+    /// # Ok(()) }
+    /// ```
     pub fn watch(&self) -> Snapshots {
         Snapshots::new(self.shared.snapshots.clone())
     }
@@ -167,10 +193,22 @@ impl Discovery {
         Entry::new(self.shared.own().record().clone(), None)
     }
 
-    /// Adds tags to this node's entry.
+    /// Adds tags to this node's entry, so that peers can select the node by its role.
+    ///
+    /// `Ok` means that the local entry has changed. Peers learn of the change a little later, by
+    /// gossip. The option `join = tag("…")` looks only at the tags that the node was built with.
     ///
     /// # Errors
+    ///
     /// Fails if there are too many tags or a tag is too long. No tag is added in that case.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+    /// network.discovery().add_tags(["gateway"])?;
+    /// # Ok(()) }
+    /// ```
     pub fn add_tags<T: Into<String>>(
         &self,
         tags: impl IntoIterator<Item = T>,

@@ -1,5 +1,24 @@
 //! Discovery tracks the peers of a network, their tags and topics, and whether they are alive.
 //!
+//! It runs on every node, and streams, services and groups use it to connect by themselves. Use it
+//! directly to announce a role with a tag, or to see which peers have one.
+//!
+//! # Examples
+//!
+//! ```no_run
+//! # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+//! let discovery = network.discovery();
+//! discovery.add_tags(["gateway"])?;
+//!
+//! let mut catalogs = discovery.watch();
+//! while let Some(catalog) = catalogs.next().await {
+//!     println!("{} other gateways", catalog.with_tag("gateway").count());
+//! }
+//! # Ok(()) }
+//! ```
+//!
+//! # How it works
+//!
 //! Every peer signs an [`Entry`] with its addresses, tags, topics and groups. Entries spread by:
 //!
 //! - **gossip** (HyParView and PlumTree), when they change;
@@ -22,9 +41,9 @@
 //! A peer that leaves gracefully signs a tombstone and is removed within a round trip. A peer whose
 //! connections break or fall silent is probed, and removed if it does not answer. Clocks are never
 //! compared: an entry expires five minutes after its version last increased.
-//!
-//! Internally, `proto` holds the state machines, `driver` executes their outputs, and `handle` is
-//! the public API.
+
+// Internally, `proto` holds the state machines, `driver` executes their outputs, and `handle` is
+// the public API.
 
 mod announcement;
 mod apart;

@@ -1,8 +1,43 @@
-//! Groups: members that agree on one log, and on the state that follows from it.
+//! Replicated state machines: your own struct, kept consistent on several nodes by Raft.
 //!
-//! A state machine is replicated to every member. A command is acknowledged once a majority of the
-//! voters has it. Every replica applies each command exactly once, in the same order. The members
-//! find each other and choose the group's founders automatically, and then run Raft.
+//! Use a group when nodes must agree, for example on balances or on an order book. Each member
+//! holds a replica of the state. A *command* changes that state: it is acknowledged once a majority
+//! of the voters has stored it, and every replica applies it exactly once, in the same order. A
+//! *query* only reads.
+//!
+//! You don't list the members anywhere. They discover each other, and the first few, the
+//! *founders*, form the initial cluster. Its identity is the group's *charter*, which other systems
+//! call a cluster id.
+//!
+//! # Examples
+//!
+//! ```no_run
+//! #[mosaik::group(name = "sequencer", founders = 3)]
+//! #[derive(Default)]
+//! struct Sequencer {
+//!     last: u64,
+//! }
+//!
+//! #[mosaik::group]
+//! impl Sequencer {
+//!     #[command]
+//!     fn take(&mut self) -> u64 {
+//!         self.last += 1;
+//!         self.last
+//!     }
+//! }
+//!
+//! # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+//! let sequencer = Sequencer::join(&network);
+//! sequencer.when().online().await;
+//! let number = match sequencer.take().await {
+//!     // The command may still commit, so wait for it instead of sending another.
+//!     Err(mosaik::GroupError::Timeout(pending)) => pending.outcome().await?,
+//!     result => result?,
+//! };
+//! # Ok(()) }
+//! # fn main() {}
+//! ```
 //!
 //! # What is promised
 //! With two or more founders:
@@ -15,6 +50,29 @@
 //! The default of one founder is meant for development, and logs a warning. In that mode, two nodes
 //! that cannot see each other found two groups. If an in-memory group loses its quorum for ten
 //! seconds, it continues with the remaining members.
+//!
+//! The log is on disk only if the node has a [data directory](crate::Builder::data_dir). Without
+//! one, the state lasts only as long as enough members keep running.
+//!
+//! # Errors and retries
+//!
+//! mosaik retries a call across elections and broken connections, and never applies it twice. But
+//! if you call again, that is a new command. So before you retry a command or a write to a
+//! collection, check what the [`GroupError`] says about the first attempt:
+//!
+//! | error | was it applied? | what to do |
+//! |---|---|---|
+//! | `Unavailable`, `Busy`, `Contended` | no | Retry after a pause if [`is_transient`](GroupError::is_transient) is true. Otherwise fix the cause, such as a missing ticket. |
+//! | `Unsupported`, `TooLarge`, `Panicked`, `UnknownKey` | no | Fix the cause that the error names. |
+//! | `Timeout` | not known yet | Await [`Pending::outcome`]. |
+//! | `SessionExpired` | unknown | Check the state before you send it again. |
+//! | `Closed`, `Stopped`, `Superseded`, `Refused` | unknown, if the command was in flight when the handle ended | Check the state through a working handle. |
+//! | `Encoding` | no if an argument is at fault, but yes if the result or an event is | Fix the type, and don't retry. |
+//! | `LeadLost` | unknown if `may_be_applied` is set, otherwise no | End the leader task. |
+//!
+//! The outcome is also unknown if you drop the future, as `tokio::time::timeout` does, or if your
+//! process crashes. To make a retry safe in all these cases, give the command an idempotency key,
+//! as [`#[mosaik::group]`](macro@crate::group#retrying-safely) shows.
 //!
 //! # Where to look
 //! - [`macro@crate::group`] declares a group on its state, and generates `join`, `observe` and `connect`. Begin there.

@@ -1,4 +1,4 @@
-//! Statuses, health and metrics: what a running network has made of itself.
+//! Monitoring: the status, health and metrics of a running network.
 //!
 //! Each node builds one [`Status`] on demand. Its probes, its labelled metrics, and the commands `status`, `top`, `ui`
 //! and `graph` show that status.

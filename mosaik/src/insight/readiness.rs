@@ -14,13 +14,14 @@ use crate::{
 /// [`Network::readiness`](crate::Network::readiness).
 ///
 /// ```no_run
-/// # async fn run() -> Result<(), mosaik::BuildError> {
-/// let network = mosaik::Network::builder("my-app").ready_after("cache is warm").build().await?;
+/// # async fn run(builder: mosaik::Builder) -> Result<(), mosaik::BuildError> {
+/// let network = builder.ready_after("cache is warm").build().await?;
 /// // …
 /// network.readiness().set("cache is warm", true);
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias("readiness probe", "health check"))]
 #[derive(Clone, Debug, Default)]
 pub struct Readiness(Arc<Mutex<Rules>>);
 

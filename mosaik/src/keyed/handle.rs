@@ -107,10 +107,29 @@ impl<M: Application + KeyedGroup> GroupBuilder<M> {
 }
 
 impl<M: KeyedGroup> Keyed<M> {
-    /// Creates a key on the least loaded hosts, in different zones. Does nothing if the key exists.
+    /// Creates the group for a key, on the least loaded hosts and in different zones.
+    ///
+    /// `Ok` means that the key exists, whether this call or an earlier one has created it. So
+    /// several nodes can create the same key without coordinating.
     ///
     /// # Errors
-    /// If the key has been deleted, a limit is reached, or too few hosts run. See [`KeyError`].
+    ///
+    /// Fails if the key has been deleted, a limit is reached, too few hosts run or the key
+    /// directory is down. After [`KeyError::Unconfirmed`] or [`KeyError::Directory`], the key may
+    /// still be created. The call is always safe to repeat.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the key may still be created.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(markets: mosaik::keyed::Keyed<impl mosaik::keyed::KeyedGroup<Key = u32>>) -> anyhow::Result<()> {
+    /// markets.create(7).await?;
+    /// let market = markets.get(7);
+    /// # Ok(()) }
+    /// ```
     pub async fn create(&self, key: M::Key) -> Result<(), KeyError> {
         let key = key_text(&key).map_err(KeyError::Invalid)?;
         self.operator().create(&key).await
@@ -125,7 +144,22 @@ impl<M: KeyedGroup> Keyed<M> {
     /// Lists the keys that exist, numbers by value and strings by their bytes.
     ///
     /// # Errors
+    ///
     /// If the directory is down, or lists a key of another type. See [`KeyError`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it only reads.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(markets: mosaik::keyed::Keyed<impl mosaik::keyed::KeyedGroup<Key = u32>>) -> anyhow::Result<()> {
+    /// for key in markets.keys().await? {
+    ///     println!("market {key}");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn keys(&self) -> Result<Vec<M::Key>, KeyError> {
         let unfit = |key: &str| {
             KeyError::Invalid(format!("the key {key:?} is no `{}`", type_name::<M::Key>()))
@@ -148,7 +182,22 @@ impl<M: KeyedGroup> Keyed<M> {
     /// If the key has outboxes, all its hosts must run.
     ///
     /// # Errors
+    ///
     /// If the key has never existed, is unavailable, or has messages that it cannot deliver. See [`KeyError`].
+    /// After [`KeyError::Unconfirmed`] or [`KeyError::Directory`], the deletion may still take
+    /// effect. The call is always safe to repeat.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the key may or may not be deleted. Call again to finish.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(markets: mosaik::keyed::Keyed<impl mosaik::keyed::KeyedGroup<Key = u32>>) -> anyhow::Result<()> {
+    /// markets.delete(7).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn delete(&self, key: M::Key) -> Result<(), KeyError> {
         let options = DeleteOptions::default();
         self.delete_with(key, options).await.map(drop)

@@ -1,4 +1,11 @@
-//! Keyed groups: one group for each market or tenant, created while the system runs.
+//! Sharding by key: one Raft group for each market or tenant, created while the system runs.
+//!
+//! A single [group](crate::groups) sends all commands through one leader, and keeps the whole state
+//! on every member. If your state divides into independent parts, the option `per` gives each part
+//! its own log and leader, and spreads the parts over the hosts. [`Keyed`] creates the keys and
+//! returns a client for each.
+//!
+//! # Examples
 //!
 //! ```no_run
 //! #[mosaik::group(name = "market", per = u32, founders = 3, join = tag("engine"))]

@@ -198,6 +198,7 @@ impl Builder {
     /// Default: none.
     ///
     /// A zone implies [`spread`](Self::spread), and groups then also spread their voters over the zones.
+    #[doc(alias("rack awareness", "failure domain"))]
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.zone = Some(zone.into());
         self
@@ -222,7 +223,9 @@ impl Builder {
     /// Serves `/live`, `/ready`, `/metrics`, `/status` and `/explain` on this address. Default: no server.
     ///
     /// The server is read-only, and has neither encryption nor authentication. It shows names, addresses and counters,
-    /// but no datum, key or token. With port 0, [`Network::http_addr`] tells the port.
+    /// but no message, key or token. With port 0, [`Network::http_addr`] tells the port.
+    ///
+    /// **Requires the `http` feature.**
     #[cfg(feature = "http")]
     pub fn http(mut self, addr: SocketAddr) -> Self {
         self.http = Some(addr);
@@ -231,6 +234,7 @@ impl Builder {
 
     /// Sets the secret key that identifies this peer. Default: the key in the data directory, or
     /// else a new random key.
+    #[doc(alias = "identity")]
     pub fn secret_key(mut self, key: SecretKey) -> Self {
         self.key = Some(key);
         self
@@ -240,6 +244,7 @@ impl Builder {
     /// logs across restarts. Default: none, so all state is volatile.
     ///
     /// A directory belongs to one network, and only one process can use it at a time.
+    #[doc(alias = "persistence")]
     pub fn data_dir(mut self, dir: impl AsRef<Path>) -> Self {
         self.data_dir = Some(dir.as_ref().to_path_buf());
         self
@@ -251,6 +256,17 @@ impl Builder {
     /// Host names are resolved repeatedly. The node asks each host for its peer id over TCP, on the
     /// given port. To answer, a host must call [`bind`](Self::bind) and have a host name among its
     /// own bootstrap peers.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(builder: mosaik::Builder) -> anyhow::Result<()> {
+    /// let builder = builder
+    ///     .bind("0.0.0.0:4000".parse()?)
+    ///     .bootstrap(["node-0.example:4000", "node-1.example:4000"]);
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "seed nodes")]
     pub fn bootstrap<B: Into<Bootstrap>>(mut self, peers: impl IntoIterator<Item = B>) -> Self {
         self.bootstrap.extend(peers.into_iter().map(Into::into));
         self
@@ -293,10 +309,10 @@ impl Builder {
         self
     }
 
-    /// Sets the memory for the newest datums of all durable topics on this node, in bytes. The default is 128 MiB.
+    /// Sets the memory for the newest messages of all durable topics on this node, in bytes. The default is 128 MiB.
     ///
-    /// A topic keeps its datums in memory until they fill a segment of about 8 MiB. If the memory is used up, the topics with the most
-    /// such datums move them to the disk. The datums of the last two seconds stay in memory, and so do 32 bytes of each batch.
+    /// A topic keeps its messages in memory until they fill a segment of about 8 MiB. If the memory is used up, the topics with the most
+    /// such messages move them to the disk. The messages of the last two seconds stay in memory, and so do 32 bytes of each batch.
     pub fn tail_memory(mut self, bytes: usize) -> Self {
         self.tail_memory = bytes;
         self
@@ -316,6 +332,8 @@ impl Builder {
     /// [sealed](Attester::sealed_disk), or with a key from `MOSAIK_SECRET_KEY`. A key given to
     /// [`secret_key`](Self::secret_key) must never exist outside the guest. No variable replaces a secret or a
     /// data directory that the program sets.
+    ///
+    /// **Requires the `tdx` feature.**
     #[cfg(feature = "tdx")]
     pub fn attest(mut self, attester: Attester) -> Self {
         self.attester = Some(attester);
@@ -327,6 +345,7 @@ impl Builder {
     ///
     /// An empty secret makes [`build`](Self::build) fail, so that an unset environment variable
     /// cannot open the network.
+    #[doc(alias("authentication", "psk"))]
     pub fn shared_secret(mut self, secret: impl Into<String>) -> Self {
         self.shared_secret = Some(SecretText(secret.into()));
         self
@@ -417,6 +436,7 @@ impl Builder {
     /// development: they are rate-limited and come with no guarantees.
     ///
     /// An invalid relay URL makes [`build`](Self::build) fail.
+    #[doc(alias = "nat traversal")]
     pub fn relays<T: ToString>(mut self, urls: impl IntoIterator<Item = T>) -> Self {
         let urls = urls.into_iter().map(|url| url.to_string());
         self.relays.get_or_insert_default().extend(urls);
@@ -474,6 +494,8 @@ impl Builder {
     /// Without a [`shared_secret`](Self::shared_secret), the network name is enough to find this
     /// node and join. Published records are encrypted, so outsiders see neither the network id nor
     /// its peers.
+    ///
+    /// **Requires the `dht` feature,** which is on by default.
     #[cfg(feature = "dht")]
     pub fn dht(mut self, on: bool) -> Self {
         self.dht = Some(on);
@@ -482,6 +504,8 @@ impl Builder {
 
     /// Adds bootstrap nodes (`host:port`) of a private DHT, to use instead of the public nodes.
     /// This enables the DHT even with [`offline`](Self::offline), unless `dht(false)` is called.
+    ///
+    /// **Requires the `dht` feature,** which is on by default.
     #[cfg(feature = "dht")]
     pub fn dht_bootstrap<T: ToString>(mut self, nodes: impl IntoIterator<Item = T>) -> Self {
         let nodes = nodes.into_iter().map(|node| node.to_string());
@@ -494,6 +518,9 @@ impl Builder {
     ///
     /// Announcements are encrypted. Outsiders on the LAN see that a node exists, but not its
     /// network or peer id.
+    ///
+    /// **Requires the `lan` feature,** which is on by default.
+    #[doc(alias = "mdns")]
     #[cfg(feature = "lan")]
     pub fn lan(mut self, on: bool) -> Self {
         self.lan = Some(on);
@@ -514,6 +541,7 @@ impl Builder {
     ///
     /// Give all nodes the same list. If it names fewer than `2 × founders` nodes, no partition can found a group
     /// twice, unless those nodes lose their disks. With an empty list, the node only joins groups that exist.
+    #[doc(alias = "split brain")]
     pub fn founded_by(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.founded_by = Some(names.into_iter().map(Into::into).collect());
         self
@@ -534,9 +562,32 @@ impl Builder {
     ///
     /// The node opens each group and store whose option `join` or `observe` matches its [tags](Self::tags).
     ///
+    /// `Ok` means that the node has bound its sockets and is looking for peers. It may not have
+    /// found any yet, so await `when().online()` on the handles that you need. Keep the
+    /// [`Network`], because dropping its last clone stops the node.
+    ///
     /// # Errors
+    ///
     /// Fails if an option is invalid, two declarations in this binary conflict, or a socket or file
     /// is unavailable. The error names the cause and the remedy.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, a node that has already started stops again. Files that it has
+    /// created in the data directory stay.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run() -> anyhow::Result<()> {
+    /// let network = mosaik::Network::builder("my-app")
+    ///     .shared_secret(std::env::var("MOSAIK_SHARED_SECRET")?)
+    ///     .data_dir("/var/lib/my-app")
+    ///     .founders(3)
+    ///     .build()
+    ///     .await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn build(self) -> Result<Network, BuildError> {
         self.boxed().await
     }
@@ -1066,7 +1117,7 @@ pub enum BuildError {
         /// The directory.
         path: PathBuf,
     },
-    /// The node cannot [attest](Builder::attest) its key.
+    /// The node cannot [attest](Builder::attest) its key. **Requires the `tdx` feature.**
     #[cfg(feature = "tdx")]
     #[error(transparent)]
     Attestation(#[from] TdxError),

@@ -14,15 +14,8 @@ impl Network {
     ///
     /// If a leader task calls this, the task ends with its lead, and the drain continues.
     ///
-    /// ```no_run
-    /// # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
-    /// network.drain().await?;
-    /// network.shutdown().await;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
     /// # Errors
+    ///
     /// If the live voters that remain in a group would be no quorum, or this node is its only voter. All groups are
     /// asked before the first one changes. If a group fails later, the node stays retired from the other groups,
     /// and the call is safe to repeat.
@@ -31,6 +24,21 @@ impl Network {
     ///
     /// Also fails if the data directory holds a member's log of a group that the program has not joined, unless that
     /// group's leader confirms that the node has no vote.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't undo the drain. Call it again to learn the result, or use
+    /// [`undrain`](Self::undrain).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+    /// network.drain().await?;
+    /// network.shutdown().await;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "decommission")]
     pub async fn drain(&self) -> Result<Vec<Steered>, SteerError> {
         self.groups().drain().await
     }

@@ -35,11 +35,11 @@ use crate::{
     transport::{CloseCode, Endpoint, MAX_ADMISSIONS, Pool},
 };
 
-/// How long dropping the last handle waits for consumers to receive buffered datums.
+/// How long dropping the last handle waits for consumers to receive buffered messages.
 const LINGER: Duration = Duration::from_millis(250);
 /// Additional time that dropping the last handle allows for notifying peers and closing sockets.
 const GOODBYE_TIMEOUT: Duration = Duration::from_millis(750);
-/// How long a graceful shutdown waits for consumers to receive buffered datums.
+/// How long a graceful shutdown waits for consumers to receive buffered messages.
 const DRAIN: Duration = Duration::from_secs(5);
 /// The longest time for which running jobs delay the stop of leader tasks and lock tasks.
 const JOBS_FIRST: Duration = Duration::from_secs(4);
@@ -53,9 +53,10 @@ const GRACEFUL_CLOSE: Duration = Duration::from_secs(4);
 /// A node of a network. Clones share it.
 ///
 /// Dropping the last handle stops the node. On a multi-thread runtime, the drop waits up to 250 ms
-/// for connected consumers to receive buffered datums. Notifying peers takes up to 750 ms more,
+/// for connected consumers to receive buffered messages. Notifying peers takes up to 750 ms more,
 /// usually much less. Running calls of services get 250 ms before that. On other runtimes the
 /// node stops in the background. Prefer [`shutdown`](Self::shutdown), which waits longer for consumers.
+#[doc(alias("node", "cluster"))]
 #[derive(Clone, Debug)]
 pub struct Network {
     inner: Arc<Inner>,
@@ -99,10 +100,14 @@ pub(super) struct NodeParts {
 }
 
 impl Network {
-    /// Joins the network with this id, with default options. This is short for `Network::builder(id).build()`:
-    /// see [`builder`](Self::builder).
+    /// Starts a node with the default options. This is short for `Network::builder(id).build()`.
+    ///
+    /// The node has no shared secret, so anyone who knows or guesses the id can find it and join.
+    /// Outside experiments, prefer [`builder`](Self::builder) with a
+    /// [`shared_secret`](Builder::shared_secret).
     ///
     /// # Errors
+    ///
     /// See [`Builder::build`].
     pub async fn new(id: NetworkId) -> Result<Self, BuildError> {
         Self::builder(id).build().await
@@ -194,6 +199,17 @@ impl Network {
     }
 
     /// Reports which parts of the node are online, which are waiting, and why.
+    ///
+    /// Print this first when a call or a condition waits for longer than you expect. The text is
+    /// meant for people; in code, use [`health`](Self::health) or [`status`](Self::status).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+    /// eprintln!("{}", network.explain());
+    /// # Ok(()) }
+    /// ```
     pub fn explain(&self) -> Explanation {
         Explanation {
             stopped: self.inner.stopped.load(Ordering::Acquire),
@@ -233,12 +249,17 @@ impl Network {
     }
 
     /// The text of `/metrics`, for a program that has an HTTP server of its own.
+    ///
+    /// **Requires the `http` feature.**
+    #[doc(alias = "prometheus")]
     #[cfg(feature = "http")]
     pub fn metrics(&self) -> String {
         self.insight().metrics()
     }
 
     /// The address of the server that [`Builder::http`] has started.
+    ///
+    /// **Requires the `http` feature.**
     #[cfg(feature = "http")]
     pub fn http_addr(&self) -> Option<SocketAddr> {
         self.inner.parts.http
@@ -253,16 +274,29 @@ impl Network {
     /// First, the node's services [close](crate::services::Serving::close). Then its workers
     /// [drain](crate::streams::Worker::drain), and its leader tasks and lock tasks end their steps,
     /// all within [one time](Builder::task_grace). The node
-    /// hands over the groups that it leads and stops accepting datums. Connected consumers get up
-    /// to five seconds to receive buffered datums. The node then notifies its peers and
+    /// hands over the groups that it leads and stops accepting messages. Connected consumers get up
+    /// to five seconds to receive buffered messages. The node then notifies its peers and
     /// frees sockets, files and tasks. Afterwards all handles of the node, its producers and its
     /// consumers are closed. Further calls wait for the first call.
     ///
     /// A peer that does not confirm the close (for example, a killed peer) delays shutdown by three
     /// to four seconds, five at most. After that, the socket is freed in the background.
     ///
+    /// # Cancel safety
+    ///
     /// If the future is dropped early, the node may be partly stopped. To finish, call `shutdown`
     /// again or drop the last handle.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+    /// // `Network::run` does this for you, and also handles SIGTERM.
+    /// tokio::signal::ctrl_c().await?;
+    /// network.shutdown().await;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "graceful shutdown")]
     pub async fn shutdown(&self) {
         let task = TaskControl::current();
         if self.owner.is_none() || task.is_some() {

@@ -13,20 +13,31 @@ impl Network {
     /// From this call on, the two signals no longer kill the process. A simulated node gets no signals.
     /// With [`catch_signals`](super::Builder::catch_signals), a signal from before this call counts too.
     ///
-    /// ```no_run
-    /// #[tokio::main]
-    /// async fn main() -> anyhow::Result<()> {
-    ///     let network = mosaik::Network::new("my-app".into()).await?;
-    ///     network.run().await
-    /// }
-    /// ```
+    /// `Ok` means that the shutdown is complete, so this is usually the last call in `main`.
     ///
     /// # Errors
+    ///
     /// If a member of a group or store is refused, the node shuts down, and the error names
     /// the cause. [`ignore_group`](crate::insight::Readiness::ignore_group) exempts a group. A member that
     /// stops later, or has an invalid name, only makes the node unready, so that the node's other groups keep their quorum.
     ///
     /// Also fails if a second signal cuts the shutdown short, or if the signals cannot be watched.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future while it waits, the node keeps running, and a signal is kept for the
+    /// next call. If the shutdown has begun, call [`shutdown`](Self::shutdown) to finish it.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// #[tokio::main]
+    /// async fn main() -> anyhow::Result<()> {
+    ///     let secret = std::env::var("MOSAIK_SHARED_SECRET")?;
+    ///     let network = mosaik::Network::builder("my-app").shared_secret(secret).build().await?;
+    ///     network.run().await
+    /// }
+    /// ```
     pub async fn run(&self) -> anyhow::Result<()> {
         self.boxed_run().await
     }

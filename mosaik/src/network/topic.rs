@@ -11,6 +11,21 @@ use crate::{
 /// This is the usual way to create producers and consumers. [`streams`](crate::streams#creating-handles) says when you need another.
 pub trait Topic: Declared + Sized {
     /// Creates a producer of the topic on this node.
+    ///
+    /// This returns immediately, and consumers connect in the background. If the producer is
+    /// rejected, for example because its type cannot be encoded, [`Producer::send`] fails with the
+    /// reason.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<Price: mosaik::Topic>(network: mosaik::Network, price: Price) -> anyhow::Result<()> {
+    /// use mosaik::Topic;
+    ///
+    /// let producer = Price::producer(&network);
+    /// producer.send(price).await?;
+    /// # Ok(()) }
+    /// ```
     fn producer(network: &Network) -> Producer<Self> {
         Self::producer_builder(network).build()
     }
@@ -21,7 +36,22 @@ pub trait Topic: Declared + Sized {
         network.streams().declared_producer()
     }
 
-    /// Creates a consumer that subscribes to all producers of the topic.
+    /// Creates a consumer that subscribes to all current and future producers of the topic.
+    ///
+    /// This returns immediately, and subscribes in the background. To receive messages from before
+    /// the subscription, declare the topic with `history`.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<Price: mosaik::Topic>(network: mosaik::Network) -> anyhow::Result<()> {
+    /// use mosaik::Topic;
+    ///
+    /// let mut prices = Price::consumer(&network);
+    /// let price = prices.recv().await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "subscribe")]
     fn consumer(network: &Network) -> Consumer<Self> {
         Self::consumer_builder(network).build()
     }

@@ -1,8 +1,17 @@
-//! Messages that leave a group, and request keys against repeated commands.
+//! Transactional outboxes and idempotency keys, which connect a group to the rest of a system.
 //!
-//! An [`Outbox`] is a field of a group's state. A message is queued if and only if its command is applied. Another group
-//! then applies the message exactly once and in order, or the leader runs an effect for it at least once. A [`Seen`] table
-//! gives a repeated command its first answer. A [`KeyedOutbox`] sends to the keys of a keyed group.
+//! A command runs on every replica, and again when the log is replayed, so it must not call a
+//! database or another group itself. Instead it puts a message into an [`Outbox`], which is a field
+//! of the group's state. The message is queued if and only if the command is applied. Another group
+//! then applies it exactly once and in order, or the leader runs an async function for it, an
+//! *effect*, at least once. A [`KeyedOutbox`] sends to the keys of a keyed group.
+//!
+//! In the other direction, a caller may repeat a command after a crash. A [`Seen`] table recognizes
+//! the command by its idempotency key, also called its *request key*, and returns the first result.
+//!
+//! # Examples
+//!
+//! A shop takes each order once and passes it to a depot, whose leader prints a label:
 //!
 //! ```
 //! use mosaik::{Ctx, outbox::{EffectKey, Inbox, Outbox, Seen}};

@@ -444,6 +444,20 @@ impl Serving {
     /// Queued and later calls move to other servers. After the [grace period](ServerBuilder::grace), open
     /// answer streams end with an error, and the remaining calls fail as "may have run". Their handlers continue
     /// until the network stops, unless they are idempotent.
+    ///
+    /// # Cancel safety
+    ///
+    /// The server stops taking calls when the future is first polled, and dropping the future
+    /// doesn't reopen it. Call `close` again to wait for the remaining calls.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(serving: mosaik::services::Serving) -> anyhow::Result<()> {
+    /// serving.close().await;
+    /// assert!(!serving.is_online());
+    /// # Ok(()) }
+    /// ```
     pub async fn close(&self) {
         self.begin_closing().await;
     }

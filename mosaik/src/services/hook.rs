@@ -43,6 +43,7 @@ use crate::{
 ///     }
 /// }
 /// ```
+#[doc(alias("interceptor", "middleware"))]
 pub trait Hook: Send + Sync + 'static {
     /// Runs before a client sends the call, or before a server decodes its arguments. The future is dropped if the
     /// caller goes away, or the deadline passes.

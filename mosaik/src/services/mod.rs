@@ -1,7 +1,11 @@
-//! Typed calls from node to node.
+//! Typed remote procedure calls (RPC), with load balancing, deadlines and retries.
 //!
-//! A service answers questions without consensus. Any number of nodes serve it, and a client asks one of
-//! them. Declare a service with [`#[mosaik::service]`](macro@crate::service), or at run time with [`Services`].
+//! Use a service for requests that need no consensus, such as pricing an order. Any number of nodes
+//! serve it, and a client discovers them and picks one for each call. Declare a service with
+//! [`#[mosaik::service]`](macro@crate::service), whose page also shows how to retry safely, or at
+//! run time with [`Services`].
+//!
+//! # Examples
 //!
 //! ```
 //! # #[tokio::main] async fn main() -> anyhow::Result<()> {

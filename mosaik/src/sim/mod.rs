@@ -1,4 +1,5 @@
-//! Whole networks in one test: simulated hosts, links, disks and clocks, in virtual time, with faults.
+//! Deterministic simulation: whole networks in one test, with faults and in virtual time.
+//! **Requires the `sim` feature.**
 //!
 //! A [`World`] runs the production code. Only sockets, files, clocks and randomness are simulated.
 //! Connections are in memory, so QUIC, TCP and relays do not run, nor does discovery by DHT or LAN.

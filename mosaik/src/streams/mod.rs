@@ -1,11 +1,42 @@
-//! Typed streams, where any number of producers and consumers of a topic connect automatically.
+//! Typed publish/subscribe, directly from node to node.
+//!
+//! Use a stream for live data such as prices. Any number of producers and consumers of a topic find
+//! each other and connect, without a broker. The messages, which some names in the API call
+//! *datums*, are held only in memory. If they must survive a crash, use a
+//! [durable topic](crate::topics).
+//!
+//! # Examples
+//!
+//! ```no_run
+//! use mosaik::Topic;
+//!
+//! #[mosaik::stream(name = "prices.spot")]
+//! struct Price {
+//!     cents: u64,
+//! }
+//!
+//! # async fn produce(network: mosaik::Network) -> anyhow::Result<()> {
+//! // On one node. `send` waits until a consumer is connected.
+//! let producer = Price::producer(&network);
+//! producer.send(Price { cents: 4_200 }).await?;
+//! # Ok(()) }
+//!
+//! # async fn consume(network: mosaik::Network) {
+//! // On any other node:
+//! let mut prices = Price::consumer(&network);
+//! while let Some(price) = prices.next().await {
+//!     println!("{}", price.cents);
+//! }
+//! # }
+//! # fn main() {}
+//! ```
 //!
 //! # Model
 //!
 //! A *topic* has a name and a type. A [`Producer`] writes into a bounded ring shared by all
 //! producers of the topic on its node. Each consumer, local or remote, is a cursor into that ring.
-//! A datum is encoded once and kept until every consumer has received it. A [`Consumer`] subscribes
-//! to every discovered producer of its topic and merges their datums.
+//! A message is encoded once and kept until every consumer has received it. A [`Consumer`] subscribes
+//! to every discovered producer of its topic and merges their messages.
 //!
 //! # Creating handles
 //!
@@ -16,43 +47,41 @@
 //! - If the name or an option is known only at run time, use [`Streams::topic`].
 //!
 //! Each way also has a `producer_builder` and a `consumer_builder`, for the options of one handle.
-//! [`ConsumerBuilder`] selects datum keys, limits the history, resumes from a [`Position`], or joins a share
+//! [`ConsumerBuilder`] selects message keys, limits the history, resumes from a [`Position`], or joins a share
 //! of [`Worker`]s. [`ProducerBuilder::fence`] shuts out a producer that has lost its lead.
 //!
 //! # Guarantees
 //!
-//! - A consumer sees each producer's datums in order and without duplicates. There is no ordering
+//! - A consumer sees each producer's messages in order and without duplicates. There is no ordering
 //!   between producers.
 //! - Under [`Lag::Block`], the default, a connected consumer misses no
-//!   datums. When the slowest consumer is a full ring behind, `send` waits. A consumer is
+//!   messages. When the slowest consumer is a full ring behind, `send` waits. A consumer is
 //!   disconnected (*cut*) only if its application reads nothing for the topic's `stall` timeout. A
 //!   consumer that reconnects within `stall` resumes at its position, even if the producer has
 //!   closed meanwhile. Any gap is reported in place, with its size, by [`Event::Lagged`].
-//! - The schemas of both sides are compared before any datum is sent. If they differ, the consumer
+//! - The schemas of both sides are compared before any message is sent. If they differ, the consumer
 //!   reads fields and variants by name. If it cannot, the subscription is refused with the reason.
 //! - Memory is bounded on both sides: by `capacity`, `capacity_bytes` and `reserve_bytes` at a producer, by the
 //!   window at a consumer.
 //!
 //! A producer starts a new sequence, its *epoch*, when its process restarts or it is recreated
-//! after the last handle was dropped. Undelivered datums of an earlier process are lost. Within the
+//! after the last handle was dropped. Undelivered messages of an earlier process are lost. Within the
 //! same process, an earlier epoch is still served for `stall`, after which only its length is
 //! remembered.
-//!
-//! # Inside
-//!
-//! Each part uses only the parts below it.
-//!
-//! - `api` has the public handles.
-//! - `driver` starts the tasks, and `session` runs the two ends of each subscription.
-//! - `explanation` and `status` render the `facts`, which include the `reason` why a handle waits.
-//! - `node` holds the producers and consumers of a node.
-//! - `producer` and `consumer` are the state of the two sides.
-//! - `topic`, `info`, `error`, `subscribers` and `consumed` have the types that both sides use.
-//! - `proto` is the protocol logic, without tasks or clocks. `proto::ring` buffers datums and
-//!   `proto::losses` counts undelivered datums. `proto::credit` is flow control, `proto::record` is
-//!   framing, and `proto::subscription` is the handshake.
-//!   `proto::reader` selects a consumer's records from the ring and `proto::history`. `proto::share`
-//!   divides jobs among workers.
+
+// Each part uses only the parts below it.
+//
+// - `api` has the public handles.
+// - `driver` starts the tasks, and `session` runs the two ends of each subscription.
+// - `explanation` and `status` render the `facts`, which include the `reason` why a handle waits.
+// - `node` holds the producers and consumers of a node.
+// - `producer` and `consumer` are the state of the two sides.
+// - `topic`, `info`, `error`, `subscribers` and `consumed` have the types that both sides use.
+// - `proto` is the protocol logic, without tasks or clocks. `proto::ring` buffers datums and
+//   `proto::losses` counts undelivered datums. `proto::credit` is flow control, `proto::record` is
+//   framing, and `proto::subscription` is the handshake.
+//   `proto::reader` selects a consumer's records from the ring and `proto::history`. `proto::share`
+//   divides jobs among workers.
 
 mod api;
 mod consumed;

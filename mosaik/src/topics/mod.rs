@@ -1,6 +1,15 @@
-//! Durable topics: feeds that a reader can resume tomorrow, and jobs that survive every process.
+//! Durable topics: replicated logs that consumers can replay, and job queues that survive restarts.
 //!
-//! With the option `retain`, [`stream`](crate::stream) declares a topic whose datums are stored by the nodes that `join` names.
+//! An in-memory [stream](crate::streams) loses its messages with the producer's process. With the
+//! option `retain`, [`#[mosaik::stream]`](macro@crate::stream) instead stores them on disk, on the
+//! nodes that `join` names. Those nodes need a [data directory](crate::Builder::data_dir), while
+//! producers and consumers can run anywhere.
+//!
+//! There are two ways to read. A [`DurableConsumer`] reads every message in order, and if it has a
+//! name, it can commit its position and resume there. The [`DurableWorker`]s of a consumer group,
+//! which the API calls a *share*, divide the messages among themselves and acknowledge each one.
+//!
+//! # Examples
 //!
 //! ```no_run
 //! #[mosaik::stream(name = "trades", retain = "7d", retain_bytes = "50GiB", join = tag("storage"))]
@@ -25,11 +34,11 @@
 //! ```
 //!
 //! # What is promised
-//! - An acknowledged datum survives the death of all processes, and the loss of a minority of the disks.
-//! - All consumers see one order, with each producer's datums in sequence and once.
+//! - An acknowledged message survives the death of all processes, and the loss of a minority of the disks.
+//! - All consumers see one order, with each producer's messages in sequence and once.
 //! - Retention drops nothing that a named consumer or a share still needs, unless the topic has `lag = drop_oldest`.
 //! - Stored positions never expire. Only the latest holder of a name can commit.
-//! - A consumer gets the next datum, or an error that says why not.
+//! - A consumer gets the next message, or an error that says why not.
 //! - Each job is acknowledged by a worker, or becomes a stored dead letter.
 
 // A topic is a durable group. Its `state` holds the newest datums, and lists the older ones, which are in files (`segment`).

@@ -107,10 +107,30 @@ impl<T: Value> CellReader<T> {
 }
 
 impl<T: Value> CellWriter<T> {
-    /// Sets the value.
+    /// Sets the value, whatever it was before. If the new value depends on the old one, use
+    /// [`update`](Self::update), so that no concurrent write is lost.
+    ///
+    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+    /// see it.
     ///
     /// # Errors
-    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
+    ///
+    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+    /// [`GroupError::Timeout`], the write may still commit, so await its
+    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(halted: mosaik::collections::CellWriter<bool>) -> anyhow::Result<()> {
+    /// halted.set(true).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn set(&self, value: T) -> impl Future<Output = Result<(), GroupError>> + Send + use<T> {
         self.0
             .0
@@ -139,15 +159,32 @@ impl<T: Value> CellWriter<T> {
         self.old(&CellWrite::Clear)
     }
 
-    /// Sets the cell to `new` if its value equals `current`. `None` means an empty cell.
+    /// Sets the cell to `new` if its value equals `current`, where `None` means an empty cell.
     ///
-    /// Returns `Ok` with the previous value if the exchange happened, or `Err` with the actual
-    /// value otherwise.
+    /// `Ok(Ok(previous))` means that the exchange is committed, and `Ok(Err(actual))` that the
+    /// value differed and nothing was written. To compute the new value from the old one, prefer
+    /// [`update`](Self::update), which retries for you.
     ///
     /// # Errors
+    ///
     /// Same as [`set`](Self::set). After a timeout, the [outcome](crate::groups::Pending::outcome)
     /// has the type of the inner `Result`. If the exchange needs a retry, the outcome is
     /// [`GroupError::Contended`] and nothing was written.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(round: mosaik::collections::CellWriter<u64>) -> anyhow::Result<()> {
+    /// if round.compare_exchange(Some(4), Some(5)).await?.is_ok() {
+    ///     println!("this node has opened round 5");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("cas", "compare_and_swap"))]
     pub fn compare_exchange(
         &self,
         current: Option<T>,
@@ -172,8 +209,26 @@ impl<T: Value> CellWriter<T> {
     /// If another writer changes the value first, `update` is called again. The number of retries
     /// is unlimited.
     ///
+    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+    /// see it.
+    ///
     /// # Errors
-    /// Same as [`compare_exchange`](Self::compare_exchange).
+    ///
+    /// Fails as [`set`](Self::set) does. After a timeout, the
+    /// [outcome](crate::groups::Pending::outcome) is the new value, or [`GroupError::Contended`] if
+    /// another writer came first and nothing was written.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(highest: mosaik::collections::CellWriter<u64>, bid: u64) -> anyhow::Result<()> {
+    /// highest.update(|old| old.copied().max(Some(bid))).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn update<F>(
         &self,
         mut update: F,

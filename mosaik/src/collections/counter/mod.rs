@@ -97,10 +97,30 @@ impl CounterReader {
 }
 
 impl CounterWriter {
-    /// Adds a number, which may be negative. Returns the sum.
+    /// Adds a number, which may be negative, and returns the sum after this addition.
+    ///
+    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+    /// see it.
     ///
     /// # Errors
-    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
+    ///
+    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+    /// [`GroupError::Timeout`], the write may still commit, so await its
+    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(orders: mosaik::collections::CounterWriter) -> anyhow::Result<()> {
+    /// let order_number = orders.add(1).await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "increment")]
     pub fn add(
         &self,
         number: i128,

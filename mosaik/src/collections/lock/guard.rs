@@ -108,6 +108,7 @@ impl LockGuard {
     ///
     /// If the group was founded again after losing its quorum, this guarantee depends on the
     /// group's clock having advanced.
+    #[doc(alias = "fencing token")]
     pub fn token(&self) -> u64 {
         self.token
     }
@@ -141,12 +142,30 @@ impl LockGuard {
         }
     }
 
-    /// Releases the lock and returns whether it was still held. If the future is dropped, the
-    /// release continues in the background until it completes.
+    /// Releases the lock, and returns whether it was still held.
+    ///
+    /// Dropping the guard releases the lock too. Use this method to wait until the release is
+    /// committed, which has no deadline, or to learn whether the lease had ended before.
     ///
     /// # Errors
+    ///
     /// If this node no longer takes part in the store, returns the reason as a [`GroupError`]. The
     /// lock then becomes free when its lease expires.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. The release starts with the call, and continues in the
+    /// background if you drop the future.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(guard: mosaik::collections::LockGuard) -> anyhow::Result<()> {
+    /// if !guard.release().await? {
+    ///     eprintln!("the lease ended early, so another holder may have overlapped");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn release(self) -> impl Future<Output = Result<bool, GroupError>> + Send + use<> {
         let Self { lost, stop, .. } = self;
         let (notify, released) = oneshot::channel();

@@ -69,6 +69,7 @@ use transaction::LockTransaction;
 /// # }
 /// # async fn settle(token: u64) {}
 /// ```
+#[doc(alias("lease", "mutex", "distributed lock"))]
 #[derive(Debug)]
 pub struct Lock(());
 
@@ -160,19 +161,39 @@ impl LockView {
 impl LockWriter {
     /// Waits until the lock is free and acquires it.
     ///
-    /// The lock is held while the guard lives. If this node stops renewing the lease, the lock
-    /// becomes free after `lease`. This method waits without a deadline, both for other holders and
-    /// for a command in flight. Dropping the future cancels the wait. If a command in flight still
-    /// acquires the lock, the lock is released again.
+    /// `Ok` means that the store has committed this node as the holder. The guard renews the lease
+    /// in the background, but if the node is cut off for longer than `lease`, the lock becomes
+    /// free, so watch [`LockGuard::lost`]. For a task that should always run on some node, prefer
+    /// [`hold`](Self::hold), which does that for you.
     ///
+    /// This method waits without a deadline, both for other holders and for a command in flight.
     /// On return, two thirds of the lease are left, even after a long wait such as for the store to
     /// be founded. Less is left only if every response of the group takes more than a third of the
     /// lease.
     ///
     /// # Errors
+    ///
     /// See [`GroupError`]. Never returns [`GroupError::Timeout`], but returns
     /// [`GroupError::Unavailable`] if there is no leader. If the group takes longer to respond than
     /// the lease lasts, returns [`GroupError::Busy`]: choose a longer lease.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If a command in flight still acquires the lock, the lock is
+    /// released again.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(lock: mosaik::collections::LockWriter) -> anyhow::Result<()> {
+    /// # async fn settle(token: u64) {}
+    /// let guard = lock.acquire(std::time::Duration::from_secs(10)).await?;
+    /// tokio::select! {
+    ///     () = guard.lost() => anyhow::bail!("lost the lock"),
+    ///     () = settle(guard.token()) => {}
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn acquire(&self, lease: Duration) -> BoxFuture<'static, Result<LockGuard, GroupError>> {
         let this = self.clone();
         let acquire = async move {
@@ -197,7 +218,24 @@ impl LockWriter {
     /// deadline.
     ///
     /// # Errors
+    ///
     /// Same as [`acquire`](Self::acquire).
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If the command still acquires the lock, the lock is released
+    /// again.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(lock: mosaik::collections::LockWriter) -> anyhow::Result<()> {
+    /// match lock.try_acquire(std::time::Duration::from_secs(10)).await? {
+    ///     Ok(guard) => println!("acquired with token {}", guard.token()),
+    ///     Err(holder) => println!("held by {}", holder.peer),
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn try_acquire(
         &self,
         lease: Duration,

@@ -56,6 +56,7 @@ use transaction::{MapTransaction, SortedMapTransaction};
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias("key-value", "kv"))]
 #[derive(Debug)]
 pub struct Map<K, V>(PhantomData<fn() -> (K, V)>);
 
@@ -186,7 +187,21 @@ collection!(
 macro_rules! map {
     ($Writer:ident, $Reader:ident, $View:ident) => {
         impl<K: Key, V: Value> $Reader<K, V> {
-            /// Returns a clone of the value at a key.
+            /// Returns a clone of the value at a key, from this node's replica.
+            ///
+            /// The read never waits, and sees this node's own completed writes. It can miss a
+            /// recent write from another node unless you [`refresh`](super::Store::refresh) first.
+            /// A replica that has not loaded yet looks empty, so wait for it to come online after a
+            /// start.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(limits: mosaik::collections::MapReader<u32, u64>) -> anyhow::Result<()> {
+            /// limits.when().online().await;
+            /// let limit = limits.get(&7).unwrap_or(0);
+            /// # Ok(()) }
+            /// ```
             pub fn get(&self, key: &K) -> Option<V> {
                 self.0
                     .look(|map| map.get(key).map(|value| value.value().clone()))
@@ -238,8 +253,34 @@ macro_rules! map {
         impl<K: Key, V: Value> $Writer<K, V> {
             /// Inserts a value and returns the key's previous value.
             ///
+            /// `Ok` means that a majority of the voters has stored the write, and that reads on
+            /// this node see it.
+            ///
             /// # Errors
-            /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
+            ///
+            /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry.
+            /// After [`GroupError::Timeout`], the write may still commit, so await its
+            /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+            /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most
+            /// once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(prices: mosaik::collections::MapWriter<String, u64>) -> anyhow::Result<()> {
+            /// use mosaik::GroupError;
+            ///
+            /// let previous = match prices.insert("ETH".into(), 4_200).await {
+            ///     Err(GroupError::Timeout(pending)) => pending.outcome().await?,
+            ///     result => result?,
+            /// };
+            /// # Ok(()) }
+            /// ```
+            #[doc(alias = "put")]
             pub fn insert(
                 &self,
                 key: K,
@@ -262,8 +303,31 @@ macro_rules! map {
             /// of the leaders. The clock ignores wall-clock jumps of more than 10 s, and keeps
             /// running while there is no quorum.
             ///
+            /// `Ok` means that a majority of the voters has stored the write, and that reads on
+            /// this node see it.
+            ///
             /// # Errors
-            /// Same as [`insert`](Self::insert).
+            ///
+            /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry.
+            /// After [`GroupError::Timeout`], the write may still commit, so await its
+            /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+            /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most
+            /// once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(quotes: mosaik::collections::MapWriter<String, u64>) -> anyhow::Result<()> {
+            /// use std::time::Duration;
+            ///
+            /// quotes.insert_for("ETH".into(), 4_200, Duration::from_secs(30)).await?;
+            /// # Ok(()) }
+            /// ```
+            #[doc(alias = "ttl")]
             pub fn insert_for(
                 &self,
                 key: K,
@@ -273,10 +337,33 @@ macro_rules! map {
                 self.old(&MapWrite::InsertFor(key, value, millis(time)))
             }
 
-            /// Removes a key and returns its value.
+            /// Removes a key and returns its value. If several nodes remove the same entry, only
+            /// one of them gets the value.
+            ///
+            /// `Ok` means that a majority of the voters has stored the write, and that reads on
+            /// this node see it.
             ///
             /// # Errors
-            /// Same as [`insert`](Self::insert).
+            ///
+            /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry.
+            /// After [`GroupError::Timeout`], the write may still commit, so await its
+            /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+            /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most
+            /// once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(orders: mosaik::collections::MapWriter<u64, String>) -> anyhow::Result<()> {
+            /// if let Some(order) = orders.remove(17).await? {
+            ///     println!("cancelled {order}");
+            /// }
+            /// # Ok(()) }
+            /// ```
             pub fn remove(
                 &self,
                 key: K,
@@ -284,16 +371,35 @@ macro_rules! map {
                 self.old(&MapWrite::Remove(key))
             }
 
-            /// Sets a key to `new` if its value equals `current`. `None` means an absent key.
+            /// Sets a key to `new` if its value equals `current`, where `None` means an absent key.
             ///
-            /// Returns `Ok` with the previous value if the exchange happened, or `Err` with the
-            /// actual value otherwise.
+            /// `Ok(Ok(previous))` means that the exchange is committed, and `Ok(Err(actual))` that
+            /// the value differed and nothing was written. To compute the new value from the old
+            /// one, prefer [`update`](Self::update), which retries for you.
             ///
             /// # Errors
+            ///
             /// Same as [`insert`](Self::insert). After a timeout, the
             /// [outcome](crate::groups::Pending::outcome) has the type of the inner `Result`. If
             /// the exchange needs a retry, the outcome is [`GroupError::Contended`] and nothing was
             /// written.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most
+            /// once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(owners: mosaik::collections::MapWriter<u64, String>) -> anyhow::Result<()> {
+            /// match owners.compare_exchange(17, None, Some("alice".into())).await? {
+            ///     Ok(_) => println!("claimed"),
+            ///     Err(owner) => println!("already claimed by {owner:?}"),
+            /// }
+            /// # Ok(()) }
+            /// ```
+            #[doc(alias("cas", "compare_and_swap"))]
             pub fn compare_exchange(
                 &self,
                 key: K,
@@ -320,8 +426,27 @@ macro_rules! map {
             /// If another writer changes the value first, `update` is called again. The number of
             /// retries is unlimited.
             ///
+            /// `Ok` means that a majority of the voters has stored the write, and that reads on
+            /// this node see it.
+            ///
             /// # Errors
-            /// Same as [`compare_exchange`](Self::compare_exchange).
+            ///
+            /// Fails as [`insert`](Self::insert) does. After a timeout, the
+            /// [outcome](crate::groups::Pending::outcome) is the new value, or
+            /// [`GroupError::Contended`] if another writer came first and nothing was written.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most
+            /// once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(volumes: mosaik::collections::MapWriter<String, u64>) -> anyhow::Result<()> {
+            /// volumes.update("ETH".into(), |volume| Some(volume.unwrap_or(&0) + 5)).await?;
+            /// # Ok(()) }
+            /// ```
             pub fn update<F>(
                 &self,
                 key: K,
@@ -344,9 +469,27 @@ macro_rules! map {
 
             /// Inserts entries atomically. Returns the number of new keys.
             ///
+            /// The entries travel as one write, so prefer this to awaiting `insert` in a loop. `Ok`
+            /// means that a majority of the voters has stored the write, and that reads on this
+            /// node see it.
+            ///
             /// # Errors
+            ///
             /// Same as [`insert`](Self::insert). Returns [`GroupError::TooLarge`] if an item
             /// exceeds 4 MiB or the whole write exceeds 16 MiB.
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future doesn't withdraw a write that was sent. It is applied at most
+            /// once.
+            ///
+            /// # Examples
+            ///
+            /// ```no_run
+            /// # async fn run(prices: mosaik::collections::MapWriter<String, u64>) -> anyhow::Result<()> {
+            /// prices.extend([("ETH".into(), 4_200), ("SOL".into(), 150)]).await?;
+            /// # Ok(()) }
+            /// ```
             pub fn extend<I: IntoIterator<Item = (K, V)>>(
                 &self,
                 entries: I,

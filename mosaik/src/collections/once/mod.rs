@@ -79,10 +79,23 @@ impl<T: Value> OnceReader<T> {
         self.0.look(Self::get_in)
     }
 
-    /// Waits for the value.
+    /// Waits until any node has set the value and this node's replica has it. There is no deadline.
     ///
     /// # Errors
+    ///
     /// If this node no longer takes part in the store, returns the reason as a [`GroupError`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it only reads.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(opening_price: mosaik::collections::OnceReader<u64>) -> anyhow::Result<()> {
+    /// let cents = opening_price.wait().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn wait(&self) -> impl Future<Output = Result<T, GroupError>> + Send + use<T> {
         let handle = self.0.clone();
         async move { handle.store().until(|| handle.look(Self::get_in)).await }
@@ -94,10 +107,29 @@ impl<T: Value> OnceReader<T> {
 }
 
 impl<T: Value> OnceWriter<T> {
-    /// Sets the value if the cell is empty. Otherwise returns `value` as the inner error.
+    /// Sets the value if the cell is empty.
+    ///
+    /// `Ok(Ok(()))` means that a majority of the voters has stored your value. `Ok(Err(value))`
+    /// gives it back, because another write came first.
     ///
     /// # Errors
-    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
+    ///
+    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+    /// [`GroupError::Timeout`], the write may still commit, so await its
+    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(opening_price: mosaik::collections::OnceWriter<u64>) -> anyhow::Result<()> {
+    /// let was_first = opening_price.set(4_200).await?.is_ok();
+    /// # Ok(()) }
+    /// ```
     pub fn set(
         &self,
         value: T,

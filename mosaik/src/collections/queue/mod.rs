@@ -230,8 +230,29 @@ impl<P: Key, K: Key, V: Value> PriorityQueueReader<P, K, V> {
 impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
     /// Inserts an item, replacing any item with the same key.
     ///
+    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+    /// see it. If the queue has a [limit](Self::set_limit), check [`Inserted::evicted`], which can be
+    /// the new item itself.
+    ///
     /// # Errors
-    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
+    ///
+    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+    /// [`GroupError::Timeout`], the write may still commit, so await its
+    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(bids: mosaik::collections::PriorityQueueWriter<u64, String, u32>) -> anyhow::Result<()> {
+    /// // The price is the priority, the order's id is the key, and its size is the value.
+    /// bids.insert(4_200, "order-17".into(), 5).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn insert(
         &self,
         priority: P,
@@ -311,20 +332,68 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         })
     }
 
-    /// Removes and returns the first item with the lowest priority.
+    /// Removes and returns the first item with the lowest priority, or `None` if the queue is
+    /// empty.
+    ///
+    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+    /// see it.
     ///
     /// # Errors
-    /// Same as [`insert`](Self::insert).
+    ///
+    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+    /// [`GroupError::Timeout`], the write may still commit, so await its
+    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is not cancel safe. If you drop the future, the item may still be removed, and
+    /// then nobody receives it. For jobs that must not be lost, use a
+    /// [durable queue](crate::topics).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(asks: mosaik::collections::PriorityQueueWriter<u64, String, u32>) -> anyhow::Result<()> {
+    /// if let Some((price, id, size)) = asks.pop_min().await? {
+    ///     println!("{id} sells {size} at {price}");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn pop_min(
         &self,
     ) -> impl Future<Output = Result<Option<(P, K, V)>, GroupError>> + Send + use<P, K, V> {
         self.pop(End::Min)
     }
 
-    /// Removes and returns the first item with the highest priority.
+    /// Removes and returns the first item with the highest priority, or `None` if the queue is
+    /// empty.
+    ///
+    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+    /// see it.
     ///
     /// # Errors
-    /// Same as [`insert`](Self::insert).
+    ///
+    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+    /// [`GroupError::Timeout`], the write may still commit, so await its
+    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is not cancel safe. If you drop the future, the item may still be removed, and
+    /// then nobody receives it. For jobs that must not be lost, use a
+    /// [durable queue](crate::topics).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(bids: mosaik::collections::PriorityQueueWriter<u64, String, u32>) -> anyhow::Result<()> {
+    /// if let Some((price, id, size)) = bids.pop_max().await? {
+    ///     println!("{id} buys {size} at {price}");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn pop_max(
         &self,
     ) -> impl Future<Output = Result<Option<(P, K, V)>, GroupError>> + Send + use<P, K, V> {

@@ -118,8 +118,29 @@ impl<T: Key> SetReader<T> {
 impl<T: Key> SetWriter<T> {
     /// Inserts an element. Returns whether the element is new.
     ///
+    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+    /// see it.
+    ///
     /// # Errors
-    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
+    ///
+    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+    /// [`GroupError::Timeout`], the write may still commit, so await its
+    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(venues: mosaik::collections::SetWriter<String>) -> anyhow::Result<()> {
+    /// if venues.insert("XETR".into()).await? {
+    ///     println!("a new venue");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn insert(
         &self,
         element: T,
@@ -129,8 +150,27 @@ impl<T: Key> SetWriter<T> {
 
     /// Removes an element. Returns whether the element was present.
     ///
+    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+    /// see it.
+    ///
     /// # Errors
-    /// Same as [`insert`](Self::insert).
+    ///
+    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+    /// [`GroupError::Timeout`], the write may still commit, so await its
+    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(venues: mosaik::collections::SetWriter<String>) -> anyhow::Result<()> {
+    /// let was_listed = venues.remove("XETR".into()).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn remove(
         &self,
         element: T,

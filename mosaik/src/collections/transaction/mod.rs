@@ -64,6 +64,28 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # Timeouts
+//!
+//! After [`GroupError::Timeout`], the last attempt may still commit, so don't run the transaction
+//! again yet. Await the pending outcome, which is a `bool` and **not the closure's value**. If it
+//! is `false`, the attempt has conflicted and written nothing, and you can retry.
+//!
+//! ```no_run
+//! # async fn run(stock: mosaik::collections::MapWriter<u32, u64>) -> anyhow::Result<()> {
+//! use mosaik::GroupError;
+//!
+//! let reserve = stock.transaction(|stock| {
+//!     let left = stock.get(&7)?.checked_sub(1)?;
+//!     stock.insert(7, left);
+//!     Some(())
+//! });
+//! let is_reserved = match reserve.await {
+//!     Err(GroupError::Timeout(pending)) => pending.outcome::<bool>().await?,
+//!     result => result?.is_some(),
+//! };
+//! # Ok(()) }
+//! ```
 
 mod draft;
 #[cfg(test)]

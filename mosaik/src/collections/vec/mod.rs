@@ -181,10 +181,30 @@ impl<T: Value> VecReader<T> {
 }
 
 impl<T: Value> VecWriter<T> {
-    /// Appends an element.
+    /// Appends an element. To append many, prefer [`extend`](Self::extend), which sends them as one
+    /// write.
+    ///
+    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+    /// see it.
     ///
     /// # Errors
-    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
+    ///
+    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+    /// [`GroupError::Timeout`], the write may still commit, so await its
+    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw a write that was sent. It is applied at most once.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(fills: mosaik::collections::VecWriter<u64>) -> anyhow::Result<()> {
+    /// fills.push_back(4_200).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn push_back(
         &self,
         value: T,
@@ -224,10 +244,34 @@ impl<T: Value> VecWriter<T> {
         self.old(&VecWrite::PopBack)
     }
 
-    /// Removes and returns the first element.
+    /// Removes and returns the first element, or `None` if the vector is empty. Each element goes
+    /// to only one caller.
+    ///
+    /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
+    /// see it.
     ///
     /// # Errors
-    /// Same as [`push_back`](Self::push_back).
+    ///
+    /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After
+    /// [`GroupError::Timeout`], the write may still commit, so await its
+    /// [outcome](crate::groups::Pending::outcome) instead of repeating it.
+    /// [Errors and retries](crate::groups#errors-and-retries) covers the other errors.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is not cancel safe. If you drop the future, the item may still be removed, and
+    /// then nobody receives it. For jobs that must not be lost, use a
+    /// [durable queue](crate::topics).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(fills: mosaik::collections::VecWriter<u64>) -> anyhow::Result<()> {
+    /// while let Some(fill) = fills.pop_front().await? {
+    ///     println!("{fill}");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn pop_front(&self) -> impl Future<Output = Result<Option<T>, GroupError>> + Send + use<T> {
         self.old(&VecWrite::PopFront)
     }

@@ -101,6 +101,18 @@ impl<M: Emits> Group<M> {
     /// its log, with at most 64 MiB from before its snapshot. A slow [`Follower`] never delays the group,
     /// and gets [`Followed::Reset`] instead. If only other members have the events, the event follower takes
     /// them from there.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<M: mosaik::groups::Emits>(market: mosaik::Group<M>, saved: mosaik::groups::Cursor) -> anyhow::Result<()> {
+    /// let mut follower = market.follow_from(saved);
+    /// let step = follower.recv().await?;
+    /// // Store this together with the effects of `step`, and pass it in after a restart.
+    /// let saved = follower.cursor();
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("change data capture", "event sourcing"))]
     pub fn follow_from(&self, cursor: Cursor) -> Follower<M::Event> {
         Follower::new(self.caller(), self.dialer(), cursor)
     }
@@ -114,6 +126,20 @@ impl<M: Emits> Group<M> {
     ///
     /// # Panics
     /// Panics if `query` succeeds without running exactly one linearizable query of this group.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it only reads.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<M: mosaik::groups::Emits + Clone>(market: mosaik::Group<M>) -> anyhow::Result<()> {
+    /// // Take a copy of the state, and then keep it current without missing an event.
+    /// let (copy, cursor) = market.with_cursor(market.read(|state| state.clone())).await?;
+    /// let updates = market.follow_from(cursor);
+    /// # Ok(()) }
+    /// ```
     pub async fn with_cursor<T>(
         &self,
         query: impl Future<Output = Result<T, GroupError>>,
@@ -199,10 +225,33 @@ impl<E: DeserializeOwned + Send + 'static> Follower<E> {
         }
     }
 
-    /// Waits for the next step. Cancel-safe.
+    /// Waits for the events of the next log entry, or for a reset if events are missing.
+    ///
+    /// Events come from committed commands, in log order. The call keeps waiting while the group is
+    /// unavailable.
     ///
     /// # Errors
-    /// Fails if the handle is closed or refused, or if this program cannot read an event.
+    ///
+    /// Fails if the handle is closed or was rejected, or if this binary cannot decode an event. The
+    /// follower has then ended, and later calls return [`GroupError::Closed`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If another branch of a `select!` completes first, nothing has
+    /// been consumed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mut follower: mosaik::groups::Follower<String>) -> anyhow::Result<()> {
+    /// use mosaik::groups::Followed;
+    ///
+    /// match follower.recv().await? {
+    ///     Followed::Events { events, .. } => println!("{events:?}"),
+    ///     Followed::Reset(_) => println!("events were missed: read the state again"),
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn recv(&mut self) -> Result<Followed<E>, GroupError> {
         self.next().await.unwrap_or(Err(GroupError::Closed))
     }

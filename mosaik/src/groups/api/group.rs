@@ -76,10 +76,43 @@ impl<M> fmt::Debug for Group<M> {
 }
 
 impl<M: StateMachine> Group<M> {
-    /// Applies a command, and returns its output.
+    /// Replicates a command of a hand-written [`StateMachine`] and returns its output.
+    ///
+    /// You can call this on any member. The command is forwarded to the leader, and retried across
+    /// elections without being applied twice. `Ok` means that a majority of the voters has stored
+    /// it, on disk if the group is durable, and that this node's replica has applied it.
+    ///
+    /// A group that is declared with [`#[mosaik::group]`](macro@crate::group) has a method for each
+    /// command instead, with the same guarantees.
     ///
     /// # Errors
-    /// See [`GroupError`]. After [`GroupError::Timeout`], the command is still in flight.
+    ///
+    /// If [`GroupError::is_transient`] is true, nothing was applied, and you can retry.
+    ///
+    /// If the command was sent and has no result after `command_timeout` (10 seconds by default),
+    /// you get [`GroupError::Timeout`]. **Don't send the command again:** it may still commit.
+    /// Await [`Pending::outcome`](crate::groups::Pending::outcome) instead. A shutdown or an
+    /// expired session also leaves the outcome unknown;
+    /// [Errors and retries](crate::groups#errors-and-retries) covers each error.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw the command. It is applied at most once, and you won't
+    /// learn whether it was.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<M: mosaik::groups::StateMachine>(bank: mosaik::Group<M>, deposit: M::Command) -> anyhow::Result<()> {
+    /// use mosaik::GroupError;
+    ///
+    /// let balance = match bank.execute(deposit).await {
+    ///     Err(GroupError::Timeout(pending)) => pending.outcome().await?,
+    ///     result => result?,
+    /// };
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "propose")]
     pub async fn execute(&self, command: M::Command) -> Result<M::Output, GroupError> {
         self.caller().execute::<M>(command).await
     }
@@ -90,8 +123,27 @@ impl<M: StateMachine> Group<M> {
     /// A command that returns an error does not undo the others. If a command panics, none is
     /// applied.
     ///
+    /// `Ok` promises for the whole batch what [`execute`](Self::execute) promises for one command.
+    ///
     /// # Errors
-    /// As [`execute`](Self::execute).
+    ///
+    /// Fails as `execute` does, and a timeout leaves the outcome of the whole batch unknown. A
+    /// batch of more than 65,536 commands or about 16 MiB is not sent, and fails with
+    /// [`GroupError::TooLarge`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw the batch. Either all of it is applied once, or none of
+    /// it.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<M: mosaik::groups::StateMachine>(bank: mosaik::Group<M>, deposit: M::Command, fee: M::Command) -> anyhow::Result<()> {
+    /// let outputs = bank.execute_all([deposit, fee]).await?;
+    /// assert_eq!(outputs.len(), 2);
+    /// # Ok(()) }
+    /// ```
     pub async fn execute_all(
         &self,
         commands: impl IntoIterator<Item = M::Command>,
@@ -99,11 +151,28 @@ impl<M: StateMachine> Group<M> {
         self.caller().execute_all::<M>(commands).await
     }
 
-    /// Answers a linearizable query: the state includes every command that was acknowledged to any
-    /// caller before this call.
+    /// Runs a linearizable query of a hand-written [`StateMachine`].
+    ///
+    /// The result reflects every command that was acknowledged to any caller before this call. This
+    /// is a [`read`](Self::read) whose closure calls [`StateMachine::query`].
     ///
     /// # Errors
-    /// See [`GroupError`].
+    ///
+    /// Returns [`GroupError::Unavailable`] if the read cannot be confirmed within `command_timeout`
+    /// (10 seconds by default), for example on the minority side of a partition. It also fails if
+    /// the handle is closed or was rejected. A read changes nothing, so it is always safe to retry.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it only reads.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(bank: mosaik::Group<impl mosaik::groups::StateMachine<Query = String>>) -> anyhow::Result<()> {
+    /// let balance = bank.query("alice".to_owned()).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn query(&self, query: M::Query) -> Result<M::Answer, GroupError> {
         self.read(|state| state.query(query)).await
     }
@@ -136,6 +205,25 @@ impl<M: Default> Group<M> {
     /// A leader that was just elected first waits until it has applied the log. An import may raise
     /// the token of the current leader. Tokens are below 2^63, and far above any
     /// [term](Self::leader_term).
+    ///
+    /// A deposed leader may not know yet that it was replaced. So send the token with each write to
+    /// an external system, and have that system reject any token below the greatest that it has
+    /// seen.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it only reads.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<M: Default>(group: mosaik::Group<M>) -> anyhow::Result<()> {
+    /// if let Some(token) = group.leader_token().await {
+    ///     println!("writing with fencing token {token}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "fencing token")]
     pub async fn leader_token(&self) -> Option<u64> {
         let route = self.joined.shared.routes().borrow().clone();
         match route {
@@ -188,11 +276,32 @@ impl<M> Group<M> {
         &self.joined
     }
 
-    /// Performs a linearizable read: the state includes every command that was acknowledged to any
-    /// caller before this call.
+    /// Runs a closure on an up-to-date state, and returns its result.
+    ///
+    /// The read is linearizable: the state includes every command that was acknowledged to any
+    /// caller before this call. The leader confirms its leadership with a majority, this replica
+    /// catches up, and the closure then runs locally, so nothing is written to the log. Keep the
+    /// closure short, because this replica applies no command meanwhile. If a stale value will do,
+    /// [`local`](Self::local) saves the round trips.
     ///
     /// # Errors
-    /// See [`GroupError`].
+    ///
+    /// Returns [`GroupError::Unavailable`] if the read cannot be confirmed within `command_timeout`
+    /// (10 seconds by default), for example on the minority side of a partition. It also fails if
+    /// the handle is closed or was rejected. A read changes nothing, so it is always safe to retry.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it only reads.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(bank: mosaik::Group<std::collections::BTreeMap<String, u64>>) -> anyhow::Result<()> {
+    /// let total: u64 = bank.read(|accounts| accounts.values().sum()).await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("linearizable", "read_index"))]
     pub async fn read<R>(&self, look: impl FnOnce(&M) -> R) -> Result<R, GroupError> {
         match ReadPoint::reach(self.caller(), &self.joined, self.local.has_state).await {
             Ok(point) => point.read(&self.local, look),
@@ -200,10 +309,28 @@ impl<M> Group<M> {
         }
     }
 
-    /// Reads the local state, which may be stale. Commands wait while the closure runs.
+    /// Runs a closure on this node's replica, without asking any other node.
+    ///
+    /// This also works without a quorum, so the state can be arbitrarily stale. Use
+    /// [`read`](Self::read) if you must see other nodes' latest commands. Commands wait while the
+    /// closure runs.
     ///
     /// Blocks while a command runs, and while a panic is undone. Returns `None` while the state is
     /// being restored, which happens after a start or during a repair.
+    ///
+    /// A generated handle has its own `local()`, which hides this method, so call it by its path.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(bank: mosaik::Group<std::collections::BTreeMap<String, u64>>) -> anyhow::Result<()> {
+    /// match mosaik::Group::local(&bank, |accounts| accounts.len()) {
+    ///     Some(count) => println!("{count} accounts"),
+    ///     None => println!("the replica is still loading"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "stale read")]
     pub fn local<R>(&self, look: impl FnOnce(&M) -> R) -> Option<R> {
         self.local.read(look)
     }
@@ -224,7 +351,10 @@ impl<M> Group<M> {
         leader.map(|leader| leader.peer)
     }
 
-    /// Whether this node is the leader.
+    /// Whether this node believes that it is the leader.
+    ///
+    /// Leadership can move right after the check. To run work only on the leader, prefer
+    /// [`lead`](Self::lead), which cancels that work when leadership ends.
     pub fn is_leader(&self) -> bool {
         self.leader() == Some(self.joined.shared.peer())
     }
@@ -251,7 +381,23 @@ impl<M> Group<M> {
         self.joined.dialer.clone()
     }
 
-    /// Builds conditions that wait for a state of the group.
+    /// Returns conditions to wait for, such as the group being online.
+    ///
+    /// A condition has no deadline of its own, and is safe to drop. If it takes too long,
+    /// [`explain`](Self::explain) says what the group is waiting for.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<M>(group: mosaik::Group<M>) -> anyhow::Result<()> {
+    /// use std::time::Duration;
+    ///
+    /// let online = group.when().online();
+    /// if tokio::time::timeout(Duration::from_secs(30), online).await.is_err() {
+    ///     anyhow::bail!("{}", group.explain());
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn when(&self) -> When {
         When::new(self.joined.shared.clone(), None)
     }
@@ -297,6 +443,7 @@ impl<M> Group<M> {
     /// # Errors
     /// If a quorum is connected, or no charter is founded within 30 seconds. Also if this node is no
     /// writer. See [`RecoverError`].
+    #[doc(alias("force new cluster", "disaster recovery"))]
     pub async fn recover(&self) -> Result<(), RecoverError> {
         self.joined.shared.recover().await
     }
@@ -306,6 +453,23 @@ impl<M> Group<M> {
     /// If this node is a voter, its voter slot is handed to another member or removed. The call
     /// waits at most ten seconds for that change. The node stops taking part even if the change
     /// does not complete.
+    ///
+    /// Don't call this before a restart. [`Network::shutdown`](crate::Network::shutdown) keeps a
+    /// durable member's vote. To retire a whole node, prefer
+    /// [`Network::drain`](crate::Network::drain), which first checks that each group keeps a
+    /// quorum.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once the future has been polled, the node leaves even if you drop the future.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<M>(group: mosaik::Group<M>) -> anyhow::Result<()> {
+    /// group.leave().await;
+    /// # Ok(()) }
+    /// ```
     pub async fn leave(&self) {
         self.joined.leave();
         self.when().ended().await;

@@ -53,10 +53,38 @@ impl<M> fmt::Debug for GroupClient<M> {
 }
 
 impl<M: StateMachine> GroupClient<M> {
-    /// Applies a command, and returns its output.
+    /// Sends a command of a hand-written [`StateMachine`] to the group, and returns its output.
+    ///
+    /// The command is retried across elections and broken connections without being applied twice.
+    /// `Ok` means that a majority of the voters has stored it, on disk if the group is durable.
     ///
     /// # Errors
-    /// See [`GroupError`]. After [`GroupError::Timeout`], the command is still in flight.
+    ///
+    /// If [`GroupError::is_transient`] is true, nothing was applied, and you can retry.
+    ///
+    /// If the command was sent and has no result after `command_timeout` (10 seconds by default),
+    /// you get [`GroupError::Timeout`]. **Don't send the command again:** it may still commit.
+    /// Await [`Pending::outcome`](crate::groups::Pending::outcome) instead. A shutdown or an
+    /// expired session also leaves the outcome unknown;
+    /// [Errors and retries](crate::groups#errors-and-retries) covers each error.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw the command. It is applied at most once, and you won't
+    /// learn whether it was.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<M: mosaik::groups::StateMachine>(bank: mosaik::groups::GroupClient<M>, deposit: M::Command) -> anyhow::Result<()> {
+    /// use mosaik::GroupError;
+    ///
+    /// let balance = match bank.execute(deposit).await {
+    ///     Err(GroupError::Timeout(pending)) => pending.outcome().await?,
+    ///     result => result?,
+    /// };
+    /// # Ok(()) }
+    /// ```
     pub async fn execute(&self, command: M::Command) -> Result<M::Output, GroupError> {
         self.caller().execute::<M>(command).await
     }
@@ -76,11 +104,29 @@ impl<M: StateMachine> GroupClient<M> {
         self.caller().execute_all::<M>(commands).await
     }
 
-    /// Sends a linearizable query: the state includes every command that was acknowledged to any
-    /// caller before this call.
+    /// Asks a member to run a query of a hand-written [`StateMachine`], and returns the result.
+    ///
+    /// The query is linearizable: it sees every command that was acknowledged to any caller before
+    /// this call.
     ///
     /// # Errors
-    /// See [`GroupError`].
+    ///
+    /// Returns [`GroupError::Unavailable`] if the read cannot be confirmed within `command_timeout`
+    /// (10 seconds by default), for example on the minority side of a partition. It also fails if
+    /// the handle is closed or was rejected. A read changes nothing, so it is always safe to retry.
+    /// If the query panics on the member, you get [`GroupError::QueryPanicked`].
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it only reads.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(bank: mosaik::groups::GroupClient<impl mosaik::groups::StateMachine<Query = String>>) -> anyhow::Result<()> {
+    /// let balance = bank.query("alice".to_owned()).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn query(&self, query: M::Query) -> Result<M::Answer, GroupError> {
         let query = append(self.caller.rules(), Vec::new(), &query).map(Bytes::from)?;
         self.caller.query(query).await

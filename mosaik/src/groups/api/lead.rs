@@ -141,6 +141,20 @@ impl<M: Leadable> Group<M> {
     /// A task that fails or panics is restarted with a back-off from 100 ms to 10 s. After three failures in a row,
     /// the lead moves to a member whose tasks have not failed. If there is none, the voters take turns.
     /// [`Lead::control`] changes how failures and shutdowns treat the task.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<M: mosaik::groups::Leadable>(group: mosaik::Group<M>) -> anyhow::Result<()> {
+    /// let task = group.lead(|lead| async move {
+    ///     println!("leading with fencing token {}", lead.token());
+    ///     Ok(())
+    /// });
+    /// // Without this, dropping `task` would stop it.
+    /// task.detach();
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("leader election", "singleton"))]
     #[track_caller]
     pub fn lead<F>(&self, task: impl Fn(Lead<M>) -> F + Send + Sync + 'static) -> Supervised
     where

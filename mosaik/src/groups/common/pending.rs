@@ -63,12 +63,38 @@ impl Pending {
         self.after
     }
 
-    /// Waits for the outcome without a timeout. The command is retried with its original sequence
-    /// number until the group answers. `T` is the type that the timed-out call would have returned.
+    /// Waits for the result of a command whose call has timed out.
+    ///
+    /// The command is retried under its original sequence number until the group responds, so it is
+    /// never applied twice. `Ok` promises the same as it would have from the original call. There
+    /// is no deadline: while the group has no quorum, this keeps waiting.
+    ///
+    /// `T` is the `Ok` type of the original call, and is checked only at run time. The `match`
+    /// below lets the compiler infer it. The exception is a
+    /// [transaction](crate::collections::transaction#timeouts), whose outcome is a `bool`.
     ///
     /// # Errors
+    ///
     /// The errors of the original call, except the timeout. [`GroupError::Encoding`] if `T` is the
     /// wrong type; the outcome is then lost, which [`try_outcome`](Self::try_outcome) avoids.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future stops the retries and loses the result, but the command may still be
+    /// applied. To wait in several steps, pin the future and poll it by `&mut`.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(orders: mosaik::collections::CounterWriter) -> anyhow::Result<()> {
+    /// use mosaik::GroupError;
+    ///
+    /// let number = match orders.add(1).await {
+    ///     Err(GroupError::Timeout(pending)) => pending.outcome().await?,
+    ///     result => result?,
+    /// };
+    /// # Ok(()) }
+    /// ```
     pub async fn outcome<T: 'static>(self) -> Result<T, GroupError> {
         self.try_outcome()
             .await

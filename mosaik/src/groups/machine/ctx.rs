@@ -66,6 +66,16 @@ impl Ctx {
     /// If the leader's clock is more than 10 s off the median of the voters' clocks, the median is
     /// used instead. The time never decreases. If the clocks are set back, it advances at 90% speed
     /// until they catch up. It jumps ahead only as far as the clocks of a majority of the voters have reached.
+    ///
+    /// Use this in a command instead of `SystemTime::now`, which would differ on each replica.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(ctx: &mosaik::Ctx, closes_at: std::time::SystemTime) -> anyhow::Result<()> {
+    /// let is_late = ctx.now() >= closes_at;
+    /// # Ok(()) }
+    /// ```
     pub fn now(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_millis(self.now)
     }

@@ -85,7 +85,7 @@ pub trait StateMachine: Default + Send + Sync + 'static {
     /// A request that changes the state.
     ///
     /// All associated types may gain variants, and fields with defaults, member by member. The book's
-    /// page "Changing types" has the rules. A member whose types do not fit is refused with
+    /// page on schema evolution has the rules. A member whose types do not fit is refused with
     /// [`Refusal::Machine`](crate::groups::Refusal::Machine).
     ///
     /// A member that cannot decode a command stops.

@@ -90,6 +90,7 @@ impl ExportHeader {
 }
 
 /// The exported state of a member. `mosaik group export` writes it to a file.
+#[doc(alias = "backup")]
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Export {

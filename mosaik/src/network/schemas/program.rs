@@ -31,6 +31,7 @@ const MAGIC: &[u8] = b"mosaik-schemas-1";
 /// members then take precedence over the declared options.
 ///
 /// Of a ticket, only the class is saved. Of a key, only 16 bits are saved, from the hash that members announce to their peers.
+#[doc(alias("schema evolution", "schema migration"))]
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ProgramSchemas {
     pub(super) groups: VecMap<String, GroupTypes>,

@@ -14,6 +14,7 @@ use crate::{groups::Ctx, wire};
 /// Messages that leave a group. Declare it directly in the state, with `#[outbox(to = …)]` or `#[outbox(run = …)]`.
 ///
 /// A command that replaces an outbox panics, and is undone. See [the module](crate::outbox) for an example.
+#[doc(alias("transactional outbox", "saga"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outbox<T> {
     ledger: Ledger,

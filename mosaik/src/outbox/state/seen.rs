@@ -17,6 +17,7 @@ const MAX_EXPIRED: usize = 64;
 /// The first answer for each key of a `#[command(once = …)]`. Declare it with `#[remember("24h")]`.
 ///
 /// `V` is the command's return type. A command that replaces a table panics, and is undone.
+#[doc(alias("idempotency key", "deduplication"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound(deserialize = "K: Ord + Deserialize<'de>, V: Deserialize<'de>"))]
 pub struct Seen<K, V> {

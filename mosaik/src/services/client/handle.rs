@@ -171,7 +171,34 @@ impl Client {
         }
     }
 
-    /// Calls a method with one answer.
+    /// Calls a method on one server, and returns its response.
+    ///
+    /// `Ok` means that a handler has run and returned this value. A method that is not idempotent
+    /// runs at most once, while an idempotent one may be retried on other servers. If the service
+    /// is known at compile time, prefer the client that
+    /// [`#[mosaik::service]`](macro@crate::service) generates.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no response arrives within the timeout (10 seconds by default), or if the call is
+    /// rejected or breaks. Unless the error's [`outcome`](crate::services::CallError::outcome) is
+    /// `DidNotRun`, repeating the call could repeat its effect.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future cancels the call, but a handler that has started and is not idempotent
+    /// runs to its end.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(client: mosaik::services::Client) -> anyhow::Result<()> {
+    /// use mosaik::services::Method;
+    ///
+    /// const QUOTE: Method<String, u64> = Method::new("quote").idempotent();
+    /// let cents = client.call(QUOTE, "ETH".to_owned()).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn call<Req: Message, Res: Message>(
         &self,
         method: Method<Req, Res>,
@@ -290,12 +317,56 @@ impl Client {
 }
 
 impl<Req: Message, Res: Message> Client<Method<Req, Res>> {
-    /// Calls the method.
+    /// Calls the client's only method on one server. `Ok` holds the value that the handler has
+    /// returned.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no response arrives within the timeout (10 seconds by default), or if the call is
+    /// rejected or breaks. Unless the error's [`outcome`](crate::services::CallError::outcome) is
+    /// `DidNotRun`, repeating the call could repeat its effect.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future cancels the call, but a handler that has started runs to its end.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+    /// let double = network.services().client::<u64, u64>("double");
+    /// assert_eq!(double.call(21).await?, 42);
+    /// # Ok(()) }
+    /// ```
     pub fn call(&self, request: Req) -> Call<Res> {
         self.cast::<()>().call(Method::DEFAULT, request)
     }
 
     /// Calls the method on each server that is known now. A server that cannot take the call yields an error.
+    ///
+    /// # Errors
+    ///
+    /// Each server has its own result, so the call can run on some servers and fail on others. If
+    /// no server is known yet, the stream is empty.
+    ///
+    /// # Cancel safety
+    ///
+    /// Waiting for the next result is cancel safe. Dropping the stream cancels the remaining calls,
+    /// whose handlers may still run.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+    /// let load = network.services().client::<(), u64>("load");
+    /// load.when().online().await;
+    /// let mut replies = load.all(());
+    /// while let Some((server, result)) = replies.next().await {
+    ///     println!("{server}: {result:?}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "scatter gather")]
     pub fn all(&self, request: Req) -> Replies<Res> {
         self.cast::<()>().all(Method::DEFAULT, request)
     }
@@ -318,6 +389,16 @@ impl<M> Client<M> {
     /// at the same time.
     ///
     /// A key has one owner for all methods. A call that the owner cannot take fails.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(quotes: mosaik::services::Client<mosaik::services::Method<String, u64>>) -> anyhow::Result<()> {
+    /// // Calls for one symbol reach the server that has it in its cache.
+    /// let cents = quotes.by_key("ETH").call("ETH".to_owned()).await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("sticky routing", "consistent hashing"))]
     #[must_use]
     pub fn by_key(&self, key: impl fmt::Display) -> Self {
         let mut hash = [0; 8];
@@ -333,6 +414,7 @@ impl<M> Client<M> {
     }
 
     /// Returns a client whose calls have this timeout, in place of the timeouts of the service and its methods.
+    #[doc(alias = "deadline")]
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self {

@@ -229,10 +229,28 @@ impl<T> Answers<T> {
         /// The next item, or `None` once the stream has ended. Cancel-safe.
     }
 
-    /// The next item, or `Ok(None)` once the stream has ended. Cancel-safe.
+    /// Waits for the next item of a streaming response. `Ok(None)` means that the stream has ended,
+    /// and it was complete unless an error came first.
     ///
     /// # Errors
-    /// Fails if the stream breaks.
+    ///
+    /// Fails once if the call cannot start or the stream breaks, for example because the server
+    /// stops. A broken stream is not resumed, so make a new call that says where to continue.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If another branch of a `select!` completes first, nothing has
+    /// been consumed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mut ticks: mosaik::services::Answers<u64>) -> anyhow::Result<()> {
+    /// while let Some(tick) = ticks.recv().await? {
+    ///     println!("{tick}");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn recv(&mut self) -> Result<Option<T>, CallError> {
         self.next().await.transpose()
     }

@@ -1,4 +1,5 @@
-//! Records client requests and answers, and checks them for linearizability.
+//! Records client requests and responses, and checks them for linearizability. **Requires the `sim`
+//! feature.**
 //!
 //! A replicated system must look like a single copy to its clients, even under crashes, partitions
 //! and retries. To test this, record the clients' operations and compare them with a model of a

@@ -137,14 +137,14 @@ pub struct ProducerBuilder<T> {
 }
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
-    /// Marks the datums with a fencing token, such as a lock's token or a
+    /// Marks the messages with a fencing token, such as a lock's token or a
     /// [leader's token](crate::groups::Group::leader_token). Never use a leader's term, which starts again with each charter.
     ///
     /// A consumer that knows a greater token drops them, and reports
     /// [`Event::Fenced`](crate::streams::Event::Fenced). A producer without a token counts as token 0. A greater
     /// token closes the other producers of the topic, on any node. On one node, a smaller token is refused.
     ///
-    /// A consumer that is older than the producer gets the datums from the first, or an event for the gap.
+    /// A consumer that is older than the producer gets the messages from the first, or an event for the gap.
     pub fn fence(mut self, token: u64) -> Self {
         if let Ok(topic) = &mut self.topic {
             topic.fence = Some(token);
@@ -182,13 +182,14 @@ pub struct ConsumerBuilder<T> {
 impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
     /// Sets how many unconsumed bytes each producer may send. Default: [`DEFAULT_WINDOW`]. The
     /// value is clamped to between 1 byte and 1 GiB. The consumer may additionally hold one chunk
-    /// of up to 64 KiB, or one datum.
+    /// of up to 64 KiB, or one message.
+    #[doc(alias("backpressure", "flow control"))]
     pub fn window(mut self, bytes: usize) -> Self {
         self.request.window = bytes.clamp(1, MAX_WINDOW);
         self
     }
 
-    /// Receives only the datums with these keys, at most 2,048. Keys are compared by their text, at the
+    /// Receives only the messages with these keys, at most 2,048. Keys are compared by their text, at the
     /// producer. A producer whose topic has no key refuses the consumer.
     pub fn keys(mut self, keys: impl IntoIterator<Item: Display>) -> Self {
         self.request
@@ -198,7 +199,7 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
         self
     }
 
-    /// Receives at most this number of past datums per producer and key. Default: the whole history.
+    /// Receives at most this number of past messages per producer and key. Default: the whole history.
     pub fn history(mut self, datums: usize) -> Self {
         self.request.history = u32::try_from(datums).unwrap_or(u32::MAX);
         self
@@ -206,14 +207,14 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
 
     /// Continues after a saved [`Consumer::position`].
     ///
-    /// Each producer sends the later datums that its history or buffer still has. The others are
+    /// Each producer sends the later messages that its history or buffer still has. The others are
     /// reported as [`Event::Lagged`](crate::streams::Event::Lagged). A position of another topic is refused.
     pub fn resume(mut self, position: Position) -> Self {
         self.request.resume = position;
         self
     }
 
-    /// Reports [`Event::HistoryEnd`](crate::streams::Event::HistoryEnd) after the past datums of each subscription.
+    /// Reports [`Event::HistoryEnd`](crate::streams::Event::HistoryEnd) after the past messages of each subscription.
     /// A producer before mosaik 0.1.2 does not mark the end.
     pub fn mark_history_end(mut self) -> Self {
         self.request.extras.marks_history_end = true;
@@ -228,11 +229,21 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
         self
     }
 
-    /// Divides the datums among all workers that use this name, each datum to one worker.
+    /// Joins a consumer group, which the API calls a *share*. Each message goes to one of the
+    /// workers that use this name.
     ///
     /// A producer starts the share when the first worker connects, without history. The share lasts until
     /// [`Producer::remove_share`], also in the node's next producer of the topic. A share cannot be
     /// combined with `keys`, `history`, `resume`, `mark_history_end` or `passive`.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(builder: mosaik::ConsumerBuilder<String>) -> anyhow::Result<()> {
+    /// let worker = builder.share("mailers").prefetch(8).build();
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("consumer group", "queue group", "work queue"))]
     pub fn share(self, name: impl Into<String>) -> WorkerBuilder<T> {
         WorkerBuilder {
             consumer: self,
@@ -276,7 +287,7 @@ impl<T: DeserializeOwned + Send + 'static> WorkerBuilder<T> {
         self
     }
 
-    /// The number of failed tries after which a datum is abandoned. Default 5, at least 1.
+    /// The number of failed tries after which a message is abandoned. Default 5, at least 1.
     pub fn tries(mut self, tries: u32) -> Self {
         self.terms.tries = tries;
         self

@@ -1,4 +1,4 @@
-//! The public handle for receiving datums.
+//! The public handle for receiving messages.
 
 use std::{
     fmt,
@@ -35,21 +35,22 @@ use crate::{
     wire,
 };
 
-/// Receives datums of type `T` from all current and future producers of a topic, local or remote.
+/// Receives messages of type `T` from all current and future producers of a topic, local or remote.
 ///
-/// Each producer's datums arrive in order and without duplicates. Any gap is reported in place by
-/// an [`Event::Lagged`]. Producers are served round-robin, with no ordering between them. Datums
-/// are decoded when they are read. Unread datums fill the consumer's window, then the producers'
+/// Each producer's messages arrive in order and without duplicates. Any gap is reported in place by
+/// an [`Event::Lagged`]. Producers are served round-robin, with no ordering between them. Messages
+/// are decoded when they are read. Unread messages fill the consumer's window, then the producers'
 /// buffers, and finally block the producers.
 ///
 /// A consumer is also a [`Stream`].
+#[doc(alias("subscriber", "subscription"))]
 pub struct Consumer<T> {
     subscription: Subscription,
     current: Option<Current>,
     /// The producer of the most recently opened batch.
     origin: Option<PeerId>,
     decode: Decode<T>,
-    /// The last records that yielded no datum, until they are reported.
+    /// The last records that yielded no message, until they are reported.
     skipped: Option<Skipped>,
     /// Set if the last event came from a job.
     pub(crate) job: Option<Ticket>,
@@ -57,10 +58,10 @@ pub struct Consumer<T> {
     pub(super) has_ended: bool,
 }
 
-/// Decodes a datum from a range of a batch. Logs the error of an undecodable datum.
+/// Decodes a message from a range of a batch. Logs the error of an undecodable message.
 type Decode<T> = fn(&Current, Range<usize>) -> Option<T>;
 
-/// Records that yield an event instead of a datum.
+/// Records that yield an event instead of a message.
 enum Skipped {
     Fenced { producer: PeerId, dropped: u64 },
     Undecodable { producer: PeerId },
@@ -114,7 +115,7 @@ impl Current {
         metrics::missed(1);
     }
 
-    /// Drops the unread datums of a fenced producer, and returns their number.
+    /// Drops the unread messages of a fenced producer, and returns their number.
     fn discard(self) -> u64 {
         let unread = &self.records[self.next..];
         self.consumed_bytes.take(unread.len());
@@ -123,28 +124,28 @@ impl Current {
     }
 }
 
-/// A datum, or a change in one of the consumer's subscriptions.
+/// A message, or a change in one of the consumer's subscriptions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event<T> {
-    /// A datum.
+    /// A message.
     Datum(T),
-    /// The consumer missed datums from a producer at this point in the stream.
+    /// The consumer missed messages from a producer at this point in the stream.
     Lagged {
         /// The producer.
         producer: PeerId,
-        /// The number of missed datums.
+        /// The number of missed messages.
         missed: u64,
     },
-    /// A producer is connected; its datums follow.
+    /// A producer is connected; its messages follow.
     Joined(PeerId),
-    /// A producer disconnected. All datums received from it precede this event.
+    /// A producer disconnected. All messages received from it precede this event.
     Left(PeerId),
-    /// Datums were dropped, because another producer has a greater fencing token.
+    /// Messages were dropped, because another producer has a greater fencing token.
     Fenced {
         /// The producer that has lost its lead.
         producer: PeerId,
-        /// The number of dropped datums.
+        /// The number of dropped messages.
         dropped: u64,
     },
     /// The producer has restarted or gone since the position to resume from, or it was lost and many others have
@@ -152,17 +153,17 @@ pub enum Event<T> {
     /// not read its turn to the end, or cannot rule out a turn that it has never seen. The size of the gap is unknown,
     /// and may be zero.
     Restarted(PeerId),
-    /// A share has given up on a datum after all tries. Only one [`Worker`](crate::streams::Worker) is notified.
+    /// A share has given up on a message after all tries. Only one [`Worker`](crate::streams::Worker) is notified.
     Abandoned {
         /// The producer.
         producer: PeerId,
-        /// The datum, which needs no acknowledgement.
+        /// The message, which needs no acknowledgement.
         datum: T,
     },
-    /// The consumer has read the datums that the producer had when this subscription began. Only a consumer
+    /// The consumer has read the messages that the producer had when this subscription began. Only a consumer
     /// with [`mark_history_end`](crate::streams::ConsumerBuilder::mark_history_end) gets this event.
     HistoryEnd(PeerId),
-    /// The next gap may hide the last datum of a key, or the deletion of a key, because the producer's history
+    /// The next gap may hide the last message of a key, or the deletion of a key, because the producer's history
     /// was full. Values that were read earlier may be out of date for good. A new consumer gets the current keys.
     HistoryIncomplete(PeerId),
 }
@@ -188,14 +189,53 @@ impl<T: DeserializeOwned> Consumer<T> {
     }
 
     next_method! {
-        /// The next datum, skipping other events; `None` once the network is shut down or the handle was
-        /// refused. Cancel-safe.
+        /// Like [`recv`](Self::recv), but returns `None` once the network is shut down or the
+        /// consumer was rejected. Prefer `recv` if you need the reason.
+        ///
+        /// # Cancel safety
+        ///
+        /// This method is cancel safe. If another branch of a `select!` completes first, nothing
+        /// has been consumed.
+        ///
+        /// # Examples
+        ///
+        /// ```no_run
+        /// # async fn run(mut prices: mosaik::Consumer<u64>) -> anyhow::Result<()> {
+        /// while let Some(price) = prices.next().await {
+        ///     println!("{price}");
+        /// }
+        /// # Ok(()) }
+        /// ```
     }
 
-    /// The next datum, skipping other events. Cancel-safe.
+    /// Waits for the next message from any producer of the topic.
+    ///
+    /// Each producer's messages arrive in order and without duplicates. This method passes over
+    /// gaps, such as the messages that were missed during a long disconnection. If you must notice
+    /// those, use [`next_event`](Self::next_event).
     ///
     /// # Errors
-    /// Fails if the network is shut down or the handle was refused.
+    ///
+    /// Fails for good if the network is shut down or the consumer was rejected. Having no producer
+    /// is not an error: the call waits for one.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If another branch of a `select!` completes first, nothing has
+    /// been consumed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mut prices: mosaik::Consumer<u64>) -> anyhow::Result<()> {
+    /// use std::time::Duration;
+    ///
+    /// tokio::select! {
+    ///     price = prices.recv() => println!("{}", price?),
+    ///     () = tokio::time::sleep(Duration::from_secs(1)) => println!("the feed is quiet"),
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn recv(&mut self) -> Result<T, RecvError> {
         match poll_fn(|cx| self.poll_datum(cx)).await {
             Some(datum) => Ok(datum),
@@ -203,10 +243,24 @@ impl<T: DeserializeOwned> Consumer<T> {
         }
     }
 
-    /// The next datum if one has arrived.
+    /// Returns the next message if one has already arrived. Like [`recv`](Self::recv), it passes
+    /// over gaps.
     ///
     /// # Errors
-    /// Returns `Empty` if a datum may arrive later, and `Closed` otherwise.
+    ///
+    /// Returns `Empty` if a message may arrive later, and `Closed` otherwise.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mut prices: mosaik::Consumer<u64>) -> anyhow::Result<()> {
+    /// // Wait for one price, and then skip ahead to the newest.
+    /// let mut latest = prices.recv().await?;
+    /// while let Ok(price) = prices.try_recv() {
+    ///     latest = price;
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn try_recv(&mut self) -> Result<T, TryRecvError> {
         loop {
             match self.step() {
@@ -223,8 +277,32 @@ impl<T: DeserializeOwned> Consumer<T> {
         }
     }
 
-    /// The next datum or other event; `None` once the network is shut down or the handle was refused.
-    /// Cancel-safe.
+    /// Waits for the next message or other [`Event`], such as a gap or a producer that has left.
+    ///
+    /// A gap is reported at its place among the messages, so you can tell when a view that you
+    /// build from them has become incomplete. Returns `None` once the network is shut down or the
+    /// consumer was rejected.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If another branch of a `select!` completes first, nothing has
+    /// been consumed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mut prices: mosaik::Consumer<u64>) -> anyhow::Result<()> {
+    /// use mosaik::streams::Event;
+    ///
+    /// while let Some(event) = prices.next_event().await {
+    ///     match event {
+    ///         Event::Datum(price) => println!("{price}"),
+    ///         Event::Lagged { missed, .. } => println!("missed {missed} prices"),
+    ///         other => println!("{other:?}"),
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn next_event(&mut self) -> Option<Event<T>> {
         poll_fn(|cx| self.poll_event(cx)).await
     }
@@ -260,12 +338,12 @@ impl<T: DeserializeOwned> Consumer<T> {
         &self.subscription
     }
 
-    /// The producer of the most recently returned datum.
+    /// The producer of the most recently returned message.
     pub(crate) fn origin(&self) -> Option<PeerId> {
         self.origin
     }
 
-    /// The place after the last returned datum, for [`resume`](crate::streams::ConsumerBuilder::resume).
+    /// The place after the last returned message, for [`resume`](crate::streams::ConsumerBuilder::resume).
     pub fn position(&self) -> Position {
         let queue = self.subscription.receive_queue();
         let mut producers = queue.positions();
@@ -336,7 +414,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         }
     }
 
-    /// Makes a batch of datums current, or converts any other item to its event.
+    /// Makes a batch of messages current, or converts any other item to its event.
     fn open(&mut self, delivery: Delivery) -> Option<Event<T>> {
         let Delivery {
             peer,
@@ -389,7 +467,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         })
     }
 
-    /// Decodes the next datum of the current batch. Returns `None` without a batch, and while
+    /// Decodes the next message of the current batch. Returns `None` without a batch, and while
     /// skipped records are not reported.
     #[inline]
     fn next_in_batch(&mut self) -> Option<T> {
@@ -421,7 +499,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         datum
     }
 
-    /// The error that `recv` returns once no datum can follow.
+    /// The error that `recv` returns once no message can follow.
     pub(crate) fn closed(&self) -> RecvError {
         match self.subscription.receive_queue().refused() {
             Some(reason) => RecvError::Refused(reason.into()),
@@ -431,7 +509,7 @@ impl<T: DeserializeOwned> Consumer<T> {
 }
 
 impl Consumer<Bytes> {
-    /// Creates a consumer that returns datums undecoded.
+    /// Creates a consumer that returns messages undecoded.
     pub(crate) fn raw(subscription: Subscription) -> Self {
         Self::with(subscription, |current, part| {
             Some(current.records.slice(part))

@@ -21,7 +21,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeadLetter<T> {
-    /// The datum as it was sent.
+    /// The message as it was sent.
     pub datum: T,
     /// The name of the share.
     pub share: String,
@@ -34,6 +34,7 @@ pub struct DeadLetter<T> {
 /// A [`Stream`](futures::Stream) of abandoned jobs. Returned by [`Producer::abandoned`](crate::streams::Producer::abandoned).
 ///
 /// The stream ends once the producer is closed and has no open job.
+#[doc(alias("dlq", "dead letter queue"))]
 #[must_use = "a stream does nothing unless polled"]
 pub struct DeadLetters<T> {
     inner: Fuse<BoxStream<'static, DeadLetter<T>>>,

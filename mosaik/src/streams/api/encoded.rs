@@ -1,4 +1,4 @@
-//! Produces datums that were encoded without their type.
+//! Produces messages that were encoded without their type.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A datum that a worker has taken, and the ways to end its try.
+//! A message that a worker has taken, and the ways to end its try.
 
 use std::{
     fmt,
@@ -16,7 +16,7 @@ use crate::streams::{
 /// Longest reason of a rejection, in bytes.
 const MAX_REASON: usize = 256;
 
-/// A datum that its worker must acknowledge. Dereferences to the datum.
+/// A message that its worker must acknowledge. Dereferences to the message.
 #[derive(Debug)]
 #[must_use = "a job that is dropped without `ack` has failed, and is delivered again"]
 pub struct Job<T> {
@@ -64,35 +64,45 @@ impl<T> Job<T> {
         }
     }
 
-    /// Marks the job as done, and returns the datum.
+    /// Marks the job as done, and returns the message.
     ///
     /// The acknowledgement is sent in the background. If the connection or the worker ends first, the
     /// job may be delivered again.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(job: mosaik::streams::Job<String>) -> anyhow::Result<()> {
+    /// // Do the work first. If it fails, `?` drops the job, which counts as a failed try.
+    /// std::fs::write("report.txt", job.as_bytes())?;
+    /// job.ack();
+    /// # Ok(()) }
+    /// ```
     pub fn ack(mut self) -> T {
         self.acknowledge();
         self.datum
     }
 
-    /// The number of tries that have failed. Even with 0, a worker that died may have seen the datum.
+    /// The number of tries that have failed. Even with 0, a worker that died may have seen the message.
     pub fn failures(&self) -> u32 {
         self.claim.failures
     }
 
     /// Returns a handle that prolongs or ends the job's try: `Job::control(&job).still_working()`.
     ///
-    /// This is an associated function, so that it hides no method of the datum.
+    /// This is an associated function, so that it hides no method of the message.
     pub fn control(job: &Self) -> JobControl {
         job.claim.control.clone()
     }
 
-    /// The offset of the datum in its [durable topic](crate::topics), which is the same in each try. `None` in a volatile share.
+    /// The offset of the message in its [durable topic](crate::topics), which is the same in each try. `None` in a volatile share.
     ///
-    /// Call it as `Job::offset(&job)`. A method would hide a method of the datum.
+    /// Call it as `Job::offset(&job)`. A method would hide a method of the message.
     pub fn offset(job: &Self) -> Option<u64> {
         job.offset
     }
 
-    /// Replaces the envelope of a stored job with its datum.
+    /// Replaces the envelope of a stored job with its message.
     pub(crate) fn stored<U>(job: Self, datum: U, offset: u64) -> Job<U> {
         Job {
             datum,

@@ -1,8 +1,8 @@
-//! The public handles. Nearly all code that is generic over the type of a datum is here.
+//! The public handles. Nearly all code that is generic over the type of a message is here.
 //!
 //! - `streams` is the entry point, to which `named` and `builder` add the methods that create handles.
-//! - `producer` sends datums, and `dead_letters` returns its abandoned jobs.
-//! - `consumer` receives datums, and can save its `position`. `worker` is a consumer in a share, and yields a `job`.
+//! - `producer` sends messages, and `dead_letters` returns its abandoned jobs.
+//! - `consumer` receives messages, and can save its `position`. `worker` is a consumer in a share, and yields a `job`.
 //! - `feed` is the producer of a durable share, and `encoded` makes a producer without a type.
 //! - `condition` waits for a state of either side.
 

@@ -23,7 +23,7 @@ use crate::{
 const MAX_STALL: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 impl Streams {
-    /// Returns a handle to the topic `name`, with datums of type `T`.
+    /// Returns a handle to the topic `name`, with messages of type `T`.
     ///
     /// Use this if the name or an option is known only at run time. Otherwise declare the topic, and use [`Topic`](crate::Topic).
     pub fn topic<T>(&self, name: impl Into<String>) -> NamedTopic<T> {
@@ -78,7 +78,7 @@ impl<T> NamedTopic<T> {
         self
     }
 
-    /// Selects the key of a datum, as `#[key]` does.
+    /// Selects the key of a message, as `#[key]` does.
     #[must_use]
     pub fn key<K: Display + ?Sized + 'static>(mut self, key: fn(&T) -> &K) -> Self
     where
@@ -97,7 +97,7 @@ impl<T> NamedTopic<T> {
 }
 
 impl NamedTopic<Bytes> {
-    /// Creates a consumer that returns datums of any type as raw postcard bytes, without a schema
+    /// Creates a consumer that returns messages of any type as raw postcard bytes, without a schema
     /// check. Use [`Streams::describe`] to get the schema.
     pub fn consume_raw(&self) -> Consumer<Bytes> {
         self.raw_builder().build_raw()

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{id::PeerId, streams::proto::subscription};
 
-/// The place after the last datum that a consumer has returned, for each of its producers.
+/// The place after the last message that a consumer has returned, for each of its producers.
 ///
 /// Save it with any serde format, and pass it to [`resume`](crate::streams::ConsumerBuilder::resume) after a
 /// restart. A position also holds the greatest fencing token that the consumer knows.

@@ -1,7 +1,7 @@
-//! The public handle for sending datums.
+//! The public handle for sending messages.
 //!
-//! The path of a datum is kept short on both sides. `send` boxes its wait, so that its future stays
-//! small. `Consumer::recv` builds no event for a datum. Both inline the functions that they call. The
+//! The path of a message is kept short on both sides. `send` boxes its wait, so that its future stays
+//! small. `Consumer::recv` builds no event for a message. Both inline the functions that they call. The
 //! row "1 -> 1, 32 B" reaches 8.6 M/s, and 6.8 M/s without these steps (medians of 9 alternating runs).
 
 use std::{
@@ -32,16 +32,17 @@ use crate::{
     },
 };
 
-/// Sends datums of type `T` to every consumer of a topic.
+/// Sends messages of type `T` to every consumer of a topic.
 ///
 /// All producers of a topic on one node, including clones, share one buffer. Every consumer sees
-/// datums in the order in which they entered the buffer. When the last producer is dropped,
-/// consumers receive the buffered datums and are then notified that the producer left.
+/// messages in the order in which they entered the buffer. When the last producer is dropped,
+/// consumers receive the buffered messages and are then notified that the producer left.
 ///
 /// A producer is also a [`Sink`].
+#[doc(alias = "publisher")]
 pub struct Producer<T> {
     guard: Arc<ProducerGuard>,
-    /// The number of undelivered datums that `flush` has reported, on this handle or a clone.
+    /// The number of undelivered messages that `flush` has reported, on this handle or a clone.
     reported: Arc<AtomicU64>,
     writing: Arc<DatumEncoder>,
     /// The `Sink` operation in progress.
@@ -61,15 +62,35 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         }
     }
 
-    /// Sends a datum: completes once it is in the buffer.
+    /// Sends a message to every consumer of the topic.
     ///
-    /// Waits while fewer consumers are connected than the topic requires, or while the slowest
-    /// consumer is a full buffer behind. During the wait, a consumer that reads nothing for the
-    /// topic's `stall` timeout is disconnected. If the future is dropped early, the datum is not
-    /// sent. If waiting for consumers takes over 5 seconds, one warning with the cause is logged.
+    /// `Ok` means that the message is in this node's buffer, not that anyone has received it. Call
+    /// [`flush`](Self::flush) to wait for delivery. The buffer is in memory, so a message that must
+    /// survive a crash needs a [durable topic](crate::topics).
+    ///
+    /// The call waits while fewer consumers are connected than the topic's `online_when` (one by
+    /// default), and logs the cause after 5 seconds. With the default `lag = block`, it also
+    /// applies backpressure, by waiting while the slowest consumer is a full buffer behind. During
+    /// that wait, a consumer that reads nothing for the topic's `stall` timeout is disconnected.
     ///
     /// # Errors
-    /// Fails if the network is shut down, the handle was refused, or the datum cannot be encoded.
+    ///
+    /// Fails if the network is shut down, the producer was rejected or fenced, or the message
+    /// cannot be encoded. In each case, the message was not sent.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future before it completes, the message is not sent, and is dropped with the
+    /// future. [`try_send`](Self::try_send) gives it back instead.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(prices: mosaik::Producer<u64>) -> anyhow::Result<()> {
+    /// prices.send(4_200).await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "publish")]
     pub async fn send(&self, datum: T) -> Result<(), SendError> {
         // A write with room never yields, so a send loop would otherwise starve other tasks.
         for _ in 0..self.topic_producer().budget_units() {
@@ -83,13 +104,14 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         Box::pin(push(topic_producer, node, &self.writing, datum, false)).await
     }
 
-    /// Sends a datum as the last one of its key, and deletes that key from the history.
+    /// Sends a message as the last one of its key, and deletes that key from the history.
     ///
-    /// Connected and resuming consumers receive the datum, so let the datum say that its key has ended. New
+    /// Connected and resuming consumers receive the message, so let the message say that its key has ended. New
     /// consumers receive nothing of the key. Otherwise this call is like [`send`](Self::send).
     ///
     /// # Errors
     /// Fails as `send` does, and with [`SendError::Encode`] if the topic has no key.
+    #[doc(alias = "tombstone")]
     pub async fn delete_key(&self, last: T) -> Result<(), SendError> {
         tokio::task::consume_budget().await;
         let (topic_producer, node) = (self.topic_producer(), self.guard.node());
@@ -100,10 +122,29 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         push(topic_producer, node, &self.writing, last, true).await
     }
 
-    /// Tries to send a datum without waiting.
+    /// Sends a message if that is possible without waiting.
+    ///
+    /// Use this in synchronous code, or where you would rather shed load than slow down. As with
+    /// [`send`](Self::send), `Ok` means only that the message is in this node's buffer.
     ///
     /// # Errors
-    /// Returns the datum if the buffer is full or too few consumers are connected.
+    ///
+    /// [`TrySendError::Full`] and [`TrySendError::Offline`] return the message, so that you can
+    /// retry. [`TrySendError::Failed`] holds an error of `send`. In each case, the message was not
+    /// sent.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(prices: mosaik::Producer<u64>) -> anyhow::Result<()> {
+    /// use mosaik::streams::TrySendError;
+    ///
+    /// match prices.try_send(4_200) {
+    ///     Err(TrySendError::Full(price) | TrySendError::Offline(price)) => println!("skipped {price}"),
+    ///     result => result?,
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn try_send(&self, datum: T) -> Result<(), TrySendError<T>> {
         match self.topic_producer().try_push(&datum, &self.writing, false) {
             Ok(()) => Ok(()),
@@ -117,7 +158,22 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// stream by `&mut` to keep access to its remaining items.
     ///
     /// # Errors
-    /// Stops at the first datum that cannot be sent.
+    ///
+    /// Stops at the first message for which [`send`](Self::send) fails. The earlier messages have
+    /// been sent.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is not cancel safe. If you drop the future while it waits for room or for a
+    /// consumer, the one item that it has already taken from the stream is lost.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(prices: mosaik::Producer<u64>) -> anyhow::Result<()> {
+    /// prices.send_all(futures::stream::iter([4_200, 4_201])).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn send_all(&self, datums: impl Stream<Item = T>) -> Result<(), SendError> {
         let mut datums = pin!(datums);
         while let Some(datum) = datums.next().await {
@@ -126,21 +182,39 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         Ok(())
     }
 
-    /// Waits until every connected consumer's node has received all datums sent before the call.
+    /// Waits until every connected consumer's node has received all messages sent before the call.
     /// Each [share](crate::streams::ConsumerBuilder::share) must have acknowledged or abandoned them.
     ///
     /// If a consumer's connection breaks, `flush` waits for it to reconnect, up to the topic's
     /// `stall` timeout. The call does not wait for a consumer that has never connected.
     ///
+    /// Outside consumer groups, `Ok` doesn't mean that the receiving application has read the
+    /// messages.
+    ///
     /// # Errors
-    /// [`SendError::Undelivered`] says how many datums no consumer received, or a share has abandoned. All
-    /// producers of the topic on this node share a buffer, so their datums count too. Each datum is reported once:
+    ///
+    /// [`SendError::Undelivered`] says how many messages no consumer received, or a share has abandoned. All
+    /// producers of the topic on this node share a buffer, so their messages count too. Each message is reported once:
     /// the next `flush` of this producer or of a clone counts only later losses. The jobs of a dropped producer
     /// count too, unless a `flush` has reported them as abandoned.
     ///
     /// [`SendError::Unacknowledged`] says how many jobs wait in a share without workers.
     ///
     /// The call also fails if the producer is fenced, if the network shuts down first, or if the handle was refused.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. Delivery continues, and the next `flush` reports any loss.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(prices: mosaik::Producer<u64>, network: mosaik::Network) -> anyhow::Result<()> {
+    /// prices.send(4_200).await?;
+    /// prices.flush().await?;
+    /// network.shutdown().await;
+    /// # Ok(()) }
+    /// ```
     pub async fn flush(&self) -> Result<(), SendError> {
         let topic_producer = self.topic_producer();
         if let Some(reason) = topic_producer.refused() {
@@ -282,12 +356,12 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         &self.topic_producer().topic().name
     }
 
-    /// Bytes buffered for consumers, without the reserves of shares. At most the topic's `capacity_bytes` plus one datum.
+    /// Bytes buffered for consumers, without the reserves of shares. At most the topic's `capacity_bytes` plus one message.
     pub fn buffered_bytes(&self) -> usize {
         self.topic_producer().buffered_bytes()
     }
 
-    /// Asks the consumers to acknowledge all sent datums without delay.
+    /// Asks the consumers to acknowledge all sent messages without delay.
     pub(crate) fn request_acks(&self) {
         self.topic_producer().state().request_acks();
     }
@@ -327,9 +401,9 @@ type Begun = BoxFuture<'static, Result<(), SendError>>;
 
 /// A `Sink` operation in progress.
 enum Pending {
-    /// A datum waits for room.
+    /// A message waits for room.
     Send(Begun),
-    /// Waiting for consumers to acknowledge all datums.
+    /// Waiting for consumers to acknowledge all messages.
     Close(Begun),
 }
 
@@ -339,7 +413,7 @@ enum Finished {
     Close(Result<(), SendError>),
 }
 
-/// Writes a datum, waiting for consumers and for room.
+/// Writes a message, waiting for consumers and for room.
 async fn push<T: Serialize + 'static>(
     topic_producer: &TopicProducer,
     node: &Node,

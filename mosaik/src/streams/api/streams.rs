@@ -99,8 +99,8 @@ impl Streams {
         Ok(Draft::default())
     }
 
-    /// Rejects further sends, but keeps delivering buffered datums to connected consumers. Local
-    /// consumers end after the datums that they have already received.
+    /// Rejects further sends, but keeps delivering buffered messages to connected consumers. Local
+    /// consumers end after the messages that they have already received.
     pub(crate) fn close(&self) {
         self.node.close();
     }
@@ -164,7 +164,7 @@ impl Streams {
         join_all(drains).await;
     }
 
-    /// Waits at most `limit` until the dropped producers with a fencing token have delivered their datums.
+    /// Waits at most `limit` until the dropped producers with a fencing token have delivered their messages.
     pub(crate) async fn drain_fenced(&self, limit: Duration) {
         let mut producers = self.node.producers();
         producers.retain(|it| it.is_closing() && it.topic().fence.is_some());

@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// A member of a [share](crate::streams::ConsumerBuilder::share). Each datum goes to one member.
+/// A member of a [share](crate::streams::ConsumerBuilder::share). Each message goes to one member.
 ///
 /// Delivery is at least once while the producer lives. A job goes to a member again if it is
 /// dropped without [`Job::ack`], or if its worker leaves or takes too long.
@@ -44,10 +44,30 @@ impl<T: DeserializeOwned> Worker<T> {
         /// Cancel-safe.
     }
 
-    /// The next job. Cancel-safe.
+    /// Waits for the next job that the consumer group assigns to this worker.
+    ///
+    /// Call [`Job::ack`] when the work is done. A job that is dropped, or held for longer than the
+    /// `ack_timeout` (30 seconds by default), is delivered again until its tries are used up, so
+    /// the work must be safe to repeat.
     ///
     /// # Errors
-    /// Fails if the worker drains, the network shuts down or the handle was refused.
+    ///
+    /// Fails for good once the worker drains, the network shuts down or the worker was rejected.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If another branch of a `select!` completes first, nothing has
+    /// been consumed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mut worker: mosaik::streams::Worker<String>) -> anyhow::Result<()> {
+    /// let job = worker.recv().await?;
+    /// println!("mailing {}", *job);
+    /// job.ack();
+    /// # Ok(()) }
+    /// ```
     pub async fn recv(&mut self) -> Result<Job<T>, RecvError> {
         self.next().await.ok_or_else(|| self.consumer.closed())
     }
@@ -57,12 +77,25 @@ impl<T: DeserializeOwned> Worker<T> {
         poll_fn(|cx| self.poll_event(cx)).await
     }
 
-    /// Leaves the share in good order.
+    /// Leaves the consumer group without interrupting the jobs in progress.
     ///
-    /// The worker takes no more jobs, and hands back those that the application has not seen. The call then
-    /// waits until each other job is acknowledged, dropped or timed out, and until the producers know that.
-    /// So do not hold a job in the task that drains. If the future is dropped early, the worker still takes no
-    /// more jobs.
+    /// The worker takes no more jobs, and hands back those that the application has not seen. The
+    /// call then waits until each other job is acknowledged, dropped or timed out, and until the
+    /// producers know that. So don't hold a job in the task that drains.
+    /// [`Network::shutdown`](crate::Network::shutdown) drains all of a node's workers for you.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped early, the worker still takes no more jobs.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mut worker: mosaik::streams::Worker<String>) -> anyhow::Result<()> {
+    /// worker.drain().await;
+    /// assert!(worker.next().await.is_none());
+    /// # Ok(()) }
+    /// ```
     pub async fn drain(&mut self) {
         self.consumer.subscription().drain().await;
     }

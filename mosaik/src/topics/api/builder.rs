@@ -91,7 +91,7 @@ impl<T: DurableTopic> TopicBuilder<T> {
         self
     }
 
-    /// The time for which datums are kept. Only a member's value counts, and only if it raises the topic's limit.
+    /// The time for which messages are kept. Only a member's value counts, and only if it raises the topic's limit.
     pub fn retain(mut self, time: Duration) -> Self {
         self.limits.retain_millis = time.as_millis().try_into().unwrap_or(u64::MAX);
         self
@@ -103,9 +103,9 @@ impl<T: DurableTopic> TopicBuilder<T> {
         self
     }
 
-    /// Replaces the declared queues, which exist from the topic's first datum on. Only a member's value counts.
+    /// Replaces the declared queues, which exist from the topic's first message on. Only a member's value counts.
     ///
-    /// The leader creates each queue once, beginning with the oldest datum. If an operator removes a queue, only a worker creates it again.
+    /// The leader creates each queue once, beginning with the oldest message. If an operator removes a queue, only a worker creates it again.
     pub fn queues(mut self, names: impl IntoIterator<Item: Into<String>>) -> Self {
         self.queues.names = names.into_iter().map(Into::into).collect();
         self
@@ -136,7 +136,7 @@ impl<T: DurableTopic> TopicBuilder<T> {
         DurableProducer::new(connect(builder), codec, self.limits)
     }
 
-    /// Creates a consumer without a name, which begins with the oldest datum. With the declared options, prefer
+    /// Creates a consumer without a name, which begins with the oldest message. With the declared options, prefer
     /// `Trade::consumer(&network)`.
     pub fn consumer(self) -> DurableConsumer<T> {
         self.consumer_builder().build()

@@ -1,4 +1,4 @@
-//! The handle that reads datums in order.
+//! The handle that reads messages in order.
 
 use std::{
     collections::BTreeSet,
@@ -34,7 +34,7 @@ use crate::{
 
 /// Configures a consumer or a worker of a durable topic.
 ///
-/// By default, it begins with the oldest retained datum. If the topic knows its name or its share, the stored place counts, and no
+/// By default, it begins with the oldest retained message. If the topic knows its name or its share, the stored place counts, and no
 /// other start except [`resume_exactly`](Self::resume_exactly).
 #[must_use = "call `build` to get the consumer"]
 pub struct DurableConsumerBuilder<T> {
@@ -62,7 +62,7 @@ impl<T> DurableConsumerBuilder<T> {
         }
     }
 
-    /// Lets the topic store the consumer's position, and keep the later datums. An earlier consumer of this name is replaced.
+    /// Lets the topic store the consumer's position, and keep the later messages. An earlier consumer of this name is replaced.
     ///
     /// The name has at most 100 bytes and no `#`. It stays until an operator removes it.
     pub fn name(mut self, name: impl Into<String>) -> Self {
@@ -70,32 +70,32 @@ impl<T> DurableConsumerBuilder<T> {
         self
     }
 
-    /// Begins with the datum after `position`, unless the topic knows the consumer's name.
+    /// Begins with the message after `position`, unless the topic knows the consumer's name.
     pub fn resume(mut self, position: TopicPosition) -> Self {
         self.start = Start::After(position);
         self
     }
 
-    /// Begins with the datum after `position`, or with the oldest datum for `None`, whatever is stored under the consumer's name.
+    /// Begins with the message after `position`, or with the oldest message for `None`, whatever is stored under the consumer's name.
     ///
-    /// To apply each datum exactly once, store its position in the same transaction as its result, and pass that position here.
-    /// A [`name`](Self::name) then keeps the later datums. [Commit](DurableConsumer::commit) a stored position now and then, so that
-    /// the earlier datums can expire.
+    /// To apply each message exactly once, store its position in the same transaction as its result, and pass that position here.
+    /// A [`name`](Self::name) then keeps the later messages. [Commit](DurableConsumer::commit) a stored position now and then, so that
+    /// the earlier messages can expire.
     ///
-    /// With [`keys`](Self::keys), the datums of other keys expire without a commit. So also store
+    /// With [`keys`](Self::keys), the messages of other keys expire without a commit. So also store
     /// [`position`](DurableConsumer::position) while your keys are silent, or the next start reports a gap.
     pub fn resume_exactly(mut self, position: impl Into<Option<TopicPosition>>) -> Self {
         self.exact_start = Some(position.into().map_or(Start::Oldest, Start::After));
         self
     }
 
-    /// Begins with the first datum that was stored at `time` or later, by the clock of the topic's group.
+    /// Begins with the first message that was stored at `time` or later, by the clock of the topic's group.
     pub fn since(mut self, time: SystemTime) -> Self {
         self.start = Start::since(time);
         self
     }
 
-    /// Begins after the datums that the topic has when the consumer comes [online](TopicWhen::online).
+    /// Begins after the messages that the topic has when the consumer comes [online](TopicWhen::online).
     pub fn latest(mut self) -> Self {
         self.start = Start::Latest;
         self
@@ -103,13 +103,13 @@ impl<T> DurableConsumerBuilder<T> {
 
     /// Begins with the first message after a [mark](crate::outbox::Outbox::mark) of an outbox in the group named `sender`.
     ///
-    /// The consumer gets exactly the later messages of that outbox, among the datums of other producers.
+    /// The consumer gets exactly the later messages of that outbox, among the messages of other producers.
     pub fn after_mark(mut self, sender: impl Into<String>, mark: OutboxMark) -> Self {
         self.start = Start::Mark(sender.into(), mark);
         self
     }
 
-    /// Receives only the datums with these keys, at most 2,048. The member compares the keys by their text.
+    /// Receives only the messages with these keys, at most 2,048. The member compares the keys by their text.
     pub fn keys(mut self, keys: impl IntoIterator<Item: fmt::Display>) -> Self {
         self.keys
             .get_or_insert_default()
@@ -117,7 +117,17 @@ impl<T> DurableConsumerBuilder<T> {
         self
     }
 
-    /// Makes a worker, which divides the datums with the other workers of the named share.
+    /// Joins a durable consumer group, which the API calls a *share*. Each message becomes a job
+    /// for one of the workers that use this name.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(builder: mosaik::topics::DurableConsumerBuilder<String>) -> anyhow::Result<()> {
+    /// let worker = builder.share("settlers").tries(10).build();
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("consumer group", "work queue"))]
     pub fn share(mut self, name: impl Into<String>) -> DurableWorkerBuilder<T> {
         if self.keys.is_some() || self.name.is_some() {
             self.access
@@ -165,22 +175,43 @@ impl<T> fmt::Debug for DurableConsumerBuilder<T> {
     }
 }
 
-/// Reads the datums of a durable topic in order, each with its position.
+/// Reads the messages of a durable topic in order, each with its position.
 pub struct DurableConsumer<T> {
     cursor: Cursor,
     codec: Codec,
     keys: Option<BTreeSet<Key>>,
     time: Option<u64>,
-    /// If the next datum is unreadable, the pause before that error is returned again.
+    /// If the next message is unreadable, the pause before that error is returned again.
     unreadable: Option<Mutex<BoxFuture<'static, ()>>>,
     datum: PhantomData<fn() -> T>,
 }
 
 impl<T: DeserializeOwned + 'static> DurableConsumer<T> {
-    /// The next datum with its position. Waits while the topic is offline. Cancel-safe.
+    /// Waits for the next message, and returns it with its position.
+    ///
+    /// All consumers see the messages in the same order. The call keeps waiting while the topic is
+    /// offline. Receiving a message doesn't mark it as handled, so a named consumer must also
+    /// [`commit`](Self::commit).
     ///
     /// # Errors
-    /// See [`ReadError`]. No datum is left out, unless you call [`skip_gap`](Self::skip_gap).
+    ///
+    /// A [`ReadError`] says why the next message cannot be returned, for example because retention
+    /// has dropped it. The consumer stays in its place, so no message is left out unless you call
+    /// [`skip_gap`](Self::skip_gap).
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If another branch of a `select!` completes first, nothing has
+    /// been consumed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mut trades: mosaik::topics::DurableConsumer<String>) -> anyhow::Result<()> {
+    /// let (trade, position) = trades.recv().await?;
+    /// println!("{}: {trade}", position.offset());
+    /// # Ok(()) }
+    /// ```
     pub async fn recv(&mut self) -> Result<(T, TopicPosition), ReadError> {
         poll_fn(|cx| self.poll_recv(cx)).await
     }
@@ -189,11 +220,29 @@ impl<T: DeserializeOwned + 'static> DurableConsumer<T> {
         /// Like [`recv`](Self::recv), but returns `None` once the network has shut down.
     }
 
-    /// Like [`recv`](Self::recv), but returns `None` once the consumer has caught up. By then it has returned at least the datums that
+    /// Like [`recv`](Self::recv), but returns `None` once the consumer has caught up. By then it has returned at least the messages that
     /// were acknowledged before its `build`.
     ///
     /// # Errors
-    /// As `recv`.
+    ///
+    /// Fails as `recv` does, and likewise stays in its place.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If another branch of a `select!` completes first, nothing has
+    /// been consumed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mut trades: mosaik::topics::DurableConsumer<String>) -> anyhow::Result<()> {
+    /// // Load the history before serving requests.
+    /// let mut history = Vec::new();
+    /// while let Some((trade, _)) = trades.recv_stored().await? {
+    ///     history.push(trade);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn recv_stored(&mut self) -> Result<Option<(T, TopicPosition)>, ReadError> {
         poll_fn(|cx| match self.poll_recv(cx) {
             Poll::Pending if self.lag() == Some(0) => Poll::Ready(Ok(None)),
@@ -218,7 +267,7 @@ impl<T: DeserializeOwned + 'static> DurableConsumer<T> {
         }
     }
 
-    /// Returns `None` for a datum of another key, which comes if its producer's type had no `#[key]`.
+    /// Returns `None` for a message of another key, which comes if its producer's type had no `#[key]`.
     fn take_datum(&mut self) -> Result<Option<(T, TopicPosition)>, ReadError> {
         self.codec.learn(&std::mem::take(&mut self.cursor.layouts));
         let (run, payload) = self.cursor.peek().ok_or(ReadError::Closed)?;
@@ -248,12 +297,34 @@ impl<T: DeserializeOwned + 'static> DurableConsumer<T> {
 }
 
 impl<T> DurableConsumer<T> {
-    /// Stores that all datums through `position` are handled. The next consumer of this name begins after them.
+    /// Stores that all messages through `position` are handled. The next consumer of this name begins after them.
     ///
     /// A commit takes one sync, so a fast consumer commits only now and then. The stored position never moves back.
     ///
+    /// Committing after the work gives at-least-once processing, because a crash repeats the
+    /// messages since the last commit. For exactly-once processing, see
+    /// [`resume_exactly`](DurableConsumerBuilder::resume_exactly).
+    ///
     /// # Errors
-    /// See [`CommitError`].
+    ///
+    /// After [`CommitError::Unavailable`], the position may or may not be stored, and it is safe to
+    /// commit again. After [`CommitError::Replaced`], this consumer has lost its name and should
+    /// stop. The call also fails if the consumer has no name, or has not received `position`.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the position may still be stored. It is safe to commit again.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mut audit: mosaik::topics::DurableConsumer<String>) -> anyhow::Result<()> {
+    /// let (trade, position) = audit.recv().await?;
+    /// println!("audited {trade}");
+    /// audit.commit(position).await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("commit offset", "checkpoint"))]
     pub fn commit(
         &self,
         position: TopicPosition,
@@ -261,7 +332,7 @@ impl<T> DurableConsumer<T> {
         self.cursor.commit(position)
     }
 
-    /// Gives up the datums that the last error has named as dropped, lost or unreadable. Returns `false` after any other result.
+    /// Gives up the messages that the last error has named as dropped, lost or unreadable. Returns `false` after any other result.
     pub fn skip_gap(&mut self) -> bool {
         self.unreadable
             .take()
@@ -270,17 +341,17 @@ impl<T> DurableConsumer<T> {
             || self.cursor.skip_gap()
     }
 
-    /// The last datum that the consumer has returned or passed. `None` until `recv` has found the start.
+    /// The last message that the consumer has returned or passed. `None` until `recv` has found the start.
     pub fn position(&self) -> Option<TopicPosition> {
         self.cursor.position
     }
 
-    /// The time at which the topic stored the datum that `recv` has returned last.
+    /// The time at which the topic stored the message that `recv` has returned last.
     pub fn stored_at(&self) -> Option<SystemTime> {
         UNIX_EPOCH.checked_add(Duration::from_millis(self.time?))
     }
 
-    /// The number of datums after [`position`](Self::position), as of the latest page.
+    /// The number of messages after [`position`](Self::position), as of the latest page.
     pub fn lag(&self) -> Option<u64> {
         Some(self.cursor.end.saturating_sub(self.cursor.position?.offset))
     }

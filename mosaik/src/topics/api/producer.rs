@@ -1,4 +1,4 @@
-//! The handle that appends datums.
+//! The handle that appends messages.
 
 use std::{collections::VecDeque, fmt, marker::PhantomData, pin::pin, sync::Arc};
 
@@ -22,10 +22,10 @@ use crate::{
 /// The most batches that `send_all` has open.
 const PIPELINE: usize = 3;
 
-/// Appends datums to a durable topic.
+/// Appends messages to a durable topic.
 ///
-/// Clones are one producer. Its datums are stored in the order in which their futures were first polled. Datums that are sent
-/// concurrently share a sync. If a batch fails, the datums that wait behind it fail too.
+/// Clones are one producer. Its messages are stored in the order in which their futures were first polled. Messages that are sent
+/// concurrently share a sync. If a batch fails, the messages that wait behind it fail too.
 pub struct DurableProducer<T> {
     access: Arc<Access>,
     batcher: Arc<Batcher>,
@@ -42,20 +42,67 @@ impl<T: Serialize + 'static> DurableProducer<T> {
         }
     }
 
-    /// Appends a datum, and returns its position once a majority of the voters has synced it. A cancelled call may store the datum.
+    /// Appends a message to the topic, and returns its position.
+    ///
+    /// `Ok` means that a majority of the topic's voters has synced the message to disk. No consumer
+    /// needs to be connected. Because each call waits for an fsync, send concurrently or use
+    /// [`send_all`](Self::send_all) for throughput.
     ///
     /// # Errors
-    /// See [`AppendError`].
+    ///
+    /// After [`AppendError::InDoubt`] or [`AppendError::Closed`], the message may have been stored,
+    /// and sending it again could store it twice. If you intend to retry, use
+    /// [`send_once`](Self::send_once) from the first attempt on. After any other error, the message
+    /// was not stored.
+    ///
+    /// # Cancel safety
+    ///
+    /// The message is queued when the future is first polled. If you drop the future after that,
+    /// the message may still be stored.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(trades: mosaik::topics::DurableProducer<String>) -> anyhow::Result<()> {
+    /// let position = trades.send("2 ETH at 4200".into()).await?;
+    /// println!("stored at offset {}", position.offset());
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "publish")]
     pub async fn send(&self, datum: T) -> Result<TopicPosition, AppendError> {
         self.push(datum, None, None)?.stored().await
     }
 
-    /// Like [`send`](Self::send). If the topic knows the key from any producer, stores nothing, and returns the first position.
+    /// Appends a message unless the topic already knows its idempotency key.
+    ///
+    /// `Ok` means that a majority of the voters has synced a message with this key. If any producer
+    /// has used the key before, nothing is stored, and you get the position of the first message.
     ///
     /// A topic knows each key for the time of its option `remember`, by default 2 minutes. It knows its latest 100,000 keys at any age.
     ///
     /// # Errors
-    /// See [`AppendError`]. It is safe to repeat the call after any error.
+    ///
+    /// Fails as [`send`](Self::send) does. While the topic remembers the key, it is safe to repeat
+    /// the call after any error.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the message may still be stored. Call again with the same key to
+    /// make sure that it is.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(trades: mosaik::topics::DurableProducer<String>, trade: String) -> anyhow::Result<()> {
+    /// use mosaik::topics::AppendError;
+    ///
+    /// let position = match trades.send_once("trade-17", trade.clone()).await {
+    ///     Err(AppendError::InDoubt(_)) => trades.send_once("trade-17", trade).await?,
+    ///     result => result?,
+    /// };
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("idempotency key", "deduplication"))]
     pub async fn send_once(
         &self,
         key: impl fmt::Display,
@@ -66,10 +113,29 @@ impl<T: Serialize + 'static> DurableProducer<T> {
             .await
     }
 
-    /// Appends all datums of a stream in batches, and waits until they are synced.
+    /// Appends all messages of a stream, in batches that share an fsync.
+    ///
+    /// `Ok` means that the stream has ended, and that a majority of the voters has synced all its
+    /// messages.
     ///
     /// # Errors
-    /// Stops at the first error. The topic then has the start of the stream, without a gap.
+    ///
+    /// Stops at the first error. The topic then has a prefix of the stream, without a gap, but the
+    /// error doesn't say how long that prefix is. For an import that you can repeat, use
+    /// [`send_once`](Self::send_once).
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is not cancel safe. The messages that it has taken from the stream may or may
+    /// not be stored.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(trades: mosaik::topics::DurableProducer<String>, backlog: Vec<String>) -> anyhow::Result<()> {
+    /// trades.send_all(futures::stream::iter(backlog)).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn send_all(&self, datums: impl Stream<Item = T>) -> Result<(), AppendError> {
         let (mut datums, mut open) = (pin!(datums), VecDeque::<Queued>::new());
         let ended = loop {
@@ -117,10 +183,10 @@ impl<T: Serialize + 'static> DurableProducer<T> {
 }
 
 impl<T> DurableProducer<T> {
-    /// Waits for the datums that are in flight. A datum whose `send` has returned needs no flush.
+    /// Waits for the messages that are in flight. A message whose `send` has returned needs no flush.
     ///
     /// # Errors
-    /// Fails if one of those datums fails.
+    /// Fails if one of those messages fails.
     pub async fn flush(&self) -> Result<(), AppendError> {
         OptionFuture::from(self.batcher.last().map(Queued::stored))
             .await

@@ -140,10 +140,30 @@ pub struct DurableWorker<T> {
 }
 
 impl<T: DeserializeOwned> DurableWorker<T> {
-    /// The next job. Waits while the topic is offline. Cancel-safe.
+    /// Waits for the next job of the consumer group, also while the topic is offline.
+    ///
+    /// Call [`Job::ack`] when the work is done. Otherwise the job is delivered again, and becomes a
+    /// dead letter once its tries are used up. Delivery is at least once, and [`Job::offset`] lets
+    /// you recognize a repeated job.
     ///
     /// # Errors
+    ///
     /// Fails for good if the worker is refused or drained, its share is removed, or the network shuts down.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe. If another branch of a `select!` completes first, nothing has
+    /// been consumed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mut worker: mosaik::topics::DurableWorker<String>) -> anyhow::Result<()> {
+    /// let job = worker.recv().await?;
+    /// println!("settling {}", *job);
+    /// job.ack();
+    /// # Ok(()) }
+    /// ```
     pub async fn recv(&mut self) -> Result<Job<T>, ReadError> {
         poll_fn(|cx| self.poll_recv(cx)).await
     }

@@ -106,7 +106,7 @@ impl Operator {
         topic.each_member(|peer| files::verify(topic, peer)).await
     }
 
-    /// Replaces the limits `from`, which [`get`](Self::get) has returned. Lower limits drop datums.
+    /// Replaces the limits `from`, which [`get`](Self::get) has returned. Lower limits drop messages.
     ///
     /// # Errors
     /// Fails if `to` is out of range, if the limits are no longer `from`, or if the topic was never used.
@@ -137,7 +137,7 @@ impl Operator {
         self.open(topic).forget_share(name).await
     }
 
-    /// Returns the position of the last datum before a place.
+    /// Returns the position of the last message before a place.
     ///
     /// # Errors
     /// Fails if no consumer could continue there.

@@ -1,4 +1,21 @@
-//! Inspects and mends any durable topic, as `mosaik topic` does.
+//! Inspects and repairs any durable topic, as `mosaik topic` does.
+//!
+//! An [`Operator`] shows a topic's consumers, changes its retention, moves a consumer's position,
+//! and requeues dead letters. It addresses topics by name, so an admin tool doesn't need their Rust
+//! types.
+//!
+//! # Examples
+//!
+//! ```no_run
+//! # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+//! use mosaik::topics::operator::Operator;
+//!
+//! // The workers are fixed, so give all dead letters of their consumer group another try.
+//! let operator = Operator::new(network.groups());
+//! let count = operator.requeue("trades", "settlers", None).await?;
+//! println!("requeued {count} jobs");
+//! # Ok(()) }
+//! ```
 
 mod connection;
 mod files;
