@@ -4,6 +4,7 @@ pub(crate) mod arguments;
 pub(crate) mod checks;
 pub(crate) mod declaration;
 pub(crate) mod derives;
+pub(crate) mod docs;
 pub(crate) mod error;
 pub(crate) mod fields;
 pub(crate) mod hints;

@@ -10,7 +10,7 @@ use super::{
     methods::Expansion,
     variable,
 };
-use crate::common::hints;
+use crate::common::{docs, hints};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Handle {
@@ -48,9 +48,13 @@ impl Expansion<'_> {
             (
                 "join",
                 quote! {
-                    /// Joins the group as a writer, which may be chosen as a voter.
+                    /// Joins the group as a member that holds a replica and may be chosen as a
+                    /// voter.
                     ///
-                    /// If the node may not join, every call on the handle fails with the reason.
+                    /// This returns immediately. Await `when().online()` on the handle to wait
+                    /// until the group has a quorum and this replica has caught up. The node
+                    /// remains a member even if you drop the handle. If the node may not join,
+                    /// every call on the handle fails with the reason.
                     pub fn join(network: &#root::Network) -> #handle {
                         ::core::convert::From::from(Self::group_builder(network).join())
                     }
@@ -59,7 +63,11 @@ impl Expansion<'_> {
             (
                 "observe",
                 quote! {
-                    /// Joins as an observer, which never votes but may send commands and queries.
+                    /// Joins as an observer, which holds a replica and may send commands and
+                    /// queries, but never votes.
+                    ///
+                    /// Use this for local reads on a node that should not count towards the quorum.
+                    /// While the node observes, `join` is rejected.
                     pub fn observe(network: &#root::Network) -> #handle {
                         ::core::convert::From::from(Self::group_builder(network).observe())
                     }
@@ -68,8 +76,11 @@ impl Expansion<'_> {
             (
                 "connect",
                 quote! {
-                    /// Connects to the group as a client. This node holds no state, and a member
-                    /// answers its commands and queries.
+                    /// Connects to the group as a client, which holds no replica.
+                    ///
+                    /// This returns immediately. Commands and queries go to a member, with the same
+                    /// guarantees as on that member. A node that sends many queries gets faster
+                    /// results with `observe`.
                     pub fn connect(network: &#root::Network) -> #client {
                         ::core::convert::From::from(Self::group_builder(network).connect())
                     }
@@ -208,7 +219,8 @@ impl Expansion<'_> {
     fn command(&self, method: &Method, inner: &TokenStream) -> TokenStream {
         let (root, private) = (&self.root, &self.private);
         let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
-        let (attributes, name) = (method.attributes(), method.name());
+        let attributes = method.attributes(docs::COMMAND);
+        let name = method.name();
         let (names, types) = method.named();
         let result = quote!(::core::result::Result<#output, #root::GroupError>);
         let (sent, answer) = (self.sent(method), self.checked(output));
@@ -218,7 +230,8 @@ impl Expansion<'_> {
             let (conditions, lints) = (&method.conditions, &method.lints);
             let doc = format!(
                 "Sends many [`{0}`](Self::{0}) calls as one log entry and returns their results in order.\n\n\
-                 A call that returns an `Err` does not undo the others. If a call panics, none is applied.",
+                 A call that returns an `Err` does not undo the others. If a call panics, none is applied. \
+                 The errors and the cancel safety of a single call hold for the whole entry.",
                 ident.unraw()
             );
             let (item, checked) = match &types[..] {
@@ -268,7 +281,7 @@ impl Expansion<'_> {
     fn query(&self, method: &Method) -> TokenStream {
         let root = &self.root;
         let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
-        let attributes = method.attributes();
+        let attributes = method.attributes(docs::QUERY);
         let (names, types) = method.named();
         let state = &self.state;
         let here = variable("here");
@@ -288,7 +301,8 @@ impl Expansion<'_> {
     fn remote_query(&self, method: &Method) -> TokenStream {
         let (root, private) = (&self.root, &self.private);
         let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
-        let (attributes, name) = (method.attributes(), method.name());
+        let attributes = method.attributes(docs::QUERY);
+        let name = method.name();
         let (names, types) = method.named();
         let inner = Handle::Client.inner(root);
         let (owned, answer) = (self.sent(method), self.checked(output));
@@ -316,7 +330,7 @@ impl Expansion<'_> {
     fn local(&self, method: &Method) -> TokenStream {
         let root = &self.root;
         let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
-        let attributes = method.attributes();
+        let attributes = method.attributes(docs::LOCAL_QUERY);
         let (names, types) = method.named();
         let state = &self.state;
         let (here, group) = (variable("here"), variable("group"));
@@ -334,7 +348,8 @@ impl Expansion<'_> {
     fn batched(&self, method: &Method) -> TokenStream {
         let (private, state) = (&self.private, &self.state);
         let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
-        let (attributes, name) = (method.attributes(), method.name());
+        let attributes = method.attributes(docs::BATCHED);
+        let name = method.name();
         let (names, types) = method.named();
         let (inner, sent) = (variable("inner"), self.sent(method));
         let extended = quote!(<__Outputs as #private::BatchOfAtMostTwelve<#output>>::Extended);
@@ -354,15 +369,16 @@ impl Expansion<'_> {
 }
 
 impl Method {
-    /// Returns the attributes for the generated handle methods.
-    fn attributes(&self) -> TokenStream {
+    /// Returns the attributes for a generated handle method, whose docs end with `guarantees`.
+    fn attributes(&self, guarantees: &str) -> TokenStream {
         let (conditions, docs, lints) = (&self.conditions, &self.docs, &self.lints);
         let undocumented = !docs.iter().any(|each| each.path().is_ident("doc"));
         let own = undocumented.then(|| {
             let doc = format!("The {} `{}`.", self.kind, self.name());
             quote!(#[doc = #doc])
         });
-        quote!(#(#conditions)* #(#lints)* #own #(#docs)*)
+        let guarantees = docs::append(docs, guarantees);
+        quote!(#(#conditions)* #(#lints)* #own #(#docs)* #guarantees)
     }
 
     /// Returns the names and types of the arguments.

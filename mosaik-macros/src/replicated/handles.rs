@@ -36,12 +36,18 @@ impl Expansion<'_> {
                 /// This node joins the store's group and may be chosen as a voter. If the node
                 /// already follows the store as a reader, the writer is refused, so open the writer
                 /// first.
+                ///
+                /// This returns immediately, and the collections look empty until the replica has
+                /// loaded, so await `when().online()` before the first read.
                 pub fn writer(network: &#root::Network) -> #writer {
                     Self::builder(network).writer()
                 }
 
                 /// Returns handles that read the collections. Unless this node is already a member,
                 /// it observes the store's group and never votes.
+                ///
+                /// This returns immediately, and the collections look empty until the replica has
+                /// loaded, so await `when().online()` before the first read.
                 pub fn reader(network: &#root::Network) -> #reader {
                     Self::builder(network).reader()
                 }
@@ -234,6 +240,11 @@ impl Expansion<'_> {
                 /// `command_timeout`. In that case nothing was written. After
                 /// `GroupError::Timeout`, the writes are still in flight. Their outcome is a
                 /// `bool`: whether they were applied.
+                ///
+                /// # Cancel safety
+                /// Dropping the future stops the retries. An attempt that was already sent may
+                /// still be applied, as a whole and at most once. `mosaik::replicated` has an
+                /// example.
                 pub fn transaction<__Body, __Outcome>(
                     &self,
                     mut #body: __Body,

@@ -16,7 +16,7 @@ use super::{
     options::{Options, Setting},
 };
 use crate::common::{
-    checks, fields,
+    checks, docs, fields,
     hints::{for_group_functions, hint},
 };
 
@@ -141,7 +141,9 @@ fn entries(service: &Service, own: &syn::Type, options: &Options) -> TokenStream
         impl #own {
             #serving
 
-            /// Creates a client of this service.
+            /// Creates a client, which connects to the servers of this service in the background.
+            ///
+            /// Clones share their connections, so create one client and clone it.
             #vis fn client(network: &#root::Network) -> #client {
                 #client::__builder(network).build()
             }
@@ -210,6 +212,9 @@ fn serving(
     let client = service.named("Client");
     quote! {
         /// Serves this value until the result is closed or dropped.
+        ///
+        /// Bind the result to a variable, or call its `detach`. If the server is rejected, for example
+        /// because this node already serves the name, it stays offline, and its `explain` says why.
         #prefix fn serve(self, network: &#root::Network) -> #root::services::Serving #bounds {
             #client::__server(::std::sync::Arc::new(self), network).serve()
         }
@@ -449,8 +454,12 @@ fn client_method(at: usize, call: &Call, kind: &str, options: &Options) -> Token
     let is_documented = attrs.iter().any(|it| it.path().is_ident("doc"));
     let doc =
         (!is_documented).then(|| quote!(#[doc = "Calls the service's method with this name."]));
+    let guarantees = match call.options.is_idempotent {
+        true => docs::append(attrs, docs::IDEMPOTENT_CALL),
+        false => docs::append(attrs, docs::CALL),
+    };
     quote! {
-        #(#attrs)* #doc
+        #(#attrs)* #doc #guarantees
         #[inline]
         #vis fn #ident(&self, #(#fields: #types),*) -> #result {
             self.0.#function(#method, #arguments { #(#fields),* })

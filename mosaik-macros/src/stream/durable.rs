@@ -161,17 +161,22 @@ impl Durable {
             }
 
             impl #ident {
-                /// Creates a producer of this durable topic.
+                /// Creates a producer of this durable topic. Its `send` returns once a majority of
+                /// the topic's voters has the message on disk.
                 pub fn producer(#network: &#root::Network) -> #topics::DurableProducer<Self> {
                     Self::topic_builder(#network).producer()
                 }
 
-                /// Creates a consumer without a name, which begins with the oldest datum.
+                /// Creates a consumer that reads the topic from its oldest message.
+                ///
+                /// It has no name, so the topic doesn't store its position. To resume after a
+                /// restart, use `consumer_builder` and set a `name`.
                 pub fn consumer(#network: &#root::Network) -> #topics::DurableConsumer<Self> {
                     Self::topic_builder(#network).consumer()
                 }
 
-                /// Returns the builder of consumers and workers.
+                /// Returns a builder for a consumer with a `name` or another start, or for a worker
+                /// in a consumer group (`share`).
                 pub fn consumer_builder(#network: &#root::Network) -> #topics::DurableConsumerBuilder<Self> {
                     Self::topic_builder(#network).consumer_builder()
                 }
