@@ -11,7 +11,8 @@
 //! ```no_run
 //! use mosaik::*;
 //!
-//! #[mosaik::stream(name = "sales")]
+//! // The history lets a process that connects late see the earlier sales.
+//! #[mosaik::stream(name = "sales", history = 1)]
 //! struct Sale {
 //!     ticket: u64,
 //! }

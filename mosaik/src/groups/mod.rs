@@ -54,6 +54,10 @@
 //! The log is on disk only if the node has a [data directory](crate::Builder::data_dir). Without
 //! one, the state lasts only as long as enough members keep running.
 //!
+//! These promises hold within one charter. If a partition separates the nodes at their first
+//! start, each side that has enough founders can form its own cluster, which is a split brain.
+//! [`Builder::founded_by`](crate::Builder::founded_by) prevents that.
+//!
 //! # Errors and retries
 //!
 //! mosaik retries a call across elections and broken connections, and never applies it twice. But
@@ -66,13 +70,38 @@
 //! | `Unsupported`, `TooLarge`, `Panicked`, `UnknownKey` | no | Fix the cause that the error names. |
 //! | `Timeout` | not known yet | Await [`Pending::outcome`]. |
 //! | `SessionExpired` | unknown | Check the state before you send it again. |
-//! | `Closed`, `Stopped`, `Superseded`, `Refused` | unknown, if the command was in flight when the handle ended | Check the state through a working handle. |
+//! | `Closed`, `Stopped`, `Superseded`, `Refused` | unknown, if the command was in flight when the handle ended | It may still commit after you check the state, so retry only with an idempotency key. |
 //! | `Encoding` | no if an argument is at fault, but yes if the result or an event is | Fix the type, and don't retry. |
 //! | `LeadLost` | unknown if `may_be_applied` is set, otherwise no | End the leader task. |
 //!
 //! The outcome is also unknown if you drop the future, as `tokio::time::timeout` does, or if your
 //! process crashes. To make a retry safe in all these cases, give the command an idempotency key,
 //! as [`#[mosaik::group]`](macro@crate::group#retrying-safely) shows.
+//!
+//! When a group loses its quorum, expect both `Unavailable` and `Timeout`. A call that reaches its
+//! `command_timeout` gets `Timeout` only if the command may already have reached a leader. This
+//! loop handles both, and waits for as long as the outage lasts:
+//!
+//! ```no_run
+//! # async fn run(fees: mosaik::collections::CounterWriter) -> anyhow::Result<()> {
+//! use std::time::Duration;
+//!
+//! use mosaik::GroupError;
+//!
+//! let total = loop {
+//!     let result = match fees.add(5).await {
+//!         Err(GroupError::Timeout(pending)) => pending.outcome().await,
+//!         result => result,
+//!     };
+//!     match result {
+//!         Err(error) if error.is_transient() => tokio::time::sleep(Duration::from_secs(1)).await,
+//!         result => break result?,
+//!     }
+//! };
+//! # Ok(()) }
+//! ```
+//!
+//! A transaction needs [a different loop](crate::collections::transaction#timeouts).
 //!
 //! # Where to look
 //! - [`macro@crate::group`] declares a group on its state, and generates `join`, `observe` and `connect`. Begin there.

@@ -384,6 +384,10 @@ impl Builder {
     ///
     /// By default these services are used when reachable, and the node never waits for them. An
     /// option that explicitly enables a service takes precedence, regardless of call order.
+    ///
+    /// Multicast DNS is off too, unless you turn it on with `lan(true)`. Processes of one user on
+    /// one machine still [find each other](Self::local_rendezvous), while nodes on different
+    /// machines need [`bootstrap`](Self::bootstrap) peers.
     pub fn offline(mut self) -> Self {
         self.offline = true;
         self

@@ -69,20 +69,29 @@
 //!
 //! After [`GroupError::Timeout`], the last attempt may still commit, so don't run the transaction
 //! again yet. Await the pending outcome, which is a `bool` and **not the closure's value**. If it
-//! is `false`, the attempt has conflicted and written nothing, and you can retry.
+//! is `false`, the attempt has conflicted and written nothing. mosaik makes no further attempt
+//! after a timeout, so run the transaction again yourself. If you need the closure's value, have
+//! the closure also save it in a variable of yours: its last call is the one that was applied.
 //!
 //! ```no_run
 //! # async fn run(stock: mosaik::collections::MapWriter<u32, u64>) -> anyhow::Result<()> {
 //! use mosaik::GroupError;
 //!
-//! let reserve = stock.transaction(|stock| {
-//!     let left = stock.get(&7)?.checked_sub(1)?;
-//!     stock.insert(7, left);
-//!     Some(())
-//! });
-//! let is_reserved = match reserve.await {
-//!     Err(GroupError::Timeout(pending)) => pending.outcome::<bool>().await?,
-//!     result => result?.is_some(),
+//! let is_reserved = loop {
+//!     let reserve = stock.transaction(|stock| {
+//!         let left = stock.get(&7)?.checked_sub(1)?;
+//!         stock.insert(7, left);
+//!         Some(())
+//!     });
+//!     match reserve.await {
+//!         Err(GroupError::Timeout(pending)) => {
+//!             // `false` means a conflict, so the transaction has to run again.
+//!             if pending.outcome::<bool>().await? {
+//!                 break true;
+//!             }
+//!         }
+//!         result => break result?.is_some(),
+//!     }
 //! };
 //! # Ok(()) }
 //! ```

@@ -187,7 +187,7 @@ impl Client {
     /// # Cancel safety
     ///
     /// Dropping the future cancels the call, but a handler that has started and is not idempotent
-    /// runs to its end.
+    /// runs to its end, or until the server's `handler_timeout`.
     ///
     /// # Examples
     ///
@@ -328,7 +328,8 @@ impl<Req: Message, Res: Message> Client<Method<Req, Res>> {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future cancels the call, but a handler that has started runs to its end.
+    /// Dropping the future cancels the call, but a handler that has started runs to its end, or
+    /// until the server's `handler_timeout`.
     ///
     /// # Examples
     ///

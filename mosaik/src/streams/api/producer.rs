@@ -189,7 +189,8 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// `stall` timeout. The call does not wait for a consumer that has never connected.
     ///
     /// Outside consumer groups, `Ok` doesn't mean that the receiving application has read the
-    /// messages.
+    /// messages. Nor does it mean that every consumer has them: a consumer that has left, or was
+    /// disconnected for being slow, can miss messages without failing the flush.
     ///
     /// # Errors
     ///
@@ -204,7 +205,8 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     ///
     /// # Cancel safety
     ///
-    /// This method is cancel safe. Delivery continues, and the next `flush` reports any loss.
+    /// This method is cancel safe. Delivery continues, and the next `flush` reports what this one
+    /// would have reported.
     ///
     /// # Examples
     ///
