@@ -129,3 +129,41 @@ fn order_desk_deploys_new_field_without_failed_call() {
         ],
     );
 }
+
+#[test]
+fn partition_test_sells_seat_once() {
+    check("partition_test", &["the seat was sold once"]);
+}
+
+#[test]
+fn moving_tag_takes_calls_along() {
+    check("moving_tag", &["calls have followed the tag"]);
+}
+
+#[test]
+fn bootstrap_without_secret_or_key_does_not_start() {
+    for missing in ["MOSAIK_SHARED_SECRET", "MOSAIK_SECRET_KEY"] {
+        let mut command = example("bootstrap");
+        command.env_clear().envs([
+            ("MOSAIK_NETWORK", "theatre"),
+            ("MOSAIK_SHARED_SECRET", "secret"),
+            ("MOSAIK_SECRET_KEY", &"1".repeat(64)),
+            // If the check is lost, the program fails for this reason instead of running forever.
+            ("MOSAIK_BIND", "invalid"),
+        ]);
+        let output = Running::start(command.env_remove(missing)).output();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(errors.contains(&format!("set {missing} or")), "{errors}");
+    }
+}
+
+#[test]
+fn index_lists_every_example() {
+    let index = include_str!("../README.md");
+    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("examples");
+    for entry in folder.read_dir().expect("the examples") {
+        let name = entry.expect("an example").file_name();
+        let link = format!("](examples/{}", name.display());
+        assert!(index.contains(&link), "README.md lacks {name:?}");
+    }
+}
