@@ -11,7 +11,8 @@ use crate::ledger::Trade;
 /// Connects on first use, so that a node can start and trade while the database is down.
 pub fn pool(url: &str) -> anyhow::Result<PgPool> {
     PgPoolOptions::new()
-        .acquire_timeout(Duration::from_secs(3))
+        // Shorter than the effect's `timeout`, so that the log names the connection as the cause.
+        .acquire_timeout(Duration::from_secs(10))
         .connect_lazy(url)
         .context("DATABASE_URL is invalid")
 }

@@ -32,7 +32,7 @@ pub struct Ledger {
     #[outbox(topic)]
     to_topic: Outbox<Trade>,
     /// The leader calls the function for each of these, and retries until the call succeeds.
-    #[outbox(run = database::insert_trade, timeout = "10s")]
+    #[outbox(run = database::insert_trade, timeout = "20s")]
     to_database: Outbox<Trade>,
 }
 
