@@ -4,7 +4,8 @@
 //! arrive as arguments, and anything that must reach the outside world goes into an outbox.
 //!
 //! Each `Decimal` field needs `#[serde(with = "rust_decimal::serde::str")]`, because a plain
-//! `Decimal` can only be read from a self-describing format such as JSON. `Uuid` needs nothing.
+//! `Decimal` can only be read from a self-describing format such as JSON. The attribute does not
+//! reach into a map or a `Vec`, so wrap such values in a struct like `Account`. `Uuid` needs nothing.
 
 use std::collections::BTreeMap;
 
