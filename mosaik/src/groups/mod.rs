@@ -62,15 +62,15 @@
 //!
 //! mosaik retries a call across elections and broken connections, and never applies it twice. But
 //! if you call again, that is a new command. So before you retry a command or a write to a
-//! collection, check what the [`GroupError`] says about the first attempt:
+//! collection, check what [`GroupError::outcome`] says about the first attempt:
 //!
 //! | error | was it applied? | what to do |
 //! |---|---|---|
 //! | `Unavailable`, `Busy`, `Contended` | no | Retry after a pause if [`is_transient`](GroupError::is_transient) is true. Otherwise fix the cause, such as a missing ticket. |
-//! | `Unsupported`, `TooLarge`, `Panicked`, `UnknownKey` | no | Fix the cause that the error names. |
+//! | `Unsupported`, `TooLarge`, `Panicked`, `UnknownKey`, `Refused` | no | Fix the cause that the error names. |
 //! | `Timeout` | not known yet | Await [`Pending::outcome`]. |
 //! | `SessionExpired` | unknown | Check the state before you send it again. |
-//! | `Closed`, `Stopped`, `Superseded`, `Refused` | unknown, if the command was in flight when the handle ended | It may still commit after you check the state, so retry only with an idempotency key. |
+//! | `Closed`, `Stopped`, `Superseded` | unknown, if the command was in flight when the handle ended | It may still commit after you check the state, so retry only with an idempotency key. |
 //! | `Encoding` | no if an argument is at fault, but yes if the result or an event is | Fix the type, and don't retry. |
 //! | `LeadLost` | unknown if `may_be_applied` is set, otherwise no | End the leader task. |
 //!

@@ -52,9 +52,8 @@ impl<T: Serialize + 'static> DurableProducer<T> {
     ///
     /// After [`AppendError::InDoubt`] or [`AppendError::Closed`], the message may have been stored,
     /// and sending it again could store it twice. If you intend to retry, use
-    /// [`send_once`](Self::send_once) from the first attempt on. The same holds for
-    /// [`AppendError::Refused`] if the node was rejected while the message was in flight. After any
-    /// other error, the message was not stored.
+    /// [`send_once`](Self::send_once) from the first attempt on. For any error,
+    /// [`AppendError::outcome`] says whether the message may have been stored.
     ///
     /// # Cancel safety
     ///
