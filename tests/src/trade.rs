@@ -3,9 +3,8 @@
 //! Integers and strings take the simplest path through mosaik. A `Uuid` has a fixed length, which makes members
 //! exchange their whole schemas before they admit each other. A decimal and a date reject most strings.
 
-use std::num::ParseIntError;
-
 use chrono::{Days, NaiveDate};
+use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -14,6 +13,7 @@ use uuid::Uuid;
 pub struct Trade {
     id: Uuid,
     hash: [u8; 32],
+    #[serde(with = "rust_decimal::serde::str")]
     price: Decimal,
     settles_on: NaiveDate,
 }
@@ -24,7 +24,7 @@ impl Trade {
         Self {
             id: Uuid::from_u64_pair(0, number),
             hash: [number as u8; 32],
-            price: Decimal { cents: number },
+            price: Decimal::from_i128_with_scale(number.into(), 2),
             settles_on: NaiveDate::default() + Days::new(number % 30_000),
         }
     }
@@ -37,28 +37,5 @@ impl Trade {
         let (_, number) = self.id.as_u64_pair();
         assert_eq!(*self, Self::new(number));
         number
-    }
-}
-
-/// A price that is written as text, such as `12.50`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "String", try_from = "String")]
-struct Decimal {
-    cents: u64,
-}
-
-impl From<Decimal> for String {
-    fn from(price: Decimal) -> Self {
-        format!("{}.{:02}", price.cents / 100, price.cents % 100)
-    }
-}
-
-impl TryFrom<String> for Decimal {
-    type Error = ParseIntError;
-
-    fn try_from(text: String) -> Result<Self, ParseIntError> {
-        let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
-        let cents = format!("{whole}{fraction:0<2.2}").parse()?;
-        Ok(Self { cents })
     }
 }
