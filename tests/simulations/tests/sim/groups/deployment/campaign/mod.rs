@@ -1,20 +1,22 @@
 //! A random walk through the releases of one declaration, by the edits that the book's `editing.md` allows.
 //!
 //! A seed chooses the declaration, the release that founds it, and the next releases, each with an edit of the options.
-//! It rolls some deployments back, and replaces disks before and after the switches. No call may fail, and every node
-//! must read every acknowledged order. The walk ends with a new member, a new observer and a new client, and in
-//! some seeds with a restore.
+//! It rolls some deployments back, replaces disks before and after the switches, and moves members to other hosts.
+//! No call may fail, and every node must read every acknowledged order. The walk ends with a new member,
+//! a new observer and a new client, and in some seeds with a restore.
 //!
 //! To cover another edit of the types, add a row in `releases.rs`. For an option, extend `Walk::edit_options`.
 
 mod releases;
+mod stateless;
 
-use std::{collections::BTreeMap, env, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, env, ops::Range, sync::Arc, time::Duration};
 
 use mosaik::{
     Network,
     groups::{MemberRole, Options, Upgrade},
     sim::{Host, World},
+    tickets::{Algorithm, Jwt, JwtIssuer, RequiredTickets},
 };
 use mosaik_tests::{Simulation, Wait, build_on, campaign_seeds};
 
@@ -27,21 +29,27 @@ const FAMILIES: [&Family; 8] = [
 /// The maximum number of releases that a walk deploys.
 const STEPS: usize = 3;
 const MEMBERS: usize = 3;
+const ISSUER_SECRET: &str = "the secret that signs all tickets of a walk";
+/// Ends the wait for an order's event, which has no timeout of its own.
+const WRITE_LIMIT: Duration = Duration::from_secs(30);
 const WAIT: Wait = Wait::secs(60).every_millis(50).backing_off();
 
-#[test]
-#[ignore = "long"]
-fn allowed_edits_lose_no_order_and_bar_no_node() {
-    let seeds = match env::var("MOSAIK_SIM_SEED") {
+fn seeds() -> Range<u64> {
+    match env::var("MOSAIK_SIM_SEED") {
         Ok(text) => {
             let seed = text.parse().expect("MOSAIK_SIM_SEED should be a number");
             seed..seed + 1
         }
         Err(_) => campaign_seeds(0..8),
-    };
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn allowed_edits_lose_no_order_and_bar_no_node() {
     Simulation::DEFAULT
         .hosts(MEMBERS + 2)
-        .run_each(seeds, async |world| {
+        .run_each(seeds(), async |world| {
             println!("MOSAIK_SIM_SEED={} repeats this walk", world.seed());
             let mut walk = Walk::new(world);
             walk.found().await;
@@ -51,7 +59,7 @@ fn allowed_edits_lose_no_order_and_bar_no_node() {
                 }
             }
             walk.admit_newcomers().await;
-            if walk.one_in(3) {
+            if !walk.deployed.requires_ticket() && walk.one_in(3) {
                 walk.restore().await;
             }
         });
@@ -62,6 +70,23 @@ fn allowed_edits_lose_no_order_and_bar_no_node() {
 struct Build {
     release: usize,
     options: Options,
+    has_disks: bool,
+}
+
+impl Build {
+    fn requires_ticket(&self) -> bool {
+        !self.options.tickets.is_empty() || !self.options.member_tickets.is_empty()
+    }
+
+    /// Returns this build with the precautions that the book asks of a rollback from `newer`.
+    fn rolled_back_from(&self, newer: &Self) -> Self {
+        let mut build = self.clone();
+        build.has_disks = newer.has_disks;
+        if newer.requires_ticket() && !self.requires_ticket() {
+            build.options.withdrawn_tickets = vec!["jwt".into()];
+        }
+        build
+    }
 }
 
 struct Walk<'a> {
@@ -69,7 +94,6 @@ struct Walk<'a> {
     /// The members, and then a host for an observer and a host for a client.
     hosts: Vec<Host>,
     family: &'static Family,
-    has_disks: bool,
     /// The build of the last finished deployment.
     deployed: Build,
     is_deploying: bool,
@@ -91,8 +115,11 @@ impl<'a> Walk<'a> {
             world,
             hosts: world.hosts(),
             family,
-            has_disks: family.needs_disks || world.random(0..4) > 0,
-            deployed: Build { release, options },
+            deployed: Build {
+                release,
+                options,
+                has_disks: family.needs_disks || world.random(0..2) > 0,
+            },
             is_deploying: false,
             awaits_restore: false,
             nodes: BTreeMap::new(),
@@ -102,10 +129,13 @@ impl<'a> Walk<'a> {
 
     async fn found(&mut self) {
         let edit = self.family.releases[self.deployed.release].edit;
-        self.note(&format!("founding at `{edit}` (disks: {})", self.has_disks));
+        self.note(&format!(
+            "founding at `{edit}` (disks: {})",
+            self.deployed.has_disks
+        ));
         self.start_members().await;
         if self.family.is_keyed {
-            self.operate(&["keyed", "create", "ledger/1"]).await;
+            self.operate(&["keyed", "create", "walked/1"]).await;
         }
         self.until_all_vote().await;
         self.check(0).await;
@@ -118,7 +148,27 @@ impl<'a> Walk<'a> {
             next.release += 1;
         }
         self.edit_options(&mut next.options);
+        self.edit_tickets(&mut next);
+        next.has_disks |= self.one_in(3);
         Some(next)
+    }
+
+    /// Requires or withdraws the ticket, which all nodes carry from the start.
+    fn edit_tickets(&self, build: &mut Build) {
+        let is_required = build.requires_ticket();
+        let options = &mut build.options;
+        options.withdrawn_tickets.clear();
+        let validator = Jwt::secret(Algorithm::Hs256, ISSUER_SECRET).unwrap();
+        match self.pick(6) {
+            0..4 if is_required => {
+                options.tickets = RequiredTickets::new();
+                options.member_tickets = RequiredTickets::new();
+                options.withdrawn_tickets.push("jwt".into());
+            }
+            0 => options.tickets.require(validator),
+            1 => options.member_tickets.require(validator),
+            _ => {}
+        }
     }
 
     fn edit_options(&self, options: &mut Options) {
@@ -146,6 +196,11 @@ impl<'a> Walk<'a> {
 
     async fn deploy(&mut self, next: Build) {
         self.note(self.family.releases[next.release].edit);
+        self.note(&format!(
+            "disks: {}, ticket: {}",
+            next.has_disks,
+            next.requires_ticket()
+        ));
         self.is_deploying = true;
         if self.one_in(3) {
             self.order(Upgrade::Hold).await;
@@ -153,7 +208,8 @@ impl<'a> Walk<'a> {
             canaries.truncate(1 + self.pick(MEMBERS));
             self.replace(&canaries, &next).await;
             self.note("rolling back");
-            self.replace(&canaries, &self.deployed.clone()).await;
+            self.replace(&canaries, &self.deployed.rolled_back_from(&next))
+                .await;
             self.order(Upgrade::Release).await;
         }
         self.replace(&self.shuffled_members(), &next).await;
@@ -176,11 +232,7 @@ impl<'a> Walk<'a> {
     async fn restart(&mut self, at: usize, build: &Build, loses_disk: bool) {
         self.note(&format!("member {at} restarts (new disk: {loses_disk})"));
         let host = &self.hosts[at];
-        let (node, _) = self.nodes[&at].clone();
-        host.run(async move { node.shutdown().await })
-            .await
-            .unwrap();
-        host.kill().await;
+        stop(host, self.nodes[&at].0.clone()).await;
         if loses_disk {
             host.disk().wipe();
         }
@@ -189,9 +241,26 @@ impl<'a> Walk<'a> {
         self.until_all_vote().await;
     }
 
+    /// Takes the steps that an edit of `join` needs: adds a node, drains an old node, and then stops it.
+    async fn relocate(&mut self, at: usize) {
+        self.note(&format!("member {at} moves to another host"));
+        let (old_node, _old_handle) = self.nodes[&at].clone();
+        let old_host = std::mem::replace(&mut self.hosts[at], self.world.host("successor"));
+        self.start(at, &self.deployed.clone(), Role::Member).await;
+        self.check(at).await;
+        self.operate(&["drain", &old_host.peer().to_string()]).await;
+        stop(&old_host, old_node).await;
+        self.until_all_vote().await;
+        self.check(at).await;
+    }
+
     async fn admit_newcomers(&mut self) {
         let build = self.deployed.clone();
-        self.restart(self.pick(MEMBERS), &build, true).await;
+        if !build.requires_ticket() && self.one_in(2) {
+            self.relocate(self.pick(MEMBERS)).await;
+        } else {
+            self.restart(self.pick(MEMBERS), &build, true).await;
+        }
         for (at, role) in (MEMBERS..).zip([Role::Observer, Role::Client]) {
             self.note(&format!("a new {role:?}"));
             self.start(at, &build, role).await;
@@ -223,8 +292,14 @@ impl<'a> Walk<'a> {
 
     async fn start(&mut self, at: usize, build: &Build, role: Role) {
         let host = &self.hosts[at];
-        let mut builder = host.builder("walk", &self.hosts[..MEMBERS]);
-        if self.has_disks {
+        let issuer = JwtIssuer::secret(Algorithm::Hs256, ISSUER_SECRET).unwrap();
+        let peer = host.peer();
+        let issued = host.run(async move { issuer.issue(peer, Duration::from_secs(3600)) });
+        let ticket = issued.await.unwrap().unwrap();
+        let mut builder = host
+            .builder("walk", &self.hosts[..MEMBERS])
+            .access_ticket(ticket);
+        if build.has_disks {
             builder = builder.data_dir("/data");
         }
         if self.awaits_restore {
@@ -243,7 +318,8 @@ impl<'a> Walk<'a> {
         let number = self.orders;
         let has_switched = !self.is_deploying;
         let calls = self.hosts[at].run(async move {
-            let is_written = ledger.write(number, has_switched).await?;
+            let is_written =
+                tokio::time::timeout(WRITE_LIMIT, ledger.write(number, has_switched)).await??;
             anyhow::Ok((is_written, ledger.read().await?))
         });
         let (is_written, mut numbers) = match calls.await.unwrap() {
@@ -282,7 +358,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Runs the CLI.
+    /// Runs the CLI, which carries no ticket.
     async fn operate(&self, args: &[&str]) {
         let ticket = self.nodes[&0].0.local().ticket().to_string();
         let key = self.deployed.options.key.as_deref().unwrap();
@@ -312,4 +388,11 @@ impl<'a> Walk<'a> {
     fn note(&self, what: &str) {
         println!("{:6.1} s  {what}", self.world.elapsed().as_secs_f64());
     }
+}
+
+async fn stop(host: &Host, node: Network) {
+    host.run(async move { node.shutdown().await })
+        .await
+        .unwrap();
+    host.kill().await;
 }

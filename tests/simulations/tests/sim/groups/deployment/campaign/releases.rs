@@ -1,6 +1,6 @@
 //! The releases of a group, a keyed group, a store and a durable topic, each of which keeps a list of orders.
 //!
-//! One executable holds all releases, so each declares a name of its own, and gets its real name from a builder.
+//! One executable holds all releases, so most declare a name of their own, and get their real name from a builder.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use futures::future::BoxFuture;
 use mosaik::{
     Ctx, Network,
     collections::Map,
-    groups::Options,
-    outbox::{EffectKey, Inbox, Outbox, Seen},
+    groups::{Followed, Options},
+    outbox::{EffectKey, GivenUp, Inbox, Outbox, Seen},
 };
 use mosaik_tests::Trade;
 use serde::{Deserialize, Serialize};
@@ -65,7 +65,7 @@ const fn optional(edit: &'static str, open: Open) -> Release {
 }
 
 pub(super) const GROUP: Family = Family {
-    groups: &["ledger"],
+    groups: &["walked"],
     is_keyed: false,
     needs_disks: false,
     releases: &[
@@ -76,12 +76,12 @@ pub(super) const GROUP: Family = Family {
         optional("drop the aliases, add a newtype", renamed_group::open),
         required("widen the revisions", revised_group::open),
         optional("narrow the revisions", narrowed_group::open),
-        optional(
-            "add a timer, an outbox, the inbox and `once`",
+        required(
+            "add a timer, outboxes, the inbox and `once`",
             timed_group::open,
         ),
         required(
-            "rename the outbox, change period and window",
+            "rename an outbox, add `otherwise`, change period, window and limits",
             retimed_group::open,
         ),
         required("widen and remove with `previous`", converting_group::open),
@@ -90,7 +90,7 @@ pub(super) const GROUP: Family = Family {
 };
 
 pub(super) const KEYED: Family = Family {
-    groups: &["ledger/1", "keys:ledger"],
+    groups: &["walked/1", "keys:walked"],
     is_keyed: true,
     needs_disks: true,
     releases: &[
@@ -103,7 +103,7 @@ pub(super) const KEYED: Family = Family {
 };
 
 pub(super) const STORE: Family = Family {
-    groups: &["ledger"],
+    groups: &["walked"],
     is_keyed: false,
     needs_disks: false,
     releases: &[
@@ -117,7 +117,7 @@ pub(super) const STORE: Family = Family {
 
 /// A topic keeps its aliases for as long as it retains messages with the old names.
 pub(super) const TOPIC: Family = Family {
-    groups: &["topic:ledger"],
+    groups: &["topic:walked"],
     is_keyed: false,
     needs_disks: true,
     releases: &[
@@ -130,17 +130,17 @@ pub(super) const TOPIC: Family = Family {
 /// Declares a version of the order. `$trade` names its trade, and `$memo` a field that stays empty until the switch.
 macro_rules! order {
     ($module:ident($trade:ident $(, $memo:ident)?) { $($field:tt)* } { $($variant:tt)* }) => {
-        mod $module {
+        pub(super) mod $module {
             use super::*;
 
             #[derive(Clone, Default, Serialize, Deserialize)]
-            pub(super) struct Order { $($field)* }
+            pub(crate) struct Order { $($field)* }
 
             #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
             enum Side { $($variant)* }
 
             impl Order {
-                pub(super) fn new(number: u64, _has_switched: bool) -> Self {
+                pub(crate) fn new(number: u64, _has_switched: bool) -> Self {
                     Self {
                         $trade: Trade::new(number),
                         $($memo: _has_switched.then(|| number.to_string()),)?
@@ -148,7 +148,7 @@ macro_rules! order {
                     }
                 }
 
-                pub(super) fn number(&self) -> u64 {
+                pub(crate) fn number(&self) -> u64 {
                     assert!(self.side == Side::default());
                     self.$trade.number()
                 }
@@ -170,15 +170,17 @@ order!(widened(trade, memo) { side: Side, size: Lots<u64>, trade: Trade, memo: O
 order!(reduced(trade) { side: Side, size: Lots<u64>, trade: Trade } { #[default] Buy, Sell });
 
 /// Declares a release of the group or the keyed group. `calls` names a second command, which each write uses after the switch.
+/// With `sends_early`, writes go through `once` and the outboxes after the switch, and if it is `true`, before it too.
 macro_rules! group {
     (
         $handles:ident $module:ident($order:ident, $($option:tt)*)
-        $(calls $command:ident)? $(, from $previous:ident)? $({ $($field:tt)* } { $($method:tt)* })?
+        $(calls $command:ident)? $(; sends_early $sends:tt)? $(, from $previous:ident($($kept:ident),*))?
+        $({ $($field:tt)* } { $($method:tt)* })?
     ) => {
         mod $module {
             use super::{$order::Order, *};
 
-            #[mosaik::group($($option)*)]
+            #[mosaik::group(event = Order, $($option)*)]
             #[derive(Default)]
             pub(super) struct State {
                 pub(super) orders: Vec<Order>,
@@ -188,7 +190,8 @@ macro_rules! group {
             #[mosaik::group]
             impl State {
                 #[command]
-                fn place(&mut self, order: Order) -> Order {
+                fn place(&mut self, ctx: &Ctx, order: Order) -> Order {
+                    ctx.emit(order.clone());
                     self.orders.push(order.clone());
                     order
                 }
@@ -209,25 +212,37 @@ macro_rules! group {
             $(impl From<$previous::State> for State {
                 fn from(old: $previous::State) -> Self {
                     let orders = old.orders.iter().map(|order| Order::new(order.number(), false));
-                    Self { orders: orders.collect() }
+                    Self { orders: orders.collect(), $($kept: old.$kept),* }
                 }
             })?
 
-            $handles!($($command)?);
+            $handles!($($command)? $(; $sends)?);
         }
     };
 }
 
 macro_rules! ledger {
-    ($handle:ident $($command:ident)?) => {
+    ($handle:ident $($command:ident)? $(; $sends:tt)?) => {
         impl Ledger for $handle {
             fn write(&self, number: u64, has_switched: bool) -> BoxFuture<'_, Result<bool>> {
                 Box::pin(async move {
-                    let placed = self.place(Order::new(number, has_switched)).await?;
-                    assert_eq!(placed.number(), number);
+                    let (_, cursor) = self.with_cursor(self.orders()).await?;
+                    let mut follower = self.follow_from(cursor);
+                    let order = Order::new(number, has_switched);
                     $(if has_switched {
-                        assert_eq!(self.$command(placed).await?, number);
+                        assert_eq!(self.$command(order.clone()).await?, number);
                     })?
+                    $(if has_switched || $sends {
+                        // Without `once`, the second request would store the order again.
+                        let sent = futures::try_join!(self.request(number), self.request(number))?;
+                        assert_eq!(sent, (true, true));
+                    } else)? {
+                        assert_eq!(self.place(order).await?.number(), number);
+                    }
+                    let Followed::Events { events, .. } = follower.recv().await? else {
+                        anyhow::bail!("the event of order {number} is lost");
+                    };
+                    assert_eq!(Vec::from_iter(events.iter().map(Order::number)), [number]);
                     Ok(true)
                 })
             }
@@ -240,12 +255,12 @@ macro_rules! ledger {
 }
 
 macro_rules! single {
-    ($($command:ident)?) => {
-        ledger!(StateGroup $($command)?);
-        ledger!(StateClient $($command)?);
+    ($($calls:tt)*) => {
+        ledger!(StateGroup $($calls)*);
+        ledger!(StateClient $($calls)*);
 
         pub(super) fn open(node: &Network, options: Options, role: Role) -> Arc<dyn Ledger> {
-            let builder = State::group_builder(node).named("ledger").options(options);
+            let builder = State::group_builder(node).named("walked").options(options);
             match role {
                 Role::Member => Arc::new(StateGroup::from(builder.join())),
                 Role::Observer => Arc::new(StateGroup::from(builder.observe())),
@@ -260,7 +275,7 @@ macro_rules! keyed {
         ledger!(StateClient $($command)?);
 
         pub(super) fn open(node: &Network, options: Options, role: Role) -> Arc<dyn Ledger> {
-            let builder = State::group_builder(node).named("ledger").options(options);
+            let builder = State::group_builder(node).named("walked").options(options);
             match role {
                 Role::Member => Arc::new(builder.host_keys().get(1)),
                 Role::Observer | Role::Client => Arc::new(builder.keyed().get(1)),
@@ -269,16 +284,24 @@ macro_rules! keyed {
     };
 }
 
+/// Declares a release in which a request passes through an effect, a link and the inbox before it becomes an order.
 macro_rules! timed_group {
-    ($module:ident($name:tt, $period:tt) $(#[$alias:meta])? $outbox:ident) => {
-        group!(single $module(renamed, name = $name, revision = 2) calls audit {
-            #[outbox(run = report)]
+    (
+        $module:ident($order:ident, $name:tt, $period:tt, sends_early = $early:tt) calls $command:ident $(, from $previous:ident)?;
+        $(#[$alias:meta])? $outbox:ident($($option:tt)*) $($method:item)?
+    ) => {
+        group!(single $module($order, name = $name, revision = 2 $(, previous = $previous::State)?)
+            calls $command; sends_early $early $(, from $previous($outbox, transfers, inbox, requests))? {
+            #[outbox(run = report, then = Self::reported, $($option)*)]
             $(#[$alias])?
-            $outbox: Outbox<u64>,
+            pub(super) $outbox: Outbox<u64>,
+            // A link finds its receiver by the declared name, and only this release declares the real one.
+            #[outbox(to = timed_group::State::receive)]
+            pub(super) transfers: Outbox<u64>,
             #[inbox]
-            inbox: Inbox,
+            pub(super) inbox: Inbox,
             #[remember($period)]
-            requests: Seen<u64, bool>,
+            pub(super) requests: Seen<u64, bool>,
         } {
             #[timer(every = $period)]
             fn sort(&mut self) {
@@ -290,10 +313,16 @@ macro_rules! timed_group {
                 self.$outbox.send(ctx, number)
             }
 
-            #[command(inbox)]
-            fn receive(&mut self, number: u64) {
-                self.orders.push(Order::new(number, false));
+            fn reported(&mut self, ctx: &Ctx, number: u64, _output: ()) {
+                self.transfers.send(ctx, number);
             }
+
+            #[command(inbox)]
+            pub(super) fn receive(&mut self, ctx: &Ctx, number: u64) {
+                self.place(ctx, Order::new(number, false));
+            }
+
+            $($method)?
         });
     };
 }
@@ -309,17 +338,24 @@ group!(single aliased_group(aliased, name = "walk: aliased") calls audit);
 group!(single renamed_group(renamed, name = "walk: renamed") calls audit);
 group!(single revised_group(renamed, name = "walk: revised", revision = 1..=2) calls audit);
 group!(single narrowed_group(renamed, name = "walk: narrowed", revision = 2) calls audit);
-timed_group!(timed_group("walk: timed", "1s") reports);
-timed_group!(retimed_group("walk: retimed", "2s") #[serde(alias = "reports")] filings);
-group!(single converting_group(reduced, name = "walk: converting", revision = 2, previous = retimed_group::State)
-    calls review, from retimed_group);
-group!(single converted_group(reduced, name = "walk: converted", revision = 2) calls review);
+timed_group!(timed_group(renamed, "walked", "1s", sends_early = false) calls audit; reports());
+timed_group!(retimed_group(renamed, "walk: retimed", "2s", sends_early = true) calls audit;
+    #[serde(alias = "reports")]
+    filings(otherwise = Self::unreported, tries = 9, give_up_after = "1h", concurrency = 2,
+        timeout = "5s", backoff = "50ms", max_backoff = "1s", limit = 100)
+    fn unreported(&mut self, number: u64, why: GivenUp) {
+        panic!("order {number} was given up: {why:?}");
+    }
+);
+timed_group!(converting_group(reduced, "walk: converting", "2s", sends_early = true)
+    calls review, from retimed_group; filings());
+timed_group!(converted_group(reduced, "walk: converted", "2s", sends_early = true) calls review; filings());
 
 group!(keyed first_key(first, name = "walk: first key", per = u32));
 group!(keyed revised_key(aliased, name = "walk: revised key", per = u32, revision = 1..=2) calls audit);
 group!(keyed narrowed_key(renamed, name = "walk: narrowed key", per = u32, revision = 2) calls audit);
 group!(keyed converting_key(reduced, name = "walk: converting key", per = u32, revision = 2, previous = narrowed_key::State),
-    from narrowed_key);
+    from narrowed_key());
 group!(keyed converted_key(reduced, name = "walk: converted key", per = u64, revision = 2));
 
 macro_rules! store {
@@ -331,7 +367,7 @@ macro_rules! store {
             struct Book { $($field)* }
 
             pub(super) fn open(node: &Network, options: Options, role: Role) -> Arc<dyn Ledger> {
-                let builder = Book::builder(node).named("ledger").options(options);
+                let builder = Book::builder(node).named("walked").options(options);
                 match role {
                     Role::Member => Arc::new(builder.writer()),
                     Role::Observer | Role::Client => Arc::new(builder.reader()),
@@ -395,7 +431,7 @@ macro_rules! topic {
 
             impl Topic {
                 fn builder(&self) -> mosaik::topics::TopicBuilder<Placed> {
-                    Placed::topic_builder(&self.0).named("ledger").options(self.1.clone())
+                    Placed::topic_builder(&self.0).named("walked").options(self.1.clone())
                 }
             }
 
@@ -433,16 +469,22 @@ macro_rules! topic {
 topic!(first_topic(
     first,
     name = "walk: first topic",
-    retain = "1h"
+    retain = "1h",
+    retain_bytes = "1MiB",
+    lag = drop_oldest
 ));
 topic!(extended_topic(
     extended,
     name = "walk: extended topic",
-    retain = "2h"
+    retain = "2h",
+    retain_bytes = "2MiB",
+    lag = block
 ));
 topic!(aliased_topic(
     aliased,
     name = "walk: aliased topic",
     retain = "2h",
-    queues = ["clerks"]
+    remember = "2h",
+    queues = ["clerks"],
+    bury_unreadable_after = "1h"
 ));
