@@ -12,7 +12,7 @@ use mosaik::{
     groups::{Application, DeclaredGroup, GroupBuilder, GroupError},
     sim::World,
 };
-use mosaik_tests::{Fleet, Simulation, until, within};
+use mosaik_tests::{Fleet, Simulation, Trade, until, within};
 
 /// The account of all deposits.
 const ACCOUNT: &str = "load";
@@ -32,6 +32,7 @@ macro_rules! bank {
             #[derive(Debug, Default)]
             pub(super) struct Bank {
                 accounts: BTreeMap<String, u64>,
+                last: Trade,
             }
 
             #[mosaik::group]
@@ -40,6 +41,7 @@ macro_rules! bank {
                 pub(super) fn deposit(&mut self, account: String, cents: $cents) -> u64 {
                     let balance = self.accounts.entry(account).or_default();
                     *balance += u64::from(cents);
+                    self.last = Trade::new(*balance);
                     *balance
                 }
 
@@ -175,7 +177,7 @@ impl Member {
     }
 }
 
-/// Five hosts with disks, and the members that run on them.
+/// Hosts with disks, and the members that run on them. The last three hosts are for `check_newcomers`.
 struct Site {
     fleet: Fleet,
     running: RefCell<BTreeMap<usize, (Network, Member)>>,
@@ -190,7 +192,7 @@ impl Site {
     /// Starts the first three members, and waits until they are online.
     async fn found(world: &World, version: Version) -> Self {
         let site = Self {
-            fleet: Fleet::new(world, 5, |host, hosts| {
+            fleet: Fleet::new(world, 8, |host, hosts| {
                 host.builder("upgrade", &hosts[..3]).data_dir("/data")
             }),
             running: RefCell::default(),
@@ -259,6 +261,18 @@ impl Site {
         until(|| !self.is_busy[at].get()).await;
     }
 
+    /// Checks that a new member, a new observer and a new client of the new version read this balance.
+    async fn check_newcomers(&self, balance: u64) {
+        let member = self.start(5, Version::New).await;
+        assert_eq!(member.balance().await, Some(balance));
+        let node = self.fleet.start(6).await;
+        let observer = Member::New(builder(&node).observe().into());
+        assert_eq!(observer.balance().await, Some(balance));
+        let node = self.fleet.start(7).await;
+        let client = new::BankClient::from(builder(&node).connect());
+        assert_eq!(client.balance(ACCOUNT).await.unwrap(), Some(balance));
+    }
+
     /// Restarts a member with the new version, while the other members stay under load.
     async fn replace(&self, at: usize) {
         self.unload(at).await;
@@ -285,6 +299,7 @@ fn rolling_upgrade_succeeds_under_load() {
         for at in 0..3 {
             assert_eq!(site.member(at).balance().await, Some(left));
         }
+        site.check_newcomers(left).await;
     });
 }
 
@@ -341,6 +356,7 @@ fn old_version_votes_and_blocks_unused_command() {
         site.start(4, Version::New).await.online().await;
         until(|| !leader.explain().contains(GAP)).await;
         assert_eq!(site.member(3).withdraw().await.unwrap(), 0);
+        site.check_newcomers(0).await;
     });
 }
 
@@ -381,6 +397,7 @@ fn old_version_is_refused_after_command_is_used() {
         site.stop(1).await;
         site.start(1, Version::New).await.online().await;
         assert_eq!(site.member(0).withdraw().await.unwrap(), 0);
+        site.check_newcomers(0).await;
     });
 }
 

@@ -4,10 +4,10 @@ use std::time::{Duration, SystemTime};
 
 use mosaik::{
     Ctx, Group, GroupError, Network,
-    groups::{Application, DeclaredGroup, Event, Upgrade},
+    groups::{Application, DeclaredGroup, Event, GroupClient, Upgrade},
     sim::{Host, World},
 };
-use mosaik_tests::Simulation;
+use mosaik_tests::{Simulation, Trade, build_on};
 
 const MINUTE: u64 = 60_000;
 
@@ -16,6 +16,7 @@ const MINUTE: u64 = 60_000;
 struct Alarms {
     /// The key, the time and the entry of each firing.
     rung: Vec<(String, SystemTime, u64)>,
+    last: Trade,
 }
 
 #[mosaik::group]
@@ -53,12 +54,13 @@ impl Alarms {
 
 /// The same types, without the timer.
 mod before {
-    use super::SystemTime;
+    use super::{SystemTime, Trade};
 
     #[mosaik::group(name = "alarms before", founders = 3)]
     #[derive(Debug, Default)]
     pub(super) struct Alarms {
         rung: Vec<(String, SystemTime, u64)>,
+        last: Trade,
     }
 
     #[mosaik::group]
@@ -90,6 +92,11 @@ impl Metronome {
     fn beat(&mut self, ctx: &Ctx) {
         self.beats.push(ctx.now());
     }
+
+    #[query]
+    fn first_beats(&self) -> Vec<SystemTime> {
+        self.beats[..3].to_vec()
+    }
 }
 
 const SIMULATION: Simulation = Simulation::DEFAULT.hosts(3).equal_replicas();
@@ -99,19 +106,21 @@ async fn start<M: Application + DeclaredGroup>(world: &World, host: &Host) -> (N
     if host.is_up() {
         host.crash().await;
     }
+    let network = boot(world, host).await;
+    let group = network.groups().declared::<M>().named("alarms").join();
+    (network, group)
+}
+
+/// Starts a node that lives as long as its host's process.
+async fn boot(world: &World, host: &Host) -> Network {
     let builder = host.builder("timers", &world.hosts()).data_dir("data");
-    let node = host.run(Box::pin(async move {
-        let network = builder.build().await.unwrap();
-        let group = network.groups().declared::<M>().named("alarms").join();
-        (network, group)
-    }));
-    let node = node.await.unwrap();
-    let kept = node.0.clone();
+    let network = build_on(host, builder).await;
+    let kept = network.clone();
     host.spawn(async move {
         std::future::pending::<()>().await;
         drop(kept);
     });
-    node
+    network
 }
 
 /// Restarts all hosts together, and returns the last node.
@@ -144,6 +153,19 @@ async fn deploy<M: Application + DeclaredGroup>(world: &World) -> (Network, Grou
             .await;
     }
     last.unwrap()
+}
+
+/// Starts a member, an observer and a client of the program `M` on new hosts.
+async fn newcomers<M: Application + DeclaredGroup>(
+    world: &World,
+) -> ([Group<M>; 2], GroupClient<M>) {
+    let builder = async |name| {
+        let network = boot(world, &world.host(name)).await;
+        network.groups().declared::<M>().named("alarms")
+    };
+    let member = builder("new member").await.join();
+    let observer = builder("new observer").await.observe();
+    ([member, observer], builder("new client").await.connect())
 }
 
 async fn set(group: &Group<Alarms>, key: &str, millis: u64) -> Option<SystemTime> {
@@ -284,6 +306,14 @@ fn running_group_gets_timers_with_the_switch() {
             why.contains("lacks the group's timer ring(String)"),
             "{why}"
         );
+        let (replicas, client) = newcomers::<Alarms>(world).await;
+        AlarmsClient::from(client)
+            .set("new".into(), 0)
+            .await
+            .unwrap();
+        for replica in replicas {
+            assert_eq!(rung_after(world, &replica, 100).await, ["late", "new"]);
+        }
     });
 }
 
@@ -319,5 +349,14 @@ fn method_is_removed_only_after_its_timers_fired() {
         assert_eq!(switch().await, Ok(1));
         world.sleep(Duration::from_millis(2500)).await;
         assert_eq!(group.read(|it| it.beats.len()).await.unwrap(), 3);
+        let beats = group.read(Metronome::first_beats).await.unwrap();
+        let (replicas, client) = newcomers::<Metronome>(world).await;
+        for replica in replicas {
+            assert_eq!(replica.read(Metronome::first_beats).await.unwrap(), beats);
+        }
+        assert_eq!(
+            MetronomeClient::from(client).first_beats().await.unwrap(),
+            beats
+        );
     });
 }

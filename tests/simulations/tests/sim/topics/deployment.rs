@@ -3,8 +3,9 @@
 use mosaik::{
     Network, Topic as _,
     sim::{Host, World},
-    topics::ReadError,
+    topics::{DurableConsumer, DurableTopic, ReadError, TopicBuilder},
 };
+use mosaik_tests::{until, within};
 
 use super::store::{PLAIN, TOPIC, with_store};
 use crate::outbox::site::{SIMULATION, check_words};
@@ -22,6 +23,21 @@ enum Next {
     Disputed,
 }
 
+/// Adds a member with the type `T`, and a consumer on another new node, and returns both nodes too.
+/// A topic has no observers.
+async fn newcomers<T: DurableTopic>(
+    world: &World,
+    topic: &str,
+) -> (DurableConsumer<T>, [Network; 2]) {
+    let node = start(world, &world.host("new member")).await;
+    let member = TopicBuilder::<T>::new(&node).named(topic).join();
+    within(member.when().online()).await;
+    until(|| member.members().len() == 2).await;
+    let client = start(world, &world.host("new client")).await;
+    let consumer = TopicBuilder::new(&client).named(topic).consumer();
+    (consumer, [node, client])
+}
+
 #[test]
 fn withdrawn_variant_blocks_only_readers_of_its_datums() {
     for was_sent in [false, true] {
@@ -36,7 +52,7 @@ fn withdrawn_variant_blocks_only_readers_of_its_datums() {
             let next = || Next::topic_builder(&store.desk).named(TOPIC);
             next().producer().send(Next::Disputed).await.unwrap();
 
-            let mut reader = next().consumer();
+            let (mut reader, _nodes) = newcomers::<Next>(&store.world, TOPIC).await;
             assert_eq!(reader.recv().await.unwrap().0, Next::Paid(1));
             if was_sent {
                 assert!(matches!(
@@ -60,7 +76,8 @@ struct Volatile(u64);
 struct Durable(u64);
 
 async fn start(world: &World, host: &Host) -> Network {
-    let builder = host.builder("readings", &world.hosts()).data_dir("/data");
+    // `with_store` gives its network this name.
+    let builder = host.builder("outboxes", &world.hosts()).data_dir("/data");
     host.run(builder.build()).await.unwrap().unwrap()
 }
 
@@ -109,6 +126,10 @@ fn volatile_topic_becomes_durable_without_loss() {
         // The sort is stable, so it keeps the order of each producer.
         received.sort_by_key(|number| number / 20);
         assert_eq!(received, Vec::from_iter(0..40));
+        let (mut consumer, _nodes) = newcomers::<Durable>(world, "readings").await;
+        for number in (10..20).chain(30..40) {
+            assert_eq!(consumer.recv().await.unwrap().0.0, number);
+        }
     });
 }
 
@@ -147,7 +168,7 @@ fn variant_that_returns_with_other_fields_is_never_misread() {
         let refund = || After::Refunded("late".into());
         after().producer().send(refund()).await.unwrap();
 
-        let mut reader = after().consumer();
+        let (mut reader, _nodes) = newcomers::<After>(&store.world, TOPIC).await;
         assert_eq!(reader.recv().await.unwrap().0, After::Paid(1));
         assert!(matches!(
             reader.recv().await,

@@ -29,6 +29,7 @@ fn orderly_stop_leaves_nothing_to_replay() {
         office.deploy(ALL, Stop::Orderly, changed::join).await;
         office.work(0).await;
         office.check_healthy().await;
+        office.check_newcomers(1).await;
     });
 }
 
@@ -91,6 +92,7 @@ fn old_commands_are_not_replayed() {
         office.deploy(ALL, Stop::Kill, changed::join).await;
         office.work(0).await;
         office.check_healthy().await;
+        office.check_newcomers(1).await;
     });
 }
 
@@ -140,6 +142,7 @@ fn sound_member_leads_and_repairs_a_contradicted_majority() {
         office.repair_from(0).await;
         office.work(1).await;
         office.check().await;
+        office.check_newcomers(1).await;
     });
 }
 
@@ -168,6 +171,7 @@ fn accepted_state_repeats_no_finished_effect() {
         office.deploy(ALL, Stop::Kill, changed::join).await;
         office.work(2).await;
         office.check_healthy().await;
+        office.check_newcomers(1).await;
     });
 }
 
@@ -190,5 +194,6 @@ fn import_ends_contradiction() {
         office.deploy(ALL, Stop::Kill, changed::join).await;
         office.work(2).await;
         office.check().await;
+        office.check_newcomers(1).await;
     });
 }

@@ -32,6 +32,8 @@ pub(super) trait Member: Send + Sync {
     /// Lets a timer settle an invoice in no parts.
     fn settle_later(&self, invoice: u64) -> BoxFuture<'_, Result<(), GroupError>>;
     fn hand_over(&self, to: PeerId) -> BoxFuture<'_, ()>;
+    /// Reads the books through a member, an observer and a client of this build, on one of these nodes each.
+    fn read_on<'a>(&self, nodes: &'a [Network]) -> BoxFuture<'a, Result<[Books; 3], GroupError>>;
     fn books(&self) -> Books;
     fn revision(&self) -> u64;
     fn version(&self) -> Version;
@@ -99,6 +101,16 @@ macro_rules! build {
 
                 fn hand_over(&self, to: PeerId) -> BoxFuture<'_, ()> {
                     Box::pin(async move { self.transfer_leadership(to).await.unwrap() })
+                }
+
+                fn read_on<'a>(&self, nodes: &'a [Network]) -> BoxFuture<'a, Result<[Books; 3], GroupError>> {
+                    Box::pin(async move {
+                        Ok([
+                            Invoices::join(&nodes[0]).view().await?.0,
+                            Invoices::observe(&nodes[1]).view().await?.0,
+                            Invoices::connect(&nodes[2]).view().await?.0,
+                        ])
+                    })
                 }
 
                 fn books(&self) -> Books {

@@ -78,4 +78,5 @@ async fn scenario(world: &World, schedule: &Schedule, waves: &[&[usize]], stop: 
         .await;
     office.work(0).await;
     office.check_healthy().await;
+    office.check_newcomers(1).await;
 }

@@ -16,7 +16,7 @@ use mosaik::{
     insight::Severity,
     sim::{Host, World},
 };
-use mosaik_tests::{Observed, Wait};
+use mosaik_tests::{Observed, Wait, build_on};
 
 use super::builds::{Bank, Build, Member};
 
@@ -245,6 +245,20 @@ impl Office {
         }
         self.check_keys();
         assert!(self.bank.0.lock().unwrap().keys().eq(applied.keys()));
+    }
+
+    /// Checks that a new member, a new observer and a new client read the books of the host `at`, whose build they run.
+    pub(super) async fn check_newcomers(&self, at: usize) {
+        let (_, member) = self.node(at).unwrap();
+        let mut nodes = Vec::new();
+        for name in ["new member", "new observer", "new client"] {
+            let host = self.world.host(name);
+            let builder = host.builder("replay", &[self.host(at)]).data_dir("data");
+            nodes.push(build_on(&host, builder.resource(self.bank.clone())).await);
+        }
+        for books in member.read_on(&nodes).await.unwrap() {
+            assert_eq!(books, member.books());
+        }
     }
 
     /// Like `check`, and no member has had an alarm.

@@ -26,6 +26,7 @@ fn new_panic_yields_to_the_earlier_member() {
             let (result, _) = futures::join!(office.settle(caller, 0), others);
             assert_eq!(result, Some(true));
             office.check().await;
+            office.check_newcomers(1).await;
         });
     }
 }
@@ -48,6 +49,7 @@ fn new_panic_waits_for_a_busy_earlier_member() {
             assert_eq!(office.settle(0, 0).await, Some(true));
             world.heal_all();
             office.check().await;
+            office.check_newcomers(1).await;
         });
     }
 }
@@ -70,6 +72,7 @@ fn panic_without_the_earlier_member_keeps_the_log() {
             assert_eq!(office.snapshots(1), snapshots);
         }
         office.check_healthy().await;
+        office.check_newcomers(1).await;
     });
 }
 
