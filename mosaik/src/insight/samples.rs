@@ -34,6 +34,7 @@ pub(crate) fn node(number: u8, edit: impl FnOnce(&mut Status)) -> Node {
         links: Vec::new(),
         disk: None,
         names: Vec::new(),
+        panics: Vec::new(),
     };
     edit(&mut status);
     Node {
