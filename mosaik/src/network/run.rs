@@ -20,6 +20,8 @@ impl Network {
     /// If a member of a group or store is refused, the node shuts down, and the error names
     /// the cause. [`ignore_group`](crate::insight::Readiness::ignore_group) exempts a group. A member that
     /// stops later, or has an invalid name, only makes the node unready, so that the node's other groups keep their quorum.
+    /// So does a member that cannot read its stored types, if a durable group of the node declares `recover_after`. The
+    /// running node keeps the other members from recovering without its data.
     ///
     /// Also fails if a second signal cuts the shutdown short, or if the signals cannot be watched.
     ///

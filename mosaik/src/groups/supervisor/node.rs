@@ -3,7 +3,10 @@
 use std::{
     fmt,
     path::PathBuf,
-    sync::{Arc, Mutex, OnceLock, Weak, atomic::Ordering},
+    sync::{
+        Arc, Mutex, OnceLock, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -24,6 +27,7 @@ use crate::{
             session::ClientSession,
         },
         common::{
+            error::Refusal,
             error::Unavailable,
             hooks::Placer,
             options::{Names, Options, ResolvedOptions},
@@ -113,6 +117,8 @@ pub(crate) struct Node {
     pub(crate) failed: Mutex<VecMap<(GroupId, Side), Arc<GroupInner>>>,
     /// Notified once the handle of a failed member shows the reason.
     pub(crate) has_failed: watch::Sender<()>,
+    /// Whether the program has joined a durable group that declares `recover_after`.
+    has_recovery_timeout: AtomicBool,
     /// The node that leader tasks get, whose type belongs to a higher layer.
     pub(crate) network: OnceLock<Weak<dyn std::any::Any + Send + Sync>>,
     /// The values that the handles of a higher layer share.
@@ -225,6 +231,7 @@ impl Node {
             peer,
             volatile: Storage::volatile(&tasks),
             has_failed: watch::Sender::new(()),
+            has_recovery_timeout: AtomicBool::new(false),
             network: OnceLock::new(),
             singletons: Mutex::default(),
             kept: KeptClients::new(&tasks),
@@ -260,6 +267,9 @@ impl Node {
         }
         if let Some(warning) = resolved.overruled_voters() {
             warn!(group = name, "{warning}");
+        }
+        if resolved.durable && resolved.options.recover_after.is_some() {
+            self.has_recovery_timeout.store(true, Ordering::Relaxed);
         }
         let generation = resolved.options.generation;
         let awaited = if resolved.founders == 1 && generation.is_none() {
@@ -317,7 +327,13 @@ impl Node {
         let mut changes = self.has_failed.subscribe();
         loop {
             for ((_, side), shared) in &*lock(&self.failed) {
-                let is_refused = matches!(&*shared.routes().borrow(), Err(CloseReason::Refused(_)));
+                let is_refused = match &*shared.routes().borrow() {
+                    // If the process ended, the other members would take its voter for lost, and recover without its commands.
+                    Err(CloseReason::Refused(Refusal::StoredTypes { .. })) => {
+                        !self.has_recovery_timeout.load(Ordering::Relaxed)
+                    }
+                    route => matches!(route, Err(CloseReason::Refused(_))),
+                };
                 // One placed group must not stop the node with all the others.
                 if *side == Side::Member
                     && is_refused

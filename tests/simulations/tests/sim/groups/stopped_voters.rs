@@ -133,3 +133,19 @@ fn rejected_voter_holds_recovery_until_it_is_gone() {
         Wait::secs(60).until(|| third.when().online().holds()).await;
     });
 }
+
+#[test]
+fn release_with_unfit_types_keeps_its_node_running() {
+    simulate(1, 3, async |mut fleet| {
+        leave_third_behind(&fleet).await;
+        for at in 0..2 {
+            let node = fleet.restart(at).await;
+            let options = mosaik::collections::Cell::<String>::builder(&node, "balance");
+            let unfit = options.founders(3).recover_after(RECOVER_AFTER).writer();
+            within(unfit.when().closed()).await;
+            assert!(!node.health().is_ready);
+            fleet.hosts[at].spawn(async move { node.run().await.unwrap() });
+        }
+        waiting_third(&mut fleet).await;
+    });
+}
