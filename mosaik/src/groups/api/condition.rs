@@ -115,7 +115,7 @@ states! {
     voters(count: usize) => Requirement::Voters(count);
     /// Waits until the local state has reached `version`.
     reaches(version: Version) => Requirement::Reaches(version);
-    /// Waits until this node has loaded the state that it had stored, without waiting for a quorum.
+    /// Waits until this node has the group's state. If its own files hold that state, this needs no peer.
     ///
     /// A handle is returned before its files are read, and until then local reads see an empty state. Service
     /// handlers, leader tasks and lock tasks don't start while a store or group that their node has already opened is
@@ -130,9 +130,12 @@ states! {
     /// # }
     /// ```
     ///
-    /// The loaded state may be stale. It is empty if the node has nothing to load: on a new disk, without a data
-    /// directory, and on a reader, an observer or a spare writer, which copy the state from a member at each start.
-    /// Await [`online`](Self::online) if you need the group's current state.
+    /// The loaded state may be stale, so await [`online`](Self::online) if you need the current one.
+    ///
+    /// Some nodes have nothing to load: those with a new disk or without a data directory, readers, observers and
+    /// spare writers. There, the condition waits until the node has been online once, so an empty replica never passes
+    /// for the group's state. Handlers and tasks don't wait for that copy by themselves. On a client, the condition is
+    /// the same as `online`.
     ///
     /// While the files cannot be read, the condition doesn't hold, and the node's health says why.
     loaded() => Requirement::Loaded;
@@ -182,7 +185,7 @@ impl Requirement {
                 membership.is_some_and(|m| m.leaving.is_none() && m.voters.len() >= count)
             }
             Self::Reaches(version) => reached >= Some(version.0),
-            Self::Loaded => !status.is_loading && !Self::Ended.holds(status, reached),
+            Self::Loaded => status.has_state || status.online,
             Self::SchemaInForce => status.is_schema_in_force,
             Self::Ended => matches!(status.phase, Phase::Ended(_)),
         }

@@ -47,6 +47,8 @@ pub(crate) struct GroupStatus {
     pub(crate) online: bool,
     /// Whether this durable member has yet to load its files for the first time, so that local reads see an empty state.
     pub(crate) is_loading: bool,
+    /// Whether this member has had the group's state since its start, from its own files or from a peer.
+    pub(crate) has_state: bool,
     /// Whether the group is known to use this program's types. The value outlasts an outage.
     pub(crate) is_schema_in_force: bool,
     pub(crate) leader: Option<MemberId>,

@@ -46,11 +46,15 @@ pub(super) fn begin(
     // The driver's first turn has replayed the log by now, unless a damaged snapshot has kept the replica from starting.
     let was_loading = host.shared().status().borrow().is_loading;
     let is_loading = was_loading && running.is_none() && repair.is_needed();
+    // A log without values may be the mere beginning of a copy.
+    let has_replayed = was_loading && applied.is_some() && host.schemas().upgrade().has_values;
+    let had_state = host.shared().status().borrow().has_state;
     GroupStatus {
         me: Some(me),
         phase: phase(host, data_loss, repair, votes),
         online,
         is_loading,
+        has_state: had_state || has_replayed || online,
         is_schema_in_force: is_schema_in_force(host, online),
         leader,
         term,

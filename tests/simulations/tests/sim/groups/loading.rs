@@ -77,9 +77,17 @@ fn loaded_waits_for_files_but_not_for_peers() {
         within(halted.when().loaded()).await;
         assert_eq!(halted.get(), Some(true));
         assert!(halted.when().offline().holds());
+    });
+}
 
-        let unfounded = Cell::<bool>::builder(&node, "new").founders(3).writer();
-        within(unfounded.when().loaded()).await;
+#[test]
+fn loaded_without_files_waits_for_a_copy() {
+    simulate(1, 4, async |fleet| {
+        let switches: Vec<_> = fleet.nodes[..3].iter().map(kill_switch).collect();
+        within(switches[0].set(true)).await.unwrap();
+        let fresh = kill_switch(&fleet.nodes[3]);
+        within(fresh.when().loaded()).await;
+        assert_eq!(fresh.get(), Some(true));
     });
 }
 
