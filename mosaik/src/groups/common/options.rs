@@ -295,10 +295,13 @@ impl ResolvedOptions {
         let voters = self.options.voters;
         // Neither the default nor the options of a placed group are the user's choice.
         let is_chosen = voters != Options::default().voters && self.options.generation.is_none();
-        (is_chosen && voters < founders).then(|| format!(
-                "`voters = {voters}` has no effect, because `founders = {founders}` is also the least \
-                 number of voters: lower `founders`, or raise `voters`"
-))
+        if !is_chosen || voters >= founders {
+            return None;
+        }
+        Some(format!(
+            "`voters = {voters}` has no effect, because `founders = {founders}` is also the least \
+             number of voters: lower `founders`, or raise `voters`"
+        ))
     }
 
     /// Whether a call or an order needs a key or a ticket.
