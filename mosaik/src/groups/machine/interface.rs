@@ -388,7 +388,7 @@ impl Interface {
                 warnings.push(format!(
                     "{place}: `schema_has({member:?})` will panic, because no type of this group has that \
                      field or variant: write `Type.field` or `Type::Variant`, with the names that serde uses"
-));
+                ));
             }
         }
         warnings

@@ -27,8 +27,7 @@ use crate::{
             session::ClientSession,
         },
         common::{
-            error::Refusal,
-            error::Unavailable,
+            error::{Refusal, Unavailable},
             hooks::Placer,
             options::{Names, Options, ResolvedOptions},
             status::{GroupStatus, Phase},

@@ -273,13 +273,13 @@ fn compare_groups(group: &str, old: &GroupTypes, new: &GroupTypes) -> Verdict {
     let mut verdict = Verdict::from(new.replacing(old));
     for command in new.removed_commands(old) {
         verdict.conditional.push(Conditional {
-confirmation: Confirmation::Dropping,
-name: format!("{group}.{command}"),
-text: format!(
+            confirmation: Confirmation::Dropping,
+            name: format!("{group}.{command}"),
+            text: format!(
                 "the log may hold the removed commands: {command}; a removal needs `previous`, unless the \
                  command has never been sent and no node will send it"
-),
-});
+            ),
+        });
     }
     verdict
         .with_values(new.value_changes(old))
