@@ -120,7 +120,8 @@ const HIGHER_WORDS: [&str; 8] = [
     "outbox",
 ];
 /// The places in `groups` that keep such a word: each a file, and a part of the line.
-const RELEASED_WORDS: [(&str, &str); 12] = [
+const RELEASED_WORDS: [(&str, &str); 13] = [
+    ("common/error.rs", "Self::UnknownKey(_) => Outcome"),
     // Names in the API, on the wire, and in the log.
     ("api/caller.rs", "GroupError::UnknownKey"),
     ("common/error.rs", "UnknownKey(String)"),
@@ -399,7 +400,12 @@ fn protos_have_no_io_or_clock() {
                         && QUEUE_PROTO_PATHS
                             .iter()
                             .any(|it| path.join("::").starts_with(it));
-                    PROTO_MODULES.contains(&first) || path.starts_with(&module[..2]) || is_of_queues
+                    // This plain enum is part of a message of services, and groups use it too.
+                    let is_outcome = path.join("::").starts_with("status::Outcome");
+                    PROTO_MODULES.contains(&first)
+                        || is_outcome
+                        || path.starts_with(&module[..2])
+                        || is_of_queues
                 }
                 Target::Other(root) => {
                     !crates.contains(root) || PROTO_CRATES.contains(&root.as_str())

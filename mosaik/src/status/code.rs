@@ -74,6 +74,7 @@ codes! {
     SessionsFilling = "sessions_filling",
     SnapshotFailed = "snapshot_failed",
     CloneSlow = "clone_slow",
+    CallsRejected = "calls_rejected",
     SwitchFailed = "switch_failed",
     TaskFailed = "task_failed",
     TimerLoop = "timer_loop",
@@ -113,5 +114,4 @@ codes! {
     ServerPaused = "server_paused",
     CallsFail = "calls_fail",
     ArgumentsUnknown = "arguments_unknown",
-    CallsRejected = "calls_rejected",
 }
