@@ -225,7 +225,14 @@ impl Twins {
     async fn time_to_first_note(&self, line: &str) -> Duration {
         let began = Instant::now();
         let mut command = self.start(line);
-        command.err.line().await.expect("a note");
+        // The notice of a long wait comes at a fixed time, whatever the survey takes.
+        while command
+            .err
+            .line()
+            .await
+            .expect("a note")
+            .contains("waiting for")
+        {}
         let took = began.elapsed();
         assert_eq!(command.code().await, 0, "{line}");
         took
