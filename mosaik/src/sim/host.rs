@@ -4,7 +4,10 @@ use std::{
     fmt, io,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -42,6 +45,8 @@ struct Inner {
     key: SecretKey,
     process: Mutex<Option<Process>>,
     program: Mutex<Option<Program>>,
+    /// Whether the scenario has paused the host.
+    is_paused: AtomicBool,
 }
 
 /// The program that runs at each start.
@@ -61,6 +66,7 @@ impl Host {
             key: SecretKey::from_bytes(key),
             process: Mutex::default(),
             program: Mutex::default(),
+            is_paused: AtomicBool::new(false),
         };
         Self {
             inner: Arc::new(inner),
@@ -218,14 +224,30 @@ impl Host {
     /// Freezes the host, like a virtual machine migration or a long operating system pause. Time
     /// continues to pass.
     pub fn pause(&self) {
+        self.inner.is_paused.store(true, Ordering::Relaxed);
         self.inner.machine.set_paused(true);
         self.inner.fabric.set_paused(self.ip(), true);
     }
 
     /// Resumes a paused host.
     pub fn resume(&self) {
+        self.inner.is_paused.store(false, Ordering::Relaxed);
         self.inner.fabric.set_paused(self.ip(), false);
         self.inner.machine.set_paused(false);
+    }
+
+    /// Returns how many connections this host has dialed or accepted since the world began.
+    pub fn handshakes(&self) -> u64 {
+        self.inner.fabric.work(self.ip()).handshakes
+    }
+
+    /// Whether the host is up and not paused.
+    pub(super) fn is_runnable(&self) -> bool {
+        self.is_up() && !self.inner.is_paused.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn machine(&self) -> &Machine {
+        &self.inner.machine
     }
 
     /// Sets the wall clock `ahead` milliseconds ahead of the world's clock, or behind if negative.

@@ -124,6 +124,7 @@ mod external;
 pub mod history;
 mod host;
 mod nemesis;
+mod processor;
 mod schedule;
 mod world;
 
@@ -132,6 +133,7 @@ pub use disk_nemesis::DiskNemesis;
 pub use external::{External, NoAnswer};
 pub use host::{Crashed, Disk, DiskImage, Host};
 pub use nemesis::Nemesis;
+pub use processor::Processor;
 pub use schedule::{Fault, Schedule, Step};
 pub use world::{DEFAULT_LIMIT, World};
 

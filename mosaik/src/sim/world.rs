@@ -16,7 +16,7 @@ use futures::future::{LocalBoxFuture, join_all};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::{runtime::Runtime, sync::mpsc};
 
-use super::{Conditions, Host};
+use super::{Conditions, Host, Processor};
 use crate::{
     compact::VecMap,
     rt::{
@@ -266,6 +266,28 @@ impl World {
     /// Overrides the conditions of one direction of a link. `None` restores the default.
     pub fn set_link(&self, from: &Host, to: &Host, conditions: Option<Conditions>) {
         self.inner.fabric.set_route(from.ip(), to.ip(), conditions);
+    }
+
+    /// Lets `hosts` compete for one processor from now on, like containers on a crowded machine.
+    ///
+    /// Other hosts have unlimited processor time. Give each host at most one processor.
+    ///
+    /// ```
+    /// use mosaik::sim::{Processor, World};
+    ///
+    /// let world = World::new(1);
+    /// let hosts = world.make_hosts(60);
+    /// world.share_processor(&hosts, Processor::with_cores(0.5));
+    /// ```
+    ///
+    /// # Panics
+    /// If the number of cores is not a positive, finite number.
+    pub fn share_processor(&self, hosts: &[Host], processor: Processor) {
+        assert!(
+            processor.cores > 0.0 && processor.cores.is_finite(),
+            "the number of cores must be positive and finite"
+        );
+        self.spawn_outside(processor.schedule(self.inner.fabric.clone(), hosts));
     }
 
     /// Drops all traffic between two hosts, in both directions.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::{RngExt as _, rngs::StdRng};
 
 /// Packet size in bytes.
-const PACKET: usize = 1200;
+pub(super) const PACKET: usize = 1200;
 /// Minimum retransmission timeout.
 const MIN_RETRANSMIT: Duration = Duration::from_millis(20);
 /// Maximum number of times that one packet is lost. A route with more loss is effectively cut.

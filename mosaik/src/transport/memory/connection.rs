@@ -92,7 +92,7 @@ impl End {
         }
     }
 
-    fn is_closed(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         self.closed.borrow().is_some()
     }
 

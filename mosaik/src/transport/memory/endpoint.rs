@@ -103,12 +103,18 @@ impl Endpoint {
             // The accept queue is full or closed, so the packet is dropped.
             return Ok(None);
         }
+        self.fabric.count_handshake(from);
         mine.answered().await;
         Ok(Some(mine))
     }
 
     pub(in crate::transport) async fn accept(&self) -> Option<Connection> {
-        self.accepted.lock().await.recv().await
+        let connection = self.accepted.lock().await.recv().await?;
+        // QUIC drops a dial that has timed out in the queue, before any cryptography.
+        if connection.close_reason().is_none() {
+            self.fabric.count_handshake(self.socket.ip());
+        }
+        Some(connection)
     }
 
     pub(in crate::transport) fn close(&self) {

@@ -2,6 +2,7 @@
 
 use std::{
     cell::RefCell,
+    collections::BTreeMap,
     fmt,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard, Weak},
@@ -13,6 +14,7 @@ use tokio::sync::mpsc;
 
 use super::{
     Conditions, Connection,
+    conditions::PACKET,
     connection::{End, Wire},
 };
 use crate::{
@@ -48,7 +50,8 @@ struct State {
     /// The hosts of peers that run on no simulated machine.
     hosts: VecMap<PeerId, IpAddr>,
     conditions: Conditions,
-    routes: VecMap<(IpAddr, IpAddr), Route>,
+    routes: BTreeMap<(IpAddr, IpAddr), Route>,
+    work: BTreeMap<IpAddr, Work>,
     /// Suspended hosts, which send no packets.
     paused: VecSet<IpAddr>,
     wires: Vec<Weak<Wire>>,
@@ -68,6 +71,29 @@ struct Route {
     cut: bool,
     /// When the route finishes transmitting its queued data.
     occupied: Option<Instant>,
+    /// The connections between the two hosts.
+    wires: Vec<Weak<Wire>>,
+    /// The moment of the latest write, and the bytes of all writes at that moment.
+    burst: Option<(Instant, usize)>,
+}
+
+impl Route {
+    /// Returns how many further packets a write needs. Writes at the same moment share packets.
+    fn pack(&mut self, now: Instant, len: usize) -> u64 {
+        let before = match self.burst {
+            Some((at, bytes)) if at == now => bytes,
+            _ => 0,
+        };
+        self.burst = Some((now, before + len));
+        ((before + len).div_ceil(PACKET) - before.div_ceil(PACKET)) as u64
+    }
+}
+
+/// What a host has done on the network so far, in both directions.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Work {
+    pub(crate) handshakes: u64,
+    pub(crate) packets: u64,
 }
 
 impl Fabric {
@@ -81,7 +107,8 @@ impl Fabric {
             next_port: VecMap::new(),
             hosts: VecMap::new(),
             conditions: Conditions::default(),
-            routes: VecMap::new(),
+            routes: BTreeMap::new(),
+            work: BTreeMap::new(),
             paused: VecSet::new(),
             wires: Vec::new(),
         };
@@ -118,8 +145,32 @@ impl Fabric {
 
     /// Cuts or heals the route in one direction.
     pub(crate) fn set_cut(&self, from: IpAddr, to: IpAddr, cut: bool) {
-        self.state().routes.entry((from, to)).or_default().cut = cut;
-        self.refresh();
+        let wires = {
+            let mut state = self.state();
+            let route = state.routes.entry((from, to)).or_default();
+            route.cut = cut;
+            route.wires.clone()
+        };
+        for wire in wires.iter().filter_map(Weak::upgrade) {
+            wire.refresh();
+        }
+    }
+
+    pub(crate) fn work(&self, host: IpAddr) -> Work {
+        self.state().work.get(&host).copied().unwrap_or_default()
+    }
+
+    pub(super) fn count_handshake(&self, host: IpAddr) {
+        self.state().work.entry(host).or_default().handshakes += 1;
+    }
+
+    /// Returns the host of each open end of a connection.
+    pub(crate) fn open_ends(&self) -> Vec<IpAddr> {
+        let wires = self.wires();
+        let ends = wires.iter().flat_map(|wire| &wire.ends);
+        ends.filter(|end| !end.is_closed())
+            .map(|end| end.socket.ip())
+            .collect()
     }
 
     /// A paused host sends no packets, not even keep-alives.
@@ -236,6 +287,11 @@ impl Fabric {
         let wire = Wire::new(self.clone(), alpn, protocol, keying, [from, to]);
         state.wires.retain(|wire| wire.strong_count() > 0);
         state.wires.push(Arc::downgrade(&wire));
+        for (near, far) in [(from.1.ip(), to.1.ip()), (to.1.ip(), from.1.ip())] {
+            let route = state.routes.entry((near, far)).or_default();
+            route.wires.retain(|wire| wire.strong_count() > 0);
+            route.wires.push(Arc::downgrade(&wire));
+        }
         drop(state);
         wire.refresh();
         let (dialer, acceptor) = Connection::pair(wire);
@@ -392,6 +448,17 @@ impl State {
         // Data sent by destructors while the world is not running is excluded from the trace.
         if Fabric::ambient().is_some() {
             self.note(now, from, to, bytes);
+        }
+        // The end of a stream has no bytes, and shares a packet with other data.
+        if !bytes.is_empty() {
+            let packets = self
+                .routes
+                .entry((from, to))
+                .or_default()
+                .pack(now, bytes.len());
+            for host in [from, to] {
+                self.work.entry(host).or_default().packets += packets;
+            }
         }
         if from == to {
             return now;

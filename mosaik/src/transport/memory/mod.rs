@@ -23,5 +23,5 @@ pub use conditions::Conditions;
 
 pub(crate) use connection::Connection;
 pub(super) use endpoint::Endpoint;
-pub(crate) use fabric::Fabric;
+pub(crate) use fabric::{Fabric, Work};
 pub(crate) use stream::{RecvHalf, SendHalf};
