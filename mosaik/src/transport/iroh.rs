@@ -25,6 +25,7 @@ use super::{
     KEEP_ALIVE, LinkError, MAX_STREAMS, PATH_IDLE, Reach, STREAM_WINDOW,
     causes::{chain, shown},
     connection::DirectPath,
+    crypto,
     routes::{Route, Routes},
     tracked::Tracked,
 };
@@ -245,7 +246,7 @@ impl Endpoint {
         let peer = target.id;
         let handshake = async move {
             let connecting = inner.connect_with_opts(target, &oldest, options);
-            let connected = match connecting.await {
+            let connected = match crypto::dialing_peer(connecting).await {
                 Ok(connecting) => connecting.await.map_err(Into::into),
                 Err(error) => Err(error.into()),
             };
@@ -619,6 +620,8 @@ fn describe(bind: &[SocketAddr]) -> String {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
+    use noq::crypto::rustls::HandshakeData;
+    use tokio_rustls::rustls::{NamedGroup, ProtocolVersion};
 
     use super::*;
     use crate::id::{NetworkId, SecretKey};
@@ -651,6 +654,42 @@ mod tests {
             }
         };
         (dialer, acceptor, incoming)
+    }
+
+    async fn accepted_group(acceptor: &Endpoint) -> Option<NamedGroup> {
+        let (connection, _) = handshake(acceptor.accept().await.unwrap()).await.unwrap();
+        let data = connection.0.handshake_data().unwrap();
+        data.downcast::<HandshakeData>()
+            .unwrap()
+            .negotiated_key_exchange_group
+    }
+
+    #[tokio::test]
+    async fn only_dials_of_peers_leave_p384_out() {
+        let dialer = endpoint().await;
+        // It has the same three groups as a released node.
+        let acceptor = endpoint().await;
+        let addr = acceptor.addr().borrow().clone();
+        let (_dialed, group) = tokio::join!(
+            dialer.connect(&addr, Alpn::Streams),
+            accepted_group(&acceptor)
+        );
+        assert_eq!(group, Some(NamedGroup::X25519));
+
+        // A released node dials like this, and so does iroh when it connects to a relay.
+        let other = endpoint().await;
+        let plain = other.inner().clone().unwrap();
+        let target = acceptor.inner().as_ref().unwrap().addr();
+        let (_dialed, group) = tokio::join!(
+            plain.connect(target, b"mosaik/streams/1"),
+            accepted_group(&acceptor)
+        );
+        assert!(group.is_some());
+        let groups = &crypto::endpoint_provider().kx_groups;
+        let p384 = groups
+            .iter()
+            .find(|group| group.name() == NamedGroup::secp384r1);
+        assert!(p384.unwrap().usable_for_version(ProtocolVersion::TLSv1_3));
     }
 
     /// How long an endpoint takes to close.

@@ -65,7 +65,7 @@ impl Reach {
         };
         let authorities = CaTlsConfig::embedded().with_extra_roots(self.authorities().await);
         builder = builder
-            .crypto_provider(super::crypto::provider())
+            .crypto_provider(super::crypto::endpoint_provider())
             .relay_mode(self.relay_mode())
             .ca_tls_config(authorities);
         if let Some(proxy) = &self.proxy {
