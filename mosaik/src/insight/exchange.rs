@@ -32,8 +32,11 @@ use crate::{
 const MAX_QUESTION: usize = 1024;
 /// The number of questions of one peer that are answered at a time.
 const MAX_ANSWERING: usize = 2;
-/// The number of peers that a survey asks at a time.
-const MAX_ASKING: usize = 512;
+/// The number of peers that a survey asks at a time. Each needs a handshake, and hundreds of
+/// handshakes at once would use up the time that the peers have to answer.
+const MAX_ASKING: usize = 32;
+/// After this time a peer no longer counts towards [`MAX_ASKING`], so that dead peers do not hold up the others.
+const TURN: Duration = Duration::from_millis(400);
 /// The time that a peer has to send its question and to read the answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -310,8 +313,14 @@ async fn visit(insight: &Insight, entry: Entry, limit: Duration, turns: &Semapho
     if entry.peer() == mesh.me {
         return node(&entry, Ok(insight.status_with_ids()));
     }
-    let _turn = turns.acquire().await;
-    let text = ask(mesh, &entry, Question::Status, limit).await;
+    let turn = turns.acquire().await;
+    let mut asking = std::pin::pin!(ask(mesh, &entry, Question::Status, limit));
+    let prompt = rt::timeout_awake(TURN, &mut asking).await;
+    drop(turn);
+    let text = match prompt {
+        Some(text) => text,
+        None => asking.await,
+    };
     let status = text.and_then(|text| serde_json::from_str::<Status>(&text).map_err(failed));
     node(
         &entry,

@@ -221,8 +221,8 @@ impl Network {
         &self.insight().sources.readiness
     }
 
-    /// Asks all live nodes for their status. A node that has not answered within `limit` is listed as silent. Up to 512
-    /// nodes are asked at a time.
+    /// Asks all live nodes for their status. A node that has not answered within `limit` is listed as silent. Nodes are
+    /// asked 32 at a time, and each has the whole `limit`, so the survey of a large network can take longer than that.
     pub async fn survey(&self, limit: Duration) -> Survey {
         self.boxed_survey(limit).await
     }
