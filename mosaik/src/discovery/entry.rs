@@ -169,6 +169,19 @@ impl Entry {
         offer::RestoreStage::decode(self.offer(offer::RESTORE)?)
     }
 
+    /// Whether the peer produces any topic with a fencing token.
+    pub(crate) fn has_fence(&self) -> bool {
+        let mut produced = self.record.body().produces.iter();
+        produced.any(|topic| self.fence(&topic.name).is_some())
+    }
+
+    /// Whether the peer writes any group, or holds its state as a member.
+    pub(crate) fn is_member(&self) -> bool {
+        self.groups()
+            .iter()
+            .any(|group| group.writer || group.charter.is_some())
+    }
+
     pub(super) fn version(&self) -> Version {
         self.record.version()
     }

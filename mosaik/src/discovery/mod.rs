@@ -83,4 +83,5 @@ pub(crate) use rendezvous::hosts;
 #[cfg(feature = "lan")]
 pub(crate) use rendezvous::lan;
 pub(crate) use similar::{edit_distance, is_similar, is_similar_tag};
+pub(crate) use snapshot::{Cursor, Subset};
 pub(crate) use status::{BootstrapStatus, DiscoveryStatus, RendezvousStatus};

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 
 use tracing::warn;
 
-use super::{Catalog, Config, shared::DiscoveryInner};
+use super::{Catalog, Config, Cursor, shared::DiscoveryInner};
 use crate::{
     compact::Order as _,
     id::{PeerId, PeerNames},
@@ -21,6 +21,8 @@ const MAX_DEPARTED: usize = 1024;
 const PAUSE: Duration = Duration::from_millis(200);
 /// The time between two attempts to write the file.
 const RETRY: Duration = Duration::from_secs(30);
+/// The round of a peer that the catalog still lists.
+const LISTED: u64 = u64::MAX;
 
 /// The names that a node has learned.
 #[derive(Debug, Default)]
@@ -29,6 +31,7 @@ pub(super) struct NameTable {
     /// The default name of this process. Its twins on this host have that name too, so it identifies no peer.
     ignored: String,
     peers: BTreeMap<PeerId, Seen>,
+    cursor: Cursor,
     /// Counts the readings of the catalog.
     round: u64,
     is_unsaved: bool,
@@ -39,17 +42,25 @@ struct Seen {
     /// The incarnation whose entry has given the name.
     boot: Option<u64>,
     is_writer: bool,
+    /// The last round in which the catalog listed the peer, or [`LISTED`].
     round: u64,
 }
 
 impl NameTable {
     pub(super) fn read_catalog(&mut self, catalog: &Catalog) {
         self.round += 1;
-        for entry in catalog.iter().filter(|it| !it.lacks_pages()) {
+        for change in self.cursor.advance(catalog) {
+            let Some(entry) = change.new.filter(|entry| !entry.lacks_pages()) else {
+                if let Some(seen) = self.peers.get_mut(&change.peer) {
+                    seen.round = seen.round.min(self.round - 1);
+                }
+                continue;
+            };
             let (peer, boot) = (entry.peer(), Some(entry.boot()));
             let seen = self.peers.entry(peer).or_default();
             let mut is_new = !seen.is_writer && entry.is_writer();
-            (seen.is_writer, seen.round) = (seen.is_writer || is_new, self.round);
+            seen.is_writer |= is_new;
+            seen.round = LISTED;
             if std::mem::replace(&mut seen.boot, boot) != boot
                 && let Some(name) = entry.name()
                 && self.names.get(peer).unwrap_or(&self.ignored) != name
@@ -60,9 +71,8 @@ impl NameTable {
             self.is_unsaved |= is_new && seen.is_writer && self.names.get(peer).is_some();
         }
         while self.peers.len() > catalog.len() + MAX_DEPARTED {
-            let rank = |(peer, it): (&PeerId, &Seen)| {
-                (it.round == self.round, it.is_writer, it.round, *peer)
-            };
+            let rank =
+                |(peer, it): (&PeerId, &Seen)| (it.round == LISTED, it.is_writer, it.round, *peer);
             if let Some((.., peer)) = self.peers.iter().map(rank).min() {
                 self.peers.remove(&peer);
                 self.names.remove(peer);
@@ -75,7 +85,7 @@ impl NameTable {
         if self.names.get(peer).is_none() && name != self.ignored {
             self.names.insert(peer, name);
             let seen = self.peers.entry(peer).or_default();
-            seen.round = self.round;
+            seen.round = seen.round.max(self.round);
             self.is_unsaved |= seen.is_writer;
         }
     }

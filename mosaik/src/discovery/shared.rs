@@ -1,7 +1,6 @@
 //! The state that the handle, the driver and its tasks share.
 
 use std::{
-    collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -241,5 +240,5 @@ impl fmt::Debug for DiscoveryInner {
 }
 
 pub(super) fn empty_snapshot(rtts: &Rtts) -> Catalog {
-    Catalog::new(BTreeMap::new(), rtts.clone())
+    Catalog::new(rtts.clone())
 }

@@ -5,8 +5,7 @@ use std::future::pending;
 use tokio::sync::mpsc;
 
 use crate::{
-    compact::VecMap,
-    discovery::{Catalog, Discovery, Entry},
+    discovery::{Catalog, Cursor, Discovery, Entry},
     id::PeerId,
     rt::Tasks,
     tickets::ValidatorsInUse,
@@ -109,14 +108,14 @@ impl Mesh {
     /// lives: a second node with the same key must not cut a voter off.
     pub(crate) async fn close_dead_incarnations(self) {
         let mut catalogs = self.discovery.snapshots();
-        let mut boots = VecMap::new();
+        let mut cursor = Cursor::default();
         loop {
             let catalog = catalogs.borrow_and_update().clone();
-            boots.retain(|peer, _| catalog.contains(peer));
-            for entry in catalog.iter() {
-                let (peer, boot) = (entry.peer(), entry.boot());
-                if let Some(earlier) = boots.insert(peer, boot).filter(|earlier| *earlier != boot) {
-                    self.pool.retire(&peer, earlier);
+            for change in cursor.advance(&catalog) {
+                if let Some((old, new)) = change.old.zip(change.new)
+                    && old.boot() != new.boot()
+                {
+                    self.pool.retire(&change.peer, old.boot());
                 }
             }
             if catalogs.changed().await.is_err() {

@@ -14,7 +14,7 @@ use super::{
     topic::{MAX_TOPICS, Topic},
 };
 use crate::{
-    discovery::{DepartReason, Entry, EntryError, Event, Offer, TopicInfo},
+    discovery::{DepartReason, Entry, EntryError, Event, Offer, Subset, TopicInfo},
     id::{PeerId, TopicId},
     mesh::PeerTasks,
     rt::{self, Tasks},
@@ -145,9 +145,10 @@ async fn note_turns(node: Node) {
 /// Closes each local producer for which the catalog shows a producer with a greater fencing token.
 async fn fence_producers(node: Node) {
     let (mut catalog, mut changes) = (node.discovery().snapshots(), node.changes());
+    let mut fenced = Subset::default();
     loop {
         changes.mark_unchanged();
-        let current = catalog.borrow_and_update().clone();
+        let current = fenced.of(&catalog.borrow_and_update(), Entry::has_fence);
         let mut is_pending = false;
         for topic in node.produced() {
             let is_rival = |entry: &Entry| {
@@ -174,6 +175,7 @@ async fn fence_producers(node: Node) {
 /// no producer is found.
 async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks) {
     let sessions = PeerTasks::default();
+    let mut offering = Subset::default();
     let mut catalog = node.discovery().snapshots();
     let mut changes = node.changes();
     let mut turns = node.turns();
@@ -191,9 +193,9 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
         let mut is_pending = false;
         let mut producers: Vec<PeerId> = {
             let catalog = catalog.borrow_and_update();
-            let producing = catalog
+            let producing = offering
+                .of(&catalog, |entry| receive_queue.offer_in(entry).is_some())
                 .iter()
-                .filter(|entry| receive_queue.offer_in(entry).is_some())
                 .inspect(|entry| learn_fence(&receive_queue, entry, &mut is_pending));
             let owing = receive_queue.may_have_missed().into_iter();
             let owing = owing.filter(|peer| catalog.contains(peer));

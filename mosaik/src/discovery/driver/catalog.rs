@@ -1,6 +1,6 @@
 //! Publishes the catalog: snapshots and events for the handles, and entries for the tasks that serve peers.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use metrics::{counter, gauge};
 use tokio::sync::{broadcast, oneshot};
@@ -30,6 +30,8 @@ pub(super) struct Publisher {
     events: broadcast::Sender<Event>,
     /// Whether the snapshot is stale. The `pending` events are sent after it is updated.
     changed: bool,
+    /// The peers whose entries in the snapshot are out of date.
+    stale: BTreeSet<PeerId>,
     pending: Vec<Event>,
     flushes: Vec<oneshot::Sender<()>>,
     /// Peers whose refused connections were recently reported to event listeners.
@@ -42,6 +44,7 @@ impl Publisher {
             snapshots,
             events,
             changed: false,
+            stale: BTreeSet::new(),
             pending: Vec::new(),
             flushes: Vec::new(),
             reported_refusals: Cooldown::new(REFUSAL_EVENT_INTERVAL),
@@ -51,17 +54,27 @@ impl Publisher {
     pub(super) fn on_discovered(&mut self, cx: &Context, record: Arc<Record>) {
         tracing::info!(peer = %record.peer().short(), "peer discovered");
         self.changed = true;
+        self.stale.insert(record.peer());
         self.pending.push(Event::Discovered(entry(cx, record)));
     }
 
     pub(super) fn on_updated(&mut self, cx: &Context, record: Arc<Record>) {
         self.changed = true;
+        self.stale.insert(record.peer());
         self.pending.push(Event::Updated(entry(cx, record)));
+    }
+
+    /// A renewal wakes no watcher. The next snapshot includes it.
+    pub(super) fn on_renewed(&mut self, cx: &Context, peer: PeerId) {
+        if cx.catalog.live(&peer).is_some() {
+            self.stale.insert(peer);
+        }
     }
 
     pub(super) fn on_departed(&mut self, peer: PeerId, reason: DepartReason) {
         tracing::info!(peer = %peer.short(), ?reason, "peer departed");
         self.changed = true;
+        self.stale.insert(peer);
         self.pending.push(Event::Departed { peer, reason });
     }
 
@@ -113,9 +126,11 @@ impl Publisher {
     /// Publishes pending changes: first the snapshot, then the events that describe it.
     pub(super) fn publish(&mut self, cx: &Context) {
         if std::mem::take(&mut self.changed) {
-            let live = cx.catalog.iter_live();
-            let entries = live.map(|record| (record.peer(), record.clone()));
-            let snapshot = Catalog::new(entries.collect(), cx.shared.rtts.clone());
+            let mut snapshot = self.snapshots.borrow().clone();
+            for peer in std::mem::take(&mut self.stale) {
+                snapshot.set(peer, cx.catalog.live(&peer));
+            }
+            debug_assert_eq!(snapshot.len(), cx.catalog.live_len());
             gauge!(names::DISCOVERY_PEERS).set(snapshot.len() as f64);
             cx.shared.status().peers = snapshot.len();
             self.snapshots.send_replace(snapshot);

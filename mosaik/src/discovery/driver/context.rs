@@ -17,6 +17,9 @@ use crate::{
 
 /// Mean time between periodic exchanges.
 pub(in crate::discovery) const SYNC_INTERVAL: Duration = Duration::from_secs(20);
+/// Up to this number of peers, a node is connected to most of them anyway. It then checks
+/// everything itself, which is faster than sharing the work.
+const SMALL_NETWORK: usize = 8;
 
 /// The loop lends this state to a concern for one call.
 pub(super) struct Context {
@@ -44,7 +47,7 @@ pub(super) enum Timer {
     Supersede,
     /// Retry a deferred hint: the peer, its version, and the sender of the hint.
     Hint(PeerId, Version, PeerId),
-    /// Exchange catalogs with all neighbours.
+    /// Exchange catalogs with the neighbours that may have missed a change.
     Settle,
     Maintain,
     /// Ping the next neighbour.
@@ -106,6 +109,11 @@ impl Context {
 
     pub(super) fn live_len(&self) -> u32 {
         u32::try_from(self.catalog.live_len()).unwrap_or(u32::MAX)
+    }
+
+    /// Lost peers count too, because they may all return at once.
+    pub(super) fn is_large(&self) -> bool {
+        self.catalog.live_len() + self.catalog.tombstones().lost_len() > SMALL_NETWORK
     }
 
     /// A live peer, drawn at random.

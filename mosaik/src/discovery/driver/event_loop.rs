@@ -433,6 +433,7 @@ impl Driver {
                     self.publisher.on_discovered(&self.cx, record);
                 }
                 catalog::Output::Renewed { peer, version } => {
+                    self.publisher.on_renewed(&self.cx, peer);
                     let out = self
                         .detector
                         .handle(liveness::Input::Refuted { peer, version });
@@ -490,6 +491,10 @@ impl Driver {
         // A connection for a probe or fetch starts no exchange. If all nodes ask one peer at once,
         // the exchanges would cost more than the requests.
         if self.cx.peers.is_asking(&peer, now) && !linked && !found {
+            return;
+        }
+        // Gossip dials many peers that decline to be neighbours. Those that accept get an exchange then.
+        if linked && self.cx.is_large() && self.cx.catalog.live(&peer).is_some() {
             return;
         }
         // The dialer starts the exchange, so that the work is not done twice.
@@ -674,7 +679,7 @@ impl Driver {
                 gossip::Output::Release(peer) => self.links.release(&peer),
                 gossip::Output::NeighbourUp(peer) => {
                     tracing::debug!(peer = %peer.short(), "gossip neighbour up");
-                    self.exchanges.settle_soon(&mut self.cx);
+                    self.exchanges.on_neighbour(&mut self.cx, peer);
                     if self.gossip.neighbours().len() == 1 {
                         self.announcer.announce_soon(&mut self.cx);
                     }

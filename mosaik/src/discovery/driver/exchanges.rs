@@ -31,8 +31,13 @@ pub(super) struct Exchanges {
     syncing: BTreeSet<PeerId>,
     /// Peers queued for a catalog exchange.
     to_sync: BTreeSet<PeerId>,
-    /// Whether exchanges with all neighbours are due.
-    settling: bool,
+    /// The neighbours with which exchanges are due, while the timer for them is set.
+    settling: Option<Settling>,
+}
+
+enum Settling {
+    All,
+    Only(BTreeSet<PeerId>),
 }
 
 impl Exchanges {
@@ -87,21 +92,40 @@ impl Exchanges {
         }
     }
 
-    /// Exchanges catalogs with all neighbours soon, because a neighbour is new or a change has not come by gossip.
+    /// Exchanges catalogs with all neighbours soon, because a change has not come by gossip.
     ///
-    /// Gossip loses messages while neighbours change. If an exchange changes a neighbour's catalog, that neighbour does the same.
+    /// If an exchange changes a neighbour's catalog, that neighbour does the same.
     pub(super) fn settle_soon(&mut self, cx: &mut Context) {
-        if !std::mem::replace(&mut self.settling, true) {
-            let delay = SETTLE + SETTLE.saturating_mul(cx.live_len()) / 50;
-            cx.timers
-                .set(rt::jitter(delay.min(SYNC_INTERVAL)), Timer::Settle);
+        *self.schedule_settling(cx) = Settling::All;
+    }
+
+    /// Exchanges catalogs with a new neighbour soon, because gossip loses messages while neighbours change.
+    pub(super) fn on_neighbour(&mut self, cx: &mut Context, peer: PeerId) {
+        if !cx.is_large() {
+            self.settle_soon(cx);
+        } else if let Settling::Only(peers) = self.schedule_settling(cx)
+            && peers.len() < MAX_SYNC_QUEUE
+        {
+            peers.insert(peer);
         }
     }
 
+    fn schedule_settling(&mut self, cx: &mut Context) -> &mut Settling {
+        self.settling.get_or_insert_with(|| {
+            let delay = SETTLE + SETTLE.saturating_mul(cx.live_len()) / 50;
+            cx.timers
+                .set(rt::jitter(delay.min(SYNC_INTERVAL)), Timer::Settle);
+            Settling::Only(BTreeSet::new())
+        })
+    }
+
     pub(super) fn settle(&mut self, cx: &Context, neighbours: &BTreeSet<PeerId>) {
-        self.settling = false;
-        for peer in neighbours {
-            self.sync_soon(cx, *peer);
+        let due = match self.settling.take() {
+            Some(Settling::Only(peers)) => &peers & neighbours,
+            _ => neighbours.clone(),
+        };
+        for peer in due {
+            self.sync_soon(cx, peer);
         }
     }
 }

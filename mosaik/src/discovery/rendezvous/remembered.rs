@@ -65,6 +65,9 @@ pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: PathBu
                 }
             }
             rt::sleep(WRITE_INTERVAL).await;
+        } else if catalog.len() > MAX_REMEMBERED {
+            // In a large network few changes affect the file, so they are looked at together.
+            rt::sleep(WRITE_INTERVAL).await;
         }
         tokio::select! {
             biased;

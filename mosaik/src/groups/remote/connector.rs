@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     compact::{VecMap, VecSet},
-    discovery::{Catalog, RestoreStage},
+    discovery::{Catalog, Entry, RestoreStage, Subset},
     groups::{
         client::{
             group_inner::GroupInner,
@@ -354,6 +354,7 @@ impl Connector {
         let mut known = ConnectorState::default();
         let mut dials = Dials::new();
         let mut catalog = connector.peer_table.catalogs();
+        let mut listed = Subset::default();
         let mut groups = connector.peer_table.group_changes();
         let mut early_retry = Box::pin(connector.peer_table.discovery().early_retry());
         loop {
@@ -368,7 +369,8 @@ impl Connector {
                 .as_mut()
                 .and_then(|own| Some(own.borrow_and_update().as_ref()?.charter_id()));
             let own = own.map(|charter| (connector.shared.peer(), charter));
-            let holders = connector.holders(&catalog.borrow_and_update());
+            let holders =
+                connector.holders(listed.of(&catalog.borrow_and_update(), Entry::is_member));
             known.follow_imports(&holders, &catalog.borrow());
             let is_in_memory = |it| connector.peer_table.is_in_memory(connector.shared.id(), it);
             known.list(holders, own, is_in_memory);

@@ -7,6 +7,7 @@ use super::{
     session::{Agreed, Session},
 };
 use crate::{
+    discovery::{Entry, Subset},
     id::PeerId,
     mesh::{Admission, Claim, PeerTasks},
     rt::{self, Backoff, lock},
@@ -34,9 +35,10 @@ const SEEMS_DEAD: &str = "the server has reset its sockets, and does not answer"
 pub(super) fn start(routes: &Arc<Routes>) {
     let discovery = &routes.node.mesh.discovery;
     let (mut catalog, mut edits) = (discovery.snapshots(), discovery.edits());
-    let supervisor = Supervisor {
+    let mut supervisor = Supervisor {
         routes: routes.clone(),
         peers: PeerTasks::default(),
+        servers: Subset::default(),
     };
     supervisor.claim_servers();
     routes.tasks.spawn(async move {
@@ -56,14 +58,15 @@ pub(super) fn start(routes: &Arc<Routes>) {
 struct Supervisor {
     routes: Arc<Routes>,
     peers: PeerTasks,
+    servers: Subset,
 }
 
 impl Supervisor {
-    fn claim_servers(&self) {
+    fn claim_servers(&mut self) {
         let (routes, discovery) = (&self.routes, &self.routes.node.mesh.discovery);
-        let catalog = discovery.catalog();
-        let entries = catalog.iter().chain([discovery.me()]);
-        let servers = entries.filter(|it| it.server(&routes.config.name).is_some());
+        let serves = |entry: &Entry| entry.server(&routes.config.name).is_some();
+        let others = self.servers.of(&discovery.catalog(), serves);
+        let servers = others.iter().chain(Some(discovery.me()).filter(serves));
         let claims: Vec<_> = servers
             .filter_map(|it| self.peers.claim(it.peer()))
             .collect();

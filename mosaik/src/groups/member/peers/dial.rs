@@ -7,7 +7,7 @@ use tracing::debug;
 
 use super::{PeerConnection, PeerTable};
 use crate::{
-    discovery::Entry,
+    discovery::{Entry, Subset},
     id::PeerId,
     mesh::{Claim, PeerTasks},
     rt,
@@ -22,10 +22,11 @@ const FIRST_READING: Duration = Duration::from_secs(2);
 /// Maintains a connection to every wanted peer until the network stops.
 pub(super) async fn run(peer_table: PeerTable) {
     let dialers = PeerTasks::default();
+    let mut members = Subset::default();
     let (mut catalogs, mut groups) = (peer_table.catalogs(), peer_table.group_changes());
     loop {
         groups.mark_unchanged();
-        let catalog = catalogs.borrow_and_update().clone();
+        let catalog = members.of(&catalogs.borrow_and_update(), Entry::is_member);
         let wanted = catalog.iter().filter(|entry| is_wanted(&peer_table, entry));
         for claim in wanted.filter_map(|entry| dialers.claim(entry.peer())) {
             peer_table.tasks().spawn(keep(peer_table.clone(), claim));
