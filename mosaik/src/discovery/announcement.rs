@@ -26,8 +26,11 @@ const BURST: u32 = 8;
 const REFRESH: Duration = Duration::from_secs(15);
 /// Time between refreshes for each peer of a larger network: a node receives two refreshes in three seconds.
 const REFRESH_PEER: Duration = Duration::from_millis(1500);
-/// Longest time between refreshes: a quarter of the time to expiry. Exchanges make up for a lost refresh.
-const MAX_REFRESH: Duration = Duration::from_secs(EXPIRE.as_secs() / 4);
+/// Longest mean time between refreshes. All releases drop an entry after [`EXPIRE`], and exchanges
+/// need the rest of that time to make up for a lost refresh.
+const MAX_REFRESH: Duration = Duration::from_secs(EXPIRE.as_secs() * 3 / 5);
+/// The random part of the time between refreshes never takes it beyond this limit.
+const LATEST_REFRESH: Duration = Duration::from_secs(EXPIRE.as_secs() * 3 / 4);
 
 /// A gossip payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,7 +107,7 @@ fn interval(peers: usize) -> Duration {
     grown.clamp(COALESCE, MAX_INTERVAL)
 }
 
-/// Time between refreshes. Up to 50 peers, the interval grows so that each peer's gossip load stays
+/// Time between refreshes. Up to 120 peers, the interval grows so that each peer's gossip load stays
 /// constant.
 pub(super) fn refresh_interval(peers: usize) -> Duration {
     let peers = u32::try_from(peers).unwrap_or(u32::MAX);
@@ -113,9 +116,17 @@ pub(super) fn refresh_interval(peers: usize) -> Duration {
         .clamp(REFRESH, MAX_REFRESH)
 }
 
+/// Spreads the refreshes of nodes that have started together. `draw` is random, from 0.5 to 1.5.
+pub(super) fn refresh_delay(peers: usize, draw: f64) -> Duration {
+    let mean = refresh_interval(peers);
+    let spread = mean.min((LATEST_REFRESH - MAX_REFRESH) * 2);
+    mean - spread + spread.mul_f64(draw)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::discovery::driver::SYNC_INTERVAL;
 
     #[test]
     fn pace_allows_burst_then_steady_rate() {
@@ -140,6 +151,9 @@ mod tests {
         assert_eq!(refresh_interval(0), REFRESH);
         assert_eq!(refresh_interval(20), 2 * REFRESH);
         assert_eq!(refresh_interval(usize::MAX), MAX_REFRESH);
-        assert!(MAX_REFRESH.mul_f64(1.5) * 2 < EXPIRE);
+        // Up to 50 peers, a second refresh comes before the expiry.
+        assert!(refresh_delay(50, 1.5) * 2 < EXPIRE);
+        // At any size, a node that has missed a refresh begins two exchanges before the expiry.
+        assert!(refresh_delay(usize::MAX, 1.5) + SYNC_INTERVAL.mul_f64(1.5) * 2 < EXPIRE);
     }
 }

@@ -103,9 +103,17 @@ pub(super) fn relocate(cx: &Context, addr: &PeerAddr) -> bool {
     matches!(edited, Ok(true))
 }
 
-/// Signs the local entry again, so that it does not expire.
+/// Signs the local entry again, so that it does not expire. `since` and `draw` are those of the timer.
 #[must_use]
-pub(super) fn refresh(cx: &mut Context) -> bool {
+pub(super) fn refresh(cx: &mut Context, since: rt::Instant, draw: f64) -> bool {
+    // A starting node knows no peers and plans an early refresh. In a large network that starts at
+    // once, those refreshes would all come when the machines are busiest.
+    let delay = announcement::refresh_delay(cx.catalog.live_len(), draw);
+    let rest = delay.saturating_sub(rt::now().duration_since(since));
+    if !rest.is_zero() {
+        cx.timers.set(rest, Timer::Refresh { since, draw });
+        return false;
+    }
     schedule_refresh(cx);
     if cx.has_departed() {
         return false;
@@ -115,8 +123,10 @@ pub(super) fn refresh(cx: &mut Context) -> bool {
 }
 
 pub(super) fn schedule_refresh(cx: &mut Context) {
-    let interval = announcement::refresh_interval(cx.catalog.live_len());
-    cx.timers.set(rt::jitter(interval), Timer::Refresh);
+    let since = rt::now();
+    let draw = rt::jitter(Duration::from_secs(1)).as_secs_f64();
+    let delay = announcement::refresh_delay(cx.catalog.live_len(), draw);
+    cx.timers.set(delay, Timer::Refresh { since, draw });
 }
 
 fn is_signed(outcome: Result<bool, EntryError>) -> bool {

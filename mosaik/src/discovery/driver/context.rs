@@ -38,7 +38,12 @@ pub(super) enum Timer {
     /// Announce our entry, which has changed.
     Announce,
     /// Sign our entry again, so that it does not expire.
-    Refresh,
+    Refresh {
+        /// The time of the previous refresh.
+        since: rt::Instant,
+        /// The random factor of the delay.
+        draw: f64,
+    },
     /// Exchange catalogs with some peer.
     Sync,
     /// Try to reach a lost peer.

@@ -174,8 +174,8 @@ impl Driver {
                     let announcement = self.announcer.announce(&self.cx);
                     self.broadcast(&announcement);
                 }
-                Timer::Refresh => {
-                    if announcer::refresh(&mut self.cx) {
+                Timer::Refresh { since, draw } => {
+                    if announcer::refresh(&mut self.cx, since, draw) {
                         self.on_own_changed();
                     }
                 }
