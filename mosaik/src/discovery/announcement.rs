@@ -54,6 +54,15 @@ pub(super) enum News {
         peer: PeerId,
         boot: u64,
     },
+    /// The node `by` has probed the peer in vain, and holds this version of its entry.
+    ///
+    /// This is new in protocol 5. A broadcast cannot choose its recipients, but all earlier releases
+    /// forward an announcement that they cannot decode, and otherwise ignore it.
+    Dead {
+        peer: PeerId,
+        version: Version,
+        by: PeerId,
+    },
 }
 
 impl Announcement {

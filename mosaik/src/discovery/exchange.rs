@@ -101,7 +101,7 @@ async fn run(
                     Out::Merge(entries) => merge(shared, peer, entries, &holdings).await,
                     Out::Finished => finished = true,
                     Out::Abort(why) => return Err(SyncError::Broken(why.into())),
-                    Out::Suspect(gone) => shared.send_input(Input::Gone(gone)).await,
+                    Out::Suspect(gone) => shared.send_input(Input::Gone(peer, gone)).await,
                     Out::Send(_) | Out::Stream { .. } | Out::Refute(_) => {}
                 }
             }

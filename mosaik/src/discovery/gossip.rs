@@ -279,6 +279,14 @@ pub(super) enum ReceiveError {
     TooFar { ttl: u16 },
 }
 
+/// Whether an encoded message belongs to PlumTree, which spreads announcements, and not to HyParView.
+pub(super) fn is_of_broadcast(bytes: &[u8]) -> bool {
+    matches!(
+        wire::decode_first::<message_limits::Head>(bytes),
+        Ok(((_, 1, _), _))
+    )
+}
+
 /// Creates the initial protocol state.
 fn state(me: &PeerAddr) -> State<PeerId, StdRng> {
     let mut config = proto::Config {

@@ -278,6 +278,11 @@ impl Discovery {
         self.shared.rtts.observe(peer, sample);
     }
 
+    /// The factor by which this node slows down, because it is short of processor time. Usually 1.
+    pub(crate) fn patience(&self) -> u32 {
+        self.shared.lag.patience()
+    }
+
     pub(crate) fn snapshots(&self) -> watch::Receiver<Catalog> {
         self.shared.snapshots.clone()
     }

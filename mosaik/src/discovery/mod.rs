@@ -41,6 +41,7 @@ mod frame;
 pub(crate) mod fuzz;
 mod gossip;
 mod handle;
+mod lag;
 mod local_entry;
 mod names;
 mod outbound;

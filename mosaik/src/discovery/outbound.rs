@@ -118,8 +118,19 @@ pub(super) fn proves_life(error: &DialError) -> bool {
 }
 
 /// Pings a neighbour, to detect a failure before the connection times out.
-pub(super) async fn heartbeat(shared: Arc<DiscoveryInner>, connection: Connection) {
-    let answer = rt::timeout_awake(HEARTBEAT_TIMEOUT, ask(&connection, &Frame::Ping)).await;
+pub(super) async fn heartbeat(
+    shared: Arc<DiscoveryInner>,
+    connection: Connection,
+    max_stretch: u32,
+) {
+    let answer = shared
+        .lag
+        .timeout(
+            HEARTBEAT_TIMEOUT,
+            max_stretch,
+            ask(&connection, &Frame::Ping),
+        )
+        .await;
     // A broken connection is reported separately, so only a timeout matters here.
     if answer.is_none() {
         let missed = Input::Missed(connection.peer(), connection.boot());
@@ -128,30 +139,51 @@ pub(super) async fn heartbeat(shared: Arc<DiscoveryInner>, connection: Connectio
 }
 
 /// Pings a suspect and reports whether it is alive.
-pub(super) async fn probe(shared: Arc<DiscoveryInner>, addr: PeerAddr, probe: Probe) {
-    let ask = async {
-        if let Some(open) = shared.pool.get(&addr.peer) {
-            match ask(&open, &Frame::Ping).await {
-                // A live peer may have closed an idle or duplicate connection, so dial it.
-                Err(LinkError::Connection(closed))
-                    if matches!(
-                        closed.code,
-                        CloseCode::Done | CloseCode::Duplicate | CloseCode::TimedOut
-                    ) => {}
-                answer => return answer.map_err(SyncError::from),
+pub(super) async fn probe(
+    shared: Arc<DiscoveryInner>,
+    addr: PeerAddr,
+    probe: Probe,
+    max_stretch: u32,
+) {
+    let answered = async {
+        while !is_alive(&shared, &addr).await {
+            // The timeouts of the transport do not grow with our lag, so their errors prove little then.
+            if !shared.lag.is_overloaded() {
+                return false;
             }
+            pause_between_dials(&shared).await;
         }
-        let connection = shared.connect(&addr).await?;
-        ask(&connection, &Frame::Ping)
-            .await
-            .map_err(SyncError::from)
+        true
     };
-    let alive = match rt::timeout_awake(PROBE_TIMEOUT, ask).await {
-        Some(Ok(answer)) => answer == Some(Frame::Pong),
-        Some(Err(SyncError::Dial(error))) => proves_life(&error),
-        Some(Err(_)) | None => false,
-    };
-    shared.send_input(Input::Probed(probe, alive)).await;
+    let alive = shared
+        .lag
+        .timeout(PROBE_TIMEOUT, max_stretch, answered)
+        .await;
+    shared
+        .send_input(Input::Probed(probe, alive == Some(true)))
+        .await;
+}
+
+async fn is_alive(shared: &DiscoveryInner, addr: &PeerAddr) -> bool {
+    if let Some(open) = shared.pool.get(&addr.peer) {
+        match ask(&open, &Frame::Ping).await {
+            // A live peer may have closed an idle or duplicate connection, so dial it.
+            Err(LinkError::Connection(closed))
+                if matches!(
+                    closed.code,
+                    CloseCode::Done | CloseCode::Duplicate | CloseCode::TimedOut
+                ) => {}
+            answer => return matches!(answer, Ok(Some(Frame::Pong))),
+        }
+    }
+    match shared.connect(addr).await {
+        Ok(connection) => matches!(ask(&connection, &Frame::Ping).await, Ok(Some(Frame::Pong))),
+        Err(error) => proves_life(&error.into()),
+    }
+}
+
+async fn pause_between_dials(shared: &DiscoveryInner) {
+    rt::sleep(rt::jitter(REDIAL_PAUSE * shared.lag.patience())).await;
 }
 
 /// Dials a lost peer until it answers, at most for [`SHORT_BREAK`]. The driver exchanges catalogs with it then.
@@ -160,7 +192,7 @@ pub(super) async fn redial(shared: Arc<DiscoveryInner>, addr: PeerAddr) {
     let dial = async {
         while let Err(error) = shared.connect(&addr).await {
             tracing::trace!(peer = %peer.short(), %error, "a lost peer does not answer yet");
-            rt::sleep(rt::jitter(REDIAL_PAUSE)).await;
+            pause_between_dials(&shared).await;
         }
     };
     if rt::timeout(SHORT_BREAK, dial).await.is_err() {

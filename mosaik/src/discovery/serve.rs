@@ -69,7 +69,12 @@ async fn stream(
         Some(Frame::Ping) => Frame::Pong,
         Some(Frame::Fetch(wanted)) => {
             let (reply, found) = oneshot::channel();
-            shared.send_input(Input::Lookup(wanted, reply)).await;
+            let lookup = Input::Lookup {
+                from: peer,
+                wanted,
+                reply,
+            };
+            shared.send_input(lookup).await;
             Frame::Fetched(found.await.unwrap_or_default())
         }
         Some(Frame::Departed(tombstone)) => {

@@ -10,6 +10,7 @@ use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 
 use super::{
     Catalog, DiscoveryStatus, Event, Refusal, SyncError, apart,
+    lag::Lag,
     local_entry::{LocalEntry, offered},
     names::NameTable,
     outbound::Target,
@@ -51,8 +52,12 @@ pub(super) enum Input {
     Refute(Version),
     /// Reply with a copy of the catalog, for an exchange with the peer.
     Holdings(PeerId, oneshot::Sender<Holdings>),
-    /// Reply with the peer's entry, to answer a fetch.
-    Lookup(PeerId, oneshot::Sender<Option<Aged>>),
+    /// Reply with the entry of `wanted`, to answer a fetch.
+    Lookup {
+        from: PeerId,
+        wanted: PeerId,
+        reply: oneshot::Sender<Option<Aged>>,
+    },
     /// An outgoing exchange ended.
     Synced {
         target: Target,
@@ -75,7 +80,7 @@ pub(super) enum Input {
     /// A probe finished. The flag is true if the peer answered.
     Probed(Probe, bool),
     /// Another node has declared these peers dead at these versions.
-    Gone(Vec<(PeerId, Version)>),
+    Gone(PeerId, Vec<(PeerId, Version)>),
     /// Redialing a lost peer ended with a connection or a timeout.
     Redialed(PeerId),
     /// The fetch of a peer's entry finished.
@@ -101,6 +106,7 @@ pub(super) struct DiscoveryInner {
     /// The driver holds the strong sender, so that event streams end when the driver stops.
     pub(super) events: broadcast::WeakSender<Event>,
     pub(super) rtts: Rtts,
+    pub(super) lag: Lag,
     pub(super) rate_limits: RateLimits,
     /// Tasks that are cancelled when this node leaves, so that dialing and posting stop.
     pub(super) leaving: Tasks,
@@ -144,6 +150,7 @@ impl DiscoveryInner {
             snapshots,
             events,
             rtts,
+            lag: Lag::default(),
             rate_limits: RateLimits::default(),
             apart: Mutex::default(),
             names: Mutex::default(),

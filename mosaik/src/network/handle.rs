@@ -460,11 +460,15 @@ fn may_block() -> bool {
 
 /// Admits connections until the endpoint closes.
 async fn accept(endpoint: Endpoint, pools: Arc<[Pool]>, discovery: Discovery, tasks: Tasks) {
+    /// The number of concurrent handshakes that a healthy node begins without a pause.
+    const BURST: usize = 16;
+    const PAUSE: Duration = Duration::from_millis(2);
     let admissions = Arc::new(Semaphore::new(MAX_ADMISSIONS));
     while let Ok(permit) = admissions.clone().acquire_owned().await {
         let Some(incoming) = endpoint.accept().await else {
             return;
         };
+        let patience = discovery.patience();
         let (pools, discovery) = (pools.clone(), discovery.clone());
         tasks.spawn(async move {
             if let Err(refused) = Pool::accept(&pools, incoming).await {
@@ -472,6 +476,11 @@ async fn accept(endpoint: Endpoint, pools: Arc<[Pool]>, discovery: Discovery, ta
             }
             drop(permit);
         });
+        // A timer fires only once the runtime has polled its sockets, so a crowd of dialers cannot
+        // starve the established connections.
+        if MAX_ADMISSIONS - admissions.available_permits() > BURST / patience as usize {
+            rt::sleep(PAUSE * patience).await;
+        }
     }
 }
 

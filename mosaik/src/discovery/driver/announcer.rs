@@ -68,13 +68,22 @@ impl Announcer {
             return false;
         }
         let since = self.superseded.map(|at| rt::now().duration_since(at));
-        match since.and_then(|since| SUPERSEDE_INTERVAL.checked_sub(since)) {
+        match since.and_then(|since| (SUPERSEDE_INTERVAL * cx.patience()).checked_sub(since)) {
             Some(rest) if !rest.is_zero() => {
                 cx.timers.set(rest, Timer::Supersede);
                 false
             }
             _ => self.supersede_now(cx),
         }
+    }
+
+    /// Like `supersede`, but this node's lag defers nothing, because other nodes are about to drop it.
+    #[must_use]
+    pub(super) fn supersede_urgently(&mut self, cx: &mut Context, version: Version) -> bool {
+        let is_allowed = self
+            .superseded
+            .is_none_or(|at| rt::now() >= at + SUPERSEDE_INTERVAL);
+        self.supersede(cx, version) || (is_allowed && self.supersede_now(cx))
     }
 
     #[must_use]

@@ -20,6 +20,8 @@ pub(in crate::discovery) const SYNC_INTERVAL: Duration = Duration::from_secs(20)
 /// Up to this number of peers, a node is connected to most of them anyway. It then checks
 /// everything itself, which is faster than sharing the work.
 const SMALL_NETWORK: usize = 8;
+/// Maximum number of peers that a healthy node of a large network dials at a time for probes and redials together.
+const MAX_DIALS: u32 = 8;
 
 /// The loop lends this state to a concern for one call.
 pub(super) struct Context {
@@ -57,8 +59,8 @@ pub(super) enum Timer {
     Maintain,
     /// Ping the next neighbour.
     Heartbeat,
-    /// Check for connections whose keep-alives have stopped.
-    CheckSilence,
+    /// Check for connections whose keep-alives have stopped. Holds the time at which it is due.
+    CheckSilence(rt::Instant),
 }
 
 impl Context {
@@ -119,6 +121,42 @@ impl Context {
     /// Lost peers count too, because they may all return at once.
     pub(super) fn is_large(&self) -> bool {
         self.catalog.live_len() + self.catalog.tombstones().lost_len() > SMALL_NETWORK
+    }
+
+    /// Like `is_large`, without the peers that were lost more than five minutes ago.
+    fn is_lately_large(&self) -> bool {
+        let tombstones = self.catalog.tombstones();
+        let losses = tombstones.latest_losses().take(SMALL_NETWORK + 1);
+        let recent = losses.filter(|peer| tombstones.refutable(peer).is_some());
+        self.catalog.live_len() + recent.count() > SMALL_NETWORK
+    }
+
+    /// The factor by which this node's own lag stretches its timeouts and pauses.
+    pub(super) fn patience(&self) -> u32 {
+        self.shared.lag.patience()
+    }
+
+    /// The patience with suspects.
+    pub(super) fn stretch(&self) -> u32 {
+        self.patience().min(self.max_stretch())
+    }
+
+    /// In a small network a false suspicion costs little, so a crash is noticed soon even under load.
+    pub(super) fn max_stretch(&self) -> u32 {
+        if self.is_lately_large() { u32::MAX } else { 2 }
+    }
+
+    /// Whether this node is overloaded, in a network in which others can stand in for it.
+    pub(super) fn is_strained(&self) -> bool {
+        self.shared.lag.is_overloaded() && self.is_lately_large()
+    }
+
+    /// How many probes and redials may dial at a time. Redials get at most half of that.
+    pub(super) fn dial_budget(&self) -> usize {
+        if !self.is_large() {
+            return 2 * SMALL_NETWORK;
+        }
+        (MAX_DIALS / self.patience()).max(2) as usize
     }
 
     /// A live peer, drawn at random.

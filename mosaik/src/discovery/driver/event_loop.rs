@@ -19,9 +19,11 @@ use super::{
     exchanges::{self, Exchanges},
     failure_detection::{Detector, HEARTBEAT},
     hints::Hints,
+    joins::Joins,
     links::{Ended, Links},
     lost_peers::LostPeers,
     pages::Pages,
+    peers::BRIEF_IDLE,
     rivals::Rivals,
 };
 use crate::{
@@ -69,6 +71,7 @@ pub(in crate::discovery) struct Driver {
     lost: LostPeers,
     gossip: Gossip,
     links: Links,
+    joins: Joins,
     /// Set while recipients without an address are reported to gossip as disconnected.
     is_reporting: bool,
 }
@@ -98,13 +101,17 @@ impl Driver {
             lost: LostPeers::new(),
             gossip,
             links: Links::default(),
+            joins: Joins::default(),
             is_reporting: false,
         };
         driver.execute_gossip(out);
         let timers = &mut driver.cx.timers;
         timers.set(MAINTENANCE, Timer::Maintain);
         timers.set(rt::jitter(HEARTBEAT), Timer::Heartbeat);
-        timers.set(CHECK_INTERVAL, Timer::CheckSilence);
+        timers.set(
+            CHECK_INTERVAL,
+            Timer::CheckSilence(rt::now() + CHECK_INTERVAL),
+        );
         timers.set(rt::jitter(SYNC_INTERVAL), Timer::Sync);
         announcer::schedule_refresh(&mut driver.cx);
         driver
@@ -202,7 +209,11 @@ impl Driver {
                     let neighbours = self.gossip.neighbours();
                     self.detector.heartbeat(&mut self.cx, neighbours);
                 }
-                Timer::CheckSilence => self.check_silence(),
+                Timer::CheckSilence(due) => {
+                    self.cx.shared.lag.observe(now.duration_since(due));
+                    self.check_silence();
+                    self.accept_verdicts();
+                }
             }
         }
         self.update_catalog(catalog::Input::Tick);
@@ -216,11 +227,22 @@ impl Driver {
             Input::Farewell(tombstone) => self.on_farewell(tombstone),
             Input::Flush(reply) => self.publisher.flush(reply),
             Input::Refute(version) => {
+                self.detector.on_healed();
                 self.rivals.end_conflict(&self.cx);
                 self.supersede(version);
             }
-            Input::Holdings(peer, reply) => answer_holdings(&self.cx, peer, reply),
-            Input::Lookup(peer, reply) => answer_lookup(&self.cx, peer, reply),
+            Input::Holdings(peer, reply) => {
+                self.cx.peers.on_exchange_began(&peer);
+                answer_holdings(&self.cx, peer, reply);
+            }
+            Input::Lookup {
+                from,
+                wanted,
+                reply,
+            } => {
+                self.cx.peers.on_fetch(&from);
+                answer_lookup(&self.cx, wanted, reply);
+            }
             Input::Synced {
                 target,
                 due,
@@ -240,14 +262,11 @@ impl Driver {
             Input::Probed(probe, alive) => {
                 let out = self.detector.on_probed(probe, alive);
                 self.execute_liveness(out);
+                self.detector
+                    .begin_probes(&mut self.cx, self.lost.redialed().len());
             }
-            Input::Redialed(peer) => self.lost.on_redialed(&peer),
-            Input::Gone(gone) => {
-                for (peer, version) in gone {
-                    let out = self.detector.on_gone(&self.cx, peer, version);
-                    self.execute_liveness(out);
-                }
-            }
+            Input::Redialed(peer) => self.lost.on_redialed(&self.cx, &peer),
+            Input::Gone(from, gone) => self.on_gone(from, gone),
             Input::Pages(peer, pages) => {
                 let ids: Vec<_> = pages.iter().map(|page| *page.id()).collect();
                 self.update_catalog(catalog::Input::Pages { peer, pages });
@@ -261,13 +280,15 @@ impl Driver {
         self.cx.timers.set(MAINTENANCE, Timer::Maintain);
         let now = rt::now();
         let connections = self.cx.shared.pool.connections();
+        let brief = self.cx.is_large().then(|| BRIEF_IDLE * self.cx.patience());
         for connection in &connections {
             let peer = connection.peer();
             if let Some(rtt) = connection.rtt() {
                 self.cx.shared.rtts.observe(peer, rtt);
             }
-            let idle = self.cx.peers.is_idle(&peer, now);
-            let needed = self.links.contains(&peer)
+            let idle = self.cx.peers.is_idle(&peer, now, brief);
+            // Gossip does not release all its links to peers that have not become neighbours.
+            let needed = (self.links.contains(&peer) && !self.cx.is_large())
                 || self.gossip.neighbours().contains(&peer)
                 || self.exchanges.syncing().contains(&peer);
             if idle && !needed {
@@ -293,18 +314,20 @@ impl Driver {
             status.neighbours = neighbours;
         }
         if needs_neighbours
+            && !self.joins.is_waiting()
             && !self.cx.has_departed()
             && let Some(peer) = self.cx.random_peer()
             && !self.gossip.neighbours().contains(&peer)
         {
-            self.join(peer);
+            self.joins.request(peer);
         }
+        self.join_if_due();
     }
 
     /// Removes expired cooldowns and the round-trip times of peers that are gone.
     fn sweep(&mut self, now: rt::Instant) {
         self.cx.peers.sweep(now);
-        self.detector.sweep(now);
+        self.detector.sweep(&self.cx, now);
         self.publisher.sweep(now);
         self.hints.sweep(now);
         let cx = &self.cx;
@@ -377,12 +400,21 @@ impl Driver {
             let first_hand = from == Some(peer);
             let before = self.cx.catalog.live(&peer).cloned();
             let events = self.publisher.pending_events();
+            let lost = self
+                .cx
+                .catalog
+                .tombstones()
+                .lost(&peer)
+                .map(|lost| lost.body().boot);
             self.update_catalog(catalog::Input::Received {
                 record,
                 age,
                 first_hand,
                 unix_millis,
             });
+            if lost.is_some_and(|boot| self.cx.live_version(&peer, boot).is_some()) {
+                self.detector.on_healed();
+            }
             self.pages.fetch(&mut self.cx, peer, from);
             // A fetch follows a hint, so its entry has come by gossip.
             let Some(from) = from.filter(|_| !self.hints.is_fetching(&peer)) else {
@@ -434,9 +466,7 @@ impl Driver {
                 }
                 catalog::Output::Renewed { peer, version } => {
                     self.publisher.on_renewed(&self.cx, peer);
-                    let out = self
-                        .detector
-                        .handle(liveness::Input::Refuted { peer, version });
+                    let out = self.detector.on_renewed(peer, version);
                     self.execute_liveness(out);
                 }
                 catalog::Output::Updated(record) => self.publisher.on_updated(&self.cx, record),
@@ -538,7 +568,7 @@ impl Driver {
 
     /// Records the result of an incoming or outgoing exchange.
     fn on_answered(&mut self, peer: &PeerId, outcome: &Result<(), SyncError>) {
-        self.cx.peers.touch(peer);
+        self.cx.peers.on_exchange_ended(peer);
         match outcome {
             Ok(()) => {
                 self.rivals.on_joined();
@@ -552,7 +582,9 @@ impl Driver {
 /// Gossip.
 impl Driver {
     fn on_gossip(&mut self, from: PeerId, bytes: &Bytes) {
-        self.cx.peers.touch(&from);
+        if !self.is_stray(&from, bytes) {
+            self.cx.peers.touch(&from);
+        }
         if self.cx.peers.is_connected(&from) {
             self.cx.peers.on_contact(from);
             self.on_alive(from);
@@ -588,6 +620,7 @@ impl Driver {
             },
             News::Hint { peer, version } => self.hints.on_hint(&mut self.cx, peer, version, from),
             News::Suspect { peer, boot } => self.on_suspicion(peer, boot),
+            News::Dead { peer, version, by } => self.on_verdict(peer, version, by),
         }
     }
 
@@ -613,13 +646,23 @@ impl Driver {
     /// displaces neighbours at several peers, which then dial replacements.
     fn join_if_apart(&mut self, from: PeerId, was_stranger: bool, age: Duration) {
         let dialed = || self.cx.shared.pool.get(&from).is_some_and(|c| c.dialed());
-        let is_apart = age >= GOSSIP_OVERDUE || (was_stranger && dialed());
+        let is_apart = age >= GOSSIP_OVERDUE * self.cx.patience() || (was_stranger && dialed());
         if is_apart && !self.cx.has_departed() && !self.links.contains(&from) {
             self.join(from);
         }
     }
 
     fn join(&mut self, peer: PeerId) {
+        self.joins.request(peer);
+        self.join_if_due();
+    }
+
+    fn join_if_due(&mut self) {
+        let neighbours = self.gossip.neighbours();
+        let due = self.joins.take_due(&self.cx, neighbours.len());
+        let Some(peer) = due.filter(|peer| !neighbours.contains(peer)) else {
+            return;
+        };
         let mut out = Vec::new();
         self.gossip.join(vec![peer], &mut out);
         self.execute_gossip(out);
@@ -669,18 +712,42 @@ impl Driver {
         self.is_reporting = false;
     }
 
+    /// Whether a message spreads announcements between this node and a peer that is no neighbour.
+    ///
+    /// PlumTree takes a former neighbour back if a late message of it arrives. After a busy time, a
+    /// node would serve dozens of such peers for ever.
+    fn is_stray(&self, peer: &PeerId, message: &[u8]) -> bool {
+        self.cx.is_large()
+            && !self.gossip.neighbours().contains(peer)
+            && gossip::is_of_broadcast(message)
+    }
+
+    /// Whether a message to `peer` would make an overloaded node dial, although it has enough neighbours.
+    fn is_spare_dial(&self, peer: PeerId) -> bool {
+        let needs_dial = !self.links.contains(&peer) && !self.cx.peers.is_connected(&peer);
+        needs_dial
+            && self.cx.is_strained()
+            && self.gossip.neighbours().len() >= MIN_NEIGHBOURS
+            && !self.joins.is_latest(peer)
+    }
+
     fn execute_gossip_once(&mut self, outputs: Vec<gossip::Output>) {
         for output in outputs {
             match output {
+                gossip::Output::Send(peer, bytes) if self.is_stray(&peer, &bytes) => {}
+                gossip::Output::Send(peer, _) if self.is_spare_dial(peer) => self.links.skip(peer),
                 gossip::Output::Send(peer, bytes) => self.links.send(&mut self.cx, peer, bytes),
                 gossip::Output::SetTimer(delay, timer) => {
+                    // Gossip asks another peer for whatever is late, which would add to an overload.
+                    let delay = delay * self.cx.patience();
                     self.cx.timers.set(delay, Timer::Gossip(timer))
                 }
                 gossip::Output::Release(peer) => self.links.release(&peer),
                 gossip::Output::NeighbourUp(peer) => {
                     tracing::debug!(peer = %peer.short(), "gossip neighbour up");
                     self.exchanges.on_neighbour(&mut self.cx, peer);
-                    if self.gossip.neighbours().len() == 1 {
+                    // The exchange with the neighbour spreads our entry too, only more slowly.
+                    if self.gossip.neighbours().len() == 1 && !self.cx.is_strained() {
                         self.announcer.announce_soon(&mut self.cx);
                     }
                 }
@@ -702,11 +769,15 @@ impl Driver {
 impl Driver {
     /// Suspects the peers whose keep-alives have stopped. Their connections would break too, but later.
     fn check_silence(&mut self) {
-        self.cx.timers.set(CHECK_INTERVAL, Timer::CheckSilence);
+        self.cx.timers.set(
+            CHECK_INTERVAL,
+            Timer::CheckSilence(rt::now() + CHECK_INTERVAL),
+        );
         for connection in self.cx.shared.pool.connections() {
             let peer = connection.peer();
             let rtt = self.cx.shared.rtts.get(&peer).unwrap_or_default();
-            if self.cx.peers.check_silence(&connection, rtt) {
+            let patience = self.cx.stretch();
+            if self.cx.peers.check_silence(&connection, rtt, patience) {
                 let out = self.detector.lost(&self.cx, peer, connection.boot(), true);
                 self.execute_liveness(out);
             }
@@ -717,7 +788,7 @@ impl Driver {
         if peer != self.cx.shared.me() {
             if self.cx.catalog.tombstones().refutable(&peer).is_some() {
                 // One announcement serves all nodes that have declared the peer dead.
-                self.detector.on_disputed(peer, rt::now());
+                self.detector.on_disputed(&self.cx, peer);
             }
             let out = self.detector.on_reported_suspect(&self.cx, peer, boot);
             self.execute_liveness(out);
@@ -727,6 +798,44 @@ impl Driver {
         if own.body().boot == boot && !self.cx.has_departed() {
             // Refute the suspicion with a newer entry.
             self.supersede(own.version());
+        }
+    }
+
+    fn on_verdict(&mut self, peer: PeerId, version: Version, by: PeerId) {
+        if peer != self.cx.shared.me() {
+            let out = self.detector.on_verdict(&self.cx, peer, version, by);
+            self.execute_liveness(out);
+            self.accept_verdicts();
+            return;
+        }
+        // A verdict on an earlier version is refuted already.
+        let own = self.cx.shared.own().record().version();
+        if version == own
+            && !self.cx.has_departed()
+            && self.announcer.supersede_urgently(&mut self.cx, own)
+        {
+            self.on_own_changed();
+        }
+    }
+
+    fn on_gone(&mut self, from: PeerId, gone: Vec<(PeerId, Version)>) {
+        // We have missed verdicts. Another neighbour can confirm them, or report further deaths.
+        let has_more = gone.len() == MAX_GONE;
+        let is_news = |peer: &PeerId| {
+            self.cx.catalog.live(peer).is_some() && (has_more || !self.detector.suspects(peer))
+        };
+        if self.cx.is_large() && gone.iter().any(|(peer, _)| is_news(peer)) {
+            self.exchanges.settle_soon(&mut self.cx);
+        }
+        for (peer, version) in gone {
+            let out = self.detector.on_gone(&self.cx, peer, version, from);
+            self.execute_liveness(out);
+        }
+    }
+
+    fn accept_verdicts(&mut self) {
+        for (peer, boot) in self.detector.take_confirmed(&self.cx) {
+            self.declare_dead(peer, boot, false);
         }
     }
 
@@ -742,12 +851,13 @@ impl Driver {
     fn dispute(&mut self, mut buried: Vec<(PeerId, u64)>) {
         let now = rt::now();
         buried.retain(|(peer, _)| !self.detector.is_disputed(peer, now));
-        if buried.len() > MAX_GONE {
+        let limit = MAX_GONE / self.cx.patience() as usize;
+        if buried.len() > limit {
             // The next exchanges bring the rest.
             self.exchanges.settle_soon(&mut self.cx);
         }
-        for (peer, boot) in buried.into_iter().take(MAX_GONE) {
-            self.detector.on_disputed(peer, now);
+        for (peer, boot) in buried.into_iter().take(limit) {
+            self.detector.on_disputed(&self.cx, peer);
             self.announce_suspicion(peer, boot);
         }
     }
@@ -759,25 +869,31 @@ impl Driver {
                     self.cx.timers.set(delay, Timer::Liveness(timer));
                 }
                 liveness::Output::Probe(probe) => {
-                    let out = self.detector.probe(&mut self.cx, probe);
-                    self.execute_liveness(out);
+                    self.detector
+                        .probe(&mut self.cx, probe, self.lost.redialed().len());
                 }
                 liveness::Output::Announce { peer, boot } => self.announce_suspicion(peer, boot),
                 liveness::Output::DeclareDead {
                     peer,
                     boot,
                     witnessed,
-                } => self.declare_dead(peer, boot, witnessed),
+                } => {
+                    if let Some(verdict) = self.detector.verdict(&self.cx, peer, boot, witnessed) {
+                        self.broadcast(&verdict);
+                    }
+                    self.declare_dead(peer, boot, witnessed);
+                }
             }
         }
     }
 
     fn announce_suspicion(&mut self, peer: PeerId, boot: u64) {
-        let announcement = self.detector.announce_suspicion(peer, boot);
-        self.broadcast(&announcement);
+        if let Some(announcement) = self.detector.announce_suspicion(&self.cx, peer, boot) {
+            self.broadcast(&announcement);
+        }
     }
 
-    /// Declares an incarnation dead after an unanswered probe. `witnessed` means that this node
+    /// Declares an incarnation dead after unanswered probes. `witnessed` means that this node
     /// itself lost a connection to the peer.
     fn declare_dead(&mut self, peer: PeerId, boot: u64, witnessed: bool) {
         if self.cx.live_version(&peer, boot).is_none() {

@@ -56,7 +56,13 @@ impl Exchanges {
 
     /// Starts queued exchanges, as far as the limit allows.
     pub(super) fn begin_syncs(&mut self, cx: &Context) {
-        while self.syncing.len() < MAX_SYNCS && !cx.has_departed() {
+        // Concurrent exchanges often fetch and verify the same entries.
+        let limit = if cx.is_strained() {
+            MAX_SYNCS / 2
+        } else {
+            MAX_SYNCS
+        };
+        while self.syncing.len() < limit && !cx.has_departed() {
             // An exchange in flight lacks what has arrived since it began, so the next one waits for it.
             let Some(peer) = self.to_sync.difference(&self.syncing).next().copied() else {
                 return;
@@ -112,7 +118,7 @@ impl Exchanges {
 
     fn schedule_settling(&mut self, cx: &mut Context) -> &mut Settling {
         self.settling.get_or_insert_with(|| {
-            let delay = SETTLE + SETTLE.saturating_mul(cx.live_len()) / 50;
+            let delay = SETTLE * cx.patience() + SETTLE.saturating_mul(cx.live_len()) / 50;
             cx.timers
                 .set(rt::jitter(delay.min(SYNC_INTERVAL)), Timer::Settle);
             Settling::Only(BTreeSet::new())

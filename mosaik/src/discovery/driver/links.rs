@@ -18,7 +18,7 @@ use crate::{
 pub(super) struct Links {
     links: VecMap<PeerId, GossipLink>,
     next_link: u64,
-    /// Recipients without a known address. The loop reports them to gossip as disconnected.
+    /// Recipients that have no known address, or were skipped. The loop reports them to gossip as disconnected.
     unaddressed: BTreeSet<PeerId>,
 }
 
@@ -77,6 +77,12 @@ impl Links {
         {
             counter!(names::DISCOVERY_GOSSIP_DROPPED).increment(1);
         }
+    }
+
+    /// Drops a message whose recipient is not worth a dial now.
+    pub(super) fn skip(&mut self, peer: PeerId) {
+        counter!(names::DISCOVERY_GOSSIP_DROPPED).increment(1);
+        self.unaddressed.insert(peer);
     }
 
     pub(super) fn pop_unaddressed(&mut self) -> Option<PeerId> {

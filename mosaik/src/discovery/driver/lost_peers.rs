@@ -1,6 +1,9 @@
 //! Retries the peers that this node has declared dead.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use super::context::{Context, SYNC_INTERVAL, Timer, draw};
 use crate::{discovery::outbound, id::PeerId, rt};
@@ -10,18 +13,20 @@ use crate::{discovery::outbound, id::PeerId, rt};
 const REVISIT: Duration = Duration::from_secs(2);
 /// Number of live peers at which the first delay is twice `REVISIT`.
 const REVISIT_PEERS: u32 = 50;
-/// Above this ratio of live to lost peers, the delays after the first grow in proportion, because
+/// Above this ratio of live to lost peers, the delays grow in proportion, because
 /// all nodes dial the same peers.
 const LIVE_PER_LOST: u32 = 2;
 /// Maximum factor by which `LIVE_PER_LOST` lengthens the delays.
 const MAX_REVISIT_FACTOR: u32 = 15;
-/// Maximum number of lost peers that are redialed continuously. Further lost peers are retried one
+/// Maximum number of lost peers that wait to be redialed. Further lost peers are retried one
 /// at a time.
-const MAX_REDIALED: usize = 64;
+const MAX_WAITING: usize = 64;
 
 pub(super) struct LostPeers {
     /// Lost peers that are being redialed continuously.
     redialed: BTreeSet<PeerId>,
+    /// Lost peers that wait for the dial budget, the latest first.
+    waiting: VecDeque<PeerId>,
     /// The lost peer that was retried last. The next two fields hold the time of the next retry and
     /// the back-off after it.
     revisited: Option<PeerId>,
@@ -33,6 +38,7 @@ impl LostPeers {
     pub(super) fn new() -> Self {
         Self {
             redialed: BTreeSet::new(),
+            waiting: VecDeque::new(),
             revisited: None,
             revisit_at: None,
             revisit_backoff: rt::Backoff::new(SYNC_INTERVAL, SYNC_INTERVAL),
@@ -57,9 +63,7 @@ impl LostPeers {
             return None;
         }
         let wait = self.revisit_backoff.step();
-        let lost = u32::try_from(tombstones.lost_len()).unwrap_or(u32::MAX);
-        let factor = (cx.live_len() / lost / LIVE_PER_LOST).clamp(1, MAX_REVISIT_FACTOR);
-        self.revisit_in(cx, rt::jitter(wait * factor));
+        self.revisit_in(cx, rt::jitter(wait * revisit_factor(cx)));
         if self.revisited.is_some_and(|p| syncing.contains(&p)) {
             return None;
         }
@@ -71,17 +75,21 @@ impl LostPeers {
 
     /// Redials the lost peers, because a relay may connect them again.
     pub(super) fn revisit_all(&mut self, cx: &Context) {
-        let lost = cx.catalog.tombstones().iter_lost().take(MAX_REDIALED);
-        for peer in Vec::from_iter(lost.map(|record| record.peer())) {
-            self.redial(cx, peer);
-        }
+        self.waiting = cx
+            .catalog
+            .tombstones()
+            .latest_losses()
+            .take(MAX_WAITING)
+            .collect();
+        self.begin_redials(cx);
     }
 
     /// Resets the retry back-off after a peer is lost.
     pub(super) fn revisit_soon(&mut self, cx: &mut Context) {
         let grown = REVISIT + REVISIT.saturating_mul(cx.live_len()) / REVISIT_PEERS;
         self.revisit_backoff = rt::Backoff::new(grown.min(SYNC_INTERVAL), SYNC_INTERVAL);
-        self.revisit_in(cx, rt::jitter(self.revisit_backoff.first));
+        let factor = if cx.is_large() { revisit_factor(cx) } else { 1 };
+        self.revisit_in(cx, rt::jitter(self.revisit_backoff.first * factor));
     }
 
     /// Sets the retry timer, unless it is already due sooner.
@@ -98,24 +106,38 @@ impl LostPeers {
     /// Only nodes that were connected to the lost peer redial it. The lost peer signs a newer entry
     /// as soon as any node reaches it.
     pub(super) fn redial(&mut self, cx: &Context, peer: PeerId) {
-        let lost = cx.catalog.tombstones().lost(&peer);
-        let addr = lost.map(|record| record.body().addr.clone());
-        if let Some(addr) = addr
+        self.waiting.retain(|waiting| *waiting != peer);
+        self.waiting.push_front(peer);
+        self.waiting.truncate(MAX_WAITING);
+        self.begin_redials(cx);
+    }
+
+    fn begin_redials(&mut self, cx: &Context) {
+        while self.redialed.len() < cx.dial_budget() / 2
             && !cx.has_departed()
-            && self.redialed.len() < MAX_REDIALED
-            && self.redialed.insert(peer)
+            && let Some(peer) = self.waiting.pop_front()
         {
-            let redial = outbound::redial(cx.shared.clone(), addr);
-            cx.shared.leaving.spawn(redial);
+            if let Some(lost) = cx.catalog.tombstones().lost(&peer)
+                && self.redialed.insert(peer)
+            {
+                let redial = outbound::redial(cx.shared.clone(), lost.body().addr.clone());
+                cx.shared.leaving.spawn(redial);
+            }
         }
     }
 
-    pub(super) fn on_redialed(&mut self, peer: &PeerId) {
+    pub(super) fn on_redialed(&mut self, cx: &Context, peer: &PeerId) {
         self.redialed.remove(peer);
+        self.begin_redials(cx);
     }
 
-    #[cfg(test)]
     pub(super) fn redialed(&self) -> &BTreeSet<PeerId> {
         &self.redialed
     }
+}
+
+fn revisit_factor(cx: &Context) -> u32 {
+    let lost = u32::try_from(cx.catalog.tombstones().lost_len()).unwrap_or(u32::MAX);
+    let factor = cx.live_len() / lost.max(1) / LIVE_PER_LOST;
+    factor.min(MAX_REVISIT_FACTOR).max(cx.patience())
 }

@@ -11,7 +11,7 @@
 //! - [`catalog`] publishes snapshots and events.
 //! - [`announcer`] signs and announces the local entry, and [`rivals`] detects other nodes that sign it.
 //! - [`exchanges`], [`hints`] and [`pages`] fetch the entries of other peers.
-//! - [`links`] sends gossip messages.
+//! - [`links`] sends gossip messages, and [`joins`] paces the search for neighbours.
 //! - [`failure_detection`] probes suspects, and [`lost_peers`] retries the peers that were declared dead.
 
 mod announcer;
@@ -22,6 +22,7 @@ mod event_loop;
 mod exchanges;
 mod failure_detection;
 mod hints;
+mod joins;
 mod links;
 mod lost_peers;
 mod pages;

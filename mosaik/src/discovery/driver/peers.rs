@@ -13,6 +13,9 @@ use crate::{
 
 /// How long an unused connection stays open.
 const IDLE: Duration = Duration::from_secs(30);
+/// The same in a large network. A node there seldom needs the same peer again, and each open
+/// connection costs keep-alives and is one more source of suspicions.
+pub(super) const BRIEF_IDLE: Duration = Duration::from_secs(3);
 /// How late a keep-alive may be before its peer is suspected. Three round trips are added to allow
 /// for a retransmission.
 const KEEP_ALIVE_GRACE: Duration = Duration::from_millis(400);
@@ -33,6 +36,10 @@ pub(super) struct Peers {
 struct Connected {
     stable_id: u64,
     used: rt::Instant,
+    /// The number of running exchanges, in both directions.
+    exchanges: usize,
+    /// Whether the peer has fetched entries or pages, whose responses may be slow to arrive.
+    has_fetched: bool,
     /// When the last message from the peer arrived.
     last_contact: rt::Instant,
     silence: Silence,
@@ -52,6 +59,8 @@ impl Peers {
         let connected = Connected {
             stable_id: connection.stable_id(),
             used: now,
+            exchanges: 0,
+            has_fetched: false,
             last_contact: now,
             silence: Silence::default(),
         };
@@ -81,9 +90,32 @@ impl Peers {
         }
     }
 
-    pub(super) fn is_idle(&self, peer: &PeerId, now: rt::Instant) -> bool {
-        let connected = self.connected.get(peer);
-        connected.is_some_and(|c| now.duration_since(c.used) > IDLE)
+    pub(super) fn on_exchange_began(&mut self, peer: &PeerId) {
+        if let Some(connected) = self.connected.get_mut(peer) {
+            connected.exchanges += 1;
+        }
+    }
+
+    pub(super) fn on_exchange_ended(&mut self, peer: &PeerId) {
+        if let Some(connected) = self.connected.get_mut(peer) {
+            connected.exchanges = connected.exchanges.saturating_sub(1);
+        }
+        self.touch(peer);
+    }
+
+    pub(super) fn on_fetch(&mut self, peer: &PeerId) {
+        if let Some(connected) = self.connected.get_mut(peer) {
+            connected.has_fetched = true;
+        }
+    }
+
+    /// `brief` replaces the usual idle time, unless a request is running or the peer uses the connection for fetches.
+    pub(super) fn is_idle(&self, peer: &PeerId, now: rt::Instant, brief: Option<Duration>) -> bool {
+        self.connected.get(peer).is_some_and(|connected| {
+            let is_busy =
+                connected.exchanges > 0 || connected.has_fetched || self.is_asking(peer, now);
+            now.duration_since(connected.used) > brief.filter(|_| !is_busy).unwrap_or(IDLE)
+        })
     }
 
     /// Records that a message arrived on the peer's connection.
@@ -98,8 +130,13 @@ impl Peers {
     }
 
     /// Returns whether the connection's keep-alives have stopped. Call once per check interval.
-    pub(super) fn check_silence(&mut self, connection: &Connection, rtt: Duration) -> bool {
-        let limit = KEEP_ALIVE + KEEP_ALIVE_GRACE + rtt * 3;
+    pub(super) fn check_silence(
+        &mut self,
+        connection: &Connection,
+        rtt: Duration,
+        patience: u32,
+    ) -> bool {
+        let limit = (KEEP_ALIVE + KEEP_ALIVE_GRACE) * patience + rtt * 3;
         let connected = self.connected.get_mut(&connection.peer());
         connected.is_some_and(|c| c.silence.check(connection.activity(), limit))
     }

@@ -11,7 +11,8 @@ use crate::wire::{self, DecodeError};
 /// A peer id, or the hash of a payload.
 pub(super) type Id = [u8; 32];
 
-type Head = (Id, u8, u8);
+/// The topic, the layer and the kind.
+pub(super) type Head = (Id, u8, u8);
 /// A peer id and its introduction.
 type Peer<'a> = (Id, Option<&'a [u8]>);
 type Join<'a> = (Peer<'a>, u16);

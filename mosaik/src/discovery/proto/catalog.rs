@@ -97,7 +97,7 @@ pub(crate) enum Output {
 pub enum DepartReason {
     /// The peer left gracefully.
     Left,
-    /// The connection to the peer was lost, and the peer did not answer a probe.
+    /// The peer did not answer a probe of this node, or the probes of other nodes.
     Unreachable,
     /// No new version of the peer's entry arrived for five minutes.
     Expired,
@@ -186,6 +186,14 @@ impl Catalog {
     pub(crate) fn iter_live(&self) -> impl Iterator<Item = &Arc<Record>> {
         let records = self.slots.values().map(|slot| &slot.record);
         records.filter(|record| !record.body().departed)
+    }
+
+    /// The live peers in the order of their ids, read as a ring that begins after `start` and leaves it out.
+    pub(crate) fn ring(&self, start: PeerId) -> impl DoubleEndedIterator<Item = &Arc<Record>> {
+        let slots = self.slots.range(start..).chain(self.slots.range(..start));
+        slots
+            .map(|(_, slot)| &slot.record)
+            .filter(move |record| record.peer() != start && !record.body().departed)
     }
 
     /// Number of live peers, excluding this node.

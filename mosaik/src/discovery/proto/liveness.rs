@@ -1,10 +1,10 @@
 //! The failure detector: a suspected peer is probed, and declared dead if it does not answer.
 //!
 //! First-hand evidence is an unanswered heartbeat, or a connection that falls silent or closes
-//! unexpectedly. The node then probes the peer immediately and announces the suspicion. Other nodes
-//! probe the peer too, after a random delay. A node declares a peer dead only after its own probe
-//! fails, so one bad link misleads no other node. This follows the suspicion mechanism of SWIM
-//! (Das, Gupta and Motivala, 2002).
+//! unexpectedly. The node then probes the peer immediately and announces the suspicion. A few other
+//! nodes probe the peer too, after a random delay. A node declares a peer dead after its own probe
+//! fails, or on the [verdicts](super::verdicts) of two others, so one bad link misleads no other
+//! node. This follows the suspicion mechanism of SWIM (Das, Gupta and Motivala, 2002).
 //!
 //! A live suspect *refutes* by signing a newer entry, which clears the suspicion before most nodes
 //! have probed. However, an entry signed just before a crash may arrive late and resemble a
@@ -163,6 +163,18 @@ impl Liveness {
         self.suspects.contains_key(peer)
     }
 
+    /// Whether the peer is suspected on first-hand evidence.
+    pub(crate) fn is_witnessed(&self, peer: &PeerId) -> bool {
+        self.suspects
+            .get(peer)
+            .is_some_and(|suspect| suspect.witnessed)
+    }
+
+    /// Ends the suspicion of a peer that has left the catalog.
+    pub(crate) fn forget(&mut self, peer: &PeerId) {
+        self.suspects.remove(peer);
+    }
+
     fn on_lost(
         &mut self,
         peer: PeerId,
@@ -229,7 +241,7 @@ impl Liveness {
         }
     }
 
-    fn waits_for(&self, probe: Probe) -> bool {
+    pub(crate) fn waits_for(&self, probe: Probe) -> bool {
         let suspect = self.suspects.get(&probe.peer);
         suspect.is_some_and(|s| s.probing && s.number == probe.number)
     }

@@ -7,6 +7,7 @@
 //! - [`sync`] reconciles two catalogs by [`ranges`].
 //! - [`silence`] detects missing keep-alives.
 //! - [`liveness`] decides whether a suspected peer is dead.
+//! - [`verdicts`] decides when other nodes' probes can replace our own.
 //! - [`tombstones`] remembers the peers that were declared dead.
 //! - [`rival`] decides which of two nodes with the same key yields.
 //! - [`rtt`] smooths round-trip times.
@@ -28,6 +29,7 @@ pub(crate) mod rtt;
 pub(crate) mod silence;
 pub(crate) mod sync;
 pub(crate) mod tombstones;
+pub(crate) mod verdicts;
 
 use std::time::Duration;
 

@@ -6,8 +6,8 @@
 //!
 //! If the sender has declared the receiver dead, the hello also holds the receiver's last entry. A
 //! live receiver then signs a newer entry. The hello holds the whole entry, so that the receiver
-//! never trusts a version that it did not sign. The receiver checks reported deaths of third peers
-//! with its own probes.
+//! never trusts a version that it did not sign. Reported deaths of third peers go to the receiver's
+//! failure detector.
 //!
 //! The first release has no rounds. Its hello has one fingerprint per first byte of the peer id,
 //! and it receives the entries whose fingerprints differ. That release finds no match in our
@@ -31,7 +31,7 @@ use crate::id::PeerId;
 /// A batch is closed when it reaches this size: 192 KiB.
 pub(crate) const BATCH: usize = 192 * 1024;
 pub(crate) const MAX_BATCH_ENTRIES: usize = 2048;
-/// Maximum number of dead peers that an exchange reports, the latest first. The receiver probes any
+/// Maximum number of dead peers that an exchange reports, the latest first. The receiver suspects any
 /// that it still considers alive.
 pub(crate) const MAX_GONE: usize = 32;
 

@@ -126,8 +126,13 @@ impl Tombstones {
 
     /// The lost peers that still have a tombstone, the latest first, with their versions.
     pub(crate) fn iter_latest(&self) -> impl Iterator<Item = (PeerId, Version)> {
-        let latest = self.losses.iter().rev();
-        latest.filter_map(|(_, peer)| Some((*peer, self.refutable(peer)?.version())))
+        self.latest_losses()
+            .filter_map(|peer| Some((peer, self.refutable(&peer)?.version())))
+    }
+
+    /// All lost peers, the latest first.
+    pub(crate) fn latest_losses(&self) -> impl Iterator<Item = PeerId> {
+        self.losses.iter().rev().map(|(_, peer)| *peer)
     }
 
     fn forget_lost(&mut self, peer: &PeerId) {

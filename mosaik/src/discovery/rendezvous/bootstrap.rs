@@ -10,6 +10,10 @@ use crate::{
 };
 
 const BACKOFF: rt::Backoff = rt::Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
+/// The number of nodes that may redial a bootstrap peer at the same time.
+const UNSPREAD: usize = 8;
+/// The time by which each further node widens the span of the redials.
+const SPREAD: Duration = Duration::from_millis(250);
 
 /// Dials a bootstrap peer immediately, and again whenever it is neither connected nor in the
 /// catalog.
@@ -24,7 +28,6 @@ pub(crate) fn keep(shared: Arc<DiscoveryInner>, addr: PeerAddr) -> impl Future<O
 
 async fn dial(shared: Arc<DiscoveryInner>, addr: PeerAddr) {
     let peer = addr.peer;
-    let mut snapshots = shared.snapshots.clone();
     let mut backoff = BACKOFF;
     loop {
         update(&shared, &peer, |status| status.dialing = true);
@@ -51,14 +54,36 @@ async fn dial(shared: Arc<DiscoveryInner>, addr: PeerAddr) {
         }
         rt::sleep(backoff.delay()).await;
         // The peer may have been discovered by another route in the meantime.
-        if snapshots.borrow().contains(&peer) {
+        if shared.snapshots.borrow().contains(&peer) {
             update(&shared, &peer, reached);
         }
-        let unknown = snapshots.wait_for(|catalog| !catalog.contains(&peer));
-        if unknown.await.is_err() {
+        if !is_missed(&shared, &peer).await {
             return;
         }
     }
+}
+
+/// Waits until the catalog lacks `peer`, and it is this node's turn to dial. Returns false at shutdown.
+async fn is_missed(shared: &DiscoveryInner, peer: &PeerId) -> bool {
+    let mut snapshots = shared.snapshots.clone();
+    while snapshots
+        .wait_for(|catalog| !catalog.contains(peer))
+        .await
+        .is_ok()
+    {
+        // All nodes lose a bootstrap peer at the same moment, and one dial brings it back for all.
+        // If it was only slow, the dials of all nodes would silence it again.
+        let crowd = snapshots.borrow().len().saturating_sub(UNSPREAD);
+        if crowd > 0 {
+            let span = (SPREAD * crowd as u32 * shared.lag.patience()).min(BACKOFF.longest);
+            rt::sleep(rt::jitter(span).saturating_sub(span / 2)).await;
+        }
+        if !snapshots.borrow().contains(peer) {
+            return true;
+        }
+        update(shared, peer, reached);
+    }
+    false
 }
 
 fn reached(status: &mut BootstrapStatus) {

@@ -10,6 +10,8 @@ use crate::{
 
 /// How long the dialer sleeps when no dial is scheduled.
 const IDLE: Duration = Duration::from_secs(3600);
+/// The pause after a dial of an overloaded node, for each step of its patience.
+const OVERLOAD_PAUSE: Duration = Duration::from_millis(500);
 
 /// Dials the peers that the candidate table chooses, until dropped.
 pub(in crate::discovery) async fn run(shared: Arc<DiscoveryInner>) {
@@ -18,11 +20,17 @@ pub(in crate::discovery) async fn run(shared: Arc<DiscoveryInner>) {
     loop {
         let catalog = snapshots.borrow_and_update().clone();
         let is_known = |peer: &PeerId| catalog.contains(peer);
-        let (due, is_empty) = {
-            let mut state = rendezvous.state();
-            while let Some(addr) = state.candidates.next(shared.time(), is_known) {
-                shared.leaving.spawn(dial(shared.clone(), addr));
+        let next = rendezvous.state().candidates.next(shared.time(), is_known);
+        if let Some(addr) = next {
+            shared.leaving.spawn(dial(shared.clone(), addr));
+            if shared.lag.is_overloaded() {
+                // This peer will probably introduce the other candidates, only later than usual.
+                rt::sleep(OVERLOAD_PAUSE * shared.lag.patience()).await;
             }
+            continue;
+        }
+        let (due, is_empty) = {
+            let state = rendezvous.state();
             let due = state.candidates.deadline(is_known);
             (due, state.candidates.is_empty())
         };

@@ -75,7 +75,7 @@ pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: Option
         } else {
             (poll * 2).min(MAX_POLL)
         };
-        rt::sleep(poll).await;
+        rt::sleep(poll * shared.lag.patience()).await;
     }
 }
 
