@@ -433,7 +433,7 @@ impl Discovery {
     }
 
     /// Probes a peer that another subsystem cannot reach. A peer that has died with all its neighbours is otherwise
-    /// listed for minutes.
+    /// listed until some node dials it.
     pub(crate) async fn suspect(&self, entry: &Entry) {
         self.shared
             .send_input(Input::Missed(entry.peer(), entry.boot()))

@@ -25,6 +25,7 @@ use super::{
     pages::Pages,
     peers::BRIEF_IDLE,
     rivals::Rivals,
+    roll_call::RollCall,
 };
 use crate::{
     discovery::{
@@ -69,6 +70,7 @@ pub(in crate::discovery) struct Driver {
     pages: Pages,
     detector: Detector,
     lost: LostPeers,
+    roll_call: RollCall,
     gossip: Gossip,
     links: Links,
     joins: Joins,
@@ -99,6 +101,7 @@ impl Driver {
             pages: Pages::default(),
             detector: Detector::new(),
             lost: LostPeers::new(),
+            roll_call: RollCall::new(),
             gossip,
             links: Links::default(),
             joins: Joins::default(),
@@ -298,6 +301,9 @@ impl Driver {
         self.cx.shared.pool.sweep();
         self.cx.shared.rate_limits.sweep();
         self.sweep(now);
+        if let Some(peer) = self.roll_call.take_due(&self.cx) {
+            self.exchanges.sync_soon(&self.cx, peer);
+        }
         if !self.cx.has_departed() {
             let mut out = Vec::new();
             self.gossip.sweep(self.cx.catalog.live_len(), &mut out);
@@ -482,6 +488,7 @@ impl Driver {
                         self.cx.shared.rendezvous.left(now, peer);
                     } else {
                         self.lost.revisit_soon(&mut self.cx);
+                        self.roll_call.on_death(&self.cx);
                     }
                 }
                 catalog::Output::ClockSkewed { peer, ahead } => {

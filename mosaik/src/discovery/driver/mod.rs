@@ -13,6 +13,7 @@
 //! - [`exchanges`], [`hints`] and [`pages`] fetch the entries of other peers.
 //! - [`links`] sends gossip messages, and [`joins`] paces the search for neighbours.
 //! - [`failure_detection`] probes suspects, and [`lost_peers`] retries the peers that were declared dead.
+//! - [`roll_call`] finds the dead peers that no live node was connected to.
 
 mod announcer;
 mod catalog;
@@ -28,6 +29,7 @@ mod lost_peers;
 mod pages;
 mod peers;
 mod rivals;
+mod roll_call;
 
 pub(super) use event_loop::Driver;
 #[cfg(test)]
