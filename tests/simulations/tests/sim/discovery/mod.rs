@@ -1,4 +1,5 @@
-//! Catalogs under faults and short outages.
+//! Catalogs under faults and short outages, and in large networks.
 
 mod breaks;
 mod catalogs;
+mod scale;
