@@ -106,6 +106,8 @@ mod book {
     mod kubernetes {}
     #[doc = include_str!("../../book/src/placement.md")]
     mod placement {}
+    #[doc = include_str!("../../book/src/sizing.md")]
+    mod sizing {}
     #[doc = include_str!("../../book/src/environment.md")]
     mod environment {}
     #[doc = include_str!("../../book/src/steering.md")]
