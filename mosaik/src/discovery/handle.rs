@@ -316,6 +316,11 @@ impl Discovery {
         self.shared.rtts.observe(peer, sample);
     }
 
+    /// The factor by which this node slows down, because it is short of processor time. Usually 1.
+    pub(crate) fn patience(&self) -> u32 {
+        self.shared.lag.patience()
+    }
+
     pub(crate) fn snapshots(&self) -> watch::Receiver<Catalog> {
         self.shared.snapshots.clone()
     }
@@ -466,7 +471,7 @@ impl Discovery {
     }
 
     /// Probes a peer that another subsystem cannot reach. A peer that has died with all its neighbours is otherwise
-    /// listed for minutes.
+    /// listed until some node dials it.
     pub(crate) async fn suspect(&self, entry: &Entry) {
         self.shared
             .send_input(Input::Missed(entry.peer(), entry.boot()))

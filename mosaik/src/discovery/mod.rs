@@ -60,6 +60,7 @@ mod frame;
 pub(crate) mod fuzz;
 mod gossip;
 mod handle;
+mod lag;
 mod local_entry;
 mod names;
 mod outbound;
@@ -102,4 +103,5 @@ pub(crate) use rendezvous::hosts;
 #[cfg(feature = "lan")]
 pub(crate) use rendezvous::lan;
 pub(crate) use similar::{edit_distance, is_similar, is_similar_tag};
+pub(crate) use snapshot::{Cursor, Subset};
 pub(crate) use status::{BootstrapStatus, DiscoveryStatus, RendezvousStatus};

@@ -237,8 +237,8 @@ impl Network {
         &self.insight().sources.readiness
     }
 
-    /// Asks all live nodes for their status. A node that has not answered within `limit` is listed as silent. Up to 512
-    /// nodes are asked at a time.
+    /// Asks all live nodes for their status. A node that has not answered within `limit` is listed as silent. Nodes are
+    /// asked 32 at a time, and each has the whole `limit`, so the survey of a large network can take longer than that.
     pub async fn survey(&self, limit: Duration) -> Survey {
         self.boxed_survey(limit).await
     }
@@ -494,11 +494,15 @@ fn may_block() -> bool {
 
 /// Admits connections until the endpoint closes.
 async fn accept(endpoint: Endpoint, pools: Arc<[Pool]>, discovery: Discovery, tasks: Tasks) {
+    /// The number of concurrent handshakes that a healthy node begins without a pause.
+    const BURST: usize = 16;
+    const PAUSE: Duration = Duration::from_millis(2);
     let admissions = Arc::new(Semaphore::new(MAX_ADMISSIONS));
     while let Ok(permit) = admissions.clone().acquire_owned().await {
         let Some(incoming) = endpoint.accept().await else {
             return;
         };
+        let patience = discovery.patience();
         let (pools, discovery) = (pools.clone(), discovery.clone());
         tasks.spawn(async move {
             if let Err(refused) = Pool::accept(&pools, incoming).await {
@@ -506,6 +510,11 @@ async fn accept(endpoint: Endpoint, pools: Arc<[Pool]>, discovery: Discovery, ta
             }
             drop(permit);
         });
+        // A timer fires only once the runtime has polled its sockets, so a crowd of dialers cannot
+        // starve the established connections.
+        if MAX_ADMISSIONS - admissions.available_permits() > BURST / patience as usize {
+            rt::sleep(PAUSE * patience).await;
+        }
     }
 }
 

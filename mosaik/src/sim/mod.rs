@@ -125,6 +125,7 @@ mod external;
 pub mod history;
 mod host;
 mod nemesis;
+mod processor;
 mod schedule;
 mod world;
 
@@ -133,6 +134,7 @@ pub use disk_nemesis::DiskNemesis;
 pub use external::{External, NoAnswer};
 pub use host::{Crashed, Disk, DiskImage, Host};
 pub use nemesis::Nemesis;
+pub use processor::Processor;
 pub use schedule::{Fault, Schedule, Step};
 pub use world::{DEFAULT_LIMIT, World};
 
