@@ -8,7 +8,7 @@
 //! Each snapshot writes the whole state. On disk, a snapshot therefore also waits until the log has
 //! outgrown the last snapshot, so that the cost of a written byte does not grow with the state.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use super::log_size_index::LogSizeIndex;
 
@@ -161,9 +161,9 @@ impl Compaction {
         self.slowest_follower = first;
     }
 
-    /// The index below which a purge has been requested, and must wait for no follower.
-    pub(crate) fn given_up(&self, log: &LogSizeIndex, covered: u64) -> u64 {
-        self.kept.min(log.tail(covered, self.max_backlog))
+    /// The entries whose purge has been requested, and must wait for no follower.
+    pub(crate) fn given_up(&self, log: &LogSizeIndex, covered: u64) -> Range<u64> {
+        log.first()..self.kept.min(log.tail(covered, self.max_backlog))
     }
 
     /// Asks to drop the log up to and including `index`, regardless of the limits.
@@ -287,7 +287,10 @@ mod tests {
             compaction.set_slowest_follower(Some(next));
             let last = std::iter::from_fn(|| compaction.purge(&log, entries)).last();
             assert_eq!(last, Some(expected - 1), "{entries} {next}");
-            assert_eq!(compaction.given_up(&log, entries) > next, expected > next);
+            assert_eq!(
+                compaction.given_up(&log, entries).contains(&next),
+                expected > next
+            );
         }
     }
 

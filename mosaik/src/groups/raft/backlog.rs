@@ -6,6 +6,7 @@
 //! ended here, and openraft sends it a snapshot instead.
 
 use std::{
+    ops::Range,
     sync::{
         Arc, Mutex, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -63,12 +64,15 @@ impl Backlogs {
         open.map(|backlog| backlog.next.load(Relaxed)).min()
     }
 
-    /// Ends the streams that still need an entry before `first`.
-    pub(super) fn end_before(&self, first: u64) {
+    /// Ends the streams that still need one of these entries.
+    ///
+    /// A stream can also begin before the first entry of the log, while the leader knows nothing of a new member. It
+    /// carries no entries, and says nothing about that member's speed.
+    pub(super) fn end_within(&self, entries: Range<u64>) {
         let mut overruns = lock(&self.overruns);
         overruns.retain(|_, at| at.elapsed() < REPORTED_FOR);
         for backlog in lock(&self.streams).iter().filter_map(Weak::upgrade) {
-            if backlog.next.load(Relaxed) < first {
+            if entries.contains(&backlog.next.load(Relaxed)) {
                 backlog.overrun.cancel();
                 overruns.insert(backlog.follower, rt::now());
             }

@@ -82,7 +82,7 @@ pub(super) async fn compact(
             next_step = rt::now() + STEP_PAUSE;
         }
         let given_up = server.log.sizes(|log| compaction.given_up(log, covered));
-        server.backlogs.end_before(given_up);
+        server.backlogs.end_within(given_up);
         let has_expired = *expired.borrow() >= Some(server.log.sizes(|log| log.first()));
         let changed = tokio::select! {
             biased;
