@@ -190,7 +190,8 @@ impl<'a> Walk<'a> {
             _ if self.family.is_keyed => {}
             3 => options.voters = MEMBERS,
             4 => options.founders = Some(MEMBERS - 1),
-            _ => options.recover_after = Some(long),
+            // This time must be at least `evict_after`, which another deployment may draw.
+            _ => options.recover_after = Some(long * 2),
         }
     }
 
