@@ -70,6 +70,10 @@ impl Verdicts {
         report.agreement = match report.agreement {
             Agreement::Suspected => Agreement::OneVerdict(by),
             Agreement::OneVerdict(first) if first != by => Agreement::TwoVerdicts { grace },
+            // An exchange, whose reports have a long grace, can overtake the announced verdicts.
+            Agreement::TwoVerdicts { grace: earlier } => Agreement::TwoVerdicts {
+                grace: grace.min(earlier),
+            },
             unchanged => unchanged,
         };
     }
@@ -132,19 +136,25 @@ mod tests {
 
     const PEER: PeerId = PeerId::from_bytes([9; 32]);
 
-    /// Gives verdicts at time zero, each as its sender and the version, with a grace of two seconds.
+    const VERSION: Version = Version {
+        started: 1,
+        update: 1,
+    };
+
+    /// Gives a verdict at time zero.
+    fn give(verdicts: &mut Verdicts, by: u8, version: Version, grace_seconds: u64) {
+        let by = PeerId::from_bytes([by; 32]);
+        let grace = Duration::from_secs(grace_seconds);
+        verdicts.on_verdict(Time(0), PEER, version, by, grace);
+    }
+
+    /// Announces verdicts, each given as its sender and the version, with a grace of two seconds.
     fn is_confirmed(given: &[(u8, u64)], seconds: u64, patience: u32) -> bool {
         let mut verdicts = Verdicts::default();
         for &(by, update) in given {
             let version = Version { started: 1, update };
             verdicts.on_suspicion(Time(0), PEER, version);
-            verdicts.on_verdict(
-                Time(0),
-                PEER,
-                version,
-                PeerId::from_bytes([by; 32]),
-                Duration::from_secs(2),
-            );
+            give(&mut verdicts, by, version, 2);
         }
         let now = Time(seconds * 1000);
         verdicts.sweep(now);
@@ -161,23 +171,23 @@ mod tests {
     #[test]
     fn verdicts_wait_until_the_peer_has_been_told() {
         let mut verdicts = Verdicts::default();
-        let version = Version {
-            started: 1,
-            update: 1,
-        };
-        for by in [1, 2] {
-            verdicts.on_verdict(
-                Time(0),
-                PEER,
-                version,
-                PeerId::from_bytes([by; 32]),
-                Duration::from_secs(2),
-            );
-        }
+        give(&mut verdicts, 1, VERSION, 2);
+        give(&mut verdicts, 2, VERSION, 2);
         assert_eq!(verdicts.confirmed(Time(9000), 1).count(), 0);
-        verdicts.on_suspicion(Time(9000), PEER, version);
+        verdicts.on_suspicion(Time(9000), PEER, VERSION);
         assert_eq!(verdicts.confirmed(Time(10_000), 1).count(), 0);
         assert_eq!(verdicts.confirmed(Time(11_000), 1).count(), 1);
+    }
+
+    #[test]
+    fn later_verdict_shortens_the_grace() {
+        let mut verdicts = Verdicts::default();
+        verdicts.on_suspicion(Time(0), PEER, VERSION);
+        give(&mut verdicts, 1, VERSION, 2);
+        give(&mut verdicts, 2, VERSION, 5);
+        assert_eq!(verdicts.confirmed(Time(3000), 1).count(), 0);
+        give(&mut verdicts, 2, VERSION, 2);
+        assert_eq!(verdicts.confirmed(Time(3000), 1).count(), 1);
     }
 
     #[test]
