@@ -77,6 +77,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod verified;
 
 pub use dial::Dial;
 pub use entry::{Entry, Role};

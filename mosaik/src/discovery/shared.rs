@@ -24,6 +24,7 @@ use super::{
     rate_limit::RateLimits,
     rendezvous::{Rendezvous, Unreached},
     snapshot::Rtts,
+    verified,
 };
 use crate::{
     id::{PeerAddr, PeerId},
@@ -210,7 +211,7 @@ impl DiscoveryInner {
     }
 
     pub(super) fn verify(&self, signed: SignedEntry) -> Result<Arc<Record>, EntryError> {
-        Record::verify(signed, &self.network).map(Arc::new)
+        verified::verify(signed, &self.network)
     }
 
     /// Dials a peer. Remembers a peer that only a relay could connect to this node.

@@ -269,7 +269,7 @@ impl SignedEntry {
         Some(body.addr.peer)
     }
 
-    fn signature(&self) -> [u8; 64] {
+    pub(crate) fn signature(&self) -> [u8; 64] {
         let mut signature = [0; 64];
         signature[..32].copy_from_slice(&self.r);
         signature[32..].copy_from_slice(&self.s);
