@@ -27,6 +27,7 @@ use super::{
     connection::DirectPath,
     crypto,
     routes::{Route, Routes},
+    stale_dials,
     tracked::Tracked,
 };
 use crate::{
@@ -265,7 +266,7 @@ impl Endpoint {
     pub(super) async fn accept(&self) -> Option<Incoming> {
         let inner = self.inner().clone()?;
         Some(Incoming {
-            inner: inner.accept().await?,
+            inner: stale_dials::next_fresh(|| inner.accept(), endpoint::Incoming::ignore).await?,
             handshakes: self.shared.handshakes.clone(),
             routes: self.shared.routes.clone(),
         })

@@ -35,6 +35,7 @@ mod reach;
 mod relay_monitor;
 mod request;
 mod routes;
+mod stale_dials;
 pub(crate) mod tcp;
 #[cfg(test)]
 mod tests;
