@@ -213,7 +213,7 @@ impl Driver {
                     self.detector.heartbeat(&mut self.cx, neighbours);
                 }
                 Timer::CheckSilence(due) => {
-                    self.cx.shared.lag.observe(now.duration_since(due));
+                    self.on_timer_delay(now.duration_since(due));
                     self.check_silence();
                     self.accept_verdicts();
                 }
@@ -325,7 +325,7 @@ impl Driver {
             && let Some(peer) = self.cx.random_peer()
             && !self.gossip.neighbours().contains(&peer)
         {
-            self.joins.request(peer);
+            self.joins.request(peer, Duration::ZERO);
         }
         self.join_if_due();
     }
@@ -406,20 +406,15 @@ impl Driver {
             let first_hand = from == Some(peer);
             let before = self.cx.catalog.live(&peer).cloned();
             let events = self.publisher.pending_events();
-            let lost = self
-                .cx
-                .catalog
-                .tombstones()
-                .lost(&peer)
-                .map(|lost| lost.body().boot);
+            let lost = self.cx.catalog.tombstones().lost(&peer).cloned();
             self.update_catalog(catalog::Input::Received {
                 record,
                 age,
                 first_hand,
                 unix_millis,
             });
-            if lost.is_some_and(|boot| self.cx.live_version(&peer, boot).is_some()) {
-                self.detector.on_healed();
+            if let Some(lost) = lost {
+                self.check_return(&lost, first_hand);
             }
             self.pages.fetch(&mut self.cx, peer, from);
             // A fetch follows a hint, so its entry has come by gossip.
@@ -438,6 +433,20 @@ impl Driver {
         }
         if from.is_some_and(|from| self.gossip.neighbours().contains(&from)) {
             self.dispute(buried);
+        }
+    }
+
+    /// Checks whether a merged entry has brought back the incarnation whose last entry was `lost`.
+    fn check_return(&mut self, lost: &Record, first_hand: bool) {
+        let live = self.cx.catalog.live(&lost.peer());
+        let Some(record) = live.filter(|live| live.body().boot == lost.body().boot) else {
+            return;
+        };
+        self.detector.on_healed();
+        // The peer has lost its neighbours, so we announce its refutation for it. All nodes that
+        // do so use the same nonce, and gossip carries the entry only once.
+        if first_hand && record.version() > lost.version() && self.cx.is_large() {
+            self.broadcast(&Announcement::of(record, 0));
         }
     }
 
@@ -660,7 +669,15 @@ impl Driver {
     }
 
     fn join(&mut self, peer: PeerId) {
-        self.joins.request(peer);
+        // A join makes the overlay lose messages for a moment. A well-connected node first lets
+        // its news from the peer spread.
+        let can_wait = self.cx.is_large() && self.gossip.neighbours().len() >= MIN_NEIGHBOURS;
+        let delay = if can_wait {
+            MAINTENANCE
+        } else {
+            Duration::ZERO
+        };
+        self.joins.request(peer, delay);
         self.join_if_due();
     }
 
@@ -774,6 +791,17 @@ impl Driver {
 
 /// Failure detection.
 impl Driver {
+    fn on_timer_delay(&mut self, delay: Duration) {
+        self.cx.shared.lag.observe(delay);
+        // This process was paused for so long that its peers may have declared it dead. With a
+        // newer entry, its first exchange already carries the refutation.
+        if delay > outbound::PROBE_TIMEOUT && self.cx.is_large() && !self.cx.has_departed() {
+            self.detector.on_resumed();
+            let own = self.cx.shared.own().record().version();
+            self.supersede(own);
+        }
+    }
+
     /// Suspects the peers whose keep-alives have stopped. Their connections would break too, but later.
     fn check_silence(&mut self) {
         self.cx.timers.set(

@@ -60,6 +60,8 @@ const VERDICT_GRACE: Duration = Duration::from_secs(2);
 const GONE_GRACE: Duration = Duration::from_secs(5);
 /// How long after a peer's return the deaths that exchanges report do not count as verdicts.
 const HEALING: Duration = Duration::from_secs(30);
+/// How long after a pause of this process its connections may time out because of that pause.
+const RESUMING: Duration = Duration::from_secs(1);
 /// How long suspicions from other nodes are deferred after a message from the suspect arrived.
 const CONTACT_GRACE: Duration = Duration::from_secs(2);
 
@@ -72,6 +74,8 @@ pub(super) struct Detector {
     waiting: VecDeque<Probe>,
     /// When a death last turned out to be false.
     healed: Option<rt::Instant>,
+    /// When the last long pause of this process ended.
+    resumed: Option<rt::Instant>,
     /// The neighbour that was sent the last heartbeat.
     last_pinged: Option<PeerId>,
     /// Peers that recently proved to be alive.
@@ -97,6 +101,7 @@ impl Detector {
             dialing: BTreeSet::new(),
             waiting: VecDeque::new(),
             healed: None,
+            resumed: None,
             last_pinged: None,
             answered: Cooldown::new(ANSWERED),
             announced_suspects: Cooldown::new(SUSPICION_INTERVAL),
@@ -152,6 +157,10 @@ impl Detector {
             // The peer's tombstone may still arrive. A stopping peer answers no probe, and an
             // unanswered dial delays the shutdown of this node by three seconds.
             CloseCode::ShuttingDown => self.probe_later(cx, peer, boot, SUSPECT_JITTER),
+            // Our own pause explains the timeout, so the check of the peer can wait.
+            CloseCode::TimedOut if self.resumed.is_some_and(|at| rt::now() < at + RESUMING) => {
+                self.probe_later(cx, peer, boot, SUSPECT_JITTER)
+            }
             _ => self.lost(cx, peer, boot, true),
         }
     }
@@ -318,6 +327,11 @@ impl Detector {
     /// Records that this node, or a peer, was wrongly declared dead.
     pub(super) fn on_healed(&mut self) {
         self.healed = Some(rt::now());
+    }
+
+    /// Records the end of a long pause of this process.
+    pub(super) fn on_resumed(&mut self) {
+        self.resumed = Some(rt::now());
     }
 
     /// Returns the incarnations that are dead by the verdicts of other nodes.

@@ -18,13 +18,15 @@ const PAUSE_PER_NEIGHBOUR: Duration = Duration::from_millis(500);
 pub(super) struct Joins {
     /// The latest join, and its peer.
     latest: Option<(rt::Instant, PeerId)>,
-    /// The peer of the latest request that has not been served.
-    wanted: Option<PeerId>,
+    /// The peer of the latest request that has not been served, after the earliest time that any request allows.
+    wanted: Option<(rt::Instant, PeerId)>,
 }
 
 impl Joins {
-    pub(super) fn request(&mut self, peer: PeerId) {
-        self.wanted = Some(peer);
+    pub(super) fn request(&mut self, peer: PeerId, delay: Duration) {
+        let due = rt::now() + delay;
+        let earliest = self.wanted.map_or(due, |(pending, _)| pending.min(due));
+        self.wanted = Some((earliest, peer));
     }
 
     pub(super) fn is_waiting(&self) -> bool {
@@ -42,7 +44,7 @@ impl Joins {
         if cx.is_large() && self.latest.is_some_and(|(at, _)| now < at + pause) {
             return None;
         }
-        let peer = self.wanted.take()?;
+        let (_, peer) = self.wanted.take_if(|(due, _)| *due <= now)?;
         self.latest = Some((now, peer));
         Some(peer)
     }
