@@ -262,3 +262,9 @@ fn start_roll_and_partition(count: usize) {
 fn hundred_nodes_start_roll_and_heal() {
     start_roll_and_partition(100);
 }
+
+#[test]
+#[ignore = "longest"]
+fn longest_thousand_nodes_start_roll_and_heal() {
+    start_roll_and_partition(1000);
+}
