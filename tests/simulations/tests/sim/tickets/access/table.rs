@@ -202,13 +202,13 @@ impl Targets {
             },
             "repair" => _ = groups.repair("counts", first, key).await?,
             "upgrade" => _ = groups.upgrade("counts", Upgrade::Hold, key).await?,
-            "move a lead" => _ = groups.transfer("counts", Some(second), key).await?,
+            "transfer leadership" => _ = groups.transfer("counts", Some(second), key).await?,
             "drain a member" => _ = groups.drain_at(third, &keys).await?,
-            "drain a gateway" => {
+            "drain a client node" => {
                 groups.drain_at(self.gateway.local().id(), &keys).await?;
                 assert!(!self.gateway.health().is_ready);
             }
-            "undo a gateway's drain" => {
+            "undo a client node's drain" => {
                 self.gateway.drain().await.unwrap();
                 groups.undrain_at(self.gateway.local().id(), &keys).await?;
                 assert!(self.gateway.health().is_ready);
