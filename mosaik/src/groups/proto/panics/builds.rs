@@ -10,11 +10,11 @@ use crate::id::PeerId;
 const KEPT_STOPS: usize = 8;
 
 /// Identifies the code that runs a group's commands. A deterministic command has one result in one build.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Build(pub(crate) [u8; 8]);
 
 /// One member from its start to its stop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Run {
     pub(crate) peer: PeerId,
     pub(crate) build: Build,
@@ -23,7 +23,7 @@ pub(crate) struct Run {
 }
 
 /// The limit of the entries that a run may have answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum End {
     /// The run continues.
     Open,
@@ -65,7 +65,7 @@ pub(crate) struct Announced {
 }
 
 /// The runs that one replica knows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Runs {
     /// The run that writes this log.
     own: Option<(Run, End)>,

@@ -17,6 +17,16 @@
 //! The log is then kept for a rollback.
 //!
 //! A member that was away gets the records before any entry, and so never runs the failed command.
+//!
+//! # Limits
+//! The model in `tests` checks that callers get one result for each command, with three voters and either one restart or two
+//! panics. It also has two counterexamples, in which a corrected build answers a success although the panic is settled. Both
+//! need a member that starts with that build, and reaches no member with the record:
+//!
+//! - The member starts after the first round has asked, and the second round does not reach it.
+//! - The member comes online through a peer that has dropped the record in a repair.
+//!
+//! A voter that abstains also counts towards the majority of the second round, although it has stored no record.
 
 mod builds;
 mod records;

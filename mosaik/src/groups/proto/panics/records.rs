@@ -19,7 +19,7 @@ const KEPT_RECORDS: usize = 256;
 const KEPT_DIGESTS: usize = 1024;
 
 /// The position of a command or a timer in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Place {
     pub(crate) index: u64,
     pub(crate) item: u32,
@@ -27,7 +27,7 @@ pub(crate) struct Place {
 }
 
 /// The encoding is part of the protocol and of the disk format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Panic {
     pub(crate) place: Place,
     /// The message for the caller, or the method of a timer.
@@ -36,7 +36,7 @@ pub(crate) struct Panic {
 }
 
 /// Asks a member about a panic. The encoding is part of the protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Question {
     pub(crate) place: Place,
     /// The digest of all replies before the entry.
@@ -44,7 +44,7 @@ pub(crate) struct Question {
 }
 
 /// An entry for which other members have the result that counts.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Overruled {
     pub(crate) index: u64,
     pub(crate) by: Vec<MemberId>,
@@ -53,7 +53,7 @@ pub(crate) struct Overruled {
 }
 
 /// The records of one replica.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Panics {
     /// Ordered by place.
     records: Vec<Record>,
@@ -82,7 +82,7 @@ pub(crate) struct Panics {
 }
 
 /// The result that the last round has lacked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Lacking {
     /// The result of another build that has run on this peer.
     Build(PeerId),
@@ -90,7 +90,7 @@ pub(crate) enum Lacking {
     Digest(PeerId),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Record {
     place: Place,
     text: String,
@@ -103,7 +103,7 @@ struct Record {
     version: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stage {
     /// The first round is due.
     Open,
@@ -494,6 +494,21 @@ impl Panics {
             self.version += 1;
             record.stage = stage;
             record.version = self.version;
+        }
+    }
+}
+
+#[cfg(test)]
+impl Panics {
+    /// Clears the fields on which no further decision depends, so that the model sees equivalent states as equal.
+    pub(super) fn normalize(&mut self) {
+        self.version = 0;
+        self.awaited = None;
+        for record in &mut self.records {
+            record.version = 0;
+            if record.is_applied {
+                record.sender = None;
+            }
         }
     }
 }

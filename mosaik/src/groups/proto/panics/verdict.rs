@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// One member's knowledge of a panic. The encoding is part of the protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Answer {
     /// The member has no result for the entry yet.
     Behind,
@@ -29,7 +29,7 @@ pub(crate) enum Answer {
 }
 
 /// An answer, and the builds that bear on it. The encoding is part of the protocol.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Reply {
     pub(crate) answer: Answer,
     /// `None` for a version before 0.1.4, which keeps no records.

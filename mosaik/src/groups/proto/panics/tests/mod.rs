@@ -1,5 +1,8 @@
 //! Tables of answers, and the life of a record.
 
+mod model;
+mod searches;
+
 use super::{Answer::*, *};
 use crate::{
     groups::proto::{
