@@ -142,6 +142,11 @@ impl GroupTime {
                 time
             }
         };
+        debug_assert!(
+            self.stamped
+                .is_none_or(|last| clock.at < last.at || time >= last.time),
+            "a later reading never gets an earlier timestamp"
+        );
         self.stamped = Some(TimeSample { time, ..clock });
         time
     }

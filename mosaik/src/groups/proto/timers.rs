@@ -179,6 +179,7 @@ impl Table {
             self.order.remove(&(before, key.clone()));
         }
         self.order.insert((due, key));
+        debug_assert_eq!(self.order.len(), self.due.len(), "each timer fires once");
     }
 
     fn remove(&mut self, key: &AnyKey) -> bool {

@@ -228,6 +228,8 @@ impl Judge {
             let spare = points.iter().position(is_spare);
             points.remove(spare.unwrap_or(0));
         }
+        debug_assert!(points.len() <= MAX_POINTS);
+        debug_assert!(points.is_sorted_by(|earlier, later| earlier.index < later.index));
     }
 
     /// Records that the state was replaced by another member's snapshot.
@@ -266,7 +268,12 @@ impl Judge {
         let has_states = is_comparable(&self.report) && peers.values().all(is_comparable);
         // A contradiction is reported once, even if the peers clear it at once.
         let contradiction = self.contradiction();
+        let confirmed = self.memory.confirmed;
         self.confirm(peers, membership, has_states);
+        debug_assert!(
+            self.has_passed() || self.memory.confirmed == confirmed,
+            "a replay that has not passed must not replace the digests of acknowledged results"
+        );
 
         let mismatches = |report| self.mismatch(report, Aspect::State).is_some();
         let mut contradicted = self.contradicted.iter();
@@ -280,9 +287,19 @@ impl Judge {
             .into_iter()
             .filter(|aspect| *aspect != Aspect::State || has_states)
             .filter_map(|aspect| self.difference(aspect, peers, membership));
+        let difference = differences.min_by_key(|difference| !difference.is_outvoted);
+        if let Some(difference) = &difference
+            && difference.is_outvoted
+        {
+            debug_assert!(
+                membership
+                    .is_quorum(|voter| difference.peers.contains(voter) && peers[voter].has_voice),
+                "only a majority of voices outvotes a member"
+            );
+        }
         Verdict {
             needs_stability: is_suspect && self.stability() == Stability::Unchecked,
-            difference: differences.min_by_key(|difference| !difference.is_outvoted),
+            difference,
             contradiction,
         }
     }

@@ -83,6 +83,19 @@ impl AcceptedCharter {
         }
     }
 
+    /// Asserts the steps by which a pledge rules out an entry: an entry needs Raft, Raft needs the seal, and the seal
+    /// excludes a pledge.
+    pub(super) fn assert_invariants(&self) {
+        debug_assert!(!self.entry || self.started, "an entry without Raft");
+        debug_assert!(!self.started || self.sealed, "Raft without the seal");
+        debug_assert!(!self.sealed || !self.pledged, "both sealed and pledged");
+        debug_assert!(
+            !self.sealed || self.accepted == self.charter.founders,
+            "sealed before all founders have accepted"
+        );
+        debug_assert!(!self.recovering || self.entry, "no entry to recover");
+    }
+
     pub(super) fn is_open(&self) -> bool {
         !self.pledged && !self.sealed
     }

@@ -193,6 +193,10 @@ impl Assent {
         self.met = met.collect();
         self.release(facts);
         self.choose(facts);
+        debug_assert!(
+            self.ballot.asks.is_none() || self.ballot.backs.is_none(),
+            "a writer counts for one proposer at a time, which may be itself"
+        );
         let decision = self.decide(facts);
         self.ballot.confirms = self.ballot.backs.is_some()
             && matches!(&decision, Err(Wait::Assent { missing, .. })

@@ -142,6 +142,7 @@ impl Founding {
     }
 
     pub(crate) fn handle(&mut self, input: Input, out: &mut Vec<Output>) {
+        let round = self.round;
         match input {
             Input::PeerConnected(member) => self.on_peer_connected(member, out),
             Input::PeerDisconnected(member) => self.on_peer_disconnected(member, out),
@@ -175,6 +176,7 @@ impl Founding {
                 timing,
             } => self.on_timer(timer, Fresh { charter_id, timing }, out),
         }
+        debug_assert!(self.round >= round, "a lower round would void a pledge");
         self.finish(out);
     }
 
@@ -391,6 +393,10 @@ impl Founding {
     }
 
     fn bind(&mut self, charter: Charter, out: &mut Vec<Output>) {
+        debug_assert!(
+            self.is_free() || charter.parent.is_some(),
+            "a member accepts one charter at a time, unless it recovers that charter"
+        );
         self.round = charter.round;
         self.time_acceptances(&charter, out);
         self.bound = Some(AcceptedCharter::new(charter, self.config.me));
@@ -721,6 +727,7 @@ impl Founding {
         match bound.release(self.config.me) {
             Release::No => {}
             Release::Free => {
+                debug_assert!(!bound.entry, "a founder with an entry keeps its log");
                 if bound.started {
                     self.stopping = Some(bound.charter.charter_id);
                 }
@@ -756,6 +763,21 @@ impl Founding {
         }
         if self.unpersisted == 0 {
             self.act(out);
+        }
+        self.assert_invariants();
+    }
+
+    fn assert_invariants(&self) {
+        debug_assert!(
+            self.established.is_none() || self.announced.is_none(),
+            "a member that holds a charter joins no other"
+        );
+        if let Some(bound) = &self.bound {
+            debug_assert!(
+                bound.charter.round <= self.round,
+                "the round keeps a member from accepting a charter twice"
+            );
+            bound.assert_invariants();
         }
     }
 
@@ -834,6 +856,10 @@ impl Founding {
 
     /// Sends this member's founding state to a connected member.
     fn send_state(&self, to: MemberId, out: &mut Vec<Output>) {
+        debug_assert_eq!(
+            self.unpersisted, 0,
+            "a restart must not take back what a peer was told"
+        );
         let message = match &self.bound {
             _ if self.established.is_some() => {
                 out.push(Output::Announce { to });

@@ -75,6 +75,42 @@ pub(crate) enum Step {
     MoveLead(MemberId),
 }
 
+impl Step {
+    /// Whether the step keeps the rules that bind both the planner and an operator's goal.
+    pub(super) fn is_allowed(&self, view: &View) -> bool {
+        let membership = &view.membership;
+        // One change at a time: the last one is committed, and a joint membership is finished before anything else.
+        let finishes_joint = matches!(self, Self::FinishJoint | Self::FinishSwap);
+        if !view.confirmed
+            || !membership.committed
+            || finishes_joint != membership.leaving.is_some()
+        {
+            return false;
+        }
+        // Only a learner has the log that a new voter needs, and a leader hands over before it loses its vote.
+        let is_follower =
+            |member: &MemberId| *member != view.leader && membership.voters.contains(member);
+        match self {
+            Self::FinishJoint | Self::FinishSwap => true,
+            Self::HandOver(to) | Self::MoveLead(to) => is_follower(to),
+            Self::Voters {
+                promote,
+                remove,
+                evicted,
+            } => {
+                promote.is_subset(&membership.learners)
+                    && remove.iter().all(is_follower)
+                    && evicted.is_subset(remove)
+            }
+            Self::Swap { promote, demote } => {
+                membership.learners.contains(promote) && is_follower(demote)
+            }
+            Self::DropLearners(learners) => learners.is_subset(&membership.learners),
+            Self::AddLearners(writers) => writers.is_disjoint(&membership.members()),
+        }
+    }
+}
+
 /// The next change, if one is due.
 #[cfg(test)]
 pub(crate) fn plan(view: &View) -> Option<Change> {
@@ -91,6 +127,10 @@ pub(crate) fn explain(view: &View) -> Vec<Reason> {
 pub(crate) fn decide(view: &View) -> (Option<Change>, Vec<Reason>) {
     let mut reasons = Vec::new();
     let step = step(view, &mut reasons);
+    debug_assert!(
+        step.as_ref().is_none_or(|step| step.is_allowed(view)),
+        "{step:?} in {view:?}"
+    );
     let based_on = view.membership.log_id;
     (step.map(|step| Change { based_on, step }), reasons)
 }

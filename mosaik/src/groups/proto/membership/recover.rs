@@ -222,6 +222,16 @@ pub(crate) fn refound(loss: &Loss) -> Result<Descendant, RecoveryBlocked> {
         return Err(RecoveryBlocked::QuorumReachable(left));
     }
     let cause = cause(loss)?;
+    debug_assert!(
+        cause != Cause::Proof || !loss.options.durable,
+        "a durable voter can always return"
+    );
+    debug_assert!(
+        loss.survivors
+            .values()
+            .all(|other| other.last <= replica.last),
+        "a descendant starts from the latest log"
+    );
     Ok(Descendant {
         founder,
         founders: founders(loss, founder),

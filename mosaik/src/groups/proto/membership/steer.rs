@@ -95,7 +95,7 @@ pub(crate) fn steer(
     let live: BTreeSet<_> = (fresh.iter().filter(stays).copied())
         .chain([view.leader])
         .collect();
-    match goal {
+    let course = match goal {
         Goal::Lead(peer) if peer == view.leader.peer => Ok(Course::Met),
         Goal::Yield(peer) if peer != view.leader.peer => Ok(Course::Met),
         Goal::Lead(peer) => {
@@ -110,7 +110,11 @@ pub(crate) fn steer(
         Goal::Remove(peer) if live.iter().any(|it| it.peer == peer) => Err(Objection::Alive(peer)),
         Goal::Remove(peer) => remove(view, &live, peer, false),
         Goal::Release(peer) => remove(view, &live, peer, true),
+    };
+    if let Ok(Course::Take(step)) = &course {
+        debug_assert!(step.is_allowed(view), "{step:?} in {view:?}");
     }
+    course
 }
 
 fn can_lead(view: &View, live: &BTreeSet<MemberId>, voter: &MemberId) -> bool {

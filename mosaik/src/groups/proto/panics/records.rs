@@ -126,6 +126,10 @@ impl Panics {
         let mut skipped = Vec::new();
         for record in self.of_entry(index) {
             record.is_applied |= is_new;
+            debug_assert!(
+                record.is_applied || record.stage != Stage::Open,
+                "only a panic on this replica opens a first round"
+            );
             skipped.extend(record.is_applied.then(|| record.panic()));
         }
         skipped
@@ -433,6 +437,7 @@ impl Panics {
         self.change(&|record| record.is_applied, Stage::Settled);
         let is_missed = |record: &Record| !record.is_applied && own.contains(&record.place.index);
         self.change(&is_missed, Stage::Private);
+        debug_assert!(!self.is_in_doubt(), "an operator's choice is final");
     }
 }
 
@@ -491,6 +496,11 @@ impl Panics {
 
     fn change(&mut self, is_chosen: &dyn Fn(&Record) -> bool, stage: Stage) {
         for record in self.records.iter_mut().filter(|record| is_chosen(record)) {
+            debug_assert!(
+                record.stage.may_become(stage),
+                "{:?} becomes {stage:?}",
+                record.stage
+            );
             self.version += 1;
             record.stage = stage;
             record.version = self.version;
@@ -528,6 +538,17 @@ impl Stage {
         match panic.is_settled {
             true => Self::Settled,
             false => Self::Stored,
+        }
+    }
+
+    /// Whether a record may take this step. No verdict and no peer's record reopens a settled panic.
+    fn may_become(self, next: Self) -> bool {
+        match next {
+            Self::Open => false,
+            Self::Stored => !matches!(self, Self::Settled | Self::Private),
+            Self::Deferred => self.is_undecided(),
+            // An operator may choose the local result at any stage.
+            Self::Settled | Self::Private => true,
         }
     }
 

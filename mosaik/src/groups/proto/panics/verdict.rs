@@ -81,6 +81,10 @@ pub(crate) struct Round<'a> {
 impl Round<'_> {
     /// Returns `None` if the answers do not suffice. `is_complete` says that no further answer is expected.
     pub(crate) fn verdict(&self, is_complete: bool) -> Option<Verdict> {
+        debug_assert!(
+            self.replies.contains_key(&self.me),
+            "the local reply tells the two rounds apart"
+        );
         if self.has(Answer::Settled) {
             return Some(Verdict::Settle);
         }
@@ -109,6 +113,10 @@ impl Round<'_> {
         let has_unaware = self.unaware().next().is_some();
         let is_agreed = self.is_majority(agrees) && !has_unaware;
         if is_member && is_first_round && is_agreed {
+            debug_assert!(
+                !self.has(Answer::Succeeded) && self.awaited().is_none(),
+                "a record must not undo a success that a caller may have got"
+            );
             return Some(Verdict::Store);
         }
         if self.has(Answer::Past) {

@@ -223,6 +223,12 @@ impl Quiesce {
             // Detecting the silence already took long enough, so skip the grace period.
             self.run(&mut out);
         }
+        if let State::Quiesced { point, leader, .. } = &self.state {
+            debug_assert!(
+                facts.leader == Some(*leader) && facts.point() == Some(*point),
+                "a member stays quiesced only with the leader of its term, at the same last entry"
+            );
+        }
         out
     }
 
