@@ -111,7 +111,7 @@ mod tests {
             let lines = (states.iter())
                 .flat_map(|(at, state)| absences.note(Duration::from_secs(*at), peer, state));
             let marks: String = lines
-                .map(|it| if it == Line::Back { '+' } else { '!' })
+                .map(|line| if line == Line::Back { '+' } else { '!' })
                 .collect();
             assert_eq!(marks, expected, "{states:?}");
         }

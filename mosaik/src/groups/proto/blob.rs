@@ -124,7 +124,8 @@ mod tests {
     fn blob_round_trips_and_encodes_like_bytes() {
         for len in 0..=2 * INLINE {
             let bytes: Vec<u8> = (0..=255).take(len).collect();
-            let (copied, moved) = (Blob::from(&bytes[..]), Blob::from(bytes.clone()));
+            let copied = Blob::from(&bytes[..]);
+            let moved = Blob::from(bytes.clone());
             assert_eq!((&*copied, &copied), (&bytes[..], &moved));
             assert_eq!(matches!(copied.0, Repr::Inline { .. }), len <= INLINE);
             let encoded = wire::encode(&copied).unwrap();

@@ -107,8 +107,8 @@ pub(crate) fn majority_times(voters: &[Option<Offset>], now: u64) -> Option<Majo
     let (mut least, mut most): (Vec<i64>, Vec<i64>) = voters
         .iter()
         .flatten()
-        .filter(|it| it.most.abs_diff(it.least) <= LIMIT)
-        .map(|it| (it.least, it.most))
+        .filter(|offset| offset.most.abs_diff(offset.least) <= LIMIT)
+        .map(|offset| (offset.least, offset.most))
         .unzip();
     least.sort_unstable();
     most.sort_unstable();

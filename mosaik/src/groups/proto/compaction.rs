@@ -409,7 +409,8 @@ mod tests {
     fn snapshots_cost_little_at_any_size_of_state() {
         for (state, kib) in [(10 << 20, 1024), (500 << 20, 1024), (50 << 20, 1)] {
             let log = log(200_000, kib);
-            let (mut compaction, mut written) = (Compaction::new(Limits::default()), 0);
+            let mut compaction = Compaction::new(Limits::default());
+            let mut written = 0;
             compaction.set_stored(state);
             for applied in 0..log.next() {
                 written += state * u64::from(compaction.snapshot(&log, 0, applied));
@@ -422,7 +423,8 @@ mod tests {
     #[test]
     fn long_log_is_purged_in_steps() {
         for (entries, kib, step) in [(1000, 1024, 4), (100, 9000, 1), (500_000, 0, 4096)] {
-            let (mut log, mut compaction) = (log(entries, kib), compaction());
+            let mut log = log(entries, kib);
+            let mut compaction = compaction();
             let goal = if kib == 0 { entries - 10 } else { entries };
             while let Some(upto) = compaction.purge(&log, entries) {
                 assert!(upto < log.first() + step, "{upto}");
@@ -436,7 +438,8 @@ mod tests {
     #[test]
     fn writes_do_not_outrun_a_purge() {
         for (entries, kib, between_steps) in [(100, 1024, 50), (100_000, 0, 20_000)] {
-            let (mut log, mut compaction) = (log(entries, kib), compaction());
+            let mut log = log(entries, kib);
+            let mut compaction = compaction();
             let mut length = entries;
             while length > 2 * between_steps / 5 {
                 // Each step follows a new snapshot, which covers the whole log.
@@ -454,7 +457,8 @@ mod tests {
 
     #[test]
     fn step_that_is_not_done_grows_by_one_entry() {
-        let (log, mut compaction) = (log(7, 1024), compaction());
+        let log = log(7, 1024);
+        let mut compaction = compaction();
         let requests = [(); 5].map(|()| compaction.purge(&log, 7));
         assert_eq!(requests, [Some(3), Some(4), Some(5), Some(6), None]);
         assert!(!compaction.has_steps_left());

@@ -47,7 +47,7 @@ impl Declaration {
     /// A class that the member both requires and withdraws. It then admits members that do not check the class.
     pub(crate) fn waived_class(&self) -> Option<&String> {
         self.classes()
-            .find(|it| self.withdrawn_tickets.contains(it))
+            .find(|class| self.withdrawn_tickets.contains(class))
     }
 
     /// The declaration of a member that has the same digests. No digest covers the durability.
@@ -70,21 +70,25 @@ impl Declaration {
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        self.voter_options().check().is_ok() && self.timing.is_none_or(|it| it.check().is_ok())
+        self.voter_options().check().is_ok()
+            && self.timing.is_none_or(|timing| timing.check().is_ok())
     }
 
     /// The name of each option, and its value as text.
     fn values(&self) -> Vec<(&'static str, String)> {
-        let time = |time: Option<Duration>| time.map_or("unset".into(), |it| format!("{it:?}"));
-        let elections = self.timing.map_or("unset".into(), |it| {
-            format!("{:?} to {:?}", it.election_min, it.election_max)
+        let time = |time: Option<Duration>| time.map_or("unset".into(), |time| format!("{time:?}"));
+        let elections = self.timing.map_or("unset".into(), |timing| {
+            format!("{:?} to {:?}", timing.election_min, timing.election_max)
         });
         vec![
             ("founders", self.founders.to_string()),
             ("voters", self.voters.to_string()),
             ("evict_after", time(Some(self.evict_after))),
             ("recover_after", time(self.recover_after)),
-            ("heartbeat", time(self.timing.map(|it| it.heartbeat))),
+            (
+                "heartbeat",
+                time(self.timing.map(|timing| timing.heartbeat)),
+            ),
             ("election_timeout", elections),
             ("durable", self.durable.to_string()),
             ("ticket", format!("{:?}", self.tickets)),
@@ -107,28 +111,36 @@ pub(crate) struct Declarations {
 impl Declarations {
     /// Whether the liberties of `founders = 1` apply.
     pub(crate) fn is_development(&self) -> bool {
-        self.all(|it| it.founders == 1)
+        self.all(|declaration| declaration.founders == 1)
     }
 
     pub(crate) fn has_durable_voter(&self) -> bool {
-        self.voters.values().flatten().any(|it| it.durable)
+        self.voters
+            .values()
+            .flatten()
+            .any(|declaration| declaration.durable)
     }
 
     pub(crate) fn are_voters_durable(&self) -> bool {
-        self.all_voters(|it| it.durable)
+        self.all_voters(|declaration| declaration.durable)
     }
 
     /// The time without a quorum after which the group is founded again.
     pub(crate) fn recover_after(&self) -> Option<Duration> {
-        let is_agreed = !self.voters.is_empty() && self.all(|it| it.recover_after.is_some());
-        let longest = self.known().filter_map(|it| it.recover_after).max();
+        let is_agreed =
+            !self.voters.is_empty() && self.all(|declaration| declaration.recover_after.is_some());
+        let longest = self
+            .known()
+            .filter_map(|declaration| declaration.recover_after)
+            .max();
         longest.filter(|_| is_agreed)
     }
 
     /// The options for a recovery. `durable` says whether a voter or a survivor has a disk.
     pub(crate) fn recovery_options(&self, durable: bool) -> membership::Options {
         // A voter that declares `recover_after` has given up the shorter wait of development mode.
-        let is_hasty = self.all(|it| it.founders == 1 && it.recover_after.is_none());
+        let is_hasty = self
+            .all(|declaration| declaration.founders == 1 && declaration.recover_after.is_none());
         membership::Options {
             founders: if is_hasty {
                 1
@@ -141,24 +153,30 @@ impl Declarations {
     }
 
     pub(crate) fn evict_after(&self) -> Duration {
-        let times = self.known().map(|it| it.evict_after);
+        let times = self.known().map(|declaration| declaration.evict_after);
         times.fold(Duration::ZERO, Duration::max)
     }
 
     /// The options with which a leader plans for a group of `size` voters. The size moves only as far as all voters want.
     pub(crate) fn plan_options(&self, size: usize) -> membership::Options {
-        let targets = || self.known().map(|it| it.voter_options().target());
+        let targets = || {
+            self.known()
+                .map(|declaration| declaration.voter_options().target())
+        };
         let mut voters = size | 1;
         if self.voters.values().all(Option::is_some) {
             let least = targets().fold(usize::MAX, usize::min);
             voters = voters.clamp(least, targets().fold(least, usize::max));
         }
-        let founders = self.known().map(|it| it.founders).fold(1, usize::max);
+        let founders = self
+            .known()
+            .map(|declaration| declaration.founders)
+            .fold(1, usize::max);
         membership::Options {
             voters,
             founders: founders.min(voters),
             // While a voter has no disk, a deployment can still return to memory.
-            durable: self.known().all(|it| it.durable),
+            durable: self.known().all(|declaration| declaration.durable),
             evict_after: self.evict_after(),
             ..membership::Options::default()
         }
@@ -168,12 +186,12 @@ impl Declarations {
     /// came by the timing of the `charter`.
     pub(crate) fn timing(&self, charter: Timing, is_measured: bool) -> Option<Timing> {
         let mut declared = self.voters.values().flatten();
-        if is_measured && declared.all(|it| it.timing.is_none()) {
+        if is_measured && declared.all(|declaration| declaration.timing.is_none()) {
             return None;
         }
         // Measuring only lowers the charter's timing, so a fast charter returns to the default instead.
         let is_slow = charter > Timing::default() && Timing::default().is_faster_than(&charter);
-        if is_slow && self.all_voters(|it| it.timing.is_none()) {
+        if is_slow && self.all_voters(|declaration| declaration.timing.is_none()) {
             return None;
         }
         let undeclared = if is_measured {
@@ -185,7 +203,8 @@ impl Declarations {
             Some(declaration) => declaration.timing.unwrap_or(undeclared),
             None => charter,
         });
-        let patient = timings.max_by_key(|it| (it.election_max, it.election_min, it.heartbeat));
+        let patient = timings
+            .max_by_key(|timing| (timing.election_max, timing.election_min, timing.heartbeat));
         patient.or(Some(charter))
     }
 
@@ -196,9 +215,11 @@ impl Declarations {
             return None;
         }
         self.own.classes().find(|class| {
-            let of_clients = |it: &Declaration| it.tickets.contains(class);
-            let of_members = |it: &Declaration| it.classes().any(|known| known == *class);
-            let withdraws = |it: &Declaration| it.withdrawn_tickets.contains(class);
+            let of_clients = |declaration: &Declaration| declaration.tickets.contains(class);
+            let of_members =
+                |declaration: &Declaration| declaration.classes().any(|known| known == *class);
+            let withdraws =
+                |declaration: &Declaration| declaration.withdrawn_tickets.contains(class);
             let is_omitted = (!of_clients(theirs) && self.all(of_clients))
                 || (!of_members(theirs) && self.all(of_members));
             is_omitted && !withdraws(theirs) && !withdraws(&self.own)
@@ -213,13 +234,14 @@ impl Declarations {
     /// Whether there are voters, and all are known to meet a condition.
     fn all_voters(&self, condition: fn(&Declaration) -> bool) -> bool {
         let mut voters = self.voters.values();
-        !self.voters.is_empty() && voters.all(|it| it.as_deref().is_some_and(condition))
+        !self.voters.is_empty()
+            && voters.all(|declaration| declaration.as_deref().is_some_and(condition))
     }
 
     /// The declarations of this member and of the voters, as far as they are known.
     pub(crate) fn known(&self) -> impl Iterator<Item = &Declaration> {
         let voters = self.voters.values().flatten();
-        voters.chain([&self.own]).map(|it| &**it)
+        voters.chain([&self.own]).map(|declaration| &**declaration)
     }
 }
 
@@ -248,7 +270,7 @@ impl Difference {
 /// The options on which the given nodes differ.
 pub(crate) fn differences(nodes: &VecMap<PeerId, Arc<Declaration>>) -> Vec<Difference> {
     let first = nodes.values().next();
-    if nodes.values().all(|it| Some(it) == first) {
+    if nodes.values().all(|declaration| Some(declaration) == first) {
         return Vec::new();
     }
     let mut options: VecMap<_, VecMap<_, Vec<_>>> = VecMap::new();
@@ -305,14 +327,16 @@ pub(crate) mod tests {
     #[test]
     fn liberties_need_all_voters() {
         for (other, expected) in [(Some(1), true), (Some(3), false), (None, false)] {
-            let group = group(&[Some(1), other], |it, count| it.founders = count);
+            let group = group(&[Some(1), other], |declaration, count| {
+                declaration.founders = count
+            });
             assert_eq!(group.is_development(), expected);
             assert_eq!(group.recovery_options(false).founders == 1, expected);
         }
         let longer = Some(MINUTE * 2);
         for (other, expected) in [(Some(longer), longer), (Some(None), None), (None, None)] {
-            let group = group(&[Some(Some(MINUTE)), other], |it, time| {
-                it.recover_after = time
+            let group = group(&[Some(Some(MINUTE)), other], |declaration, time| {
+                declaration.recover_after = time
             });
             assert_eq!(group.recover_after(), expected);
             assert_ne!(group.recovery_options(false).founders, 1);
@@ -321,10 +345,10 @@ pub(crate) mod tests {
 
     #[test]
     fn class_binds_once_all_voters_require_it() {
-        let set: fn(&mut Declaration, &'static str) = |it, option| match option {
-            "ticket" => it.tickets.push("staff".into()),
-            "member" => it.member_tickets.push("staff".into()),
-            "withdraw" => it.withdrawn_tickets.push("staff".into()),
+        let set: fn(&mut Declaration, &'static str) = |declaration, option| match option {
+            "ticket" => declaration.tickets.push("staff".into()),
+            "member" => declaration.member_tickets.push("staff".into()),
+            "withdraw" => declaration.withdrawn_tickets.push("staff".into()),
             _ => {}
         };
         for (own, voter, peer, is_omitted) in [
@@ -356,14 +380,17 @@ pub(crate) mod tests {
             (7, Some(5), 3, 5),
             (1, None, 3, 3),
         ] {
-            let group = group(&[Some(own), other], |it, count| it.voters = count);
+            let group = group(&[Some(own), other], |declaration, count| {
+                declaration.voters = count
+            });
             assert_eq!(group.plan_options(size).target(), expected, "{group:?}");
         }
     }
 
     #[test]
     fn timing_is_the_most_patient() {
-        let [charter, slower] = [1, 2].map(|it| Timing::measured([Duration::from_secs(it)]));
+        let [charter, slower] =
+            [1, 2].map(|seconds| Timing::measured([Duration::from_secs(seconds)]));
         let fast = Timing::default();
         for (other, is_measured, expected) in [
             (Some(None), true, None),
@@ -372,14 +399,18 @@ pub(crate) mod tests {
             (Some(Some(fast)), true, Some(charter)),
             (Some(Some(slower)), true, Some(slower)),
         ] {
-            let group = group(&[Some(None), other], |it, timing| it.timing = timing);
+            let group = group(&[Some(None), other], |declaration, timing| {
+                declaration.timing = timing
+            });
             assert_eq!(group.timing(charter, is_measured), expected, "{group:?}");
         }
         let hasty = Timing {
             heartbeat: fast.heartbeat / 2,
             ..fast
         };
-        let undeclared = group(&[Some(None)], |it, timing| it.timing = timing);
+        let undeclared = group(&[Some(None)], |declaration, timing| {
+            declaration.timing = timing
+        });
         assert_eq!(undeclared.timing(hasty, false), Some(fast));
     }
 }

@@ -102,8 +102,8 @@ impl GroupTime {
         let earlier = [self.stamped, applied, self.unconfirmed_since.take()]
             .into_iter()
             .flatten();
-        let latest = earlier.max_by_key(|it| it.run_on(clock.at));
-        let running = latest.map(|it| it.run_on(clock.at));
+        let latest = earlier.max_by_key(|sample| sample.run_on(clock.at));
+        let running = latest.map(|sample| sample.run_on(clock.at));
         let time = match (voters, running) {
             (None, running) => running.unwrap_or(own),
             // A new group starts from the leader's clock, unless a missing voter could still outvote that clock.

@@ -90,9 +90,9 @@ impl Verdict {
     pub(crate) fn obstacle(&self, me: MemberId, leader: MemberId) -> Option<String> {
         let name = leader.peer.short();
         if self.lacks_majority {
-            let others = self.failing.iter().filter(|(it, _)| **it != leader);
-            let faults =
-                others.map(|(it, fault)| format!("{} {}", it.peer.short(), fault.describe()));
+            let others = self.failing.iter().filter(|(member, _)| **member != leader);
+            let faults = others
+                .map(|(member, fault)| format!("{} {}", member.peer.short(), fault.describe()));
             let faults = faults.collect::<Vec<_>>().join(", ");
             return Some(format!(
                 "the leader {name} has no working majority: {faults}"
@@ -193,7 +193,8 @@ impl Monitor {
         timing: Timing,
         absent: &BTreeSet<MemberId>,
     ) -> Judgement {
-        let (mut judged, lease) = (Judgement::default(), lease(timing));
+        let mut judged = Judgement::default();
+        let lease = lease(timing);
         for member in absent {
             let Some(track) = self.tracks.get_mut(member) else {
                 continue;
@@ -207,7 +208,10 @@ impl Monitor {
             let is_silent = has_passed(track.contact + lease * SILENT_AFTER);
             let slowness = track.judge_pace(now, lease, has_passed);
             let fault = is_silent.then_some(Fault::Silent).or(slowness);
-            judged.verdict.failing.extend(fault.map(|it| (*member, it)));
+            judged
+                .verdict
+                .failing
+                .extend(fault.map(|fault| (*member, fault)));
         }
         judged
     }
@@ -232,7 +236,8 @@ impl Monitor {
             judged.deadline = Some(judged.deadline.map_or(next, |known| known.min(next)));
             time <= now
         };
-        let (mut failing, mut late) = (VecMap::new(), BTreeSet::new());
+        let mut failing = VecMap::new();
+        let mut late = BTreeSet::new();
         for member in &watched {
             let track = self.tracks.entry(*member).or_insert_with(|| {
                 Box::new(Track {
@@ -256,7 +261,7 @@ impl Monitor {
         let works = |member: &MemberId| *member == me || !failing.contains_key(member);
         judged.verdict.lacks_majority = leads && !facts.membership.is_quorum(works);
         judged.verdict.failing = failing;
-        judged.is_doubtful = !facts.membership.is_quorum(|it| !late.contains(it));
+        judged.is_doubtful = !facts.membership.is_quorum(|voter| !late.contains(voter));
         judged
     }
 }
@@ -375,7 +380,10 @@ mod tests {
             membership: &membership,
             last: Some(last),
             applied: Some(members[&n(me)].1),
-            stored: &members.iter().map(|(it, at)| (*it, Some(at.1))).collect(),
+            stored: &members
+                .iter()
+                .map(|(member, at)| (*member, Some(at.1)))
+                .collect(),
             confirmed: Some(Duration::from_millis(members[&n(1)].0))
                 .filter(|at| me == 1 && !at.is_zero()),
             contact: &|member| Some(Duration::from_millis(members[member].0)),
@@ -393,7 +401,7 @@ mod tests {
             let judged = monitor.judge_absent(now, Timing::default(), &[n(3)].into());
             assert_eq!(fault(judged), Some(expected));
         }
-        monitor.resume(|it| (*it != n(3)).then_some(Duration::from_secs(3)));
+        monitor.resume(|member| (*member != n(3)).then_some(Duration::from_secs(3)));
         let judged = judge(&mut monitor, 1, 3000, [(0, 9), (1300, 9), (3000, 5)]);
         assert_eq!(fault(judged), Some(Stalled));
     }
@@ -410,9 +418,12 @@ mod tests {
             (9, 250, false),
             (10, 7000, false),
         ] {
-            let (now, lease) = (Duration::from_secs(now), Duration::from_millis(lease));
+            let now = Duration::from_secs(now);
+            let lease = Duration::from_millis(lease);
             assert_eq!(
-                track.judge_pace(now, lease, |it| it <= now).is_some(),
+                track
+                    .judge_pace(now, lease, |deadline| deadline <= now)
+                    .is_some(),
                 is_held,
                 "{now:?}"
             );
@@ -472,7 +483,9 @@ mod tests {
             let mut monitor = Monitor::default();
             judge(&mut monitor, me, 0, [(0, 5); 3]);
             let verdict = judge(&mut monitor, me, now, members).verdict;
-            let failing = failing.into_iter().map(|(it, fault)| (n(it), fault));
+            let failing = failing
+                .into_iter()
+                .map(|(number, fault)| (n(number), fault));
             assert_eq!(verdict.failing, failing.collect(), "{me} {now} {members:?}");
             assert_eq!(
                 verdict.obstacle(n(me), n(1)).is_some(),
@@ -485,10 +498,11 @@ mod tests {
     /// Returns each change of the fault of member 2. The log grows by one entry at the first time of each
     /// pair, and the member stores that entry at the second time.
     fn changes(entries: &[(u64, u64)]) -> Vec<(u64, Option<Fault>)> {
-        let (mut monitor, mut changes) = (Monitor::default(), vec![(0, None)]);
+        let mut monitor = Monitor::default();
+        let mut changes = vec![(0, None)];
         for now in (0..20_000).step_by(50) {
-            let last = entries.iter().filter(|it| it.0 <= now).count() as u64;
-            let stored = entries.iter().filter(|it| it.1 <= now).count() as u64;
+            let last = entries.iter().filter(|entry| entry.0 <= now).count() as u64;
+            let stored = entries.iter().filter(|entry| entry.1 <= now).count() as u64;
             let members = [(now, last), (now, stored), (now, last)];
             let verdict = judge_log(&mut monitor, 1, now, last, members).verdict;
             changes.push((now, verdict.failing.get(&n(2)).copied()));
@@ -499,7 +513,8 @@ mod tests {
 
     #[test]
     fn only_repeated_stalls_cause_probation() {
-        let (stalled, behind) = (Some(Stalled), Some(Behind));
+        let stalled = Some(Stalled);
+        let behind = Some(Behind);
         assert_eq!(
             changes(&[(0, 2000), (9000, 11_000)]),
             [

@@ -28,10 +28,14 @@ pub(crate) fn describe(
     known: &VecMap<MemberId, &Health>,
 ) -> Vec<String> {
     // A voter that nobody reaches is absent, and no link is at fault.
-    let is_reached = |voter: &MemberId| known.values().any(|it| !it.unreached.contains(voter));
+    let is_reached = |voter: &MemberId| {
+        known
+            .values()
+            .any(|health| !health.unreached.contains(voter))
+    };
     let mut links = BTreeSet::new();
     for (member, health) in known {
-        let others = health.unreached.iter().filter(|it| is_reached(it));
+        let others = health.unreached.iter().filter(|voter| is_reached(voter));
         links.extend(others.map(|other| (*member.min(other), *member.max(other))));
     }
     let name = |(a, b): &(MemberId, MemberId)| format!("{} to {}", a.peer.short(), b.peer.short());
@@ -42,7 +46,7 @@ pub(crate) fn describe(
     let mut notes = vec![format!("missing links: {}", names.join(", "))];
     let own = known.get(&me).and_then(|health| health.last);
     let latest = known.iter().max_by_key(|(_, health)| health.last);
-    if let Some((ahead, _)) = latest.filter(|(_, it)| own.is_some() && it.last > own)
+    if let Some((ahead, _)) = latest.filter(|(_, health)| own.is_some() && health.last > own)
         && quorum(membership, &known.keys().copied().collect()).reached()
     {
         let ahead = ahead.peer.short();
@@ -94,7 +98,7 @@ mod tests {
         };
         assert!(check([health(&[4], 5), health(&[4], 5), health(&[4], 9)]).is_empty());
         let notes = check([health(&[4], 5), health(&[3, 4], 5), health(&[2, 4], 9)]);
-        let [two, three] = [2, 3].map(|it| n(it).peer.short());
+        let [two, three] = [2, 3].map(|number| n(number).peer.short());
         assert_eq!(notes[0], format!("missing links: {two} to {three}"));
         assert!(notes[1].ends_with(&format!("behind the log of {three}")));
     }

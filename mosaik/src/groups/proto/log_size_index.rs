@@ -190,8 +190,11 @@ mod tests {
             steps in prop::collection::vec((0u8..6, 0u64..40, 0usize..100_000), 0..100)
         ) {
             // The first mark may lie before the first entry.
-            let (step_size, mut slack) = (STEP_BYTES + 100_000, STEP_BYTES + 100_000);
-            let (mut log, mut first, mut sizes) = (LogSizeIndex::new(0), 0, VecDeque::new());
+            let step_size = STEP_BYTES + 100_000;
+            let mut slack = STEP_BYTES + 100_000;
+            let mut log = LogSizeIndex::new(0);
+            let mut first = 0;
+            let mut sizes = VecDeque::new();
             for (step, n, bytes) in steps {
                 let next = first + sizes.len() as u64;
                 match step {

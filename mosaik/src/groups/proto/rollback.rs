@@ -79,7 +79,8 @@ pub(crate) struct Rollback {
 impl DiskState {
     /// The state that passes the check which has found `rollback`.
     pub(crate) fn excused(self, rollback: Rollback) -> Self {
-        let (found, least) = (self.extent, rollback.acknowledged);
+        let found = self.extent;
+        let least = rollback.acknowledged;
         Self {
             extent: Extent {
                 term: found.term.max(least.term),

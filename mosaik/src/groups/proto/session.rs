@@ -272,7 +272,8 @@ mod tests {
         sessions.record(first, answer(1), None);
         assert_eq!(sessions.begin(first), Verdict::Repeat(answer(1)));
         // Two commands arrive out of order, and each is applied once.
-        let (second, third) = (request(id, 1, 0), request(id, 2, 0));
+        let second = request(id, 1, 0);
+        let third = request(id, 2, 0);
         assert_eq!(sessions.begin(third), Verdict::Apply);
         sessions.record(third, answer(3), None);
         assert_eq!(sessions.begin(second), Verdict::Apply);
@@ -301,10 +302,8 @@ mod tests {
     #[test]
     fn sessions_expire_by_uptime_since_their_last_use() {
         let mut sessions = Sessions::default();
-        let (used, idle) = (
-            sessions.open(1, PEER).unwrap(),
-            sessions.open(2, PEER).unwrap(),
-        );
+        let used = sessions.open(1, PEER).unwrap();
+        let idle = sessions.open(2, PEER).unwrap();
         assert!(sessions.elapse(EXPIRY - 1).is_empty());
         sessions.begin(request(used, 0, 0));
         assert_eq!(sessions.elapse(1), [idle]);

@@ -94,7 +94,8 @@ impl Stretch {
     }
 
     fn back_off(&mut self, now: Duration, base: Timing, term: u64) {
-        let (timing, (last_term, last_at)) = (self.apply(base), self.campaigned);
+        let timing = self.apply(base);
+        let (last_term, last_at) = self.campaigned;
         if term != last_term && term > 0 {
             let is_quick = now <= last_at + timing.election_max * QUICK;
             self.campaigns = if is_quick { self.campaigns + 1 } else { 1 };
@@ -103,7 +104,8 @@ impl Stretch {
                 (self.backoff, self.campaigns) = (MAX_BACKOFF.min(timing.election_min * 2), 0);
             }
         } else if now >= self.halves_at {
-            let half = Some(whole_millis(self.backoff / 2)).filter(|it| *it > base.election_min);
+            let half =
+                Some(whole_millis(self.backoff / 2)).filter(|half| *half > base.election_min);
             (self.backoff, self.halves_at) = (half.unwrap_or_default(), now + HALF_LIFE);
         }
     }
@@ -139,7 +141,8 @@ mod tests {
     /// Each step has a time in seconds, a round trip, the term of a campaign, and the expected election timeout.
     #[track_caller]
     fn check(steps: &[(u64, u64, u64, u128)]) {
-        let (mut stretch, base) = (Stretch::default(), Timing::default());
+        let mut stretch = Stretch::default();
+        let base = Timing::default();
         for &(now, round_trip, term, expected) in steps {
             stretch.update(
                 Duration::from_secs(now),
@@ -175,7 +178,8 @@ mod tests {
     #[test]
     fn extreme_values_give_valid_results() {
         assert!(!is_much_longer(NEAR, Duration::MAX) && is_much_longer(Duration::MAX, NEAR));
-        let (mut stretch, mut base) = (Stretch::default(), Timing::default());
+        let mut stretch = Stretch::default();
+        let mut base = Timing::default();
         base.election_max = MAX_ELECTION;
         stretch.update(Duration::ZERO, base, Duration::MAX, 0);
         assert_eq!(stretch.apply(base).check(), Ok(()));

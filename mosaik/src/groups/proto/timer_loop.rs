@@ -109,7 +109,8 @@ mod tests {
     /// Fires every 10 ms for `millis`. `times` maps the present to the requested time and the first due time.
     #[track_caller]
     fn check(millis: u64, times: fn(u64) -> (u64, u64), expected: (bool, Duration)) {
-        let (mut detector, mut pause) = (TimerLoop::default(), Duration::ZERO);
+        let mut detector = TimerLoop::default();
+        let mut pause = Duration::ZERO;
         for at in (START..START + millis).step_by(10) {
             let (requested, next) = times(at);
             let repeat = Some(Repeat {

@@ -96,7 +96,10 @@ impl Timers {
 
     /// The timers of one method with their due times, in the order of firing.
     pub(crate) fn of(&self, method: &str) -> impl Iterator<Item = &(u64, AnyKey)> {
-        self.0.get(method).into_iter().flat_map(|it| &it.order)
+        self.0
+            .get(method)
+            .into_iter()
+            .flat_map(|table| &table.order)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -127,9 +130,12 @@ impl Timers {
         methods: &'a [TimerMethod],
         now: u64,
     ) -> Option<(&'a str, AnyKey)> {
-        let firsts = methods.iter().filter_map(|it| Some((it, self.first(it)?)));
+        let firsts = methods
+            .iter()
+            .filter_map(|method| Some((method, self.first(method)?)));
         let (method, first) = firsts.min_by_key(|&(method, first)| (first.0, &method.name))?;
-        let (late, key) = (now.checked_sub(first.0)?, first.1.clone());
+        let late = now.checked_sub(first.0)?;
+        let key = first.1.clone();
         self.cancel(&method.name, &key);
         if let Some(every) = method.every {
             let due = now.saturating_add(every.get() - late % every);
@@ -224,7 +230,8 @@ mod tests {
             steps in prop::collection::vec((0..5, 0..2_usize, 0..6_u64, 0..20_u64), 0..60)
         ) {
             let methods = methods(["timer b(u64)", "timer a(u64)"]);
-            let (mut timers, mut model) = (Timers::default(), VecMap::new());
+            let mut timers = Timers::default();
+            let mut model = VecMap::new();
             for (step, method, key, time) in steps {
                 let id = (methods[method].name.as_str(), AnyKey::Number(key));
                 match step {

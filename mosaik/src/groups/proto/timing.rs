@@ -58,7 +58,8 @@ impl Timing {
     /// longest are added. Up to 40 ms, the defaults apply. Above that, the heartbeat is 3 round
     /// trips and the election timeout is 9 to 15.
     pub(crate) fn measured(round_trips: impl IntoIterator<Item = Duration>) -> Self {
-        let (mut farthest, mut second) = (Duration::ZERO, Duration::ZERO);
+        let mut farthest = Duration::ZERO;
+        let mut second = Duration::ZERO;
         for round_trip in round_trips {
             if round_trip > farthest {
                 second = std::mem::replace(&mut farthest, round_trip);
@@ -89,7 +90,7 @@ impl Timing {
     pub(crate) fn bridge(self, other: Self) -> Self {
         Self {
             heartbeat: self.heartbeat.min(other.heartbeat),
-            ..std::cmp::max_by_key(self, other, |it| it.election_max)
+            ..std::cmp::max_by_key(self, other, |timing| timing.election_max)
         }
     }
 
@@ -132,7 +133,8 @@ impl Remeasure {
         measured: Option<Timing>,
         turn: u32,
     ) -> Option<Timing> {
-        let differs = |it: &Timing| it.is_faster_than(&current) || current.is_faster_than(it);
+        let differs =
+            |timing: &Timing| timing.is_faster_than(&current) || current.is_faster_than(timing);
         let Some(measured) = measured.filter(differs) else {
             self.pending = None;
             return None;
@@ -143,7 +145,8 @@ impl Remeasure {
         if slowest.election_max < measured.election_max {
             *slowest = measured;
         }
-        let (since, slowest) = (*since, *slowest);
+        let since = *since;
+        let slowest = *slowest;
         if now.saturating_sub(since) < STABLE_FOR + STAGGER * turn {
             return None;
         }
@@ -205,7 +208,8 @@ mod tests {
     fn faster_timing_is_adopted_once_stable() {
         let near = Some(Timing::default());
         let far = |distance| Timing::measured([ms(distance)]);
-        let (slow, middle) = (far(100), Some(far(45)));
+        let slow = far(100);
+        let middle = Some(far(45));
         // Measurements are one second apart. Checks the first and the third follower.
         let check = |samples: &[Option<Timing>], first: Option<Timing>, third: Option<Timing>| {
             for (turn, expected) in [(0, first), (2, third)] {

@@ -125,8 +125,10 @@ mod tests {
 
     #[test]
     fn switch_needs_unbroken_delay_or_order() {
-        let (peer, secs) = (PeerId::from_bytes([1; 32]), Duration::from_secs);
-        let (after, blocked) = (Policy::After(secs(600)), || Wait::Peers(vec![peer]));
+        let peer = PeerId::from_bytes([1; 32]);
+        let secs = Duration::from_secs;
+        let after = Policy::After(secs(600));
+        let blocked = || Wait::Peers(vec![peer]);
         let mut countdown = Countdown::default();
         for (now, program, is_member, policy, expected) in [
             (0, Other, true, after, blocked()),

@@ -101,7 +101,8 @@ impl<'de> Deserialize<'de> for Methods {
             }
 
             fn visit_seq<A: de::SeqAccess<'de>>(self, mut seq: A) -> Result<Methods, A::Error> {
-                let (mut numbers, mut signatures) = (Vec::new(), Vec::new());
+                let mut numbers = Vec::new();
+                let mut signatures = Vec::new();
                 while let Some((number, signature)) = seq.next_element::<(u64, Signature)>()? {
                     if numbers.len() == MAX_METHODS {
                         return Err(de::Error::invalid_length(MAX_METHODS + 1, &self));
@@ -364,7 +365,8 @@ mod tests {
 
     #[test]
     fn announcement_limit_prefers_connected_members() {
-        let (old, new) = (knows(&[1]), knows(&[1, 2]));
+        let old = knows(&[1]);
+        let new = knows(&[1, 2]);
         let numbered = |n: usize| MemberId {
             peer: PeerId::from_bytes([7; 32]),
             boot: n as u64,

@@ -233,7 +233,8 @@ proptest! {
 
 #[test]
 fn voter_that_is_down_for_a_day_confirms_no_time() {
-    let (day, now) = (Duration::from_secs(86_400), 1_000_000_000);
+    let day = Duration::from_secs(86_400);
+    let now = 1_000_000_000;
     // The local clock is a day ahead of both other clocks.
     let ahead_of = |age| {
         let then = now - millis(day + age);

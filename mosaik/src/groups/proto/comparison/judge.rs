@@ -200,7 +200,8 @@ impl Judge {
             let differs = |aspect: &Aspect| aspect.is_equal(&stored.point, &point) == Some(false);
             let aspect = [Aspect::Replies, Aspect::State].into_iter().find(differs);
             let aspect = aspect.filter(|_| stored.point.index == index);
-            self.contradicted.extend(aspect.map(|it| (stored, it)));
+            self.contradicted
+                .extend(aspect.map(|aspect| (stored, aspect)));
             if stored.point.index == index && stored.point.replies == point.replies {
                 self.repeated = index + 1;
             }
@@ -312,7 +313,8 @@ impl Judge {
     fn contradiction(&self) -> Option<Difference> {
         let is_stable = self.stability() == Stability::Stable;
         let mut contradicted = self.contradicted.iter();
-        let (stored, aspect) = *contradicted.find(|(_, it)| *it != Aspect::State || is_stable)?;
+        let (stored, aspect) =
+            *contradicted.find(|(_, aspect)| *aspect != Aspect::State || is_stable)?;
         Some(Difference {
             aspect,
             first: 0,
@@ -395,7 +397,8 @@ impl Judge {
 
     /// Returns the first and the last entry in which a lasting mismatch with a peer may have arisen.
     fn mismatch(&self, peer: &Report, aspect: Aspect) -> Option<(u64, u64)> {
-        let (mut first, mut mismatch) = (0, None);
+        let mut first = 0;
+        let mut mismatch = None;
         for point in &self.report.points {
             let theirs = peer.at(point.index);
             match theirs.and_then(|theirs| aspect.is_equal(point, theirs)) {
@@ -415,7 +418,8 @@ impl Judge {
         peers: &Reports,
         membership: &Membership,
     ) -> Option<Difference> {
-        let counts = |it: &Report| aspect != Aspect::State || it.stability == Stability::Stable;
+        let counts =
+            |report: &Report| aspect != Aspect::State || report.stability == Stability::Stable;
         let differing: VecMap<_, _> = peers
             .iter()
             .filter(|(_, report)| counts(&self.report) && counts(report))
@@ -427,7 +431,7 @@ impl Judge {
         let (first, last) = ranges.min_by_key(|(first, last)| (*last, last - first))?;
         let majority = self.report.points.iter().rev().find_map(|point| {
             let mut groups = VecMap::<_, BTreeSet<_>>::new();
-            for (member, (report, _)) in differing.iter().filter(|(_, it)| it.0.has_voice) {
+            for (member, (report, _)) in differing.iter().filter(|(_, entry)| entry.0.has_voice) {
                 if let Some(theirs) = report.at(point.index)
                     && aspect.is_equal(point, theirs) == Some(false)
                 {

@@ -94,7 +94,8 @@ impl Aspect {
 
     /// Returns `None` if the two points are not comparable in this aspect.
     pub(crate) fn is_equal(self, one: &Point, other: &Point) -> Option<bool> {
-        let (one, other) = (self.of(one)?, self.of(other)?);
+        let one = self.of(one)?;
+        let other = self.of(other)?;
         (one.schema == other.schema).then_some(one.digest == other.digest)
     }
 }

@@ -61,7 +61,7 @@ fn only_a_majority_of_voices_outvotes() {
         (3, vec![(point(8, 2, 0), true); 2], None),
     ] {
         let verdict = judge(Memory::new(false), own).review(&reports(&peers), &voters(count));
-        let is_outvoted = verdict.difference.map(|it| it.is_outvoted);
+        let is_outvoted = verdict.difference.map(|difference| difference.is_outvoted);
         assert_eq!(is_outvoted, expected, "{count} voters, {peers:?}");
     }
 }
@@ -81,7 +81,8 @@ fn state_mismatch_counts_only_with_stable_encoding() {
 
 #[test]
 fn copy_gets_a_voice_once_it_is_confirmed() {
-    let (own, other) = (point(9, 1, 1), point(9, 2, 2));
+    let own = point(9, 1, 1);
+    let other = point(9, 2, 2);
     for (peers, expected) in [
         ([(own, true), (other, true)], false),
         ([(own, true), (own, true)], true),
@@ -95,7 +96,8 @@ fn copy_gets_a_voice_once_it_is_confirmed() {
 
 #[test]
 fn whole_replay_completes_a_majority_of_two_voices() {
-    let (own, other) = (point(9, 1, 1), point(9, 2, 2));
+    let own = point(9, 1, 1);
+    let other = point(9, 2, 2);
     let peers = reports(&[(own, true), (own, true), (own, false), (other, true)]);
     for (first, expected) in [(0, true), (5, false)] {
         let mut judge = Judge::new(member(0), Memory::new(true), first);
@@ -107,7 +109,8 @@ fn whole_replay_completes_a_majority_of_two_voices() {
 
 #[test]
 fn earlier_build_reports_changed_results() {
-    let (old, later) = (point(9, 1, 1), point(12, 3, 3));
+    let old = point(9, 1, 1);
+    let later = point(12, 3, 3);
     let mut first = judge(Memory::new(false), old);
     first.review(&reports(&[(old, true)]), &voters(3));
     let mut bad = judge(first.memory().clone(), point(9, 2, 2));
@@ -123,7 +126,8 @@ fn earlier_build_reports_changed_results() {
 
 #[test]
 fn contradicted_replay_keeps_its_log_and_has_no_voice() {
-    let (old, new) = (point(9, 1, 1), point(9, 2, 2));
+    let old = point(9, 1, 1);
+    let new = point(9, 2, 2);
     let mut before = judge(Memory::new(false), old);
     before.review(&reports(&[(old, true)]), &voters(3));
     for (replayed, is_sound) in [(old, true), (new, false)] {
@@ -166,7 +170,8 @@ fn failed_switch_is_undone_only_if_no_peer_has_switched() {
         schema: 0,
         is_used: false,
     };
-    let (past, behind) = ((point(9, 0, 0), true), (point(8, 0, 0), true));
+    let past = (point(9, 0, 0), true);
+    let behind = (point(8, 0, 0), true);
     let outcome = |peers: &Reports, is_late| failed.outcome(member(0), peers, &voters(3), is_late);
     let undone = Some(SwitchOutcome::Undone);
     assert_eq!(outcome(&reports(&[past, past]), false), undone);

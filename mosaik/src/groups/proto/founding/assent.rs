@@ -97,31 +97,34 @@ impl Facts<'_> {
     fn knows_holder(&self) -> bool {
         self.writers
             .values()
-            .any(|it| matches!(it.ballot.tie, Some(Tie::Holds(_))))
+            .any(|writer| matches!(writer.ballot.tie, Some(Tie::Holds(_))))
     }
 
     /// Whether a connected writer asks for assent.
     fn is_asked(&self) -> bool {
-        self.connected().any(|(_, it)| it.asks.is_some())
+        self.connected().any(|(_, ballot)| ballot.asks.is_some())
     }
 
     /// The writers that matter and are not among `backers`.
     fn missing(&self, backers: &BTreeSet<MemberId>) -> Vec<PeerId> {
-        let missing = self.writers.iter().filter(|(peer, it)| match it.boot {
-            Some(boot) => !backers.contains(&MemberId { peer: **peer, boot }),
-            None => self.is_crowded(),
-        });
+        let missing = self
+            .writers
+            .iter()
+            .filter(|(peer, writer)| match writer.boot {
+                Some(boot) => !backers.contains(&MemberId { peer: **peer, boot }),
+                None => self.is_crowded(),
+            });
         missing.map(|(peer, _)| *peer).collect()
     }
 
     fn connected(&self) -> impl Iterator<Item = (MemberId, &Ballot)> {
-        self.writers.iter().filter_map(|(peer, it)| {
+        self.writers.iter().filter_map(|(peer, writer)| {
             Some((
                 MemberId {
                     peer: *peer,
-                    boot: it.boot?,
+                    boot: writer.boot?,
                 },
-                &it.ballot,
+                &writer.ballot,
             ))
         })
     }
@@ -177,16 +180,16 @@ impl Assent {
         if facts.tie.is_some() {
             return Err(Wait::Idle);
         }
-        let met = facts.writers.iter().map(|(peer, it)| {
+        let met = facts.writers.iter().map(|(peer, writer)| {
             let known = self
                 .met
                 .get(peer)
-                .filter(|(_, was_connected)| *was_connected || it.boot.is_none());
+                .filter(|(_, was_connected)| *was_connected || writer.boot.is_none());
             (
                 *peer,
                 (
                     known.map_or(facts.now, |(since, _)| *since),
-                    it.boot.is_some(),
+                    writer.boot.is_some(),
                 ),
             )
         });
@@ -209,8 +212,14 @@ impl Assent {
         let Some((proposer, attempt)) = self.ballot.backs else {
             return;
         };
-        let connected = facts.connected().find(|(it, _)| it.peer == proposer.peer);
-        if connected.is_some() || facts.connected().any(|(_, it)| it.tie == Some(Tie::Bound)) {
+        let connected = facts
+            .connected()
+            .find(|(member, _)| member.peer == proposer.peer);
+        if connected.is_some()
+            || facts
+                .connected()
+                .any(|(_, ballot)| ballot.tie == Some(Tie::Bound))
+        {
             self.lease_until = facts.now + LEASE;
         }
         let lasts = match connected {
@@ -231,8 +240,8 @@ impl Assent {
         if self.ballot.backs.is_some() {
             return;
         }
-        let mut free = facts.connected().filter(|(_, it)| it.tie.is_none());
-        let other = free.find_map(|(member, it)| Some((member, it.asks?)));
+        let mut free = facts.connected().filter(|(_, ballot)| ballot.tie.is_none());
+        let other = free.find_map(|(member, ballot)| Some((member, ballot.asks?)));
         let is_late = self
             .candidate_since
             .is_some_and(|since| now >= since + PATIENCE);
@@ -254,7 +263,7 @@ impl Assent {
         if let Some(tied) = facts
             .writers
             .iter()
-            .find_map(|(peer, it)| Some(Wait::Tied(*peer, it.ballot.tie?)))
+            .find_map(|(peer, writer)| Some(Wait::Tied(*peer, writer.ballot.tie?)))
         {
             return Err(tied);
         }
@@ -263,9 +272,9 @@ impl Assent {
         }
         let own = self.ballot.asks.map(|attempt| (facts.me, attempt));
         let (proposer, attempt) = own.or(self.ballot.backs).ok_or(Wait::Idle)?;
-        let backers = facts.connected().filter(|(member, it)| {
-            let counts = it.confirms || own.is_none();
-            *member == proposer || (it.backs == Some((proposer, attempt)) && counts)
+        let backers = facts.connected().filter(|(member, ballot)| {
+            let counts = ballot.confirms || own.is_none();
+            *member == proposer || (ballot.backs == Some((proposer, attempt)) && counts)
         });
         let backers: BTreeSet<_> = backers
             .map(|(member, _)| member)
@@ -312,7 +321,9 @@ impl fmt::Display for Wait {
                 known,
             } => {
                 let names: Vec<_> = missing.iter().take(MAX_NAMED).map(PeerId::short).collect();
-                let (count, proposer, names) = (missing.len(), proposer.short(), names.join(", "));
+                let count = missing.len();
+                let proposer = proposer.short();
+                let names = names.join(", ");
                 write!(
                     f,
                     "{count} of {known} known writers have not assented to the founding by {proposer}: {names}; a minority founds nothing"

@@ -209,13 +209,13 @@ impl Founding {
 
     /// The charter that this member holds, joins, or may yet establish.
     pub(crate) fn tie(&self) -> Option<Tie> {
-        let known = self
-            .established
+        let known = self.established.as_ref().or(self
+            .announced
             .as_ref()
-            .or(self.announced.as_ref().map(|it| &it.claim.charter));
-        let bound = self.bound.as_ref().filter(|it| !it.pledged);
+            .map(|announced| &announced.claim.charter));
+        let bound = self.bound.as_ref().filter(|bound| !bound.pledged);
         known
-            .map(|it| Tie::Holds(it.charter_id))
+            .map(|charter| Tie::Holds(charter.charter_id))
             .or(bound.map(|_| Tie::Bound))
     }
 
@@ -420,7 +420,8 @@ impl Founding {
     }
 
     fn on_established(&mut self, from: MemberId, claim: Claim, out: &mut Vec<Output>) {
-        let (me, charter_id) = (self.config.me, claim.charter.charter_id);
+        let me = self.config.me;
+        let charter_id = claim.charter.charter_id;
         let founders = claim.charter.founders.len();
         if claim.charter.group != self.config.group || !(1..=MAX_FOUNDERS).contains(&founders) {
             return;
@@ -626,10 +627,10 @@ impl Founding {
     /// The eligible members that this member may pick as founders.
     fn pickable(&self) -> VecMap<MemberId, u64> {
         let mut eligible = self.eligible();
-        eligible.retain(|it, _| {
+        eligible.retain(|member, _| {
             self.backers
                 .as_ref()
-                .is_none_or(|backers| backers.contains(it))
+                .is_none_or(|backers| backers.contains(member))
         });
         eligible
     }

@@ -82,7 +82,8 @@ impl FailureDetector {
     pub(crate) fn handle(&mut self, input: Input) {
         match input {
             Input::Members(members) => {
-                let (at, counted) = (self.confirmed_at, self.counted);
+                let at = self.confirmed_at;
+                let counted = self.counted;
                 self.members.retain(|member, _| members.contains(member));
                 for member in members {
                     let last_ack = LastAck { at, counted };

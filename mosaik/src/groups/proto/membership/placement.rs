@@ -39,10 +39,13 @@ struct Cost {
 
 impl Cost {
     fn of(view: &View, member: &MemberId, others: &BTreeSet<MemberId>) -> Self {
-        let zone = |it| view.site(it).and_then(|site| site.zone.as_ref());
+        let zone = |member| view.site(member).and_then(|site| site.zone.as_ref());
         let own = zone(member);
         Self {
-            neighbours: (others.iter().filter(|it| own.is_some() && zone(it) == own)).count(),
+            neighbours: (others
+                .iter()
+                .filter(|other| own.is_some() && zone(other) == own))
+            .count(),
             preference: Reverse(view.preference(member)),
             rank: view.site(member).map(|site| site.rank),
         }
@@ -51,32 +54,41 @@ impl Cost {
 
 /// Returns the next move of a placed group that needs no other change. `ready` are the learners that could vote at once.
 pub(super) fn next_move(view: &View, ready: &[MemberId]) -> Option<Move> {
-    let (voters, learners) = (&view.membership.voters, &view.membership.learners);
+    let voters = &view.membership.voters;
+    let learners = &view.membership.learners;
     if voters
         .iter()
-        .any(|it| view.health(it) != MemberHealth::Live)
+        .any(|voter| view.health(voter) != MemberHealth::Live)
     {
         return None;
     }
     let wanted = best_swap(view, candidates(view)).map(|(promote, _)| promote);
     // Only these learners fill the slots of `add_learners`, which would else admit a dismissed learner again.
-    let spares = || learners.iter().copied().filter(|it| view.electable(it));
+    let spares = || {
+        learners
+            .iter()
+            .copied()
+            .filter(|learner| view.electable(learner))
+    };
     // A dismissed learner must copy the state again, so there is room for a whole set of former voters.
     if spares().count() > SPARES + view.options.target() {
-        let idle = spares().filter(|it| Some(*it) != wanted);
+        let idle = spares().filter(|spare| Some(*spare) != wanted);
         return idle
-            .max_by_key(|it| Cost::of(view, it, voters))
+            .max_by_key(|spare| Cost::of(view, spare, voters))
             .map(Move::Dismiss);
     }
-    if let Some(outsider) = wanted.filter(|it| !learners.contains(it)) {
+    if let Some(outsider) = wanted.filter(|candidate| !learners.contains(candidate)) {
         return Some(Move::Admit(outsider));
     }
-    let steady = ready.iter().copied().filter(|it| view.is_steady(it));
+    let steady = ready
+        .iter()
+        .copied()
+        .filter(|learner| view.is_steady(learner));
     let next = best_swap(view, steady)
         .map(|(promote, demote)| Move::Swap { promote, demote })
         .or_else(|| better_leader(view).map(Move::Lead))
         .or(wanted.map(Move::Await))?;
-    let unsteady = voters.iter().copied().find(|it| !view.is_steady(it));
+    let unsteady = voters.iter().copied().find(|voter| !view.is_steady(voter));
     Some(unsteady.map_or(next, Move::Await))
 }
 
@@ -90,10 +102,10 @@ pub(super) fn order(
         return;
     }
     let mut chosen: BTreeSet<_> = chosen
-        .filter(|it| view.health(it) < MemberHealth::Silent)
+        .filter(|member| view.health(member) < MemberHealth::Silent)
         .collect();
     for at in 0..candidates.len().min(MAX_VOTERS + SPARES) {
-        let cost = |it: &usize| Cost::of(view, &candidates[*it], &chosen);
+        let cost = |position: &usize| Cost::of(view, &candidates[*position], &chosen);
         let best = (at..candidates.len()).min_by_key(cost).unwrap_or(at);
         candidates.swap(at, best);
         chosen.insert(candidates[at]);
@@ -105,20 +117,20 @@ pub(super) fn is_swapping(view: &View, before: &BTreeSet<MemberId>) -> bool {
     let after = &view.membership.voters;
     view.is_placed()
         && before.len() == after.len()
-        && (before.difference(after)).all(|it| view.health(it) < MemberHealth::Silent)
+        && (before.difference(after)).all(|voter| view.health(voter) < MemberHealth::Silent)
 }
 
 /// The live writers that could vote once they have caught up.
 fn candidates(view: &View) -> impl Iterator<Item = MemberId> {
     let members = view.membership.members();
-    view.facts.keys().copied().filter(move |it| {
-        !view.membership.votes(it)
-            && view.health(it) == MemberHealth::Live
-            && view.electable(it)
-            && view.program(it) == Program::Current
+    view.facts.keys().copied().filter(move |member| {
+        !view.membership.votes(member)
+            && view.health(member) == MemberHealth::Live
+            && view.electable(member)
+            && view.program(member) == Program::Current
             && members
                 .iter()
-                .all(|other| other == it || other.peer != it.peer)
+                .all(|other| other == member || other.peer != member.peer)
     })
 }
 
@@ -127,14 +139,18 @@ fn best_swap(
     view: &View,
     candidates: impl Iterator<Item = MemberId>,
 ) -> Option<(MemberId, MemberId)> {
-    let (voters, candidates) = (&view.membership.voters, candidates.collect::<Vec<_>>());
+    let voters = &view.membership.voters;
+    let candidates = candidates.collect::<Vec<_>>();
     let swaps = voters
         .iter()
-        .filter(|it| **it != view.leader)
+        .filter(|voter| **voter != view.leader)
         .filter_map(|demote| {
             let others = voters - &BTreeSet::from([*demote]);
-            let cost = |it| Cost::of(view, it, &others);
-            let (new, promote) = candidates.iter().map(|it| (cost(it), *it)).min()?;
+            let cost = |member| Cost::of(view, member, &others);
+            let (new, promote) = candidates
+                .iter()
+                .map(|candidate| (cost(candidate), *candidate))
+                .min()?;
             (new < cost(demote)).then(|| (new, Reverse(cost(demote)), promote, *demote))
         });
     swaps.min().map(|(.., promote, demote)| (promote, demote))
@@ -146,6 +162,6 @@ fn better_leader(view: &View) -> Option<MemberId> {
         return None;
     }
     let voters = view.membership.voters.iter().copied();
-    let best = voters.min_by_key(|it| view.succession(it))?;
+    let best = voters.min_by_key(|voter| view.succession(voter))?;
     (best != view.leader && view.fitness(&best) == view.fitness(&view.leader)).then_some(best)
 }

@@ -316,7 +316,7 @@ fn change_voters(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     }
     replace(&mut removable, &mut ready, &mut draft);
     // A learner without the files is better than a voter that is gone, but no reason to grow.
-    let incomplete = ready.extract_if(.., |it| !view.is_complete(it));
+    let incomplete = ready.extract_if(.., |learner| !view.is_complete(learner));
     reasons.extend(incomplete.map(Reason::IncompleteLearner));
     let replaced = draft.clone();
     let excess = draft.size(view).saturating_sub(view.target());
@@ -606,9 +606,10 @@ impl View {
         lease: Duration,
         unanswered_for: impl Fn(&MemberId) -> Duration,
     ) {
-        let (late, mut overdue) = (self.options.evict_after, self.membership.members());
+        let late = self.options.evict_after;
+        let mut overdue = self.membership.members();
         let soon = late.min(self.options.live_within + lease * REPLACE_AFTER);
-        overdue.retain(|it| silent_for(self, it) >= soon && unanswered_for(it) >= soon);
+        overdue.retain(|member| silent_for(self, member) >= soon && unanswered_for(member) >= soon);
         if overdue.is_disjoint(&self.membership.voters) {
             return;
         }

@@ -91,7 +91,7 @@ pub(crate) fn steer(
     if !view.confirmed || !is_settled || leader_is_leaving(view) {
         return Ok(Course::Wait);
     }
-    let stays = |it: &&MemberId| view.health(it) < MemberHealth::Left;
+    let stays = |member: &&MemberId| view.health(member) < MemberHealth::Left;
     let live: BTreeSet<_> = (fresh.iter().filter(stays).copied())
         .chain([view.leader])
         .collect();
@@ -99,7 +99,11 @@ pub(crate) fn steer(
         Goal::Lead(peer) if peer == view.leader.peer => Ok(Course::Met),
         Goal::Yield(peer) if peer != view.leader.peer => Ok(Course::Met),
         Goal::Lead(peer) => {
-            let voter = view.membership.voters.iter().find(|it| it.peer == peer);
+            let voter = view
+                .membership
+                .voters
+                .iter()
+                .find(|voter| voter.peer == peer);
             let voter = *voter.ok_or(Objection::NotVoter(peer))?;
             match live.contains(&voter) {
                 true => hand_over(view, &live, voter),
@@ -107,7 +111,9 @@ pub(crate) fn steer(
             }
         }
         Goal::Yield(_) => hand_over(view, &live, successor(view, &live)?),
-        Goal::Remove(peer) if live.iter().any(|it| it.peer == peer) => Err(Objection::Alive(peer)),
+        Goal::Remove(peer) if live.iter().any(|member| member.peer == peer) => {
+            Err(Objection::Alive(peer))
+        }
         Goal::Remove(peer) => remove(view, &live, peer, false),
         Goal::Release(peer) => remove(view, &live, peer, true),
     };
@@ -124,8 +130,8 @@ fn can_lead(view: &View, live: &BTreeSet<MemberId>, voter: &MemberId) -> bool {
 fn successor(view: &View, live: &BTreeSet<MemberId>) -> Result<MemberId, Objection> {
     let voters = view.membership.voters.iter().copied();
     let best = voters
-        .filter(|it| *it != view.leader && live.contains(it))
-        .min_by_key(|it| view.succession(it))
+        .filter(|voter| *voter != view.leader && live.contains(voter))
+        .min_by_key(|voter| view.succession(voter))
         .ok_or(Objection::NoSuccessor)?;
     match view.fitness(&best).0 {
         Reach::Worse => Err(Objection::Unsuited(best.peer)),
@@ -140,8 +146,9 @@ fn hand_over(view: &View, live: &BTreeSet<MemberId>, to: MemberId) -> Result<Cou
         return Err(Objection::Unsuited(to.peer));
     }
     let mut voters = view.membership.voters.iter();
-    let is_better =
-        |it: &&MemberId| can_lead(view, live, it) && view.preference(it) > view.preference(&to);
+    let is_better = |voter: &&MemberId| {
+        can_lead(view, live, voter) && view.preference(voter) > view.preference(&to)
+    };
     match voters.find(is_better) {
         Some(better) => Err(Objection::Preferred(better.peer)),
         None => Ok(Course::Take(Step::HandOver(to))),
@@ -159,13 +166,21 @@ fn remove(
 ) -> Result<Course, Objection> {
     let membership = &view.membership;
     let of_peer = |set: &BTreeSet<MemberId>| -> BTreeSet<MemberId> {
-        set.iter().copied().filter(|it| it.peer == peer).collect()
+        set.iter()
+            .copied()
+            .filter(|member| member.peer == peer)
+            .collect()
     };
-    let (remove, learners) = (of_peer(&membership.voters), of_peer(&membership.learners));
+    let remove = of_peer(&membership.voters);
+    let learners = of_peer(&membership.learners);
     // Two members with full disks must not wait for each other.
     let may_give_way = |voters: &BTreeSet<MemberId>| {
-        let complete = voters.intersection(live).filter(|it| view.is_complete(it));
-        remove.union(&learners).any(|it| !view.is_complete(it))
+        let complete = voters
+            .intersection(live)
+            .filter(|voter| view.is_complete(voter));
+        remove
+            .union(&learners)
+            .any(|member| !view.is_complete(member))
             && complete.count() > voters.len() / 2
     };
     let check_complete = |voters: &BTreeSet<MemberId>| match view.incomplete_among(voters) {
@@ -181,11 +196,16 @@ fn remove(
     }
     let mut after = membership.clone();
     after.voters = &membership.voters - &remove;
-    let is_new = |it: &MemberId| membership.voters.iter().all(|voter| voter.peer != it.peer);
+    let is_new = |learner: &MemberId| {
+        membership
+            .voters
+            .iter()
+            .all(|voter| voter.peer != learner.peer)
+    };
     let mut spares = promotable(view);
-    spares.retain(|it| live.contains(it) && is_new(it));
+    spares.retain(|spare| live.contains(spare) && is_new(spare));
     placement::order(view, after.voters.iter().copied(), &mut spares);
-    spares.order_by_key(|it| !view.is_complete(it));
+    spares.order_by_key(|spare| !view.is_complete(spare));
     let spare = spares.first().copied();
     let spare = spare.filter(|_| after.voters.len() < view.options.target());
     after.voters.extend(spare);

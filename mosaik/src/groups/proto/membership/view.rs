@@ -52,7 +52,7 @@ impl Membership {
     /// Whether the members that `counts` accepts are a majority of each set.
     pub(crate) fn is_quorum(&self, counts: impl Fn(&MemberId) -> bool) -> bool {
         let mut configs = self.configs();
-        configs.all(|set| set.iter().filter(|it| counts(it)).count() > set.len() / 2)
+        configs.all(|set| set.iter().filter(|voter| counts(voter)).count() > set.len() / 2)
     }
 
     /// Whether there is a single voter, which needs no confirmation from other members.
@@ -322,7 +322,7 @@ impl View {
 
     /// One of `voters` that answers, but lacks files. A member that leaves may have the last copy of those.
     pub(crate) fn incomplete_among(&self, voters: &BTreeSet<MemberId>) -> Option<MemberId> {
-        (voters.iter().copied()).find(|it| self.answers(it) && !self.is_complete(it))
+        (voters.iter().copied()).find(|voter| self.answers(voter) && !self.is_complete(voter))
     }
 
     /// An unfit member has no preference, and so comes after a member that avoids the lead.
@@ -342,7 +342,7 @@ impl View {
         let site = self.site(member).filter(|_| self.is_placed());
         (
             Reverse(self.fitness(member)),
-            site.map(|it| it.rank),
+            site.map(|site| site.rank),
             *member,
         )
     }
@@ -364,7 +364,10 @@ impl View {
 
     /// The number of voters to aim for. With `voters = 1`, a leader that leaves needs a second voter as its successor.
     pub(crate) fn target(&self) -> usize {
-        let leaves = self.facts.get(&self.leader).is_some_and(|it| it.leaving);
+        let leaves = self
+            .facts
+            .get(&self.leader)
+            .is_some_and(|facts| facts.leaving);
         self.options.target().max(if leaves { 2 } else { 1 })
     }
 

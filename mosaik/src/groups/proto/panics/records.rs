@@ -393,7 +393,9 @@ impl Panics {
 
     /// Drops old records, after the log was purged up to `purged`.
     pub(crate) fn forget(&mut self, purged: u64) {
-        let old = self.records.partition_point(|it| it.place.index <= purged);
+        let old = self
+            .records
+            .partition_point(|record| record.place.index <= purged);
         self.records.drain(..old.saturating_sub(KEPT_RECORDS));
     }
 }
@@ -463,7 +465,9 @@ impl Panics {
     }
 
     fn of_entry(&mut self, index: u64) -> impl Iterator<Item = &mut Record> {
-        let first = self.records.partition_point(|it| it.place.index < index);
+        let first = self
+            .records
+            .partition_point(|record| record.place.index < index);
         let later = self.records[first..].iter_mut();
         later.take_while(move |record| record.place.index == index)
     }

@@ -123,7 +123,8 @@ fn check_bounds(founding: &Founding) -> Result<(), TestCaseError> {
         .map(charter_id)
         .filter(|charter_id| !founding.awaits_entry(*charter_id))
     {
-        let (mut notified, mut out) = (founding.clone(), Vec::new());
+        let mut notified = founding.clone();
+        let mut out = Vec::new();
         notified.handle(Input::Appended(charter_id), &mut out);
         prop_assert!(
             notified == *founding && out.is_empty(),
@@ -152,7 +153,8 @@ proptest! {
     ) {
         let mut out = Vec::new();
         let mut founding = Founding::new(config(member(1, 0), founders, durable), [], &mut out);
-        let (mut unconfirmed, mut disk) = (Vec::new(), Record::default());
+        let mut unconfirmed = Vec::new();
+        let mut disk = Record::default();
         for input in inputs {
             if input == Input::Persisted && !unconfirmed.is_empty() {
                 disk = unconfirmed.remove(0);

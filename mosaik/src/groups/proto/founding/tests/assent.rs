@@ -31,13 +31,13 @@ struct Node {
 impl Node {
     /// A writer that knows of all others, and reaches none.
     fn new(at: usize) -> Self {
-        let others = (0..WRITERS).filter(|it| *it != at);
+        let others = (0..WRITERS).filter(|other| *other != at);
         Self {
             at,
             assent: Assent::new(0),
             tie: None,
             writers: others
-                .map(|it| (member(it, 0).peer, Writer::default()))
+                .map(|other| (member(other, 0).peer, Writer::default()))
                 .collect(),
         }
     }
@@ -55,7 +55,11 @@ impl Node {
     /// Returns the number of backers, if this writer may propose.
     fn update(&mut self, now: Duration) -> Result<usize, Wait> {
         let me = member(self.at, 0);
-        let candidacy = match self.writers.iter().find(|(_, it)| it.boot.is_some()) {
+        let candidacy = match self
+            .writers
+            .iter()
+            .find(|(_, writer)| writer.boot.is_some())
+        {
             None => Candidacy::No,
             Some((lowest, _)) if *lowest < me.peer => Candidacy::Second,
             Some(_) => Candidacy::First,
@@ -90,7 +94,9 @@ struct State {
 
 impl State {
     fn proposers(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().filter(|it| it.tie == Some(Tie::Bound))
+        self.nodes
+            .iter()
+            .filter(|node| node.tie == Some(Tie::Bound))
     }
 }
 
@@ -130,12 +136,12 @@ impl Model for Writers {
             }
             for node in &mut nodes {
                 node.writers
-                    .retain(|_, it| self.has_catalog || it.boot.is_some());
+                    .retain(|_, writer| self.has_catalog || writer.boot.is_some());
             }
             assert!(
                 nodes
                     .iter_mut()
-                    .all(|it| it.update(Duration::ZERO).is_err())
+                    .all(|node| node.update(Duration::ZERO).is_err())
             );
             State {
                 now: Duration::ZERO,
@@ -143,11 +149,12 @@ impl Model for Writers {
             }
         };
         // Three links that leave no writer alone connect all four.
-        let is_connected = |it: &State| {
-            let links = it.nodes.iter().map(|node| node.writers.len());
+        let is_connected = |state: &State| {
+            let links = state.nodes.iter().map(|node| node.writers.len());
             links.clone().all(|count| count > 0) && links.sum::<usize>() >= 6
         };
-        let sets = (0..1_usize << LINKS.len()).filter(|it| it.count_ones() <= self.most_links);
+        let sets =
+            (0..1_usize << LINKS.len()).filter(|links| links.count_ones() <= self.most_links);
         sets.map(with_links).filter(is_connected).collect()
     }
 
@@ -155,7 +162,7 @@ impl Model for Writers {
         let pairs = LINKS.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]);
         let linked = pairs.filter(|(at, from)| {
             let writer = state.nodes[*at].writers.get(&member(*from, 0).peer);
-            writer.is_some_and(|it| it.boot.is_some())
+            writer.is_some_and(|writer| writer.boot.is_some())
         });
         actions.extend(linked.map(|(at, from)| Action::Learn { at, from }));
         actions.extend((self.has_catalog && state.now.is_zero()).then_some(Action::LosePatience));
@@ -172,7 +179,9 @@ impl Model for Writers {
         let node = &mut next.nodes[at];
         let mut ballot = state.nodes[from].assent.ballot();
         // Only the proposer reads a confirmation. Without the other copies, the search has far fewer states.
-        ballot.confirms &= ballot.backs.is_some_and(|(it, _)| it == member(at, 0));
+        ballot.confirms &= ballot
+            .backs
+            .is_some_and(|(proposer, _)| proposer == member(at, 0));
         node.learn(from, Some(ballot));
         if node.update(state.now).is_ok() {
             node.tie = Some(Tie::Bound);
@@ -188,12 +197,12 @@ impl Model for Writers {
             Property::always(
                 "no proposer is or reaches a holder",
                 |model: &Self, state: &State| {
-                    let is_apart = |it: &Node, holder| {
-                        it.at != holder && it.writers[&member(holder, 0).peer].boot.is_none()
+                    let is_apart = |node: &Node, holder| {
+                        node.at != holder && node.writers[&member(holder, 0).peer].boot.is_none()
                     };
                     model
                         .holder
-                        .is_none_or(|holder| state.proposers().all(|it| is_apart(it, holder)))
+                        .is_none_or(|holder| state.proposers().all(|node| is_apart(node, holder)))
                 },
             ),
             Property::sometimes("a proposal", |_, state: &State| {
@@ -240,13 +249,11 @@ fn asks() -> Option<Ballot> {
 
 #[test]
 fn backer_of_lost_proposer_waits_for_lease_and_bound_founders() {
-    let (mut node, bound) = (
-        Node::new(3),
-        Some(Ballot {
-            tie: Some(Tie::Bound),
-            ..Ballot::default()
-        }),
-    );
+    let mut node = Node::new(3);
+    let bound = Some(Ballot {
+        tie: Some(Tie::Bound),
+        ..Ballot::default()
+    });
     for (now, from, ballot, backs) in [
         (Duration::ZERO, 1, asks(), 1),
         (Duration::ZERO, 0, asks(), 1),
@@ -268,14 +275,12 @@ fn backer_of_lost_proposer_waits_for_lease_and_bound_founders() {
 
 #[test]
 fn proposer_needs_majority_after_patience_and_then_pauses() {
-    let (mut node, backs) = (
-        Node::new(0),
-        Some(Ballot {
-            backs: Some((member(0, 0), 1)),
-            confirms: true,
-            ..Ballot::default()
-        }),
-    );
+    let mut node = Node::new(0);
+    let backs = Some(Ballot {
+        backs: Some((member(0, 0), 1)),
+        confirms: true,
+        ..Ballot::default()
+    });
     node.learn(1, backs);
     assert!(node.update(Duration::ZERO).is_err());
     let mut half = node.clone();

@@ -66,7 +66,8 @@ pub(super) fn establishes(plan: &Plan, state: &State) -> bool {
             .for_each(|_| run.post(LATENCY, Event::Input(at, Input::Persisted)));
         run.resume_timers(at, &node.timers);
         for other in machines.clone().filter(|other| *other != at) {
-            let (old, new) = (&run.nodes[at].peers, run.nodes[other].config.me);
+            let old = &run.nodes[at].peers;
+            let new = run.nodes[other].config.me;
             if let Some(boot) = old.get(&new.peer).map(|peer| peer.boot) {
                 let lost = Input::PeerDisconnected(MemberId { boot, ..new });
                 run.post(Duration::ZERO, Event::Input(at, lost));
@@ -88,7 +89,8 @@ impl Run {
     /// delay.
     fn resume_timers(&mut self, at: usize, timers: &BTreeSet<Timer>) {
         let config = &self.nodes[at].config;
-        let (timeout, resend) = (config.founding_timeout, config.resend);
+        let timeout = config.founding_timeout;
+        let resend = config.resend;
         let mut due: Vec<(Timer, Duration)> = timers
             .iter()
             .map(|timer| match timer {

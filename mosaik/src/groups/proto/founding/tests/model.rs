@@ -152,7 +152,8 @@ pub(super) struct Cached<T> {
 
 impl<T> Clone for Cached<T> {
     fn clone(&self) -> Self {
-        let (value, hash) = (self.value.clone(), self.hash);
+        let value = self.value.clone();
+        let hash = self.hash;
         Self { value, hash }
     }
 }
@@ -181,7 +182,8 @@ impl<T: Hash> Cached<T> {
     fn new(value: T) -> Self {
         let mut hasher = DefaultHasher::new();
         value.hash(&mut hasher);
-        let (hash, value) = (hasher.finish(), Arc::new(value));
+        let hash = hasher.finish();
+        let value = Arc::new(value);
         Self { value, hash }
     }
 }
@@ -415,7 +417,8 @@ impl Plan {
     }
 
     fn append(&self, state: &mut State, at: usize, charter: usize) {
-        let (me, charter_id) = (state.me(at), state.charters[charter].charter_id);
+        let me = state.me(at);
+        let charter_id = state.charters[charter].charter_id;
         let mut node = Node::clone(&state.nodes[at]);
         node.holds.insert(charter_id);
         state.nodes[at] = Cached::new(node);
@@ -441,7 +444,8 @@ impl Plan {
         }
         node.founding.gathering.settled = true;
         state.nodes[at] = Cached::new(node);
-        let (timer, charter_id) = (Timer::Late, charter_id(state.charters.len()));
+        let timer = Timer::Late;
+        let charter_id = charter_id(state.charters.len());
         self.feed(state, at, fired(timer, charter_id));
     }
 
@@ -518,7 +522,8 @@ impl Plan {
                 self.restart(state, at, written);
             }
             Action::Connect(a, b) => {
-                let (first, second) = (state.me(a), state.me(b));
+                let first = state.me(a);
+                let second = state.me(b);
                 self.feed(state, a, Input::PeerConnected(second));
                 self.feed(state, b, Input::PeerConnected(first));
             }
@@ -602,7 +607,8 @@ pub(super) fn message(state: &State, compact: CompactMessage) -> Message {
 /// Puts a message into the network, unless its receiver is dead. Only the latest `Free` message is
 /// kept, and only until delivery. All other messages state permanent facts, so they stay.
 fn post(state: &mut State, from: MemberId, to: MemberId, compact: CompactMessage) {
-    let (from, at) = (compact_member(from), to.peer.as_bytes()[0]);
+    let from = compact_member(from);
+    let at = to.peer.as_bytes()[0];
     if state.me(usize::from(at)) != to {
         return;
     }

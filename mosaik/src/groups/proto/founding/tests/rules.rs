@@ -88,7 +88,8 @@ fn charter(number: usize, round: u64) -> Charter {
 }
 
 fn claim(charter: Charter) -> Claim {
-    let (commands, served) = (false, Duration::ZERO);
+    let commands = false;
+    let served = Duration::ZERO;
     Claim {
         charter,
         commands,
@@ -236,7 +237,8 @@ fn sealed_founder_yields_only_to_blocking_set() {
 
 #[test]
 fn raft_request_seals_unless_pledged() {
-    let (from, charter_id) = (member(0, 0), charter_id(1));
+    let from = member(0, 0);
+    let charter_id = charter_id(1);
     for pledge in [false, true] {
         let mut second = Member::of_three(1);
         second.receive(0, Message::Accepted(charter(1, 1)));

@@ -80,7 +80,9 @@ proptest! {
         steps in prop::collection::vec((0..800u64, any::<bool>(), 0..300u64), 0..60),
     ) {
         let mut detector = detector_after(&[]);
-        let (mut now, mut confirmations, mut last) = (1000, vec![1000], 1000);
+        let mut now = 1000;
+        let mut confirmations = vec![1000];
+        let mut last = 1000;
         let mut slack = 0;
         for (pause, acks, late) in steps {
             now += pause;

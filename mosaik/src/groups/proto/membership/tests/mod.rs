@@ -106,12 +106,14 @@ fn keeps_tolerance(view: &View, change: &Change) -> bool {
         let voters = &of.membership.voters;
         let working = voters
             .iter()
-            .filter(|it| view.answers(it) && view.caught_up(it));
-        let zones: Vec<_> = working.map(|it| view.site(it)?.zone.clone()).collect();
+            .filter(|voter| view.answers(voter) && view.caught_up(voter));
+        let zones: Vec<_> = working
+            .map(|voter| view.site(voter)?.zone.clone())
+            .collect();
         let size = |zone: &Option<_>| {
             zones
                 .iter()
-                .filter(|it| it.is_some() && *it == zone)
+                .filter(|other| other.is_some() && *other == zone)
                 .count()
         };
         let spare = zones.len() as i64 - majority(voters.len()) as i64;
@@ -120,7 +122,8 @@ fn keeps_tolerance(view: &View, change: &Change) -> bool {
             spare - zones.iter().map(size).fold(1, usize::max) as i64,
         )
     };
-    let (before, after) = (tolerance(view), tolerance(&view.apply(change)));
+    let before = tolerance(view);
+    let after = tolerance(&view.apply(change));
     !matches!(change.step, Step::Swap { .. } | Step::MoveLead(_))
         || (after.0 >= before.0 && after.1 >= before.1)
 }

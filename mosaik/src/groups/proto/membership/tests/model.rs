@@ -152,7 +152,7 @@ impl Group {
     }
 
     fn declared(&self, state: &State, member: &MemberId) -> &Options {
-        let is_edited = (1..=state.edited).any(|it| n(it).peer == member.peer);
+        let is_edited = (1..=state.edited).any(|number| n(number).peer == member.peer);
         self.edit
             .as_ref()
             .filter(|_| is_edited)
@@ -168,7 +168,7 @@ impl Group {
         let voters = state.membership.configs().flatten();
         let declarations = Declarations {
             own: declare(leader),
-            voters: voters.map(|it| (*it, Some(declare(it)))).collect(),
+            voters: voters.map(|voter| (*voter, Some(declare(voter)))).collect(),
         };
         declarations.plan_options(state.membership.voters.len())
     }
@@ -474,14 +474,16 @@ impl Model for Group {
                 "no move lowers the tolerance",
                 |group: &Self, state: &State| {
                     let view = group.view(state).filter(View::is_placed);
-                    view.is_none_or(|view| plan(&view).is_none_or(|it| keeps_tolerance(&view, &it)))
+                    view.is_none_or(|view| {
+                        plan(&view).is_none_or(|change| keeps_tolerance(&view, &change))
+                    })
                 },
             ),
             Property::sometimes("a voter gives way", |group: &Self, state: &State| {
                 !group.zones.is_empty()
                     && group
                         .plan(state)
-                        .is_some_and(|it| matches!(it.step, Step::Swap { .. }))
+                        .is_some_and(|change| matches!(change.step, Step::Swap { .. }))
             }),
             Property::always("no edit overrules a voter", respects_declarations),
             Property::always("each peer has at most one vote", one_vote_per_peer),
@@ -582,17 +584,17 @@ fn respects_declarations(group: &Group, state: &State) -> bool {
         promote,
         remove,
         evicted,
-    }) = change.map(|it| it.step)
+    }) = change.map(|change| change.step)
     else {
         return true;
     };
     let voters = &state.membership.voters;
     let size = voters.len() + promote.len() - remove.len();
-    let dismisses = remove.iter().any(|it| state.nodes[it].reachable());
+    let dismisses = remove.iter().any(|voter| state.nodes[voter].reachable());
     voters.iter().all(|voter| {
         let wanted = group.declared(state, voter);
         let is_overdue =
-            |it: &MemberId| secs(SILENCE[state.nodes[it].silence]) >= wanted.evict_after;
+            |voter: &MemberId| secs(SILENCE[state.nodes[voter].silence]) >= wanted.evict_after;
         size <= wanted.target().max(voters.len() | 1)
             && (!dismisses || size >= wanted.target())
             && evicted.iter().all(is_overdue)
@@ -637,7 +639,8 @@ fn check(name: &str, group: &Group) {
 fn unsettled(group: &Group) -> Vec<State> {
     let mut states = group.init_states();
     let mut index = VecMap::from([(fingerprint(&states[0]), 0)]);
-    let (mut before, mut good) = (vec![Vec::new()], Vec::new());
+    let mut before = vec![Vec::new()];
+    let mut good = Vec::new();
     let mut from = 0;
     while from < states.len() {
         let state = states[from].clone();

@@ -7,20 +7,21 @@ use super::{properties::settle, *};
 #[track_caller]
 fn check(mut view: View, expected: Option<Step>) {
     view.options.voters = 3;
-    assert_eq!(plan(&view).map(|it| it.step), expected);
+    assert_eq!(plan(&view).map(|change| change.step), expected);
 }
 
 fn swap(promote: u8, demote: u8) -> Option<Step> {
-    let (promote, demote) = (n(promote), n(demote));
+    let promote = n(promote);
+    let demote = n(demote);
     Some(Step::Swap { promote, demote })
 }
 
 #[test]
 fn zone_counts_before_preference_and_rank() {
     let group = |zones| view(&[3, 1, 2], &[4, 5]).zones(zones);
-    let prefers = |it: &mut Facts| it.preference = Preference::Prefer;
+    let prefers = |facts: &mut Facts| facts.preference = Preference::Prefer;
     check(
-        group("abbca").with(n(5), |it| it.is_unfit = true),
+        group("abbca").with(n(5), |facts| facts.is_unfit = true),
         swap(4, 2),
     );
     check(group("abccc").with(n(5), prefers), None);
@@ -29,7 +30,7 @@ fn zone_counts_before_preference_and_rank() {
     // One writer does not ask for placement.
     check(group("aaab"), None);
     check(group("aaab").silent(&[5], 5), None);
-    check(group("aaab").with(n(5), |it| it.matched = None), None);
+    check(group("aaab").with(n(5), |facts| facts.matched = None), None);
 }
 
 #[test]
@@ -37,7 +38,7 @@ fn move_waits_for_steady_members() {
     let group = || view(&[3, 1, 2], &[4]).zones("aabc");
     check(group(), swap(4, 1));
     for peer in 1..=4 {
-        let waits = group().with(n(peer), |it| it.is_steady = false);
+        let waits = group().with(n(peer), |facts| facts.is_steady = false);
         assert!(explain(&waits).contains(&Reason::NotSteady(n(peer))));
         check(waits, None);
     }
@@ -50,7 +51,7 @@ fn next_leader_keeps_the_voter_that_gives_way() {
     begin_swap(&mut group.membership, n(4), n(1));
     check(group.clone(), Some(Step::FinishSwap));
     check(
-        group.with(n(1), |it| it.leaving = true),
+        group.with(n(1), |facts| facts.leaving = true),
         Some(Step::FinishJoint),
     );
 }
@@ -65,13 +66,13 @@ fn replacement_comes_from_the_vacant_zone() {
     };
     let drained = steer(&group, Goal::Release(n(3).peer), &set(&[2, 3, 4, 5, 6]));
     assert_eq!(drained, Ok(Course::Take(step.clone())));
-    check(group.with(n(3), |it| it.leaving = true), Some(step));
+    check(group.with(n(3), |facts| facts.leaving = true), Some(step));
 }
 
 #[test]
 fn transfer_and_preference_count_before_rank() {
     let group = || view(&[1, 2, 3], &[]).zones("---");
-    let avoid = |view: View, peer| view.with(n(peer), |it| it.preference = Preference::Avoid);
+    let avoid = |view: View, peer| view.with(n(peer), |facts| facts.preference = Preference::Avoid);
     check(group(), Some(Step::MoveLead(n(3))));
     check(
         View {
@@ -88,9 +89,9 @@ fn transfer_and_preference_count_before_rank() {
 #[test]
 fn unfit_leader_yields_only_to_a_fit_voter() {
     let group = view(&[1, 2, 3], &[])
-        .with(n(2), |it| it.preference = Preference::Prefer)
-        .with(n(3), |it| it.preference = Preference::Avoid);
-    let fail = |view: View, peer| view.with(n(peer), |it| it.is_unfit = true);
+        .with(n(2), |facts| facts.preference = Preference::Prefer)
+        .with(n(3), |facts| facts.preference = Preference::Avoid);
+    let fail = |view: View, peer| view.with(n(peer), |facts| facts.is_unfit = true);
     check(
         (1..=2).fold(group.clone(), fail),
         Some(Step::HandOver(n(3))),
@@ -111,7 +112,7 @@ fn learners_without_disks_displace_no_spare() {
     let group = view(&[9, 8, 7], &[1, 2, 3, 4, 5, 6])
         .durable()
         .zones("---------");
-    let diskless = |view: View, peer| view.with(n(peer), |it| it.durable = false);
+    let diskless = |view: View, peer| view.with(n(peer), |facts| facts.durable = false);
     check((3..=6).fold(group, diskless), None);
 }
 
@@ -122,10 +123,10 @@ proptest! {
         group.options.voters = 2 * voters + 1;
         let group = settle(&group);
         let voters = &group.membership.voters;
-        let zone = |it| &group.site(it).unwrap().zone;
-        let held = |of| voters.iter().filter(|it| zone(it) == zone(of)).count();
+        let zone = |member| &group.site(member).unwrap().zone;
+        let held = |of| voters.iter().filter(|voter| zone(voter) == zone(of)).count();
         let fullest = voters.iter().map(held).max().unwrap();
-        prop_assert!(group.facts.keys().all(|it| voters.contains(it) || held(it) + 1 >= fullest));
+        prop_assert!(group.facts.keys().all(|member| voters.contains(member) || held(member) + 1 >= fullest));
         prop_assert_eq!(Some(&group.leader), voters.last());
     }
 }

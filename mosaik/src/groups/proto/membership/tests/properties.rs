@@ -133,7 +133,8 @@ fn check_voters(view: &View, change: &Change) {
     else {
         return;
     };
-    let (old, new) = (&view.membership.voters, &after(view, change));
+    let old = &view.membership.voters;
+    let new = &after(view, change);
     let lowered = old.len() > view.target();
     assert!(
         promote.is_subset(&view.membership.learners),
@@ -167,7 +168,8 @@ fn check_voters(view: &View, change: &Change) {
     check_pace(view, evicted, lowered);
     if !lowered {
         let one_to_two = old.len() == 1 && new.len() == 2;
-        let (before, after) = (margin(view, old), margin(view, new));
+        let before = margin(view, old);
+        let after = margin(view, new);
         assert!(
             after >= before,
             "tolerates {after} failures instead of {before}"
@@ -206,7 +208,8 @@ fn check_intersection(old: &BTreeSet<MemberId>, new: &BTreeSet<MemberId>) {
         let bit = |(i, m): (usize, &MemberId)| u32::from(of.contains(m)) << i;
         all.iter().enumerate().map(bit).sum::<u32>()
     };
-    let (old, new) = (mask(old), mask(new));
+    let old = mask(old);
+    let new = mask(new);
     let quorum = |votes: u32, of: u32| (votes & of).count_ones() > of.count_ones() / 2;
     for votes in 0..1u32 << all.len() {
         if quorum(votes, old) && quorum(votes, new) {

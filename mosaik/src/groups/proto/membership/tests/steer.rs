@@ -16,10 +16,8 @@ fn hand_over(to: u8) -> Result<Course, Objection> {
 
 #[test]
 fn removal_keeps_quorum_of_fresh_voters() {
-    let (release, remove) = (
-        |at| Goal::Release(n(at).peer),
-        |at| Goal::Remove(n(at).peer),
-    );
+    let release = |at| Goal::Release(n(at).peer);
+    let remove = |at| Goal::Remove(n(at).peer);
     let check = |view: View, goal, fresh: &[u8], expected| {
         assert_eq!(
             steer(&view, goal, &set(fresh)),
@@ -29,7 +27,9 @@ fn removal_keeps_quorum_of_fresh_voters() {
     };
     let three = || view(&[1, 2, 3], &[]);
     let lacks = |missing| {
-        let (have, need, missing) = (1, 2, set(&[missing]));
+        let have = 1;
+        let need = 2;
+        let missing = set(&[missing]);
         Err(Objection::NoQuorum(Quorum {
             have,
             need,
@@ -50,7 +50,7 @@ fn removal_keeps_quorum_of_fresh_voters() {
         Err(Objection::Alive(n(3).peer)),
     );
     check(
-        three().with(n(3), |it| it.leaving = true),
+        three().with(n(3), |facts| facts.leaving = true),
         release(2),
         &[2, 3],
         lacks(3),
@@ -101,7 +101,7 @@ fn lead_moves_only_to_voter_that_keeps_it() {
         &[4],
         Err(Objection::NotVoter(peer(4))),
     );
-    let preferred = plain.with(n(1), |it| it.preference = Preference::Prefer);
+    let preferred = plain.with(n(1), |facts| facts.preference = Preference::Prefer);
     check(
         &preferred,
         Goal::Yield(peer(1)),
