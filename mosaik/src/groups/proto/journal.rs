@@ -62,7 +62,10 @@ pub(crate) type Emitted = (u64, Bytes);
 /// Splits the events of one entry. Ends after an error.
 pub(crate) fn each_event(mut events: &[u8]) -> impl Iterator<Item = Result<&[u8], DecodeError>> {
     std::iter::from_fn(move || {
-        let bytes = Some(std::mem::take(&mut events)).filter(|bytes| !bytes.is_empty())?;
+        let bytes = std::mem::take(&mut events);
+        if bytes.is_empty() {
+            return None;
+        }
         Some(wire::decode_first(bytes).map(|(event, rest)| {
             events = rest;
             event
@@ -199,7 +202,8 @@ impl Journal {
     /// Drops the events of an entry that will be applied again.
     pub(crate) fn abort(&mut self) {
         self.digest = 0;
-        (self.pending, self.is_incomplete) = Default::default();
+        self.pending = Default::default();
+        self.is_incomplete = false;
     }
 
     /// Completes an entry. An entry that is replayed adds nothing.
@@ -294,7 +298,8 @@ impl Journal {
             self.terms.clear();
         }
         self.floor = saved.as_ref().map_or(index, |saved| saved.floor);
-        (self.last, self.bytes) = (index, 0);
+        self.last = index;
+        self.bytes = 0;
         self.entries.clear();
         for (schema, run) in saved.into_iter().flat_map(|saved| saved.runs) {
             for entry in run {

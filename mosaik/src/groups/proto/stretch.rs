@@ -99,14 +99,20 @@ impl Stretch {
         if term != last_term && term > 0 {
             let is_quick = now <= last_at + timing.election_max * QUICK;
             self.campaigns = if is_quick { self.campaigns + 1 } else { 1 };
-            (self.campaigned, self.halves_at) = ((term, now), now + HALF_LIFE);
+            self.campaigned = (term, now);
+            self.halves_at = now + HALF_LIFE;
             if self.campaigns >= CAMPAIGNS {
-                (self.backoff, self.campaigns) = (MAX_BACKOFF.min(timing.election_min * 2), 0);
+                self.backoff = MAX_BACKOFF.min(timing.election_min * 2);
+                self.campaigns = 0;
             }
         } else if now >= self.halves_at {
-            let half =
-                Some(whole_millis(self.backoff / 2)).filter(|half| *half > base.election_min);
-            (self.backoff, self.halves_at) = (half.unwrap_or_default(), now + HALF_LIFE);
+            let half = whole_millis(self.backoff / 2);
+            self.backoff = if half > base.election_min {
+                half
+            } else {
+                Duration::ZERO
+            };
+            self.halves_at = now + HALF_LIFE;
         }
     }
 }
@@ -179,8 +185,10 @@ mod tests {
     fn extreme_values_give_valid_results() {
         assert!(!is_much_longer(NEAR, Duration::MAX) && is_much_longer(Duration::MAX, NEAR));
         let mut stretch = Stretch::default();
-        let mut base = Timing::default();
-        base.election_max = MAX_ELECTION;
+        let base = Timing {
+            election_max: MAX_ELECTION,
+            ..Timing::default()
+        };
         stretch.update(Duration::ZERO, base, Duration::MAX, 0);
         assert_eq!(stretch.apply(base).check(), Ok(()));
     }

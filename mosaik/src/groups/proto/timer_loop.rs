@@ -81,7 +81,8 @@ impl TimerLoop {
         self.age += took;
         self.stalled += took;
         if self.least_behind.is_none_or(|least| repeat.behind < least) {
-            (self.least_behind, self.stalled) = (Some(repeat.behind), Duration::ZERO);
+            self.least_behind = Some(repeat.behind);
+            self.stalled = Duration::ZERO;
         }
         self.is_confirmed |= self.stalled >= STUCK || self.age >= CATCH_UP;
         let is_loop_next = next == firing.at || firing.at - next == repeat.behind;

@@ -133,11 +133,12 @@ impl Timers {
         let firsts = methods
             .iter()
             .filter_map(|method| Some((method, self.first(method)?)));
-        let (method, first) = firsts.min_by_key(|&(method, first)| (first.0, &method.name))?;
-        let late = now.checked_sub(first.0)?;
-        let key = first.1.clone();
+        let (method, (due, key)) = firsts.min_by_key(|&(method, (due, _))| (*due, &method.name))?;
+        let late = now.checked_sub(*due)?;
+        let key = key.clone();
         self.cancel(&method.name, &key);
         if let Some(every) = method.every {
+            // Missed periods are skipped, and the timer keeps its phase.
             let due = now.saturating_add(every.get() - late % every);
             self.set(&method.name, key.clone(), due);
         }

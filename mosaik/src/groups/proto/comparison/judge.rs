@@ -249,7 +249,8 @@ impl Judge {
     /// Gives the member a voice, whatever its past is.
     pub(crate) fn accept(&mut self) {
         self.memory = Memory::new(false);
-        (self.interim, self.undone) = (None, None);
+        self.interim = None;
+        self.undone = None;
         self.expected.clear();
         self.stray = None;
         self.contradicted.clear();
@@ -288,6 +289,7 @@ impl Judge {
             .into_iter()
             .filter(|aspect| *aspect != Aspect::State || has_states)
             .filter_map(|aspect| self.difference(aspect, peers, membership));
+        // A difference that outvotes this member goes first, because it calls for a repair.
         let difference = differences.min_by_key(|difference| !difference.is_outvoted);
         if let Some(difference) = &difference
             && difference.is_outvoted
@@ -404,7 +406,10 @@ impl Judge {
             match theirs.and_then(|theirs| aspect.is_equal(point, theirs)) {
                 // Later equal events say nothing about earlier events.
                 Some(true) if aspect == Aspect::Events && mismatch.is_some() => break,
-                Some(true) => (first, mismatch) = (point.index + 1, None),
+                Some(true) => {
+                    first = point.index + 1;
+                    mismatch = None;
+                }
                 Some(false) => mismatch = mismatch.or(Some((first, point.index))),
                 None => {}
             }
@@ -418,6 +423,8 @@ impl Judge {
         peers: &Reports,
         membership: &Membership,
     ) -> Option<Difference> {
+        // Equal states can have different digests, so a mismatch counts only between states that are known to
+        // be stable.
         let counts =
             |report: &Report| aspect != Aspect::State || report.stability == Stability::Stable;
         let differing: VecMap<_, _> = peers
@@ -431,8 +438,9 @@ impl Judge {
         let (first, last) = ranges.min_by_key(|(first, last)| (*last, last - first))?;
         let majority = self.report.points.iter().rev().find_map(|point| {
             let mut groups = VecMap::<_, BTreeSet<_>>::new();
-            for (member, (report, _)) in differing.iter().filter(|(_, entry)| entry.0.has_voice) {
-                if let Some(theirs) = report.at(point.index)
+            for (member, (report, _)) in &differing {
+                if report.has_voice
+                    && let Some(theirs) = report.at(point.index)
                     && aspect.is_equal(point, theirs) == Some(false)
                 {
                     groups.entry(aspect.of(theirs)).or_default().insert(*member);

@@ -181,17 +181,13 @@ impl Assent {
             return Err(Wait::Idle);
         }
         let met = facts.writers.iter().map(|(peer, writer)| {
-            let known = self
-                .met
-                .get(peer)
-                .filter(|(_, was_connected)| *was_connected || writer.boot.is_none());
-            (
-                *peer,
-                (
-                    known.map_or(facts.now, |(since, _)| *since),
-                    writer.boot.is_some(),
-                ),
-            )
+            let is_connected = writer.boot.is_some();
+            let since = match self.met.get(peer) {
+                Some(&(since, was_connected)) if was_connected || !is_connected => since,
+                // The writer is new or has just connected, so its ballot needs time to arrive.
+                _ => facts.now,
+            };
+            (*peer, (since, is_connected))
         });
         self.met = met.collect();
         self.release(facts);
@@ -224,6 +220,8 @@ impl Assent {
         }
         let lasts = match connected {
             Some((_, ballot)) => ballot.asks == Some(attempt) || ballot.tie.is_some(),
+            // The proposer may have founded out of sight, which matters only if the writers suffice for two
+            // charters.
             None => facts.is_crowded() && facts.now < self.lease_until,
         };
         self.ballot.backs.take_if(|_| !lasts);
@@ -255,7 +253,8 @@ impl Assent {
             self.lease_until = now + LEASE;
         } else if self.ballot.asks.is_none() {
             self.attempts = self.attempts.wrapping_add(1);
-            (self.ballot.asks, self.asks_since) = (Some(self.attempts), now);
+            self.ballot.asks = Some(self.attempts);
+            self.asks_since = now;
         }
     }
 
@@ -273,6 +272,7 @@ impl Assent {
         let own = self.ballot.asks.map(|attempt| (facts.me, attempt));
         let (proposer, attempt) = own.or(self.ballot.backs).ok_or(Wait::Idle)?;
         let backers = facts.connected().filter(|(member, ballot)| {
+            // Only the proposer needs confirmations. Backers that waited for them would wait for each other.
             let counts = ballot.confirms || own.is_none();
             *member == proposer || (ballot.backs == Some((proposer, attempt)) && counts)
         });

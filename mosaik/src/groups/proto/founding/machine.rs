@@ -183,11 +183,14 @@ impl Founding {
     /// Whether a Raft request for this charter may be passed to Raft. This member must have sealed
     /// the charter, or have joined it as a newcomer after an announcement.
     pub(crate) fn may_answer_raft(&self, charter_id: CharterId) -> bool {
-        let runs = |b: &AcceptedCharter| b.charter.charter_id == charter_id && b.started;
-        let joins = |h: &AnnouncedCharter| {
-            h.claim.charter.charter_id == charter_id && h.joining && !h.fresh_boot
+        let runs =
+            |bound: &AcceptedCharter| bound.charter.charter_id == charter_id && bound.started;
+        let joins = |announced: &AnnouncedCharter| {
+            announced.claim.charter.charter_id == charter_id
+                && announced.joining
+                && !announced.fresh_boot
         };
-        let holds = |c: &Charter| c.charter_id == charter_id;
+        let holds = |charter: &Charter| charter.charter_id == charter_id;
         self.bound.as_ref().is_some_and(runs)
             || self.announced.as_ref().is_some_and(joins)
             || self.established.as_ref().is_some_and(holds)
@@ -265,7 +268,7 @@ impl Founding {
         {
             return;
         }
-        let founders = self.bound.iter().flat_map(|b| &b.charter.founders);
+        let founders = self.bound.iter().flat_map(|bound| &bound.charter.founders);
         let announcers = self
             .announced
             .iter()
@@ -277,6 +280,7 @@ impl Founding {
         let earlier: Vec<MemberId> = earlier
             .filter(|other| other.peer == member.peer && other.boot != member.boot)
             .collect();
+        // A peer runs one incarnation at a time, so a new one proves that the earlier ones have ended.
         for gone in earlier {
             self.on_gone(gone, out);
         }
@@ -302,6 +306,7 @@ impl Founding {
         self.on_withdrawn(member, out);
         if let Some(bound) = &mut self.bound
             && member != self.config.me
+            // A durable founder can return with its log, so its absence releases nobody.
             && !bound.charter.terms.durable
             && bound.charter.founders.contains(&member)
         {
@@ -319,6 +324,7 @@ impl Founding {
         {
             peer.free = match &message {
                 Message::Free { round } => Some(*round),
+                // Both free and bound members refuse, so a refusal tells nothing about that.
                 Message::Refused(_) => peer.free,
                 _ => None,
             };
@@ -363,6 +369,7 @@ impl Founding {
             out.push(Output::Announce { to: from });
         }
         if self.concerns(from, &charter) && !self.holds(charter.charter_id) {
+            // This makes the refusal permanent, because a member accepts only a higher round.
             self.round = self.round.max(charter.round);
             self.owed.insert(from, charter);
         }
@@ -388,8 +395,9 @@ impl Founding {
         let recovers = self.bound.as_ref().and_then(|bound| bound.recovers);
         let established = self.established.as_ref();
         recovers == Some(charter_id)
-            || established
-                .is_some_and(|c| c.charter_id == charter_id || c.parent == Some(charter_id))
+            || established.is_some_and(|held| {
+                held.charter_id == charter_id || held.parent == Some(charter_id)
+            })
     }
 
     fn bind(&mut self, charter: Charter, out: &mut Vec<Output>) {
@@ -430,6 +438,8 @@ impl Founding {
             return;
         }
         if let Some(bound) = &mut self.bound {
+            // An established charter has the acceptances of all its founders, even if some never arrived
+            // here.
             if bound.charter.charter_id == charter_id {
                 bound.accept(&bound.charter.founders.clone());
                 if bound.sealed {
@@ -464,13 +474,17 @@ impl Founding {
             .as_ref()
             .map(|announced| announced.claim.charter.charter_id);
         let other = joined.is_some_and(|joined| joined != claim.charter.charter_id);
-        if other && self.established.is_none() && self.bound.as_ref().is_none_or(|b| !b.sealed) {
+        if other
+            && self.established.is_none()
+            && self.bound.as_ref().is_none_or(|bound| !bound.sealed)
+        {
             self.select_announced(from, claim, out);
         }
     }
 
     /// Selects the charter to join, and abandons any previous choice.
     fn select_announced(&mut self, from: MemberId, claim: Claim, out: &mut Vec<Output>) {
+        // A founder that has not sealed may have pledged, so it may hold entries only as a new incarnation.
         let fresh_boot = claim.charter.founders.contains(&self.config.me);
         self.leave_announced(out);
         self.announced = Some(AnnouncedCharter {
@@ -502,6 +516,7 @@ impl Founding {
     }
 
     fn on_raft_called(&mut self, from: MemberId, charter_id: CharterId) {
+        // A founder runs Raft only after it has sealed, so its call proves that all founders have accepted.
         if let Some(bound) = &mut self.bound
             && bound.charter.charter_id == charter_id
             && bound.charter.founders.contains(&from)
@@ -606,7 +621,7 @@ impl Founding {
                 let forgotten = self
                     .announced
                     .as_ref()
-                    .is_some_and(|h| h.announcers.is_empty());
+                    .is_some_and(|announced| announced.announcers.is_empty());
                 if forgotten {
                     self.leave_announced(out);
                     self.changed = true;
@@ -658,6 +673,7 @@ impl Founding {
         let others = eligible.iter().filter(|(member, _)| **member != me);
         let others: VecMap<_, _> = others.take(self.config.founders - 1).collect();
         let highest = others.values().copied().max().copied().unwrap_or(0);
+        // A peer that reports a huge round must not use up the round numbers.
         let ceiling = self.round.saturating_add(MAX_ROUND_STEP);
         let charter = Charter {
             charter_id: fresh.charter_id,

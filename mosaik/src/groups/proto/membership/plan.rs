@@ -159,6 +159,7 @@ fn step(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
         });
     }
     let leaves = leader_is_leaving(view);
+    // The successor needs time for its election, and a further entry would put it behind.
     if leaves
         && view
             .last_hand_over
@@ -395,6 +396,7 @@ fn ready(view: &View, removable: &RemovableVoters, reasons: &mut Vec<Reason>) ->
         }
     }
     ready.dedup_by_key(|m| m.peer);
+    // The last ordering counts most: complete files, then the placement, then the preference.
     ready.order_by_key(|m| (Reverse(view.preference(m)), *m));
     placement::order(view, view.membership.voters.iter().copied(), &mut ready);
     ready.order_by_key(|m| !view.is_complete(m));
@@ -551,8 +553,8 @@ fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let staying = membership.voters.iter().filter(stays).count();
     let slots = view.options.target().saturating_sub(staying) + SPARES;
     let members = membership.members();
-    let gone = |m: &&MemberId| view.health(m) <= MemberHealth::Silent;
-    let taken = boots(members.iter().filter(gone));
+    let may_return = |m: &&MemberId| view.health(m) <= MemberHealth::Silent;
+    let taken = boots(members.iter().filter(may_return));
     let mut candidates = Vec::new();
     for &member in view.facts.keys().filter(|m| !members.contains(m)) {
         let outdated = view.program(&member) == Program::Outdated;
@@ -568,6 +570,7 @@ fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let peers = boots(&membership.voters);
     candidates.order_by_key(|m| (Reverse(view.preference(m)), *m));
     placement::order(view, members.iter().copied(), &mut candidates);
+    // The new incarnation of a voter goes first, so that the peer gets its vote back.
     candidates.order_by_key(|m| Reverse(peers.contains_key(&m.peer)));
     let mut add = BTreeSet::new();
     for electable in [true, false] {

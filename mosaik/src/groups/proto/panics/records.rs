@@ -139,6 +139,7 @@ impl Panics {
     pub(crate) fn raise(&mut self, place: Place, text: String) {
         let stage = match self.replay_end.is_some() && place.index >= self.next {
             true => Stage::Open,
+            // Either there is nobody to ask, or an undo repeats an entry that already has its result.
             false => Stage::Private,
         };
         self.insert(place, text, stage).is_applied = true;
@@ -308,6 +309,7 @@ impl Panics {
             _ if is_waiting => Answer::Behind,
             Some(Stage::Open | Stage::Deferred) => Answer::Panicked,
             Some(Stage::Private) => Answer::Abstains,
+            // The replicas have differed before the entry, so a success here says nothing about the command.
             None if differs => Answer::Abstains,
             None if index < self.first => Answer::Past,
             None => Answer::Succeeded,
@@ -327,6 +329,8 @@ impl Panics {
             };
             match (point.index >= index, replies == point.replies) {
                 (false, true) => {}
+                // The first difference shows at the panic or later, so the member is taken to have run the
+                // command.
                 (true, false) => return Answer::Succeeded,
                 (true, true) => return Answer::Panicked,
                 // The results have differed before the entry.
@@ -360,10 +364,15 @@ impl Panics {
         let stage = Stage::of(&panic);
         match self.stage(place) {
             Some(Stage::Settled) => return,
+            // The record is no news, or this replica has ruled the panic out. Only a settled record changes
+            // that.
             Some(Stage::Stored | Stage::Private) if !panic.is_settled => return,
             Some(_) => {}
+            // The entry is still to come, and `begin` will skip the command.
             None if place.index >= self.next => {}
+            // A snapshot covers the entry here, but another member may still need the record for its replay.
             None if place.index < self.first && panic.is_settled => {}
+            // The local result comes from a snapshot or is confirmed by a majority, so it stands.
             None if place.index < self.first.max(self.confirmed) => return,
             // This replica may have acknowledged its success, and no majority is known to have the panic.
             None if !panic.is_settled && !self.is_replayed(self.next - 1) => return,

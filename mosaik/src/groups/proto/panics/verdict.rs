@@ -92,6 +92,7 @@ impl Round<'_> {
         if !is_complete {
             return None;
         }
+        // A success needs no round, so a caller may have it already. It wins even against a majority.
         if self.has(Answer::Succeeded) {
             return Some(self.overrule(Answer::Succeeded));
         }
@@ -119,6 +120,7 @@ impl Round<'_> {
             );
             return Some(Verdict::Store);
         }
+        // The panic has no majority, and a member with a later snapshot will never run the entry.
         if self.has(Answer::Past) {
             return Some(self.overrule(Answer::Past));
         }

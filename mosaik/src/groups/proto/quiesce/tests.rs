@@ -99,7 +99,10 @@ impl Group {
                             queue.push((to, Event::Received(me, message)));
                         }
                     }
-                    Output::Pause => (one.paused, one.runs) = (true, false),
+                    Output::Pause => {
+                        one.paused = true;
+                        one.runs = false;
+                    }
                     Output::Wake => one.paused = false,
                     Output::Run => one.runs = true,
                 }

@@ -268,7 +268,8 @@ impl Model for Plan {
             Action::Commit(end) => {
                 let log = &mut state.logs[end.of];
                 if takes_effect(end.empty, log.commands) {
-                    (log.ended, log.ordered) = (Some(end.winner), end.ordered);
+                    log.ended = Some(end.winner);
+                    log.ordered = end.ordered;
                 }
             }
             Action::FirstAnnouncement(charter) => state.newcomer.joined = Some(charter),

@@ -424,7 +424,8 @@ impl Model for Group {
             }
             Action::ShutDown(member) => {
                 let node = state.node(&member);
-                (node.up, node.departed) = (false, true);
+                node.up = false;
+                node.departed = true;
                 state.departures -= 1;
             }
             Action::Cut(member) => {
@@ -433,7 +434,8 @@ impl Model for Group {
             }
             Action::Heal(member) => {
                 let node = state.node(&member);
-                (node.cut, node.silence) = (false, 0);
+                node.cut = false;
+                node.silence = 0;
             }
             Action::Elect(member, keep) => {
                 match state.pending.take() {
