@@ -81,7 +81,8 @@ impl TimerLoop {
         self.age += took;
         self.stalled += took;
         if self.least_behind.is_none_or(|least| repeat.behind < least) {
-            (self.least_behind, self.stalled) = (Some(repeat.behind), Duration::ZERO);
+            self.least_behind = Some(repeat.behind);
+            self.stalled = Duration::ZERO;
         }
         self.is_confirmed |= self.stalled >= STUCK || self.age >= CATCH_UP;
         let is_loop_next = next == firing.at || firing.at - next == repeat.behind;
@@ -109,7 +110,8 @@ mod tests {
     /// Fires every 10 ms for `millis`. `times` maps the present to the requested time and the first due time.
     #[track_caller]
     fn check(millis: u64, times: fn(u64) -> (u64, u64), expected: (bool, Duration)) {
-        let (mut detector, mut pause) = (TimerLoop::default(), Duration::ZERO);
+        let mut detector = TimerLoop::default();
+        let mut pause = Duration::ZERO;
         for at in (START..START + millis).step_by(10) {
             let (requested, next) = times(at);
             let repeat = Some(Repeat {

@@ -200,7 +200,8 @@ impl Judge {
             let differs = |aspect: &Aspect| aspect.is_equal(&stored.point, &point) == Some(false);
             let aspect = [Aspect::Replies, Aspect::State].into_iter().find(differs);
             let aspect = aspect.filter(|_| stored.point.index == index);
-            self.contradicted.extend(aspect.map(|it| (stored, it)));
+            self.contradicted
+                .extend(aspect.map(|aspect| (stored, aspect)));
             if stored.point.index == index && stored.point.replies == point.replies {
                 self.repeated = index + 1;
             }
@@ -228,6 +229,8 @@ impl Judge {
             let spare = points.iter().position(is_spare);
             points.remove(spare.unwrap_or(0));
         }
+        debug_assert!(points.len() <= MAX_POINTS);
+        debug_assert!(points.is_sorted_by(|earlier, later| earlier.index < later.index));
     }
 
     /// Records that the state was replaced by another member's snapshot.
@@ -246,7 +249,8 @@ impl Judge {
     /// Gives the member a voice, whatever its past is.
     pub(crate) fn accept(&mut self) {
         self.memory = Memory::new(false);
-        (self.interim, self.undone) = (None, None);
+        self.interim = None;
+        self.undone = None;
         self.expected.clear();
         self.stray = None;
         self.contradicted.clear();
@@ -266,7 +270,12 @@ impl Judge {
         let has_states = is_comparable(&self.report) && peers.values().all(is_comparable);
         // A contradiction is reported once, even if the peers clear it at once.
         let contradiction = self.contradiction();
+        let confirmed = self.memory.confirmed;
         self.confirm(peers, membership, has_states);
+        debug_assert!(
+            self.has_passed() || self.memory.confirmed == confirmed,
+            "a replay that has not passed must not replace the digests of acknowledged results"
+        );
 
         let mismatches = |report| self.mismatch(report, Aspect::State).is_some();
         let mut contradicted = self.contradicted.iter();
@@ -280,9 +289,20 @@ impl Judge {
             .into_iter()
             .filter(|aspect| *aspect != Aspect::State || has_states)
             .filter_map(|aspect| self.difference(aspect, peers, membership));
+        // A difference that outvotes this member goes first, because it calls for a repair.
+        let difference = differences.min_by_key(|difference| !difference.is_outvoted);
+        if let Some(difference) = &difference
+            && difference.is_outvoted
+        {
+            debug_assert!(
+                membership
+                    .is_quorum(|voter| difference.peers.contains(voter) && peers[voter].has_voice),
+                "only a majority of voices outvotes a member"
+            );
+        }
         Verdict {
             needs_stability: is_suspect && self.stability() == Stability::Unchecked,
-            difference: differences.min_by_key(|difference| !difference.is_outvoted),
+            difference,
             contradiction,
         }
     }
@@ -295,7 +315,8 @@ impl Judge {
     fn contradiction(&self) -> Option<Difference> {
         let is_stable = self.stability() == Stability::Stable;
         let mut contradicted = self.contradicted.iter();
-        let (stored, aspect) = *contradicted.find(|(_, it)| *it != Aspect::State || is_stable)?;
+        let (stored, aspect) =
+            *contradicted.find(|(_, aspect)| *aspect != Aspect::State || is_stable)?;
         Some(Difference {
             aspect,
             first: 0,
@@ -378,13 +399,17 @@ impl Judge {
 
     /// Returns the first and the last entry in which a lasting mismatch with a peer may have arisen.
     fn mismatch(&self, peer: &Report, aspect: Aspect) -> Option<(u64, u64)> {
-        let (mut first, mut mismatch) = (0, None);
+        let mut first = 0;
+        let mut mismatch = None;
         for point in &self.report.points {
             let theirs = peer.at(point.index);
             match theirs.and_then(|theirs| aspect.is_equal(point, theirs)) {
                 // Later equal events say nothing about earlier events.
                 Some(true) if aspect == Aspect::Events && mismatch.is_some() => break,
-                Some(true) => (first, mismatch) = (point.index + 1, None),
+                Some(true) => {
+                    first = point.index + 1;
+                    mismatch = None;
+                }
                 Some(false) => mismatch = mismatch.or(Some((first, point.index))),
                 None => {}
             }
@@ -398,7 +423,10 @@ impl Judge {
         peers: &Reports,
         membership: &Membership,
     ) -> Option<Difference> {
-        let counts = |it: &Report| aspect != Aspect::State || it.stability == Stability::Stable;
+        // Equal states can have different digests, so a mismatch counts only between states that are known to
+        // be stable.
+        let counts =
+            |report: &Report| aspect != Aspect::State || report.stability == Stability::Stable;
         let differing: VecMap<_, _> = peers
             .iter()
             .filter(|(_, report)| counts(&self.report) && counts(report))
@@ -410,8 +438,9 @@ impl Judge {
         let (first, last) = ranges.min_by_key(|(first, last)| (*last, last - first))?;
         let majority = self.report.points.iter().rev().find_map(|point| {
             let mut groups = VecMap::<_, BTreeSet<_>>::new();
-            for (member, (report, _)) in differing.iter().filter(|(_, it)| it.0.has_voice) {
-                if let Some(theirs) = report.at(point.index)
+            for (member, (report, _)) in &differing {
+                if report.has_voice
+                    && let Some(theirs) = report.at(point.index)
                     && aspect.is_equal(point, theirs) == Some(false)
                 {
                     groups.entry(aspect.of(theirs)).or_default().insert(*member);

@@ -19,7 +19,7 @@ const KEPT_RECORDS: usize = 256;
 const KEPT_DIGESTS: usize = 1024;
 
 /// The position of a command or a timer in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Place {
     pub(crate) index: u64,
     pub(crate) item: u32,
@@ -27,7 +27,7 @@ pub(crate) struct Place {
 }
 
 /// The encoding is part of the protocol and of the disk format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Panic {
     pub(crate) place: Place,
     /// The message for the caller, or the method of a timer.
@@ -36,7 +36,7 @@ pub(crate) struct Panic {
 }
 
 /// Asks a member about a panic. The encoding is part of the protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Question {
     pub(crate) place: Place,
     /// The digest of all replies before the entry.
@@ -44,7 +44,7 @@ pub(crate) struct Question {
 }
 
 /// An entry for which other members have the result that counts.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Overruled {
     pub(crate) index: u64,
     pub(crate) by: Vec<MemberId>,
@@ -53,7 +53,7 @@ pub(crate) struct Overruled {
 }
 
 /// The records of one replica.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Panics {
     /// Ordered by place.
     records: Vec<Record>,
@@ -82,7 +82,7 @@ pub(crate) struct Panics {
 }
 
 /// The result that the last round has lacked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Lacking {
     /// The result of another build that has run on this peer.
     Build(PeerId),
@@ -90,7 +90,7 @@ pub(crate) enum Lacking {
     Digest(PeerId),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Record {
     place: Place,
     text: String,
@@ -103,7 +103,7 @@ struct Record {
     version: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Stage {
     /// The first round is due.
     Open,
@@ -126,6 +126,10 @@ impl Panics {
         let mut skipped = Vec::new();
         for record in self.of_entry(index) {
             record.is_applied |= is_new;
+            debug_assert!(
+                record.is_applied || record.stage != Stage::Open,
+                "only a panic on this replica opens a first round"
+            );
             skipped.extend(record.is_applied.then(|| record.panic()));
         }
         skipped
@@ -135,6 +139,7 @@ impl Panics {
     pub(crate) fn raise(&mut self, place: Place, text: String) {
         let stage = match self.replay_end.is_some() && place.index >= self.next {
             true => Stage::Open,
+            // Either there is nobody to ask, or an undo repeats an entry that already has its result.
             false => Stage::Private,
         };
         self.insert(place, text, stage).is_applied = true;
@@ -304,6 +309,7 @@ impl Panics {
             _ if is_waiting => Answer::Behind,
             Some(Stage::Open | Stage::Deferred) => Answer::Panicked,
             Some(Stage::Private) => Answer::Abstains,
+            // The replicas have differed before the entry, so a success here says nothing about the command.
             None if differs => Answer::Abstains,
             None if index < self.first => Answer::Past,
             None => Answer::Succeeded,
@@ -323,6 +329,8 @@ impl Panics {
             };
             match (point.index >= index, replies == point.replies) {
                 (false, true) => {}
+                // The first difference shows at the panic or later, so the member is taken to have run the
+                // command.
                 (true, false) => return Answer::Succeeded,
                 (true, true) => return Answer::Panicked,
                 // The results have differed before the entry.
@@ -356,10 +364,15 @@ impl Panics {
         let stage = Stage::of(&panic);
         match self.stage(place) {
             Some(Stage::Settled) => return,
+            // The record is no news, or this replica has ruled the panic out. Only a settled record changes
+            // that.
             Some(Stage::Stored | Stage::Private) if !panic.is_settled => return,
             Some(_) => {}
+            // The entry is still to come, and `begin` will skip the command.
             None if place.index >= self.next => {}
+            // A snapshot covers the entry here, but another member may still need the record for its replay.
             None if place.index < self.first && panic.is_settled => {}
+            // The local result comes from a snapshot or is confirmed by a majority, so it stands.
             None if place.index < self.first.max(self.confirmed) => return,
             // This replica may have acknowledged its success, and no majority is known to have the panic.
             None if !panic.is_settled && !self.is_replayed(self.next - 1) => return,
@@ -389,7 +402,9 @@ impl Panics {
 
     /// Drops old records, after the log was purged up to `purged`.
     pub(crate) fn forget(&mut self, purged: u64) {
-        let old = self.records.partition_point(|it| it.place.index <= purged);
+        let old = self
+            .records
+            .partition_point(|record| record.place.index <= purged);
         self.records.drain(..old.saturating_sub(KEPT_RECORDS));
     }
 }
@@ -433,6 +448,7 @@ impl Panics {
         self.change(&|record| record.is_applied, Stage::Settled);
         let is_missed = |record: &Record| !record.is_applied && own.contains(&record.place.index);
         self.change(&is_missed, Stage::Private);
+        debug_assert!(!self.is_in_doubt(), "an operator's choice is final");
     }
 }
 
@@ -458,7 +474,9 @@ impl Panics {
     }
 
     fn of_entry(&mut self, index: u64) -> impl Iterator<Item = &mut Record> {
-        let first = self.records.partition_point(|it| it.place.index < index);
+        let first = self
+            .records
+            .partition_point(|record| record.place.index < index);
         let later = self.records[first..].iter_mut();
         later.take_while(move |record| record.place.index == index)
     }
@@ -491,9 +509,29 @@ impl Panics {
 
     fn change(&mut self, is_chosen: &dyn Fn(&Record) -> bool, stage: Stage) {
         for record in self.records.iter_mut().filter(|record| is_chosen(record)) {
+            debug_assert!(
+                record.stage.may_become(stage),
+                "{:?} becomes {stage:?}",
+                record.stage
+            );
             self.version += 1;
             record.stage = stage;
             record.version = self.version;
+        }
+    }
+}
+
+#[cfg(test)]
+impl Panics {
+    /// Clears the fields on which no further decision depends, so that the model sees equivalent states as equal.
+    pub(super) fn normalize(&mut self) {
+        self.version = 0;
+        self.awaited = None;
+        for record in &mut self.records {
+            record.version = 0;
+            if record.is_applied {
+                record.sender = None;
+            }
         }
     }
 }
@@ -513,6 +551,17 @@ impl Stage {
         match panic.is_settled {
             true => Self::Settled,
             false => Self::Stored,
+        }
+    }
+
+    /// Whether a record may take this step. No verdict and no peer's record reopens a settled panic.
+    fn may_become(self, next: Self) -> bool {
+        match next {
+            Self::Open => false,
+            Self::Stored => !matches!(self, Self::Settled | Self::Private),
+            Self::Deferred => self.is_undecided(),
+            // An operator may choose the local result at any stage.
+            Self::Settled | Self::Private => true,
         }
     }
 
