@@ -4,6 +4,7 @@ use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 use syn::{Expr, LitBool, LitInt, LitStr, parse::ParseStream, spanned::Spanned as _};
 
+use super::units;
 use crate::path::Runtime;
 
 /// Maximum length of a name, in bytes.
@@ -143,18 +144,7 @@ pub(crate) fn count(literal: &LitInt, least: u64) -> syn::Result<u64> {
 
 /// Parses a duration such as `"5s"` into milliseconds.
 pub(crate) fn duration(literal: &LitStr) -> syn::Result<u64> {
-    let text = literal.value();
-    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let unit = match &text[digits.len()..] {
-        "ms" => Some(1),
-        "s" => Some(1_000),
-        "m" => Some(60_000),
-        "h" => Some(3_600_000),
-        "d" => Some(86_400_000),
-        _ => None,
-    };
-    let millis = unit.zip(digits.parse::<u64>().ok());
-    match millis.and_then(|(unit, n)| n.checked_mul(unit)) {
+    match units::millis(&literal.value()) {
         Some(0) => Err(syn::Error::new(
             literal.span(),
             "this must be longer than 0",
@@ -174,20 +164,7 @@ pub(crate) fn size(input: ParseStream<'_>) -> syn::Result<u64> {
     let literal: LitStr = input
         .parse()
         .map_err(|it| syn::Error::new(it.span(), FORM))?;
-    let text = literal.value();
-    let in_unit = |(unit, shift): (&str, u32)| {
-        Some(
-            text.strip_suffix(unit)?
-                .trim_end()
-                .parse::<u64>()
-                .ok()?
-                .saturating_mul(1 << shift),
-        )
-    };
-    match [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40)]
-        .into_iter()
-        .find_map(in_unit)
-    {
+    match units::bytes(&literal.value()) {
         Some(bytes) if (64 << 10..=1 << 40).contains(&bytes) => Ok(bytes),
         Some(_) => Err(syn::Error::new(
             literal.span(),

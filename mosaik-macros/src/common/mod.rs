@@ -17,3 +17,4 @@ pub(crate) mod replace_self;
 pub(crate) mod samples;
 pub(crate) mod serde;
 pub(crate) mod source;
+mod units;

@@ -18,7 +18,7 @@ use super::{
     reach::Reach,
     readable::Readable,
     secrets::{OperatorSecret, SharedSecret},
-    status, steer, topic, ui,
+    status, steer, topic, ui, units,
     variables::{Credential, parse_switch},
 };
 use crate::{
@@ -871,20 +871,15 @@ pub(super) fn parse_count(text: &str) -> Result<usize, String> {
     }
 }
 
-/// Reads `1.5s`, `250ms`, `2m`, or seconds without a unit.
-pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = match &text[digits.len()..] {
-        "ms" => 0.001,
-        "" | "s" => 1.0,
-        "m" | "min" => 60.0,
-        "h" => 3600.0,
-        _ => return Err("give a time as `500ms`, `2s`, `1m` or `1h`".into()),
+/// Parses a time to wait, such as `1.5s`, `250ms` or `2m`. A number without a unit counts seconds.
+pub(super) fn parse_duration(text: &str) -> Result<Duration, &'static str> {
+    let has_unit = text.ends_with(|c: char| c.is_ascii_alphabetic());
+    let duration = if has_unit {
+        units::duration(text)
+    } else {
+        units::duration(&format!("{text}s"))
     };
-    let count: f64 = digits
-        .parse()
-        .map_err(|_| "give a time as `500ms`, `2s`, `1m` or `1h`")?;
-    Duration::try_from_secs_f64(count * unit).map_err(|error| error.to_string())
+    duration.ok_or("give a time as `500ms`, `2s`, `1m` or `1h`")
 }
 
 #[cfg(test)]
@@ -938,7 +933,9 @@ mod tests {
         assert_eq!(millis("1.5s"), Ok(1500));
         assert_eq!(millis("2"), Ok(2000));
         assert_eq!(millis("2m"), Ok(120_000));
-        for bad in ["", "s", "-1s", "1 day", "1d", "NaN"] {
+        assert_eq!(millis("0.5"), Ok(500));
+        assert_eq!(millis("1d"), Ok(86_400_000));
+        for bad in ["", "s", "-1s", "1 day", "NaN"] {
             assert!(millis(bad).is_err(), "{bad:?}");
         }
     }

@@ -70,6 +70,7 @@ mod timers;
 mod topic;
 mod typed;
 mod ui;
+mod units;
 mod variables;
 mod verify;
 mod wait;

@@ -2,41 +2,31 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use crate::{rt, topics::operator::Place};
+use crate::{
+    cli::units::{self, SIZE_UNITS, TIME_UNITS},
+    rt,
+    topics::operator::Place,
+};
 
-type Units = [(&'static str, u64); 5];
-
-const SIZES: Units = [
-    ("TiB", 1 << 40),
-    ("GiB", 1 << 30),
-    ("MiB", 1 << 20),
-    ("KiB", 1 << 10),
-    ("B", 1),
-];
-const SPANS: Units = [
-    ("d", 86_400_000),
-    ("h", 3_600_000),
-    ("m", 60_000),
-    ("s", 1000),
-    ("ms", 1),
-];
 const FOREVER: &str = "forever";
 
 pub(super) fn parse_size(text: &str) -> Result<u64, &'static str> {
-    parse(text, SIZES).ok_or("give a size as `512MiB` or `50GiB`")
+    units::bytes(text).ok_or("give a size as `512MiB` or `50GiB`")
 }
 
 /// Returns milliseconds. The unit is required, because `7` in place of `7d` would erase a topic.
 pub(super) fn parse_span(text: &str) -> Result<u64, &'static str> {
-    parse(text, SPANS)
-        .or((text == FOREVER).then_some(u64::MAX))
-        .ok_or("give a time as `90s`, `30m`, `12h`, `7d` or `forever`")
+    if text == FOREVER {
+        return Ok(u64::MAX);
+    }
+    units::millis(text).ok_or("give a time as `90s`, `30m`, `12h`, `7d` or `forever`")
 }
 
 pub(super) fn parse_since(text: &str) -> Result<Place, &'static str> {
-    let millis = parse(text, SPANS)
-        .map(|ago| rt::unix_millis().saturating_sub(ago))
-        .or_else(|| parse_time(text));
+    let millis = match units::millis(text) {
+        Some(age) => Some(rt::unix_millis().saturating_sub(age)),
+        None => parse_time(text),
+    };
     let millis = millis.ok_or("give an age such as `30m` or `2d`, or a time with its zone, such as `2026-03-01T08:00:00Z`")?;
     Ok(Place::Since(UNIX_EPOCH + Duration::from_millis(millis)))
 }
@@ -52,9 +42,9 @@ pub(super) fn parse_after(text: &str) -> Result<Place, &'static str> {
 }
 
 pub(super) fn size(bytes: u64) -> String {
-    let (unit, scale) = SIZES
+    let (unit, scale) = SIZE_UNITS
         .into_iter()
-        .find(|it| bytes >= it.1)
+        .find(|(_, scale)| bytes >= *scale)
         .unwrap_or(("B", 1));
     match bytes % scale {
         0 => format!("{}{unit}", bytes / scale),
@@ -63,21 +53,14 @@ pub(super) fn size(bytes: u64) -> String {
 }
 
 pub(super) fn span(millis: u64) -> String {
-    let unit = SPANS
+    if millis == u64::MAX {
+        return FOREVER.into();
+    }
+    let (unit, scale) = TIME_UNITS
         .into_iter()
-        .find(|it| millis < u64::MAX && millis.is_multiple_of(it.1));
-    unit.map_or(FOREVER.into(), |(unit, scale)| {
-        format!("{}{unit}", millis / scale)
-    })
-}
-
-fn parse(text: &str, units: Units) -> Option<u64> {
-    units.into_iter().find_map(|(unit, scale)| {
-        text.strip_suffix(unit)?
-            .parse::<u64>()
-            .ok()?
-            .checked_mul(scale)
-    })
+        .find(|(_, scale)| millis.is_multiple_of(*scale))
+        .unwrap_or(("ms", 1));
+    format!("{}{unit}", millis / scale)
 }
 
 /// Reads a time of RFC 3339 as milliseconds since 1970.

@@ -1,0 +1,1 @@
+../../../mosaik-macros/src/common/units.rs
