@@ -2,7 +2,15 @@
 
 use std::fmt;
 
-use crate::{groups::GroupSchema, schema::Schema};
+use super::{
+    cell::state::CellWrote, map::state::MapWrote, queue::state::QueueWrote, set::state::SetWrote,
+    vec::state::VecWrote,
+};
+use crate::{
+    groups::GroupSchema,
+    schema::Schema,
+    wire::{self, DecodeError},
+};
 
 /// One collection of a store whose types this program lacks.
 #[derive(Debug)]
@@ -78,6 +86,32 @@ impl Outline {
 }
 
 impl Kind {
+    /// Decodes the result of removing one item, and returns whether that item existed.
+    ///
+    /// The old item comes last in each result. So `()` can stand in for its unknown type, and its bytes stay unread.
+    pub(crate) fn has_removed(self, result: &[u8]) -> Result<bool, DecodeError> {
+        Ok(match self {
+            Self::Map | Self::SortedMap => {
+                let (wrote, _) = wire::decode_first::<MapWrote<()>>(result)?;
+                matches!(wrote, MapWrote::Old(Some(())))
+            }
+            Self::Set => wire::decode::<SetWrote>(result)? == SetWrote::Did(true),
+            Self::Vec => {
+                let (wrote, _) = wire::decode_first::<VecWrote<()>>(result)?;
+                matches!(wrote, VecWrote::Old(Some(())))
+            }
+            Self::Cell => {
+                let (wrote, _) = wire::decode_first::<CellWrote<()>>(result)?;
+                matches!(wrote, CellWrote::Old(Some(())))
+            }
+            Self::PriorityQueue => {
+                let (wrote, _) = wire::decode_first::<QueueWrote<(), (), ()>>(result)?;
+                matches!(wrote, QueueWrote::Removed(Some(_)))
+            }
+            Self::Once | Self::Counter | Self::Lock => false,
+        })
+    }
+
     /// The kind whose `State::Keys` begin with a type of this name.
     fn marked(marker: &str) -> Option<Self> {
         Some(match marker {
@@ -109,6 +143,28 @@ impl fmt::Display for Outline {
         match types.is_empty() {
             true => write!(f, "{kind:?}"),
             false => write!(f, "{kind:?}<{}>", types.join(", ")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removed_item_is_recognized_even_if_its_value_is_none() {
+        for old in [None, Some(None), Some(Some("value"))] {
+            let queued = QueueWrote::<u8, (), _>::Removed(old.map(|value| (7, value)));
+            for (kind, result) in [
+                (Kind::Map, wire::encode(&MapWrote::Old(old))),
+                (Kind::Set, wire::encode(&SetWrote::Did(old.is_some()))),
+                (Kind::Vec, wire::encode(&VecWrote::Old(old))),
+                (Kind::Cell, wire::encode(&CellWrote::Old(old))),
+                (Kind::PriorityQueue, wire::encode(&queued)),
+            ] {
+                let has_removed = kind.has_removed(&result.unwrap());
+                assert_eq!(has_removed, Ok(old.is_some()), "{kind:?} {old:?}");
+            }
         }
     }
 }

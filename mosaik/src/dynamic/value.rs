@@ -63,7 +63,7 @@ impl Input {
             .map_err(|why| ErrorKind::Invalid.because(why))
     }
 
-    /// Returns one valid JSON value that fits the schema, for use inside a larger text.
+    /// Returns one valid JSON value that fits the schema, for use inside a larger value.
     pub(super) fn fitted(&self, schema: &Schema, name: &str) -> Result<String, Error> {
         self.encode(schema, name)?;
         if self.quoting == Quoting::Needed {

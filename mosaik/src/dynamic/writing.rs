@@ -1,4 +1,8 @@
 //! Puts and removes single items, through the command that each collection has for its writes.
+//!
+//! That command takes an enum, such as `MapWrite<K, V>`. This program lacks `K` and `V`, so it picks a
+//! variant by name, and lets the store's schema encode the fields. For example, putting a key
+//! and a value into a map sends `Insert(key, value)`.
 
 use bytes::Bytes;
 
@@ -25,9 +29,71 @@ impl Store {
     /// Fails as a [command](super::Group::command) does. Gives [`ErrorKind::Conflict`] if a `Once` is set already,
     /// an index is beyond the end, or a full queue evicts the new item.
     pub async fn put(&self, field: Option<&str>, parts: &[Input]) -> Result<(), Error> {
-        use Part::{Key, Priority, Value};
         let shape = self.shape(field).await?;
-        let (variant, given) = match (shape.kind, parts) {
+        let write = Write::put(shape.kind, parts)?;
+        let applied = self.apply(&shape, write).await?;
+        match applied.conflict(shape.kind)? {
+            Some(conflict) => Err(ErrorKind::Conflict
+                .because(conflict)
+                .with_outcome(Outcome::Ran)),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes the item with a key or an index, or without a key the value of a `Cell`. Returns whether the item was there.
+    ///
+    /// # Errors
+    /// Fails as a [command](super::Group::command) does, and for a `Once`, a `Counter` or a `Lock`.
+    pub async fn remove(&self, field: Option<&str>, key: Option<&Input>) -> Result<bool, Error> {
+        let shape = self.shape(field).await?;
+        let write = Write::remove(shape.kind, key)?;
+        let applied = self.apply(&shape, write).await?;
+        // JSON cannot answer this, because it shows both a removed `None` and an absent item as `null`.
+        shape
+            .kind
+            .has_removed(&applied.result)
+            .map_err(|error| Error::unreadable(error).with_outcome(Outcome::Ran))
+    }
+
+    /// Encodes a write, sends it to the store's group, and waits for the result.
+    async fn apply(&self, shape: &Shape, write: Write<'_>) -> Result<Applied<'_>, Error> {
+        let method = self.group.find(&shape.schema.collections[shape.index])?;
+
+        // Each input is first checked alone, so that an error speaks of the `key` or the `value`.
+        let mut fields = Vec::new();
+        for (part, input) in write.fields {
+            let (schema, name) = shape.part(part)?;
+            fields.push(input.fitted(schema, name)?);
+        }
+
+        let encode = |takes: &Schema| {
+            takes
+                .encode_variant("write", write.variant, &fields)
+                .map(Bytes::from)
+                .map_err(|why| ErrorKind::Invalid.because(why))
+        };
+        let declarer = self.group.declarer(method.name);
+        let command = declarer.arguments(method.takes, &encode).await?;
+        let result = self.group.send(method, &command).await?;
+        Ok(Applied {
+            method,
+            command,
+            result,
+        })
+    }
+}
+
+/// One variant of a collection's enum of writes, with the caller's input for each field.
+struct Write<'a> {
+    /// The name is part of the store's schema, so it never changes.
+    variant: &'static str,
+    fields: Vec<(Part, &'a Input)>,
+}
+
+impl<'a> Write<'a> {
+    fn put(kind: Kind, parts: &'a [Input]) -> Result<Self, Error> {
+        use Part::{Key, Priority, Value};
+        let (variant, fields) = match (kind, parts) {
             (Kind::Map | Kind::SortedMap, [key, value]) => {
                 ("Insert", vec![(Key, key), (Value, value)])
             }
@@ -40,83 +106,60 @@ impl Store {
                 "Insert",
                 vec![(Priority, priority), (Key, key), (Value, value)],
             ),
-            (kind, _) => return Err(misuse(kind, usage(kind))),
+            _ => return Err(misuse(kind, usage(kind))),
         };
-        let method = self.writer(&shape)?;
-        let write = self
-            .encode(method, write_of(&shape, variant, &given)?)
-            .await?;
-        let answer = self.group.send(method, &write).await?;
-        let has = |path: &str| {
-            Answer::decode(method.returns, &answer)
-                .map(|answer| answer.value.pointer(path).is_some())
-        };
-        let conflict = match shape.kind {
-            Kind::Once if has("/Err")? => "the `Once` has a value already",
-            Kind::Vec if has("/Replaced/Err")? => "the index is beyond the end",
-            Kind::PriorityQueue if evicts_itself(method, &write, &answer)? => {
-                "the queue is full, and has evicted the new item"
-            }
-            _ => return Ok(()),
-        };
-        Err(ErrorKind::Conflict
-            .because(conflict)
-            .with_outcome(Outcome::Ran))
+        Ok(Self { variant, fields })
     }
 
-    /// Removes the item with a key or an index, or without a key the value of a `Cell`. Returns whether the item was there.
-    ///
-    /// # Errors
-    /// Fails as a [command](super::Group::command) does, and for a `Once`, a `Counter` or a `Lock`.
-    pub async fn remove(&self, field: Option<&str>, key: Option<&Input>) -> Result<bool, Error> {
-        let shape = self.shape(field).await?;
-        let (variant, given) = match (shape.kind, key) {
-            (kind @ (Kind::Once | Kind::Counter | Kind::Lock), _) => {
+    fn remove(kind: Kind, key: Option<&'a Input>) -> Result<Self, Error> {
+        let (variant, fields) = match (kind, key) {
+            (Kind::Once | Kind::Counter | Kind::Lock, _) => {
                 return Err(misuse(kind, "has no item that can be removed"));
             }
             (Kind::Cell, None) => ("Clear", Vec::new()),
+            // For a `Cell`, `Shape::part` rejects the key before anything is sent.
             (_, Some(key)) => ("Remove", vec![(Part::Key, key)]),
-            (kind, None) => return Err(misuse(kind, "needs the key or the index of the item")),
+            (_, None) => return Err(misuse(kind, "needs the key or the index of the item")),
         };
-        let method = self.writer(&shape)?;
-        let write = self
-            .encode(method, write_of(&shape, variant, &given)?)
-            .await?;
-        let answer = self.group.send(method, &write).await?;
-        // A `bool` or an `Option` follows the variant. JSON would show a removed `None` as an absent item.
-        Ok(answer.get(1) == Some(&1))
-    }
-
-    async fn encode(&self, method: Method<'_>, write: Input) -> Result<Bytes, Error> {
-        let encode = |takes: &Schema| write.encode(takes, "write");
-        let declarer = self.group.declarer(method.name);
-        declarer.arguments(method.takes, &encode).await
-    }
-
-    fn writer(&self, shape: &Shape) -> Result<Method<'_>, Error> {
-        self.group.find(&shape.schema.collections[shape.index])
+        Ok(Self { variant, fields })
     }
 }
 
-/// Builds a variant of the collection's writes. Its name is part of the schema, so it never changes.
-fn write_of(shape: &Shape, variant: &str, given: &[(Part, &Input)]) -> Result<Input, Error> {
-    let mut texts = Vec::new();
-    for (part, input) in given {
-        let (schema, name) = shape.part(*part)?;
-        texts.push(input.fitted(schema, name)?);
-    }
-    let write = match &texts[..] {
-        [] => format!(r#""{variant}""#),
-        [only] => format!(r#"{{"{variant}":{only}}}"#),
-        several => format!(r#"{{"{variant}":[{}]}}"#, several.join(",")),
-    };
-    Ok(Input::json(write))
+/// A write that the store has applied, and its result, both encoded.
+struct Applied<'a> {
+    method: Method<'a>,
+    command: Bytes,
+    result: Bytes,
 }
 
-fn evicts_itself(method: Method<'_>, write: &[u8], answer: &[u8]) -> Result<bool, Error> {
-    let write = Answer::decode(method.takes, write)?.value;
-    let answer = Answer::decode(method.returns, answer)?.value;
-    Ok(answer.pointer("/Inserted/evicted/1") == write.pointer("/Insert/1"))
+impl Applied<'_> {
+    /// Returns the reason if the collection has not kept the item of a `put`.
+    fn conflict(&self, kind: Kind) -> Result<Option<&'static str>, Error> {
+        Ok(match kind {
+            Kind::Once if self.result_has("/Err")? => Some("the `Once` has a value already"),
+            Kind::Vec if self.result_has("/Replaced/Err")? => Some("the index is beyond the end"),
+            Kind::PriorityQueue if self.has_evicted_itself()? => {
+                Some("the queue is full, and has evicted the new item")
+            }
+            _ => None,
+        })
+    }
+
+    fn result_has(&self, json_pointer: &str) -> Result<bool, Error> {
+        let result = Answer::decode(self.method.returns, &self.result)?.value;
+        Ok(result.pointer(json_pointer).is_some())
+    }
+
+    fn has_evicted_itself(&self) -> Result<bool, Error> {
+        // The caller may have spelled the key in several ways, so compare it as the schema prints it.
+        let command = Answer::decode(self.method.takes, &self.command)?.value;
+        let result = Answer::decode(self.method.returns, &self.result)?.value;
+
+        // Both items have the form `(priority, key, value)`.
+        let inserted_key = command.pointer("/Insert/1");
+        let evicted_key = result.pointer("/Inserted/evicted/1");
+        Ok(evicted_key == inserted_key)
+    }
 }
 
 fn usage(kind: Kind) -> &'static str {

@@ -67,6 +67,19 @@ impl Schema {
         })
     }
 
+    /// Encodes a variant of an enum from one JSON value for each of its unnamed fields. Errors call the enum `name`.
+    pub(crate) fn encode_variant(
+        &self,
+        name: &str,
+        variant: &str,
+        fields: &[String],
+    ) -> Result<Vec<u8>, String> {
+        let path = member(name, variant);
+        let fields = fields.iter().map(|json| checked(&path, json));
+        let fields = fields.collect::<Result<Vec<_>, _>>()?;
+        self.write(|writer| writer.root_variant(variant, &path, &fields))
+    }
+
     /// Encodes a tuple or a struct from one object with the names of its members.
     pub(crate) fn encode_named(&self, object: &str) -> Result<Vec<u8>, String> {
         let object = checked("arguments", object)?;
@@ -186,6 +199,34 @@ impl<'a> Writer<'a> {
         match names.and_then(|names| argument_fields(root, names)) {
             Some(fields) => self.fields(&fields, path, json),
             None => self.guided(self.guide, Table::ROOT, path, json),
+        }
+    }
+
+    fn root_variant(&mut self, name: &str, path: &str, fields: &[&str]) -> Written {
+        let unknown = || format!("`{path}` is no variant with {} field(s)", fields.len());
+        let Type::Enum { variants, .. } = self.table.get(Table::ROOT) else {
+            return Err(unknown());
+        };
+        let index = variants
+            .iter()
+            .position(|variant| is_named(&variant.name, name))
+            .ok_or_else(unknown)?;
+        self.put(&index)?;
+
+        let variant = &variants[index];
+        let guide = self.guide.member(&variant.name);
+        // The enum itself is the first level of nesting.
+        self.depth = 1;
+        match (&variant.body, fields) {
+            (Body::Unit, []) => Ok(()),
+            (Body::NewType(ty), [json]) => self.guided(guide, *ty, path, json),
+            (Body::Tuple(types), _) if types.len() == fields.len() => {
+                for (at, (ty, json)) in types.iter().zip(fields).enumerate() {
+                    self.guided(guide.item(at), *ty, &format!("{path}[{at}]"), json)?;
+                }
+                Ok(())
+            }
+            _ => Err(unknown()),
         }
     }
 

@@ -44,6 +44,29 @@ fn printed_json_encodes_to_the_same_bytes() {
 }
 
 #[test]
+fn variant_from_its_fields_has_the_bytes_of_the_type() {
+    let schema = Schema::trace::<Shape>().unwrap();
+    let encode = |variant: &str, fields: &[&str]| {
+        let fields: Vec<_> = fields.iter().map(ToString::to_string).collect();
+        schema.encode_variant("shape", variant, &fields)
+    };
+    let bytes = |shape: Shape| Ok(wire::encode(&shape).unwrap());
+    assert_eq!(encode("Dot", &[]), bytes(Shape::Dot));
+    assert_eq!(encode("Circle", &[" 0.5 "]), bytes(Shape::Circle(0.5)));
+    assert_eq!(encode("Line", &["-1", "1"]), bytes(Shape::Line(-1, 1)));
+
+    for (variant, fields, words) in [
+        ("Square", &[][..], "`shape.Square` is no variant"),
+        ("Line", &["1"], "no variant with 1 field(s)"),
+        ("Line", &["1,2"], "is not JSON"),
+        ("Line", &["1", "300"], "`shape.Line[1]` must be an integer"),
+    ] {
+        let error = encode(variant, fields).unwrap_err();
+        assert!(error.contains(words), "{error}");
+    }
+}
+
+#[test]
 fn misfit_is_named() {
     refused::<Shape>(r#""Square""#, "`it` must be one of `Dot`, `Circle`");
     refused::<Shape>(r#""Circle""#, "`it.Circle` lacks its value");
