@@ -76,10 +76,7 @@ impl Reach {
 
     /// Starts the time of one operation.
     pub(crate) fn patience(&self) -> Patience {
-        Patience {
-            began: rt::now(),
-            timeout: self.options.command_timeout,
-        }
+        Patience::new(self.options.command_timeout)
     }
 }
 
@@ -90,9 +87,22 @@ pub(crate) struct Patience {
 }
 
 impl Patience {
+    /// Starts the time now.
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self {
+            began: rt::now(),
+            timeout,
+        }
+    }
+
+    /// For callers that have work to do between a failed attempt and the pause. Others use [`Self::wait_or`].
+    pub(crate) fn is_over(&self) -> bool {
+        self.began.elapsed() >= self.timeout
+    }
+
     /// Pauses before the next attempt. If the time is over, fails with the last attempt's `error`.
     pub(crate) async fn wait_or<E>(&self, pause: Duration, error: E) -> Result<(), E> {
-        if self.began.elapsed() >= self.timeout {
+        if self.is_over() {
             return Err(error);
         }
         rt::sleep(pause).await;

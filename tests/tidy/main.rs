@@ -77,12 +77,12 @@ const DIRECTION: [(&str, &str); 31] = [
     ),
     (
         "dynamic",
-        "id wire rt transport discovery schema declare streams groups services collections topics status network",
+        "id wire rt transport discovery schema declare streams groups services collections operator topics status network",
     ),
     ("sim", "id wire rt transport network"),
     (
         "cli",
-        "id wire rt transport discovery tickets schema declare streams groups services collections outbox topics keyed explain insight status network metrics sim dynamic",
+        "id wire rt transport discovery tickets schema declare streams groups services collections operator outbox topics keyed explain insight status network metrics sim dynamic",
     ),
     (
         "__private",

@@ -17,6 +17,7 @@ use super::{
 use crate::{
     declare::{Described, Description, EncodedDatum, Place, Verdict},
     id::{PeerId, TopicId},
+    operator::Patience,
     rt,
     schema::Schema,
     services::Outcome,
@@ -204,7 +205,7 @@ impl Publisher {
 
     /// Outlasts a restart of the consumer.
     async fn check(&self, payloads: &[Bytes]) -> Result<Verdict, Error> {
-        let began = rt::now();
+        let patience = Patience::new(self.client.timeout);
         let topic = self.producer.topic();
         loop {
             match self
@@ -213,8 +214,7 @@ impl Publisher {
                 .await
             {
                 Ok((_, verdict)) => return Ok(verdict),
-                Err(error) if began.elapsed() >= self.client.timeout => return Err(error),
-                Err(_) => rt::sleep(RETRY).await,
+                Err(error) => patience.wait_or(RETRY, error).await?,
             }
         }
     }

@@ -15,6 +15,7 @@ use crate::{
     groups::Unavailable,
     id::{PeerId, keyed::directory_name},
     network::Network,
+    operator::Patience,
     rt,
     status::suggest,
     topics::backup::Courier,
@@ -101,11 +102,11 @@ impl Access {
         group: &str,
         attempt: impl AsyncFn(PeerId) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let began = rt::now();
+        let patience = Patience::new(self.timeout);
         let mut has_waited = false;
         loop {
             let why = match self.round(network, group, &attempt).await {
-                Err(Failure::Passing(why)) if rt::now() - began < self.timeout => why,
+                Err(Failure::Passing(why)) if !patience.is_over() => why,
                 result => return result,
             };
             // A stopped member still exports its state, so `--allow-stale` may continue after this failure.

@@ -37,6 +37,7 @@ use crate::{
     id::GroupId,
     keyed::KeyPhase,
     network::Network,
+    operator::Patience,
     outbox::operator::Operator,
     rt,
     wire::Protocol,
@@ -125,7 +126,7 @@ async fn only_lift(args: &Restore, interrupt: &Interrupt) -> anyhow::Result<End>
     let builder = args.target.watcher.builder()?;
     let keys = args.target.keys.read()?;
     let work = async |network: &Network, operator: &Operator| {
-        let began = rt::now();
+        let patience = Patience::new(args.target.timeout());
         let is_found = || {
             network
                 .discovery()
@@ -136,7 +137,7 @@ async fn only_lift(args: &Restore, interrupt: &Interrupt) -> anyhow::Result<End>
         settled(network).await;
         while !is_found() {
             ensure!(
-                rt::now() - began < args.target.timeout(),
+                !patience.is_over(),
                 "no writer of any group was found\n{}",
                 network.explain()
             );

@@ -28,6 +28,7 @@ use crate::{
     insight::{self, Inventory},
     keyed::kinds::{Listing, listing},
     network::Network,
+    operator::Patience,
     rt,
 };
 
@@ -116,7 +117,8 @@ impl<'a> Search<'a> {
                 .cloned()
                 .collect());
         }
-        let (began, mut has_waited) = (rt::now(), false);
+        let patience = Patience::new(self.args.target.timeout());
+        let mut has_waited = false;
         loop {
             let incomplete = self.read_catalog();
             self.ask_new_nodes().await;
@@ -134,7 +136,7 @@ impl<'a> Search<'a> {
             let Some(why) = incomplete.or_else(|| self.missing()) else {
                 break;
             };
-            ensure!(rt::now() - began < self.args.target.timeout(), why);
+            ensure!(!patience.is_over(), why);
             if !std::mem::replace(&mut has_waited, true) {
                 note(format_args!("waiting, because {why}"));
             }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use rand::{RngExt as _, rngs::StdRng};
 
+use crate::rt::Backoff;
+
 /// Packet size in bytes.
 pub(super) const PACKET: usize = 1200;
 /// Minimum retransmission timeout.
@@ -90,13 +92,13 @@ impl Conditions {
             let packets = i32::try_from(len.div_ceil(PACKET).max(1)).unwrap_or(i32::MAX);
             // The probability that any packet is lost. Later rounds resend only the lost packets.
             let mut lost = 1.0 - (1.0 - self.loss.clamp(0.0, 1.0)).powi(packets);
-            let mut retransmit = MIN_RETRANSMIT.max(self.latency * 3);
+            let first_timeout = MIN_RETRANSMIT.max(self.latency * 3);
+            let mut retransmit = Backoff::new(first_timeout, Duration::MAX);
             for _ in 0..MAX_LOSSES {
                 if !random.random_bool(lost.clamp(0.0, 1.0)) {
                     break;
                 }
-                delay += retransmit;
-                retransmit *= 2;
+                delay += retransmit.step();
                 lost = self.loss;
             }
         }
