@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     groups::{GroupReport, MemberReport, Part, ReportError, SchemaReport},
+    id::PeerNames,
     network::Network,
     rt,
     status::suggest,
@@ -89,14 +90,14 @@ async fn list(network: &Network, args: &Groups) -> anyhow::Result<()> {
             as_json(&report).to_string()
         } else {
             let gap = if index == 0 { "" } else { "\n" };
-            format!("{gap}{}", names::below_ids(&as_text(&report)))
+            format!("{gap}{}", as_text(&report, &names::known()))
         };
         texts.push(text);
     }
     print(texts)
 }
 
-fn as_text(report: &GroupReport) -> String {
+fn as_text(report: &GroupReport, names: &PeerNames) -> String {
     let best = report.best();
     let mut text = printable(&report.name).into_owned();
     let known = |value: Option<String>| value.unwrap_or_else(|| "-".into());
@@ -128,16 +129,16 @@ fn as_text(report: &GroupReport) -> String {
         text += &format!("\n  the members hold logs of different charters; {end} ends one");
     }
     for part in &report.parts {
-        let _ = write!(text, "\n  {:<10} {}", "", member(report, part));
+        // The reason why a member is sick may mention other nodes.
+        let line = names.append_to(&member(report, part));
+        let _ = write!(text, "\n  {:<10} {line}", "");
+        if let Some(name) = names.get(part.peer) {
+            let _ = write!(text, "\n  {:<10}   name: {name}", "");
+        }
     }
     for place in best.iter().flat_map(|it| &it.members) {
         if report.parts.iter().all(|it| it.peer != place.peer) {
-            let _ = write!(
-                text,
-                "\n  {:<10} {}",
-                "missing",
-                names::known().label(place.peer)
-            );
+            let _ = write!(text, "\n  {:<10} {}", "missing", names.label(place.peer));
         }
     }
     if let Some(best) = best.filter(|best| !best.online) {

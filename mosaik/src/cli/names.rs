@@ -1,4 +1,8 @@
 //! Adds the names of nodes to the output of commands.
+//!
+//! Operators know their nodes by name, but reports and errors hold only ids. A subcommand that has
+//! the id looks it up in [`known`] while it writes its output. Errors are the exception: many arrive
+//! from other nodes as finished text, so [`Sentence::decode`] has to find the ids in them.
 
 use std::{sync::OnceLock, time::Duration};
 
@@ -34,6 +38,7 @@ pub(super) async fn start(mut builder: Builder) -> anyhow::Result<Network> {
     Ok(network)
 }
 
+/// Returns the names that the command's node has learned so far, or none before that node starts.
 pub(super) fn known() -> PeerNames {
     #[cfg(feature = "sim")]
     if let Some(names) = super::console::with(|attached| attached.node.get().map(Discovery::names))
@@ -57,11 +62,12 @@ pub(super) async fn learn_members(network: &Network, reports: &[GroupReport]) {
 
 /// Asks for the names of the unknown nodes that a command's error mentions.
 pub(super) async fn learn_blamed(network: &Network, end: &anyhow::Result<End>) {
-    if let Err(error) = end
-        && known()
-            .mentioned(&Sentence::decode(&format!("{error:#}")))
-            .contains(&None)
-    {
+    let Err(error) = end else {
+        return;
+    };
+    let message = Sentence::decode(&format!("{error:#}"));
+    let mentions_unknown_node = known().mentioned(&message).contains(&None);
+    if mentions_unknown_node {
         network.survey(ANSWER_TIME).await;
     }
 }
