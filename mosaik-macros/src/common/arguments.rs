@@ -49,7 +49,7 @@ pub(crate) fn parse(
             set(&name, &meta)
         } else if misplaced.contains(&name.as_str()) {
             Err(meta.error(format!("`{name}` does not belong here: move it to {place}")))
-        } else if let Some((_, message)) = absent.iter().find(|it| it.0 == name) {
+        } else if let Some((_, message)) = absent.iter().find(|option| option.0 == name) {
             Err(meta.error(message))
         } else {
             Err(meta.error(format!(

@@ -25,7 +25,12 @@ pub(crate) fn encodable(
     private: &TokenStream,
 ) -> TokenStream {
     let advice = ADVICE.iter().find(|(_, words)| mentions(ty, words));
-    checked(advice.map_or("encodable", |it| it.0), ty, generics, private)
+    checked(
+        advice.map_or("encodable", |advice| advice.0),
+        ty,
+        generics,
+        private,
+    )
 }
 
 /// Returns `ty`, with the named check if the type is concrete.
@@ -47,8 +52,8 @@ pub(crate) fn checked(
 pub(crate) fn first(origin: &impl ToTokens, ty: &TokenStream) -> TokenStream {
     let lints = ["deprecated", "unused_qualifications"].into_iter();
     let lints = lints
-        .filter(|it| names_lint(origin.to_token_stream(), it))
-        .map(|it| format_ident!("{it}"));
+        .filter(|lint| names_lint(origin.to_token_stream(), lint))
+        .map(|lint| format_ident!("{lint}"));
     quote! {
         #(#[allow(#lints)])*
         const _: ::core::marker::PhantomData<#ty> = ::core::marker::PhantomData;
@@ -74,11 +79,11 @@ pub(crate) fn assume_shared(ty: &impl ToTokens) -> WherePredicate {
 
 /// Whether a constant can name the type. A macro might expand to `Self` or to a parameter.
 pub(crate) fn is_concrete(ty: &impl ToTokens, generics: &Generics) -> bool {
-    let types = generics.type_params().map(|it| &it.ident);
-    let mut parameters = types.chain(generics.const_params().map(|it| &it.ident));
+    let types = generics.type_params().map(|parameter| &parameter.ident);
+    let mut parameters = types.chain(generics.const_params().map(|parameter| &parameter.ident));
     generics.lifetimes().next().is_none()
         && !mentions(ty, &["Self", "!"])
-        && !parameters.any(|it| mentions(ty, &[&it.to_string()]))
+        && !parameters.any(|parameter| mentions(ty, &[&parameter.to_string()]))
 }
 
 /// Whether one of `words` is among the tokens, at any depth.

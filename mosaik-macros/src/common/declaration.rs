@@ -33,7 +33,7 @@ pub(crate) fn schema_by(
     runtime: &Runtime,
 ) -> TokenStream {
     let private = runtime.private();
-    match stated.map(|it| it.expand(runtime)) {
+    match stated.map(|version| version.expand(runtime)) {
         Some(version) => quote!(#private::SchemaSource::Stated(#version)),
         None => quote!(#private::SchemaSource::Traced(#private::#trace)),
     }

@@ -109,10 +109,8 @@ pub(crate) fn complete(declared: &Declared, skip: Derives, runtime: &Runtime) ->
     let above = scope.as_ref().and_then(Above::read).unwrap_or_default();
     let mut own = declared.attributes().iter().flat_map(listed);
     let has_foreign = own.any(|path| may_be_foreign(&path, scope.as_ref()));
-    let (shared, added) = (
-        fields::shared(declared, runtime),
-        missing(declared, skip, &above, runtime),
-    );
+    let shared = fields::shared(declared, runtime);
+    let added = missing(declared, skip, &above, runtime);
     if has_foreign
         || skip.serialize
         || skip.deserialize
@@ -124,11 +122,10 @@ pub(crate) fn complete(declared: &Declared, skip: Derives, runtime: &Runtime) ->
         return quote!(#shared #added #item);
     }
     let mut declared = declared.clone();
-    let (reports, own) = (
-        fields::check(&mut declared, scope.as_ref(), runtime),
-        take_serde(&mut declared.item),
-    );
-    let (private, item) = (runtime.private(), &declared.item);
+    let reports = fields::check(&mut declared, scope.as_ref(), runtime);
+    let own = take_serde(&mut declared.item);
+    let private = runtime.private();
+    let item = &declared.item;
     quote!(#reports #shared #(#[derive(#own)])* #added #[#private::restore_fields] #item)
 }
 
@@ -137,7 +134,9 @@ pub(crate) fn complete(declared: &Declared, skip: Derives, runtime: &Runtime) ->
 fn may_be_foreign(path: &Path, scope: Option<&Scope>) -> bool {
     match spelled(path).as_str() {
         "serde::Serialize" | "serde::Deserialize" => false,
-        name @ ("Serialize" | "Deserialize") => !scope.is_some_and(|it| it.is_from_serde(name)),
+        name @ ("Serialize" | "Deserialize") => {
+            !scope.is_some_and(|scope| scope.is_from_serde(name))
+        }
         name => name.ends_with("::Serialize") || name.ends_with("::Deserialize"),
     }
 }
@@ -175,13 +174,17 @@ fn listed(attribute: &Attribute) -> Vec<Path> {
 
 /// The path as text, without a leading `::` or `mosaik::`.
 fn spelled(path: &Path) -> String {
-    let names = path.segments.iter().map(|it| it.ident.to_string());
-    Vec::from_iter(names.skip_while(|it| it == "mosaik")).join("::")
+    let names = path
+        .segments
+        .iter()
+        .map(|segment| segment.ident.to_string());
+    Vec::from_iter(names.skip_while(|name| name == "mosaik")).join("::")
 }
 
 /// Generates attributes for the derives that the item lacks and that are not in `skip`.
 fn missing(declared: &Declared, skip: Derives, above: &Above, runtime: &Runtime) -> TokenStream {
-    let (has, serde) = (declared.derives, runtime.serde());
+    let has = declared.derives;
+    let serde = runtime.serde();
     let traits = [
         (
             has.clone || skip.clone,
@@ -199,7 +202,8 @@ fn missing(declared: &Declared, skip: Derives, above: &Above, runtime: &Runtime)
             quote!(#serde::Deserialize),
         ),
     ];
-    let (mut always, mut conditional) = (Vec::new(), Vec::new());
+    let mut always = Vec::new();
+    let mut conditional = Vec::new();
     let [_, serialize, deserialize] = traits.map(|(is_present, above, path)| {
         let is_added = quote!(not(any(#is_present #(, #above)*)));
         match above.is_empty() {

@@ -51,11 +51,12 @@ const COLLECTIONS: [&str; 9] = [
 
 /// Generates the checks that the fields are `Send` and `Sync`.
 pub(super) fn shared(declared: &Declared, runtime: &Runtime) -> Option<TokenStream> {
-    let (private, owner) = (runtime.private(), &declared.ident);
+    let private = runtime.private();
+    let owner = &declared.ident;
     let mut item = (!declared.is_generic()).then(|| declared.item.clone())?;
     let fields = select(&mut item, source::is_inert)
         .into_iter()
-        .map(|it| &it.ty);
+        .map(|field| &field.ty);
     let types = fields.filter(|ty| checks::is_concrete(ty, &declared.generics));
     Some(checks::first(
         &declared.item,
@@ -153,11 +154,14 @@ fn select(item: &mut Item, accepts: impl Fn(&Attribute) -> bool) -> Vec<&mut Fie
     let mut fields: Vec<_> = match item {
         Item::Struct(item) if all(&item.attrs) => item.fields.iter_mut().collect(),
         Item::Enum(item) if all(&item.attrs) => {
-            let variants = item.variants.iter_mut().filter(|it| all(&it.attrs));
-            variants.flat_map(|it| &mut it.fields).collect()
+            let variants = item
+                .variants
+                .iter_mut()
+                .filter(|variant| all(&variant.attrs));
+            variants.flat_map(|variant| &mut variant.fields).collect()
         }
         _ => Vec::new(),
     };
-    fields.retain(|it| all(&it.attrs));
+    fields.retain(|field| all(&field.attrs));
     fields
 }

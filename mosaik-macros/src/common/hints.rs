@@ -11,8 +11,8 @@ use super::{checks, item::variable};
 
 /// Returns the names of the functions that take `self`, each once.
 pub(crate) fn methods<'a>(functions: impl Iterator<Item = &'a Signature>) -> Vec<Ident> {
-    let methods = functions.filter(|it| it.receiver().is_some());
-    let mut names: Vec<_> = methods.map(|it| it.ident.unraw()).collect();
+    let methods = functions.filter(|function| function.receiver().is_some());
+    let mut names: Vec<_> = methods.map(|method| method.ident.unraw()).collect();
     names.sort();
     names.dedup();
     names
@@ -40,7 +40,7 @@ pub(crate) fn hint(
     advice: &TokenStream,
 ) -> TokenStream {
     let (parameters, _, conditions) = generics.split_for_impl();
-    let conditions = conditions.into_iter().flat_map(|it| &it.predicates);
+    let conditions = conditions.into_iter().flat_map(|clause| &clause.predicates);
     let advice = checks::located(name.span(), advice.clone());
     // The user's span would bring lints. With this span, the name could be a keyword of this crate's edition.
     let name = Ident::new_raw(&name.to_string(), Span::call_site());

@@ -81,8 +81,10 @@ impl Joining {
             }) => quote!(Tagged(&[#(#tags),*])),
             None => quote!(Tagged(&[])),
         });
-        let (network, is_writer) = (variable("network"), variable("is_writer"));
-        let (writer, reader) = (open(&network, true), open(&network, false));
+        let network = variable("network");
+        let is_writer = variable("is_writer");
+        let writer = open(&network, true);
+        let reader = open(&network, false);
         Some(quote! {
             #private::inventory::submit! {
                 #private::Joining {

@@ -16,7 +16,9 @@ pub(super) struct Token {
 
 /// Returns `None` if a group, a comment or a literal is not closed.
 pub(super) fn tokens(mut text: &str) -> Option<Vec<Token>> {
-    let (mut current, mut outer, mut place) = (Vec::<Token>::new(), Vec::new(), (1, 1));
+    let mut current = Vec::<Token>::new();
+    let mut outer = Vec::new();
+    let mut place = (1, 1);
     while !text.is_empty() {
         let (piece, rest) = text.split_at(length(text)?);
         match piece.as_bytes() {
@@ -66,11 +68,11 @@ pub(super) fn text(tokens: &[Token]) -> String {
 /// The length of the first token, comment or white space.
 fn length(text: &str) -> Option<usize> {
     let word = text
-        .find(|it: char| !it.is_alphanumeric() && it != '_')
+        .find(|c: char| !c.is_alphanumeric() && c != '_')
         .unwrap_or(text.len());
     let rest = &text[word..];
     if matches!(&text[..word], "r" | "br" | "cr") {
-        let (hashes, quoted) = rest.split_at(rest.find(|it| it != '#')?);
+        let (hashes, quoted) = rest.split_at(rest.find(|c| c != '#')?);
         if let Some(content) = quoted.strip_prefix('"') {
             return Some(word + content.find(&format!("\"{hashes}"))? + 2 * (hashes.len() + 1));
         }
@@ -100,7 +102,8 @@ fn comment_length(text: &str) -> Option<usize> {
 }
 
 fn literal_length(text: &str) -> Option<usize> {
-    let (bytes, mut at) = (text.as_bytes(), 1);
+    let bytes = text.as_bytes();
+    let mut at = 1;
     while *bytes.get(at)? != bytes[0] {
         at += 1 + usize::from(bytes[at] == b'\\');
     }

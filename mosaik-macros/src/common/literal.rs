@@ -59,7 +59,11 @@ fn is_constant(value: &Expr) -> bool {
         Expr::Macro(_) => true,
         Expr::Path(it) => match it.path.get_ident() {
             Some(word) => !word.to_string().contains(char::is_lowercase),
-            None => it.path.segments.iter().all(|it| it.ident != "Self"),
+            None => it
+                .path
+                .segments
+                .iter()
+                .all(|segment| segment.ident != "Self"),
         },
         _ => false,
     }
@@ -163,7 +167,7 @@ pub(crate) fn size(input: ParseStream<'_>) -> syn::Result<u64> {
         "write a number and a unit of `KiB`, `MiB`, `GiB` or `TiB` in quotes, like `\"50GiB\"`";
     let literal: LitStr = input
         .parse()
-        .map_err(|it| syn::Error::new(it.span(), FORM))?;
+        .map_err(|error| syn::Error::new(error.span(), FORM))?;
     match units::bytes(&literal.value()) {
         Some(bytes) if (64 << 10..=1 << 40).contains(&bytes) => Ok(bytes),
         Some(_) => Err(syn::Error::new(

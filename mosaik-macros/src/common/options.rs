@@ -259,7 +259,8 @@ impl Options {
             let value = setting.expand(&root);
             quote!(#options.#field = #value;)
         });
-        let (tickets, member_tickets) = (&self.tickets, &self.member_tickets);
+        let tickets = &self.tickets;
+        let member_tickets = &self.member_tickets;
         let withdrawn = &self.withdrawn_tickets;
         quote! {
             let mut #options = <#root::groups::Options as ::core::default::Default>::default();
@@ -293,7 +294,8 @@ impl Setting {
             Self::Duration(length) => millis(length),
             Self::MaybeDuration(length) => some(millis(length)),
             Self::MaybeDurations(min, max) => {
-                let (min, max) = (millis(min), millis(max));
+                let min = millis(min);
+                let max = millis(max);
                 some(quote!((#min, #max)))
             }
             Self::Variant(name, variant) => {
@@ -416,7 +418,8 @@ fn range(inner: syn::parse::ParseStream<'_>) -> syn::Result<Setting> {
     inner.parse::<Token![,]>()?;
     let max = literal::time(inner)?;
     inner.parse::<Option<Token![,]>>()?;
-    let (shortest, longest) = (literal::duration(&min)?, literal::duration(&max)?);
+    let shortest = literal::duration(&min)?;
+    let longest = literal::duration(&max)?;
     if shortest >= longest {
         return Err(syn::Error::new(
             max.span(),

@@ -93,11 +93,14 @@ impl Scope {
         let span = proc_macro::Span::call_site();
         let path = span
             .local_file()
-            .filter(|it| it.extension().is_some_and(|it| it == "rs"))?;
+            .filter(|path| path.extension().is_some_and(|extension| extension == "rs"))?;
         let metadata = path.metadata().ok()?;
         let version = (metadata.len(), metadata.modified().ok()?);
         let mut files = FILES.lock().ok()?;
-        if files.get(&path).is_none_or(|it| it.version != version) {
+        if files
+            .get(&path)
+            .is_none_or(|cached| cached.version != version)
+        {
             if files.len() == MAX_FILES {
                 files.clear();
             }
@@ -108,10 +111,8 @@ impl Scope {
             files.insert(path.clone(), File { version, scopes });
         }
         let scope = files[&path].scopes.get(&(span.line(), span.column()))?;
-        let (compiled, read) = (
-            lexer::text(&lexer::tokens(&span.source_text()?)?),
-            &scope.running().text,
-        );
+        let compiled = lexer::text(&lexer::tokens(&span.source_text()?)?);
+        let read = &scope.running().text;
         (compiled == *read || compiled == format!("#[{read}]")).then(|| scope.clone())
     }
 
@@ -122,7 +123,9 @@ impl Scope {
     /// The derives above the running attribute.
     pub(crate) fn derives_above(&self) -> impl Iterator<Item = &WrittenAttribute> {
         let above = &self.block.items[self.own].attributes[..self.running];
-        above.iter().filter(|it| it.path() == "derive")
+        above
+            .iter()
+            .filter(|attribute| attribute.path() == "derive")
     }
 
     /// Whether `name` is imported here, and only from serde.
@@ -141,27 +144,30 @@ impl Scope {
     /// Whether `ty` is defined here, without an attribute that could be a macro.
     pub(crate) fn is_undeclared(&self, ty: &Type) -> bool {
         let first = ty.to_token_stream().into_iter().next();
-        let name = first.map(|it| it.to_string()).unwrap_or_default();
+        let name = first.map(|token| token.to_string()).unwrap_or_default();
         let defines = |pair: &[String]| matches!(&*pair[0], "struct" | "enum") && pair[1] == name;
         self.with_head(&name)
-            .any(|(_, it)| it.is_plain() && it.head.windows(2).any(defines))
+            .any(|(_, item)| item.is_plain() && item.head.windows(2).any(defines))
     }
 
     /// Whether an earlier item has the same head and, unconditionally, the same attribute.
     pub(crate) fn is_repeated(&self) -> bool {
         let own = &self.block.items[self.own];
         self.with_head(&own.head.join(" ")).any(|(at, other)| {
-            let active = other.attributes.iter().filter(|it| !it.is_inert());
+            let active = other
+                .attributes
+                .iter()
+                .filter(|attribute| !attribute.is_inert());
             // The heads lack the values of constant arguments.
             at < self.own
                 && !own.has("<")
                 && active
-                    .map(|it| (it.path(), it.conditions.len()))
+                    .map(|attribute| (attribute.path(), attribute.conditions.len()))
                     .eq([(self.running().path(), 0)])
                 && other
                     .inner_attributes
                     .iter()
-                    .all(|it| !it.starts_with("cfg"))
+                    .all(|attribute| !attribute.starts_with("cfg"))
         })
     }
 
@@ -170,13 +176,16 @@ impl Scope {
         let state = state.to_string();
         let blocks = || {
             self.with_head(&state)
-                .map(|(_, it)| it)
-                .filter(|it| it.has("impl"))
+                .map(|(_, item)| item)
+                .filter(|item| item.has("impl"))
         };
         let is_mark = |name: &String| {
             matches!(&**name, "command" | "query") && !self.block.imported.contains_key(name)
         };
-        blocks().all(Written::is_plain) && blocks().flat_map(|it| &it.inner_attributes).any(is_mark)
+        blocks().all(Written::is_plain)
+            && blocks()
+                .flat_map(|block| &block.inner_attributes)
+                .any(is_mark)
     }
 
     fn with_head(&self, key: &str) -> impl Iterator<Item = (usize, &Written)> {
@@ -187,12 +196,13 @@ impl Scope {
 
 impl Block {
     fn import(&mut self, tokens: &[Token]) {
-        let (mut words, mut unread) = (Vec::new(), Vec::from_iter(tokens));
+        let mut words = Vec::new();
+        let mut unread = Vec::from_iter(tokens);
         while let Some(token) = unread.pop() {
             words.push(&*token.text);
             unread.extend(&token.inner);
         }
-        let is_serde = tokens.iter().any(|it| it.text == "serde") && !words.contains(&"as");
+        let is_serde = tokens.iter().any(|token| token.text == "serde") && !words.contains(&"as");
         for word in words {
             *self.imported.entry(word.into()).or_insert(true) &= is_serde;
         }
@@ -219,7 +229,7 @@ impl Block {
 
 impl Written {
     fn has(&self, word: &str) -> bool {
-        self.head.iter().any(|it| it == word)
+        self.head.iter().any(|token| token == word)
     }
 
     fn is_plain(&self) -> bool {
@@ -245,17 +255,20 @@ fn index(mut tokens: &[Token], scopes: &mut BTreeMap<Place, Scope>) {
     let mut block = Block::default();
     loop {
         let attributes = take_attributes(&mut tokens);
-        let end = tokens.iter().position(|it| matches!(&*it.text, ";" | "{"));
+        let end = tokens
+            .iter()
+            .position(|token| matches!(&*token.text, ";" | "{"));
         let (all, rest) = tokens.split_at(end.map_or(tokens.len(), |at| at + 1));
         let Some((last, head)) = all.split_last() else {
             break;
         };
-        let is_attribute = |it: &&[Token]| matches!(&*it[0].text, "#" | "!") && it[1].text == "[";
+        let is_attribute =
+            |pair: &&[Token]| matches!(&*pair[0].text, "#" | "!") && pair[1].text == "[";
         let inner = last.inner.windows(2).filter(is_attribute);
         let item = Written {
             attributes,
             head: head.chunks(1).map(lexer::text).collect(),
-            inner_attributes: inner.map(|it| lexer::text(&it[1].inner)).collect(),
+            inner_attributes: inner.map(|pair| lexer::text(&pair[1].inner)).collect(),
         };
         if item.has("use") {
             block.import(all);
@@ -279,7 +292,7 @@ fn index(mut tokens: &[Token], scopes: &mut BTreeMap<Place, Scope>) {
             .attributes
             .iter()
             .enumerate()
-            .filter(|(_, it)| !it.is_inert())
+            .filter(|(_, attribute)| !attribute.is_inert())
         {
             let block = block.clone();
             scopes.insert(
@@ -319,9 +332,9 @@ fn flatten(
     let mut conditions = conditions.to_vec();
     match tokens {
         [name, arguments] if name.text == "cfg_attr" => {
-            let mut parts = arguments.inner.split(|it| it.text == ",");
+            let mut parts = arguments.inner.split(|token| token.text == ",");
             conditions.extend(parts.next().map(lexer::text));
-            for part in parts.filter(|it| !it.is_empty()) {
+            for part in parts.filter(|part| !part.is_empty()) {
                 flatten(part, part[0].place, &conditions, attributes);
             }
         }

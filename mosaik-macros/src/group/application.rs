@@ -24,11 +24,15 @@ impl Expansion<'_> {
         let tasks = super::lead::declare(&self.tasks, private);
         let operation = self.operation();
         let operation_type = self.operation_type();
-        let (interface, decode) = (self.interface(), self.decode());
-        let (run_timer, timer_handles) = (self.run_timer(), self.timer_handles());
-        let (run, ask) = (self.run(), self.ask());
-        let (wrapped, declared) = (self.wrapped(), self.declared());
-        let markers = self.methods.iter().filter_map(|it| self.marker(it));
+        let interface = self.interface();
+        let decode = self.decode();
+        let run_timer = self.run_timer();
+        let timer_handles = self.timer_handles();
+        let run = self.run();
+        let ask = self.ask();
+        let wrapped = self.wrapped();
+        let declared = self.declared();
+        let markers = self.methods.iter().filter_map(|method| self.marker(method));
         let checks = self.hazards.iter().filter(|_| !self.is_generic);
         let checks = checks.map(|hazard| hazard.constant(&quote!(#state), private));
         quote! {
@@ -101,7 +105,8 @@ impl Expansion<'_> {
     /// Generates the enum with one variant per command.
     fn operation(&self) -> TokenStream {
         let variants = self.of(Kind::Command).map(|method| {
-            let (conditions, ident) = (&method.conditions, &method.ident);
+            let conditions = &method.conditions;
+            let ident = &method.ident;
             let types = method.arguments.iter().map(|argument| &argument.ty);
             quote!(#(#conditions)* #ident(#(#types),*),)
         });
@@ -130,10 +135,13 @@ impl Expansion<'_> {
         let private = &self.private;
         let on_wire = self.methods.iter().filter(|each| each.sendable);
         let on_wire = on_wire.filter(|each| each.kind != Kind::Timer);
-        let (timers, order) = (self.timer_interface(), self.require_order());
+        let timers = self.timer_interface();
+        let order = self.require_order();
         let entries = on_wire.map(|method| {
-            let (conditions, name) = (&method.conditions, method.name());
-            let (arguments, output) = (self.sent(method), self.checked(&method.output));
+            let conditions = &method.conditions;
+            let name = method.name();
+            let arguments = self.sent(method);
+            let output = self.checked(&method.output);
             let add = variable(&method.kind.to_string());
             let names = method.argument_names();
             quote! {
@@ -165,7 +173,8 @@ impl Expansion<'_> {
     fn numbers(&self, kind: Kind) -> TokenStream {
         let private = &self.private;
         let numbers = self.of(kind).enumerate().map(|(at, method)| {
-            let (conditions, name) = (&method.conditions, method.name());
+            let conditions = &method.conditions;
+            let name = method.name();
             let number = number(at);
             quote!(#(#conditions)* const #number: u64 = #private::number(#name);)
         });
@@ -176,8 +185,11 @@ impl Expansion<'_> {
         let private = &self.private;
         let numbers = self.numbers(Kind::Command);
         let arms = self.of(Kind::Command).enumerate().map(|(at, method)| {
-            let (conditions, ident, number) = (&method.conditions, &method.ident, number(at));
-            let (names, tuple) = (method.locals(), self.sent(method));
+            let conditions = &method.conditions;
+            let ident = &method.ident;
+            let number = number(at);
+            let names = method.locals();
+            let tuple = self.sent(method);
             quote! {
                 #(#conditions)*
                 #number => {
@@ -198,7 +210,8 @@ impl Expansion<'_> {
 
     fn run(&self) -> TokenStream {
         let arms = self.of(Kind::Command).map(|method| {
-            let (conditions, ident) = (&method.conditions, &method.ident);
+            let conditions = &method.conditions;
+            let ident = &method.ident;
             let names = method.locals();
             let context = method.has_context.then(|| quote!(ctx,));
             let output = self.checked(&method.output);
@@ -227,12 +240,12 @@ impl Expansion<'_> {
         let private = &self.private;
         let numbers = self.numbers(Kind::Query);
         let arms = self.of(Kind::Query).enumerate().map(|(at, method)| {
-            let (conditions, ident, number) = (&method.conditions, &method.ident, number(at));
-            let (names, tuple, output) = (
-                method.locals(),
-                self.sent(method),
-                self.checked(&method.output),
-            );
+            let conditions = &method.conditions;
+            let ident = &method.ident;
+            let number = number(at);
+            let names = method.locals();
+            let tuple = self.sent(method);
+            let output = self.checked(&method.output);
             let passed =
                 method.arguments.iter().zip(&names).map(|(argument, name)| {
                     match &argument.borrowed {

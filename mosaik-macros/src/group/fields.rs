@@ -85,7 +85,7 @@ struct Options {
 pub(crate) fn is_attribute(attribute: &Attribute) -> bool {
     ["outbox", "inbox", "remember"]
         .iter()
-        .any(|it| attribute.path().is_ident(it))
+        .any(|name| attribute.path().is_ident(name))
 }
 
 /// Returns the declared fields, and replaces their attributes with `#[serde(default)]`.
@@ -94,7 +94,8 @@ pub(super) fn take(
     derives_serde: bool,
     errors: &mut Vec<syn::Error>,
 ) -> Vec<Field> {
-    let (mut found, is_generic) = (Vec::<Field>::new(), declared.is_generic());
+    let mut found = Vec::<Field>::new();
+    let is_generic = declared.is_generic();
     if let Item::Struct(item) = &mut declared.item
         && !is_generic
     {
@@ -102,7 +103,10 @@ pub(super) fn take(
             let Some(ident) = field.ident.clone() else {
                 break;
             };
-            let own: Vec<_> = field.attrs.extract_if(.., |it| is_attribute(it)).collect();
+            let own: Vec<_> = field
+                .attrs
+                .extract_if(.., |attribute| is_attribute(attribute))
+                .collect();
             let Some(attribute) = own.first().cloned() else {
                 continue;
             };
@@ -118,7 +122,7 @@ pub(super) fn take(
                 _ if attribute.path().is_ident("inbox")
                     && found
                         .iter()
-                        .any(|it| it.is("inbox") && it.conditions.is_empty()) =>
+                        .any(|earlier| earlier.is("inbox") && earlier.conditions.is_empty()) =>
                 {
                     errors.push(syn::Error::new_spanned(
                         attribute,
@@ -126,7 +130,7 @@ pub(super) fn take(
                     ));
                     continue;
                 }
-                _ => parse(&attribute, &item.ident).and_then(|it| fitted(it, &field.ty)),
+                _ => parse(&attribute, &item.ident).and_then(|parsed| fitted(parsed, &field.ty)),
             };
             if derives_serde && !serde.iter().any(|(name, _)| name == "default") {
                 field.attrs.push(parse_quote!(#[serde(default)]));
@@ -138,7 +142,7 @@ pub(super) fn take(
                 conditions: field
                     .attrs
                     .iter()
-                    .filter(|it| it.path().is_ident("cfg"))
+                    .filter(|attribute| attribute.path().is_ident("cfg"))
                     .cloned()
                     .collect(),
                 role: role.map_err(|error| errors.push(error)).ok(),
@@ -149,9 +153,9 @@ pub(super) fn take(
     let misplaced = declared
         .field_attributes()
         .into_iter()
-        .filter(|it| is_attribute(it));
+        .filter(|attribute| is_attribute(attribute));
     let text = "this attribute belongs on a named field of a struct without generic parameters";
-    errors.extend(misplaced.map(|it| syn::Error::new_spanned(it, text)));
+    errors.extend(misplaced.map(|attribute| syn::Error::new_spanned(attribute, text)));
     declared.strip(is_attribute);
     found
 }
@@ -163,7 +167,7 @@ fn has_lanes(ty: &Type) -> bool {
             .path
             .segments
             .last()
-            .is_some_and(|it| it.ident == "KeyedOutbox"),
+            .is_some_and(|segment| segment.ident == "KeyedOutbox"),
         _ => false,
     }
 }
@@ -193,18 +197,20 @@ fn refuse<T>(at: impl ToTokens, text: &str) -> syn::Result<T> {
 
 /// The options in the serde attributes, each with its string.
 fn serde_options(attributes: &[Attribute]) -> Vec<(Ident, Option<String>)> {
-    let lists = attributes.iter().filter(|it| it.path().is_ident("serde"));
+    let lists = attributes
+        .iter()
+        .filter(|attribute| attribute.path().is_ident("serde"));
     let mut options = Vec::new();
     for token in lists
-        .filter_map(|it| it.meta.require_list().ok())
-        .flat_map(|it| it.tokens.clone())
+        .filter_map(|attribute| attribute.meta.require_list().ok())
+        .flat_map(|list| list.tokens.clone())
     {
         match (token, options.last_mut()) {
             (TokenTree::Ident(name), _) => options.push((name, None)),
             (token @ TokenTree::Literal(_), Some((_, text))) => {
                 *text = syn::parse2::<LitStr>(token.into())
                     .ok()
-                    .map(|it| it.value())
+                    .map(|literal| literal.value())
             }
             _ => {}
         }
@@ -224,7 +230,8 @@ fn stored_names(ident: &Ident, serde: &[(Ident, Option<String>)]) -> Vec<String>
         .next()
         .unwrap_or_else(|| ident.unraw().to_string());
     let snake = |name: String| {
-        let (mut text, mut last) = (String::new(), '_');
+        let mut text = String::new();
+        let mut last = '_';
         for letter in name.chars() {
             text.extend((letter.is_uppercase() && last.is_lowercase()).then_some('_'));
             text.push(if letter.is_alphanumeric() {
@@ -261,7 +268,8 @@ fn parse(attribute: &Attribute, state: &Ident) -> syn::Result<Role> {
 }
 
 fn table(input: ParseStream<'_>) -> syn::Result<Role> {
-    let (millis, mut limit) = (literal::duration(&literal::time(input)?)?, LIMIT);
+    let millis = literal::duration(&literal::time(input)?)?;
+    let mut limit = LIMIT;
     if !input.is_empty() {
         input.parse::<Token![,]>()?;
     }
@@ -364,7 +372,8 @@ fn outbox(whole: &Meta, args: TokenStream, state: &Ident) -> syn::Result<Role> {
 }
 
 fn link(to: Path, options: Options) -> syn::Result<Role> {
-    let (colon, segments) = (to.leading_colon, Vec::from_iter(&to.segments));
+    let colon = to.leading_colon;
+    let segments = Vec::from_iter(&to.segments);
     match segments.split_last() {
         Some((last, group @ [_, ..])) => Ok(Role::Link {
             receiver: parse_quote!(#colon #(#group)::*),
@@ -383,7 +392,7 @@ fn count(input: ParseStream<'_>) -> syn::Result<u64> {
     // The usual advice names the builder, which lacks these options.
     let text = "write a whole number in digits, without quotes";
     literal::count(
-        &literal::number(input).map_err(|it| syn::Error::new(it.span(), text))?,
+        &literal::number(input).map_err(|error| syn::Error::new(error.span(), text))?,
         1,
     )
 }
@@ -392,7 +401,7 @@ fn function(input: ParseStream<'_>) -> syn::Result<Path> {
     let text = "expected the path of a function, without quotes or arguments";
     match input.parse() {
         Ok(_) if input.peek(syn::token::Paren) => Err(input.error(text)),
-        path => path.map_err(|it| syn::Error::new(it.span(), text)),
+        path => path.map_err(|error| syn::Error::new(error.span(), text)),
     }
 }
 
@@ -423,8 +432,11 @@ pub(super) fn expand(
     runtime: &Runtime,
 ) -> Option<(TokenStream, TokenStream)> {
     fields.first()?;
-    let (all, private) = (variable("declaration"), runtime.private());
-    let statements = fields.iter().filter_map(|it| it.statement(&all, runtime));
+    let all = variable("declaration");
+    let private = runtime.private();
+    let statements = fields
+        .iter()
+        .filter_map(|field| field.statement(&all, runtime));
     let method = quote! {
         #[allow(deprecated, unused_qualifications, clippy::all, clippy::pedantic)]
         fn declared_layer() -> ::core::option::Option<&'static dyn #private::Layer> {
@@ -434,8 +446,10 @@ pub(super) fn expand(
             }))
         }
     };
-    let markers = fields.iter().filter(|it| !it.is("outbox")).map(|field| {
-        let (conditions, ty, name) = (&field.conditions, &field.ty, field.ident.unraw().to_string());
+    let markers = fields.iter().filter(|field| !field.is("outbox")).map(|field| {
+        let conditions = &field.conditions;
+        let ty = &field.ty;
+        let name = field.ident.unraw().to_string();
         let check = field.check(runtime);
         let marker = match field.is("inbox") {
             true => quote!(HasInbox),
@@ -448,7 +462,8 @@ pub(super) fn expand(
 
 /// Generates all markers, so that a misplaced attribute causes no further error at a command.
 pub(super) fn fallback(declared: &Declared, private: &TokenStream) -> TokenStream {
-    let (state, mut generics) = (&declared.ident, declared.generics.clone());
+    let state = &declared.ident;
+    let mut generics = declared.generics.clone();
     generics.params.push(parse_quote!(__Table));
     generics.params.push(parse_quote!(const __FIELD: u64));
     let (with_table, ..) = generics.split_for_impl();
@@ -466,7 +481,9 @@ impl Field {
 
     /// Generates the body of a constant that compiles if the field's type fits the attribute.
     fn check(&self, runtime: &Runtime) -> TokenStream {
-        let (ty, root, private) = (&self.ty, runtime.root(), runtime.private());
+        let ty = &self.ty;
+        let root = runtime.root();
+        let private = runtime.private();
         if !checks::is_concrete(ty, &Generics::default()) {
             return quote!(true);
         }
@@ -499,8 +516,10 @@ impl Field {
             stored,
             ..
         } = self;
-        let (name, state) = (ident.unraw().to_string(), variable("state"));
-        let (private, check) = (&runtime.private(), self.check(runtime));
+        let name = ident.unraw().to_string();
+        let state = variable("state");
+        let private = &runtime.private();
+        let check = self.check(runtime);
         let access = checks::located(
             ty.span(),
             quote! {
@@ -521,7 +540,8 @@ impl Field {
                 limit,
                 otherwise,
             } => {
-                let (name, limit) = (delivery(command), limit.unwrap_or(LIMIT) as usize);
+                let name = delivery(command);
+                let limit = limit.unwrap_or(LIMIT) as usize;
                 // The projection moves an error from the group's name to the command's name.
                 let receiver = quote_spanned!(command.span()=> <#receiver as #private::checks::Identity<true>>::Same);
                 let types =
@@ -536,7 +556,8 @@ impl Field {
                 }
             }
             Role::Topic { limit } => {
-                let (root, limit) = (runtime.root(), *limit as usize);
+                let root = runtime.root();
+                let limit = *limit as usize;
                 let declare = checks::located(ty.span(), quote!(#root::topics::publish_outbox));
                 quote!(#declare(#all, #access, #limit))
             }
@@ -588,11 +609,9 @@ impl Options {
 
     fn effect(&self, run: &Path, access: &TokenStream, private: &TokenStream) -> TokenStream {
         let [batch, concurrency] =
-            [self.batch, self.concurrency].map(|it| it.unwrap_or(1) as usize);
-        let (timeout, limit) = (
-            self.timeout.unwrap_or(TIMEOUT),
-            self.limit.unwrap_or(LIMIT) as usize,
-        );
+            [self.batch, self.concurrency].map(|count| count.unwrap_or(1) as usize);
+        let timeout = self.timeout.unwrap_or(TIMEOUT);
+        let limit = self.limit.unwrap_or(LIMIT) as usize;
         let form = match (self.batch, &self.then) {
             (None, _) => quote!(single),
             (Some(_), None) => quote!(batch),
@@ -606,7 +625,7 @@ impl Options {
         match self
             .then
             .as_ref()
-            .and_then(|it| Some((it, it.segments.last()?)))
+            .and_then(|path| Some((path, path.segments.last()?)))
         {
             Some((then, last)) => {
                 let name = format!("{}.then", last.ident.unraw());

@@ -108,7 +108,8 @@ impl Expansion<'_> {
     }
 
     pub(super) fn handles(&self) -> TokenStream {
-        let (root, state) = (&self.root, &self.state);
+        let root = &self.root;
+        let state = &self.state;
         let local = self.of(Kind::Query).map(|method| self.local(method));
         let batched = self.of(Kind::Command).map(|method| self.batched(method));
         let (parameters, _, conditions) = self.generics.split_for_impl();
@@ -121,7 +122,8 @@ impl Expansion<'_> {
             #[allow(dead_code, deprecated, unreachable_pub, clippy::all, clippy::pedantic)]
         };
         let joining = self.joining(&handle);
-        let (member, client) = (self.calls(Handle::Member), self.calls(Handle::Client));
+        let member = self.calls(Handle::Member);
+        let client = self.calls(Handle::Client);
         quote! {
             #allowed
             #joining
@@ -165,8 +167,10 @@ impl Expansion<'_> {
             ImplItem::Fn(function) => Some(&function.sig),
             _ => None,
         });
-        let unmarked = functions.filter(|it| self.methods.iter().all(|one| one.ident != it.ident));
-        let (names, private) = (hints::methods(unmarked), &self.private);
+        let unmarked =
+            functions.filter(|function| self.methods.iter().all(|one| one.ident != function.ident));
+        let names = hints::methods(unmarked);
+        let private = &self.private;
         let advice = quote!(#private::checks::MarkedAsCommandOrQuery);
         let of_batch = borrowing(&self.generics, true);
         let handles = [
@@ -217,17 +221,22 @@ impl Expansion<'_> {
 
     /// Generates the handle's method for a command, and its `_many` variant.
     fn command(&self, method: &Method, inner: &TokenStream) -> TokenStream {
-        let (root, private) = (&self.root, &self.private);
-        let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
+        let root = &self.root;
+        let private = &self.private;
+        let ident = &method.ident;
+        let visibility = &method.visibility;
+        let output = &method.output;
         let attributes = method.attributes(docs::COMMAND);
         let name = method.name();
         let (names, types) = method.named();
         let result = quote!(::core::result::Result<#output, #root::GroupError>);
-        let (sent, answer) = (self.sent(method), self.checked(output));
+        let sent = self.sent(method);
+        let answer = self.checked(output);
         let sending = variable("sending");
         let many = method.has_many.then(|| {
             let many = Ident::new(&format!("{}_many", ident.unraw()), ident.span());
-            let (conditions, lints) = (&method.conditions, &method.lints);
+            let conditions = &method.conditions;
+            let lints = &method.lints;
             let doc = format!(
                 "Sends many [`{0}`](Self::{0}) calls as one log entry and returns their results in order.\n\n\
                  A call that returns an `Err` does not undo the others. If a call panics, none is applied. \
@@ -264,7 +273,9 @@ impl Expansion<'_> {
     /// Generates a stub for a method that cannot be sent, so that its callers cause no more errors.
     fn stub(&self, method: &Method) -> TokenStream {
         let root = &self.root;
-        let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
+        let ident = &method.ident;
+        let visibility = &method.visibility;
+        let output = &method.output;
         let (names, types) = method.named();
         quote! {
             #[allow(unused_variables)]
@@ -280,7 +291,9 @@ impl Expansion<'_> {
     /// Generates a query method for the member handle.
     fn query(&self, method: &Method) -> TokenStream {
         let root = &self.root;
-        let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
+        let ident = &method.ident;
+        let visibility = &method.visibility;
+        let output = &method.output;
         let attributes = method.attributes(docs::QUERY);
         let (names, types) = method.named();
         let state = &self.state;
@@ -299,13 +312,17 @@ impl Expansion<'_> {
 
     /// Generates a query method for the client handle. Borrowed arguments are sent as owned copies.
     fn remote_query(&self, method: &Method) -> TokenStream {
-        let (root, private) = (&self.root, &self.private);
-        let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
+        let root = &self.root;
+        let private = &self.private;
+        let ident = &method.ident;
+        let visibility = &method.visibility;
+        let output = &method.output;
         let attributes = method.attributes(docs::QUERY);
         let name = method.name();
         let (names, types) = method.named();
         let inner = Handle::Client.inner(root);
-        let (owned, answer) = (self.sent(method), self.checked(output));
+        let owned = self.sent(method);
+        let answer = self.checked(output);
         let sent = method.arguments.iter().map(|argument| {
             let name = &argument.ident;
             match &argument.borrowed {
@@ -329,11 +346,14 @@ impl Expansion<'_> {
     /// Generates a query method that reads the local state.
     fn local(&self, method: &Method) -> TokenStream {
         let root = &self.root;
-        let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
+        let ident = &method.ident;
+        let visibility = &method.visibility;
+        let output = &method.output;
         let attributes = method.attributes(docs::LOCAL_QUERY);
         let (names, types) = method.named();
         let state = &self.state;
-        let (here, group) = (variable("here"), variable("group"));
+        let here = variable("here");
+        let group = variable("group");
         let call = method.call(state, &here, &names);
         quote! {
             #attributes
@@ -346,12 +366,16 @@ impl Expansion<'_> {
 
     /// Generates the method that appends a command to a batch.
     fn batched(&self, method: &Method) -> TokenStream {
-        let (private, state) = (&self.private, &self.state);
-        let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
+        let private = &self.private;
+        let state = &self.state;
+        let ident = &method.ident;
+        let visibility = &method.visibility;
+        let output = &method.output;
         let attributes = method.attributes(docs::BATCHED);
         let name = method.name();
         let (names, types) = method.named();
-        let (inner, sent) = (variable("inner"), self.sent(method));
+        let inner = variable("inner");
+        let sent = self.sent(method);
         let extended = quote!(<__Outputs as #private::BatchOfAtMostTwelve<#output>>::Extended);
         let batch = self.handle("Batch", quote!('__group, #extended,));
         quote! {
@@ -371,7 +395,9 @@ impl Expansion<'_> {
 impl Method {
     /// Returns the attributes for a generated handle method, whose docs end with `guarantees`.
     fn attributes(&self, guarantees: &str) -> TokenStream {
-        let (conditions, docs, lints) = (&self.conditions, &self.docs, &self.lints);
+        let conditions = &self.conditions;
+        let docs = &self.docs;
+        let lints = &self.lints;
         let undocumented = !docs.iter().any(|each| each.path().is_ident("doc"));
         let own = undocumented.then(|| {
             let doc = format!("The {} `{}`.", self.kind, self.name());

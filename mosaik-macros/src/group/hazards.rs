@@ -83,7 +83,8 @@ impl Hazard {
 
     /// Generates a constant that fails to compile if the state is strict.
     pub(super) fn constant(&self, state: &TokenStream, private: &TokenStream) -> TokenStream {
-        let (conditions, check) = (&self.conditions, self.check(state, private));
+        let conditions = &self.conditions;
+        let check = self.check(state, private);
         quote! {
             #(#conditions)*
             #[allow(deprecated, clippy::all, clippy::pedantic)]
@@ -122,7 +123,8 @@ pub(super) fn take(block: &mut ItemImpl, methods: &[Method]) -> Vec<Hazard> {
         let conditions: Vec<_> = conditions.cloned().collect();
         functions.push((function.sig.ident.clone(), conditions, scan));
     }
-    let (mut hazards, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut hazards = Vec::new();
+    let mut seen = BTreeSet::new();
     for command in methods.iter().filter(|one| one.kind != Kind::Query) {
         let mut open = vec![&command.ident];
         while let Some(called) = open.pop() {

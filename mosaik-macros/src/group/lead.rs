@@ -26,7 +26,11 @@ pub(super) fn take(block: &mut ItemImpl, errors: &mut Vec<syn::Error>) -> Vec<Ta
         let ImplItem::Fn(function) = item else {
             continue;
         };
-        if !function.attrs.iter().any(|it| it.path().is_ident("lead")) {
+        if !function
+            .attrs
+            .iter()
+            .any(|attribute| attribute.path().is_ident("lead"))
+        {
             continue;
         }
         match parse(function) {
@@ -41,7 +45,8 @@ pub(super) fn take(block: &mut ItemImpl, errors: &mut Vec<syn::Error>) -> Vec<Ta
 }
 
 fn parse(function: &mut ImplItemFn) -> syn::Result<Task> {
-    let is_part = |it: &mut Attribute| PARTS.iter().any(|part| it.path().is_ident(part));
+    let is_part =
+        |attribute: &mut Attribute| PARTS.iter().any(|part| attribute.path().is_ident(part));
     let parts: Vec<_> = function.attrs.extract_if(.., is_part).collect();
     if let Some(second) = parts.get(1) {
         let text =
@@ -52,7 +57,10 @@ fn parse(function: &mut ImplItemFn) -> syn::Result<Task> {
         return refuse(&parts[0].meta, "`#[lead]` takes no arguments");
     }
     check(&function.sig)?;
-    let conditions = function.attrs.iter().filter(|it| it.path().is_ident("cfg"));
+    let conditions = function
+        .attrs
+        .iter()
+        .filter(|attribute| attribute.path().is_ident("cfg"));
     Ok(Task {
         signature: function.sig.clone(),
         conditions: conditions.cloned().collect(),
@@ -117,7 +125,8 @@ pub(super) fn add_bounds(block: &mut ItemImpl, tasks: &[Task], generics: &Generi
 /// Generates the method of `Application` that lists the tasks, if there are any.
 pub(super) fn declare(tasks: &[Task], private: &TokenStream) -> Option<TokenStream> {
     tasks.first()?;
-    let (tasks, all) = (tasks.iter().map(|it| it.expand(private)), variable("tasks"));
+    let tasks = tasks.iter().map(|task| task.expand(private));
+    let all = variable("tasks");
     Some(quote! {
         fn declared_lead_tasks() -> ::std::boxed::Box<dyn ::core::any::Any> {
             let #all: ::std::vec::Vec<#private::LeadTask> = ::std::vec::Vec::from([#(#tasks),*]);
@@ -128,12 +137,19 @@ pub(super) fn declare(tasks: &[Task], private: &TokenStream) -> Option<TokenStre
 
 impl Task {
     fn expand(&self, private: &TokenStream) -> TokenStream {
-        let (ident, conditions) = (&self.signature.ident, &self.conditions);
+        let ident = &self.signature.ident;
+        let conditions = &self.conditions;
         let name = ident.unraw().to_string();
-        let (lead, resources) = (variable("lead"), variable("resources"));
+        let lead = variable("lead");
+        let resources = variable("resources");
         let resource = |ty: &Type| match ty {
             // A `&'static T` is itself the resource.
-            Type::Reference(it) if it.lifetime.as_ref().is_none_or(|it| it.ident != "static") => {
+            Type::Reference(it)
+                if it
+                    .lifetime
+                    .as_ref()
+                    .is_none_or(|lifetime| lifetime.ident != "static") =>
+            {
                 let ty = &it.elem;
                 (quote!(#ty), quote!(#resources.declared::<#ty>()))
             }

@@ -135,7 +135,8 @@ pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>
         errors.extend(wrapper.check(signature, &parsed.arguments));
         wrapper.allow_unused(&mut function.sig);
     }
-    let (signature, attributes) = (&function.sig, &function.attrs);
+    let signature = &function.sig;
+    let attributes = &function.attrs;
     let method = Method {
         kind,
         every,
@@ -164,7 +165,8 @@ fn take_kind(
     function: &mut ImplItemFn,
     errors: &mut Vec<syn::Error>,
 ) -> (Option<Kind>, Option<Wrapper>) {
-    let (mut kind, mut wrapper) = (None, None);
+    let mut kind = None;
+    let mut wrapper = None;
     function.attrs.retain(|attribute| {
         let Some(found) = kind_of(attribute) else {
             return true;

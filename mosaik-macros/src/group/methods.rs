@@ -26,7 +26,8 @@ use crate::{
 pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
     let (runtime, mut errors) = parse_options(args);
     let tasks = lead::take(&mut block, &mut errors);
-    let (mut methods, mut taken) = (Vec::new(), Vec::new());
+    let mut methods = Vec::new();
+    let mut taken = Vec::new();
     for item in &mut block.items {
         let ImplItem::Fn(function) = item else {
             continue;
@@ -66,8 +67,10 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
     }
     strict_types::check_events(&mut block, &methods, &expansion.private);
     let hints = expansion.hints(&block);
-    let (application, handles) = (expansion.application(), expansion.handles());
-    let (private, state) = (&expansion.private, &expansion.state);
+    let application = expansion.application();
+    let handles = expansion.handles();
+    let private = &expansion.private;
+    let state = &expansion.state;
     let (parameters, _, conditions) = expansion.generics.split_for_impl();
     quote! {
         #error

@@ -36,7 +36,7 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
     }
     errors.extend(options.joining.check(declared.is_generic()));
     errors.extend(valid::check(&declared));
-    if Scope::read().is_some_and(|it| it.has_undeclared_methods(&declared.ident)) {
+    if Scope::read().is_some_and(|scope| scope.has_undeclared_methods(&declared.ident)) {
         let text = format!(
             "the commands and queries of `{}` are not declared: put `#[mosaik::group]` on its `impl` block too",
             declared.ident
@@ -60,10 +60,13 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
         return quote!(#error #item);
     }
     let expansion = Expansion::new(&declared, &options);
-    let (declaration, joining) = (expansion.declaration(&fields, &parts), expansion.joining());
-    let (member, client) = (expansion.member(), expansion.client());
+    let declaration = expansion.declaration(&fields, &parts);
+    let joining = expansion.joining();
+    let member = expansion.member();
+    let client = expansion.client();
     let local = expansion.local();
-    let (batch, keyed) = (expansion.batch(), expansion.keyed());
+    let batch = expansion.batch();
+    let keyed = expansion.keyed();
     quote! {
         #error
         #item
@@ -95,7 +98,8 @@ struct Expansion<'a> {
 impl<'a> Expansion<'a> {
     fn new(declared: &'a Declared, options: &'a Options) -> Self {
         let ident = &declared.ident;
-        let (root, private) = (options.runtime.root(), options.runtime.private());
+        let root = options.runtime.root();
+        let private = options.runtime.private();
         let (_, arguments, _) = declared.generics.split_for_impl();
         let state = quote!(#ident #arguments);
         let mut generics = declared.generics.clone();
@@ -122,7 +126,8 @@ impl<'a> Expansion<'a> {
         parts: &[(TokenStream, String)],
     ) -> TokenStream {
         let Self { root, private, .. } = self;
-        let (ident, options) = (&self.declared.ident, self.options);
+        let ident = &self.declared.ident;
+        let options = self.options;
         let name = declaration::name(self.declared, options.name.as_ref(), &options.runtime);
         let schema = declaration::schema(options.schema.as_ref(), &options.runtime);
         let settings = options.statements();
@@ -215,7 +220,9 @@ impl<'a> Expansion<'a> {
 
     /// Generates the submission for `join` and `observe`.
     fn joining(&self) -> Option<TokenStream> {
-        let (private, state, options) = (&self.private, &self.state, self.options);
+        let private = &self.private;
+        let state = &self.state;
+        let options = self.options;
         let declaration = quote!(<#state as #private::DeclaredGroup>::declaration);
         let open = |network: &Ident, is_writer| match is_writer {
             _ if options.per.is_some() => {
@@ -273,7 +280,8 @@ impl<'a> Expansion<'a> {
             state,
             ..
         } = self;
-        let (event, serde) = (self.options.event.as_ref()?, self.options.runtime.serde());
+        let event = self.options.event.as_ref()?;
+        let serde = self.options.runtime.serde();
         if self.declared.is_generic() {
             generics.make_where_clause().predicates.push(parse_quote!(
                 #event: #serde::Serialize + #serde::de::DeserializeOwned + ::core::marker::Send + 'static
@@ -300,7 +308,8 @@ impl<'a> Expansion<'a> {
 
     /// Generates `declared_previous`, and the submission that lets both types share a name.
     fn previous(&self) -> Option<(TokenStream, TokenStream)> {
-        let (private, old) = (&self.private, self.options.previous.as_ref()?);
+        let private = &self.private;
+        let old = self.options.previous.as_ref()?;
         let method = quote! {
             fn declared_previous() -> ::core::option::Option<#private::Previous<Self>> {
                 ::core::option::Option::Some(#private::Previous::of::<#old>())
@@ -316,7 +325,8 @@ impl<'a> Expansion<'a> {
 
     /// Generates the member handle.
     fn member(&self) -> TokenStream {
-        let (root, state) = (&self.root, &self.state);
+        let root = &self.root;
+        let state = &self.state;
         let doc = format!(
             "A member of the group whose state is [`{}`], with a method for each command and query.\n\n\
              Clones refer to the same member. Dereferences to `mosaik::Group`.",
@@ -327,7 +337,8 @@ impl<'a> Expansion<'a> {
 
     /// Generates the client handle.
     fn client(&self) -> TokenStream {
-        let (root, state) = (&self.root, &self.state);
+        let root = &self.root;
+        let state = &self.state;
         let doc = format!(
             "A client of the group whose state is [`{}`], with a method for each command and query. This node \
              holds no state, so a member answers each call.\n\n\

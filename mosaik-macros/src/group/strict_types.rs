@@ -23,7 +23,8 @@ pub(super) fn parts(declared: &Declared) -> Vec<(TokenStream, String)> {
     if !declared.field_attributes().into_iter().any(is_exception) {
         return vec![(quote!(Self), "the state".into())];
     }
-    let is_plain = |it| fields::is_plain(it) || super::fields::is_attribute(it);
+    let is_plain =
+        |attribute| fields::is_plain(attribute) || super::fields::is_attribute(attribute);
     let all = declared.fields().into_iter();
     let plain = all.filter(|field| field.attrs.iter().all(is_plain));
     let parts = plain.map(|field| match &field.ident {
@@ -42,8 +43,9 @@ pub(super) fn declare(
     if !options.has_strict_types {
         return TokenStream::new();
     }
-    let (private, serde) = (options.runtime.private(), options.runtime.serde());
-    let event = (options.event.as_ref()).map(|it| (it.to_token_stream(), "the event".into()));
+    let private = options.runtime.private();
+    let serde = options.runtime.serde();
+    let event = (options.event.as_ref()).map(|event| (event.to_token_stream(), "the event".into()));
     let statements = parts.iter().chain(&event).map(|(ty, what)| {
         if !generics.params.is_empty() {
             let bound = parse_quote!(#ty: #serde::de::DeserializeOwned);
@@ -63,7 +65,8 @@ pub(super) fn declare(
 
 /// Generates `impl MayEmit`: with the option for the declared event, and without the option for every type.
 pub(super) fn may_emit(declared: &Declared, options: &Options) -> Option<TokenStream> {
-    let (private, ident) = (options.runtime.private(), &declared.ident);
+    let private = options.runtime.private();
+    let ident = &declared.ident;
     let mut generics = declared.generics.clone();
     let event = if options.has_strict_types {
         options.event.as_ref()?.to_token_stream()
@@ -85,13 +88,16 @@ impl Expansion<'_> {
     pub(super) fn require_order(&self) -> TokenStream {
         let private = &self.private;
         let commands = self.of(Kind::Command).map(|method| {
-            let arguments = method.arguments.iter().filter(|it| !it.is_excepted);
-            let types = arguments.map(|it| &it.ty).chain([&method.output]);
+            let arguments = method
+                .arguments
+                .iter()
+                .filter(|argument| !argument.is_excepted);
+            let types = arguments
+                .map(|argument| &argument.ty)
+                .chain([&method.output]);
             let types = types.map(|ty| self.checked(ty));
-            let (conditions, what) = (
-                &method.conditions,
-                format!("the command `{}`", method.name()),
-            );
+            let conditions = &method.conditions;
+            let what = format!("the command `{}`", method.name());
             quote!(#(#conditions)* interface.require_order::<(#(#types,)*)>(#what);)
         });
         quote! {
@@ -111,10 +117,16 @@ pub(super) fn check_events(block: &mut ItemImpl, methods: &[Method], private: &T
     });
     let functions: Vec<_> = functions.collect();
     // The user may have another type `Ctx`, so only the spellings in commands and timers count.
-    let has_context = |name: &Ident| methods.iter().any(|it| it.has_context && it.ident == *name);
-    let commands = functions.iter().filter(|it| has_context(&it.sig.ident));
+    let has_context = |name: &Ident| {
+        methods
+            .iter()
+            .any(|method| method.has_context && method.ident == *name)
+    };
+    let commands = functions
+        .iter()
+        .filter(|function| has_context(&function.sig.ident));
     let spellings: Vec<_> = commands
-        .filter_map(|it| Some(parameters(it).next()?.1))
+        .filter_map(|command| Some(parameters(command).next()?.1))
         .collect();
     for function in functions {
         let found = parameters(function).find(|(_, ty)| spellings.contains(ty));
@@ -160,8 +172,11 @@ impl VisitMut for Events<'_> {
             && !matches!(event, Expr::Tuple(it) if it.elems.is_empty())
         {
             let private = self.private;
-            let stated = call.turbofish.as_ref().and_then(|it| it.args.first());
-            let ty = stated.map_or(quote!(_), |it| quote!(#it));
+            let stated = call
+                .turbofish
+                .as_ref()
+                .and_then(|turbofish| turbofish.args.first());
+            let ty = stated.map_or(quote!(_), |ty| quote!(#ty));
             let check = quote!(#private::checks::declared_event::<Self, #ty>);
             let check = checks::located(call.method.span(), check);
             let mut argument = Group::new(Delimiter::Parenthesis, event.to_token_stream());

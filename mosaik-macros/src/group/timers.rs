@@ -67,8 +67,11 @@ impl Expansion<'_> {
     /// Generates the statements that add the timer methods to `interface`.
     pub(super) fn timer_interface(&self) -> TokenStream {
         let entries = self.sound_timers().map(|timer| {
-            let (conditions, name, every) = (&timer.conditions, timer.name(), timer.every);
-            let (key, every) = (self.key_trait(timer), every.unwrap_or(0));
+            let conditions = &timer.conditions;
+            let name = timer.name();
+            let every = timer.every;
+            let key = self.key_trait(timer);
+            let every = every.unwrap_or(0);
             quote!(#(#conditions)* interface.timer(#name, #key::KEY_TYPE, #every);)
         });
         quote!(#(#entries)*)
@@ -79,7 +82,9 @@ impl Expansion<'_> {
         let Self { root, private, .. } = self;
         self.sound_timers().next()?;
         let arms = self.sound_timers().map(|timer| {
-            let (conditions, ident, name) = (&timer.conditions, &timer.ident, timer.name());
+            let conditions = &timer.conditions;
+            let ident = &timer.ident;
+            let name = timer.name();
             let context = timer.has_context.then(|| quote!(ctx,));
             let key = self.key_trait(timer);
             let key = (!timer.arguments.is_empty()).then(|| quote!(#key::from_any_key(key)?));
@@ -104,7 +109,7 @@ impl Expansion<'_> {
         let mut timers = self
             .methods
             .iter()
-            .filter(|it| it.is_set_by_commands())
+            .filter(|method| method.is_set_by_commands())
             .peekable();
         timers.peek()?;
         let handles = timers.map(|timer| self.timer_handle(timer));
@@ -136,10 +141,18 @@ impl Expansion<'_> {
     }
 
     fn timer_handle(&self, timer: &Method) -> TokenStream {
-        let (root, conditions, visibility) = (&self.root, &timer.conditions, &timer.visibility);
-        let (ident, name, key) = (&timer.ident, timer.name(), self.key_trait(timer));
-        let names: Vec<_> = timer.arguments.iter().map(|it| &it.ident).collect();
-        let types = timer.arguments.iter().map(|it| &it.ty);
+        let root = &self.root;
+        let conditions = &timer.conditions;
+        let visibility = &timer.visibility;
+        let ident = &timer.ident;
+        let name = timer.name();
+        let key = self.key_trait(timer);
+        let names: Vec<_> = timer
+            .arguments
+            .iter()
+            .map(|argument| &argument.ident)
+            .collect();
+        let types = timer.arguments.iter().map(|argument| &argument.ty);
         let value = names.first().map_or(quote!(()), |name| quote!(#name));
         let body = match timer.sound {
             true => quote!(self.0.timer_handle(#name, #key::KEY_TYPE, #key::into_any_key(#value))),

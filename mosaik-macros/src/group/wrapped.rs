@@ -135,7 +135,7 @@ impl Wrapper {
         let (at, text): (&dyn ToTokens, _) = match (self, arguments, &signature.output) {
             (Self::Once { key, .. }, ..)
                 if checks::mentions(key, &["self"])
-                    || !arguments.iter().any(|it| uses(key, &it.ident)) =>
+                    || !arguments.iter().any(|argument| uses(key, &argument.ident)) =>
             {
                 (
                     key,
@@ -190,7 +190,8 @@ impl Wrapper {
 
 /// Whether a key names an argument, perhaps in a format string.
 fn uses(key: &Expr, argument: &Ident) -> bool {
-    let (text, name) = (key.to_token_stream().to_string(), argument.unraw());
+    let text = key.to_token_stream().to_string();
+    let name = argument.unraw();
     let is_formatted = ['}', ':']
         .iter()
         .any(|end| text.contains(&format!("{{{name}{end}")));
@@ -203,7 +204,11 @@ fn by_position(key: &Expr, arguments: &[Argument]) -> String {
     struct Rename<'a>(&'a [Argument]);
     impl VisitMut for Rename<'_> {
         fn visit_expr_path_mut(&mut self, path: &mut ExprPath) {
-            if let Some(at) = self.0.iter().position(|it| path.path.is_ident(&it.ident)) {
+            if let Some(at) = self
+                .0
+                .iter()
+                .position(|argument| path.path.is_ident(&argument.ident))
+            {
                 path.path = format_ident!("argument_{at}").into();
             }
         }
@@ -235,16 +240,15 @@ fn owned(key: &Expr) -> TokenStream {
 impl Expansion<'_> {
     /// Generates `Application::declare_layer_commands`.
     pub(super) fn wrapped(&self) -> Option<TokenStream> {
-        let (private, all) = (&self.private, variable("declaration"));
+        let private = &self.private;
+        let all = variable("declaration");
         let statements = self
             .methods
             .iter()
-            .filter(|it| it.sound)
+            .filter(|method| method.sound)
             .filter_map(|method| {
-                let (conditions, call) = (
-                    &method.conditions,
-                    self.wrap(method, method.wrapper.as_ref()?),
-                );
+                let conditions = &method.conditions;
+                let call = self.wrap(method, method.wrapper.as_ref()?);
                 Some(quote!(#(#conditions)* #all.#call;))
             });
         let statements = Vec::from_iter(statements);
@@ -259,7 +263,9 @@ impl Expansion<'_> {
 
     /// Generates the marker that the senders to a method check.
     pub(super) fn marker(&self, method: &Method) -> Option<TokenStream> {
-        let (private, state, mut generics) = (&self.private, &self.state, self.generics.clone());
+        let private = &self.private;
+        let state = &self.state;
+        let mut generics = self.generics.clone();
         let message = match (&method.wrapper, &method.arguments[..]) {
             // A method with an error takes any message, so that its senders cause no further error.
             _ if !method.sound => {
@@ -270,7 +276,8 @@ impl Expansion<'_> {
             _ => return None,
         };
         let (parameters, _, bounds) = generics.split_for_impl();
-        let (conditions, name) = (&method.conditions, delivery(&method.ident));
+        let conditions = &method.conditions;
+        let name = delivery(&method.ident);
         Some(quote! {
             #(#conditions)*
             #[allow(deprecated)]
@@ -280,18 +287,21 @@ impl Expansion<'_> {
     }
 
     fn wrap(&self, method: &Method, wrapper: &Wrapper) -> TokenStream {
-        let (private, ident, state, ctx) = (
-            &self.private,
-            &method.ident,
-            variable("state"),
-            variable("ctx"),
-        );
-        let names: Vec<_> = method.arguments.iter().map(|it| &it.ident).collect();
+        let private = &self.private;
+        let ident = &method.ident;
+        let state = variable("state");
+        let ctx = variable("ctx");
+        let names: Vec<_> = method
+            .arguments
+            .iter()
+            .map(|argument| &argument.ident)
+            .collect();
         let context = method.has_context.then(|| quote!(#ctx,));
         let run = quote!(Self::#ident(#state, #context #(#names),*));
         match wrapper {
             Wrapper::Inbox(span) => {
-                let (name, message) = (delivery(ident), self.checked(&method.arguments[0].ty));
+                let name = delivery(ident);
+                let message = self.checked(&method.arguments[0].ty);
                 let receive = Ident::new("receive", *span);
                 quote!(#receive::<#message>(#name, |#state, #ctx, #(#names)*| #run))
             }
@@ -300,9 +310,12 @@ impl Expansion<'_> {
                 key,
                 comparison,
             } => {
-                let (name, field) = (method.name(), table.unraw().to_string());
-                let (arguments, output) = (self.sent(method), self.checked(&method.output));
-                let (text, key) = (by_position(key, &method.arguments), owned(key));
+                let name = method.name();
+                let field = table.unraw().to_string();
+                let arguments = self.sent(method);
+                let output = self.checked(&method.output);
+                let text = by_position(key, &method.arguments);
+                let key = owned(key);
                 let Some(comparison) = comparison else {
                     return quote_spanned! {table.span()=>
                         once::<#arguments, _, #output, { #private::number(#field) }>(

@@ -133,7 +133,11 @@ fn newtype(declared: &Declared, fields: &FieldsUnnamed) -> Result<Shape, Vec<syn
     let field = &fields.unnamed[0];
     let mut errors = attributes(&field.attrs);
     errors.extend(check_collection_type(&field.ty));
-    if let Some(attribute) = field.attrs.iter().find(|it| slot::is_attribute(it)) {
+    if let Some(attribute) = field
+        .attrs
+        .iter()
+        .find(|attribute| slot::is_attribute(attribute))
+    {
         let message = "`#[collection]` needs a named field";
         errors.push(syn::Error::new_spanned(attribute, message));
     }

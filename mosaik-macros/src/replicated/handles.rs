@@ -10,9 +10,12 @@ use crate::common::item::variable;
 impl Expansion<'_> {
     /// Generates the constructors and all handle types.
     pub(super) fn handles(&self, fields: &[Field]) -> TokenStream {
-        let (entry, writer) = (self.entry(), self.writer(fields));
-        let (reader, view) = (self.reader(fields), self.view(fields));
-        let (transaction, transacting) = (self.transaction(fields), self.transacting(fields));
+        let entry = self.entry();
+        let writer = self.writer(fields);
+        let reader = self.reader(fields);
+        let view = self.view(fields);
+        let transaction = self.transaction(fields);
+        let transacting = self.transacting(fields);
         quote!(#entry #writer #reader #view #transaction #transacting)
     }
 
@@ -26,8 +29,10 @@ impl Expansion<'_> {
             ..
         } = self;
         let (parameters, arguments, conditions) = self.replicated.split_for_impl();
-        let (writer, reader) = (self.derived_ident("Writer"), self.derived_ident("Reader"));
-        let (writer, reader) = (quote!(#writer #arguments), quote!(#reader #arguments));
+        let writer = self.derived_ident("Writer");
+        let reader = self.derived_ident("Reader");
+        let writer = quote!(#writer #arguments);
+        let reader = quote!(#reader #arguments);
         quote! {
             #[allow(dead_code, private_bounds, unreachable_pub, clippy::all, clippy::pedantic)]
             impl #parameters #store #conditions {
@@ -205,10 +210,8 @@ impl Expansion<'_> {
             content,
             ..
         } = self;
-        let (ident, transaction) = (
-            self.derived_ident("Writer"),
-            self.derived_ident("Transaction"),
-        );
+        let ident = self.derived_ident("Writer");
+        let transaction = self.derived_ident("Transaction");
         let (parameters, arguments, conditions) = self.replicated.split_for_impl();
         let names: Vec<_> = fields.iter().map(|field| &field.name).collect();
         let listed = list(names.iter());
@@ -222,7 +225,8 @@ impl Expansion<'_> {
                 GenericParam::Const(constant) => constant.ident.to_token_stream(),
             });
         let body = variable("body");
-        let (begun, outcome) = (variable("transaction"), variable("outcome"));
+        let begun = variable("transaction");
+        let outcome = variable("outcome");
         let returned = list(names.iter().map(|name| quote!(#begun.#name)));
         quote! {
             #[allow(dead_code, deprecated, private_bounds, unreachable_pub, clippy::all, clippy::pedantic)]
@@ -275,7 +279,8 @@ impl Expansion<'_> {
             content,
             ..
         } = self;
-        let (ident, view) = (self.derived_ident("Reader"), self.derived_ident("View"));
+        let ident = self.derived_ident("Reader");
+        let view = self.derived_ident("View");
         let (parameters, arguments, conditions) = self.replicated.split_for_impl();
         let doc = format!(
             "Reads the collections of [`{}`].\n\n\

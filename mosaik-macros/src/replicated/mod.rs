@@ -59,7 +59,8 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
         return quote!(#error #item);
     }
     let expansion = Expansion::new(&declared, &options, &shape);
-    let (content, declaration) = (expansion.content(), expansion.declaration());
+    let content = expansion.content();
+    let declaration = expansion.declaration();
     let joining = expansion.joining();
     let hints = expansion.hints();
     let handles = match &shape {
@@ -98,7 +99,8 @@ struct Expansion<'a> {
 
 impl<'a> Expansion<'a> {
     fn new(declared: &'a Declared, options: &'a Options, shape: &'a Shape) -> Self {
-        let (root, private) = (options.runtime.root(), options.runtime.private());
+        let root = options.runtime.root();
+        let private = options.runtime.private();
         let ident = &declared.ident;
         let (_, arguments, _) = declared.generics.split_for_impl();
         let store = quote!(#ident #arguments);
@@ -186,7 +188,9 @@ impl<'a> Expansion<'a> {
 
     /// Generates the submission for `join` and `observe`.
     fn joining(&self) -> Option<TokenStream> {
-        let (private, store, content) = (&self.private, &self.store, &self.content);
+        let private = &self.private;
+        let store = &self.store;
+        let content = &self.content;
         let declaration = quote!(<#content as #private::DeclaredStore>::declaration);
         let open = |network: &Ident, is_writer| match is_writer {
             true => quote!(<#store>::writer(#network)),
@@ -212,7 +216,7 @@ impl<'a> Expansion<'a> {
         let schema = match options
             .schema
             .as_ref()
-            .map(|it| it.expand(&options.runtime))
+            .map(|version| version.expand(&options.runtime))
         {
             Some(version) => quote!(#private::SchemaSource::Stated(#version)),
             None => quote!(#private::SchemaSource::Traced(#private::trace_store::<Self>)),

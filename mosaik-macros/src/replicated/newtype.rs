@@ -22,10 +22,8 @@ impl Expansion<'_> {
             ..
         } = self;
         let (parameters, _, conditions) = self.replicated.split_for_impl();
-        let (writer, reader) = (
-            quote!(#root::collections::Writer<#ty>),
-            quote!(#root::collections::Reader<#ty>),
-        );
+        let writer = quote!(#root::collections::Writer<#ty>);
+        let reader = quote!(#root::collections::Reader<#ty>);
         quote! {
             #[allow(dead_code, private_bounds, private_interfaces, unreachable_pub, clippy::all, clippy::pedantic)]
             impl #parameters #store #conditions {

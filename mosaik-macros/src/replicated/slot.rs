@@ -19,7 +19,11 @@ impl Slot {
             valid: &["name", "retired"],
             ..Names::default()
         };
-        for mut attribute in attributes.iter().filter(|it| is_attribute(it)).cloned() {
+        for mut attribute in attributes
+            .iter()
+            .filter(|attribute| is_attribute(attribute))
+            .cloned()
+        {
             if let Meta::List(list) = &mut attribute.meta {
                 list.tokens = without_bare_texts(list.tokens.clone(), names, errors);
             }
@@ -34,7 +38,7 @@ impl Slot {
         } else if option.path.is_ident("name") && self.name.is_none() {
             let literal: LitStr = option.value()?.parse()?;
             let name = literal.value();
-            if !name.chars().all(|it| it.is_alphanumeric() || it == '_') {
+            if !name.chars().all(|c| c.is_alphanumeric() || c == '_') {
                 let message = "give the name that the field had first, as in `name = \"orders\"`";
                 return Err(syn::Error::new(literal.span(), message));
             }

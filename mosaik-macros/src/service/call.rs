@@ -55,7 +55,7 @@ impl Call {
         errors: &mut Vec<Error>,
     ) -> Option<syn::Result<Self>> {
         let mut marks: Vec<_> = attrs
-            .extract_if(.., |it| it.path().is_ident("call"))
+            .extract_if(.., |attribute| attribute.path().is_ident("call"))
             .collect();
         // The call remains after this slip, so its callers cause no more errors.
         if let Meta::List(list) = &mut marks.first_mut()?.meta {
@@ -64,7 +64,9 @@ impl Call {
         let declared = signature.clone();
         for input in &mut signature.inputs {
             if let FnArg::Typed(typed) = input {
-                typed.attrs.retain(|it| !it.path().is_ident("serde"));
+                typed
+                    .attrs
+                    .retain(|attribute| !attribute.path().is_ident("serde"));
             }
         }
         if let Some(second) = marks.get(1) {
@@ -73,20 +75,26 @@ impl Call {
                 "this method has `#[call]` already",
             )));
         }
-        let is_kept = |it: &&Attribute| it.path().is_ident("doc") || it.path().is_ident("cfg");
+        let is_kept = |attribute: &&Attribute| {
+            attribute.path().is_ident("doc") || attribute.path().is_ident("cfg")
+        };
         let attrs = attrs.iter().filter(is_kept).cloned().collect();
         Some(Self::parse(&marks[0], attrs, vis, declared, own))
     }
 
     pub(super) fn arguments(&self) -> impl Iterator<Item = &Argument> {
-        self.parameters.iter().filter_map(|it| match it {
-            Parameter::Caller => None,
-            Parameter::Argument(argument) => Some(&**argument),
-        })
+        self.parameters
+            .iter()
+            .filter_map(|parameter| match parameter {
+                Parameter::Caller => None,
+                Parameter::Argument(argument) => Some(&**argument),
+            })
     }
 
     pub(super) fn cfgs(&self) -> impl Iterator<Item = &Attribute> {
-        self.attrs.iter().filter(|it| it.path().is_ident("cfg"))
+        self.attrs
+            .iter()
+            .filter(|attribute| attribute.path().is_ident("cfg"))
     }
 
     fn parse(
@@ -101,7 +109,7 @@ impl Call {
             other => CallOptions::parse(other.require_list()?.tokens.clone())?,
         };
         check_signature(&signature)?;
-        let typed = signature.inputs.iter().filter_map(|it| match it {
+        let typed = signature.inputs.iter().filter_map(|input| match input {
             FnArg::Typed(typed) => Some(parameter(typed, own)),
             FnArg::Receiver(_) => None,
         });
@@ -133,7 +141,9 @@ impl Call {
             name: options.name.clone().unwrap_or_else(own_name),
             is_stream: item.is_some(),
             answer: sendable(item.unwrap_or_else(|| output.clone()), own)?,
-            error: error.map(|it| sendable(it.clone(), own)).transpose()?,
+            error: error
+                .map(|error| sendable(error.clone(), own))
+                .transpose()?,
             is_async: signature.asyncness.is_some(),
             ident,
             vis,
@@ -164,11 +174,11 @@ fn unwrapped<'a>(
 
 /// The types of `Result<T, E>`, or of an alias `Result<T>`.
 fn result_types(ty: &Type) -> Option<(&Type, Option<&Type>)> {
-    let segment = last_segment(ty).filter(|it| it.ident == "Result")?;
+    let segment = last_segment(ty).filter(|segment| segment.ident == "Result")?;
     let PathArguments::AngleBracketed(arguments) = &segment.arguments else {
         return None;
     };
-    let mut types = arguments.args.iter().filter_map(|it| match it {
+    let mut types = arguments.args.iter().filter_map(|argument| match argument {
         GenericArgument::Type(ty) => Some(ty),
         _ => None,
     });
@@ -203,8 +213,12 @@ fn check_signature(signature: &Signature) -> syn::Result<()> {
 }
 
 fn parameter(typed: &PatType, own: Option<&Type>) -> syn::Result<Parameter> {
-    let is_caller = |ty| last_segment(ty).is_some_and(|it| it.ident == "Caller");
-    if let Some(cfg) = typed.attrs.iter().find(|it| it.path().is_ident("cfg")) {
+    let is_caller = |ty| last_segment(ty).is_some_and(|segment| segment.ident == "Caller");
+    if let Some(cfg) = typed
+        .attrs
+        .iter()
+        .find(|attribute| attribute.path().is_ident("cfg"))
+    {
         return Err(Error::new_spanned(
             cfg,
             "an argument cannot have `#[cfg]`: put it on the method",
@@ -228,7 +242,10 @@ fn parameter(typed: &PatType, own: Option<&Type>) -> syn::Result<Parameter> {
             "an argument needs a name, because both sides match arguments by name",
         ));
     };
-    let serde = typed.attrs.iter().filter(|it| it.path().is_ident("serde"));
+    let serde = typed
+        .attrs
+        .iter()
+        .filter(|attribute| attribute.path().is_ident("serde"));
     Ok(Parameter::Argument(Box::new(Argument {
         ident: name.ident.clone(),
         ty: sendable((*typed.ty).clone(), own)?,
@@ -295,9 +312,12 @@ fn stream_item(ty: &Type) -> Option<&Type> {
         }
     };
     bounds.iter().find_map(|bound| match bound {
-        TypeParamBound::Trait(it) => {
-            last_type(it.path.segments.last().filter(|it| it.ident == "Stream")?)
-        }
+        TypeParamBound::Trait(it) => last_type(
+            it.path
+                .segments
+                .last()
+                .filter(|segment| segment.ident == "Stream")?,
+        ),
         _ => None,
     })
 }

@@ -22,8 +22,10 @@ use crate::common::{
 
 /// The items beside the annotated item.
 pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
-    let (root, vis) = (options.runtime.root(), &service.vis);
-    let (client, all) = (service.named("Client"), service.named("All"));
+    let root = options.runtime.root();
+    let vis = &service.vis;
+    let client = service.named("Client");
+    let all = service.named("All");
     let client_doc = format!(
         "Calls the service `{}`. Clones share their connections.",
         service.ident
@@ -36,14 +38,15 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
         client_method(at, call, kind, options)
     });
     let on_all = calls
-        .filter(|(_, it)| !it.is_stream)
+        .filter(|(_, call)| !call.is_stream)
         .map(|(at, call)| client_method(at, call, "all", options));
-    let (builders, helpers) = (builders(service, options), helpers(service, &root));
+    let builders = builders(service, options);
+    let helpers = helpers(service, &root);
     let entries = service
         .own
         .as_ref()
         .map(|own| entries(service, own, options));
-    let with_metadata = [&client, &all].map(|it| with_metadata(it, &root));
+    let with_metadata = [&client, &all].map(|handle| with_metadata(handle, &root));
     let hints = hints(service, options);
     let samples = options.samples.submission(&options.runtime);
     let listing = listing(service, options);
@@ -85,11 +88,14 @@ pub(super) fn service(service: &Service, options: &Options) -> TokenStream {
 
 /// The advice for calls of methods without `#[call]`, and for the functions of a group.
 fn hints(service: &Service, options: &Options) -> TokenStream {
-    let (private, generics) = (options.runtime.private(), Generics::default());
+    let private = options.runtime.private();
+    let generics = Generics::default();
     let mut all = TokenStream::new();
     let advice = quote!(#private::checks::MarkedAsCall);
     for name in &service.unmarked {
-        all.extend(["Client", "All"].map(|it| hint(&service.named(it), &generics, name, &advice)));
+        all.extend(
+            ["Client", "All"].map(|suffix| hint(&service.named(suffix), &generics, name, &advice)),
+        );
     }
     if let Some(own) = &service.own {
         let advice = quote!(#private::checks::IsGroup);
@@ -118,11 +124,9 @@ fn with_metadata(client: &Ident, root: &TokenStream) -> TokenStream {
 
 /// The functions that the type of an `impl` block gains.
 fn entries(service: &Service, own: &syn::Type, options: &Options) -> TokenStream {
-    let (root, vis, client) = (
-        options.runtime.root(),
-        &service.vis,
-        service.named("Client"),
-    );
+    let root = options.runtime.root();
+    let vis = &service.vis;
+    let client = service.named("Client");
     let serving = serving(service, quote!(#vis), quote!(), &root);
     let private = options.runtime.private();
     let shared = checks::first(
@@ -133,7 +137,7 @@ fn entries(service: &Service, own: &syn::Type, options: &Options) -> TokenStream
     let shared = service
         .calls
         .iter()
-        .any(|it| it.cfgs().next().is_none())
+        .any(|call| call.cfgs().next().is_none())
         .then_some(shared);
     quote! {
         #shared
@@ -157,7 +161,11 @@ pub(super) fn extend_trait(declared: &mut ItemTrait, service: &Service, options:
         let TraitItem::Fn(method) = item else {
             continue;
         };
-        if service.calls.iter().all(|it| it.ident != method.sig.ident) {
+        if service
+            .calls
+            .iter()
+            .all(|call| call.ident != method.sig.ident)
+        {
             continue;
         }
         AddSend.visit_return_type_mut(&mut method.sig.output);
@@ -189,7 +197,7 @@ impl VisitMut for AddSend {
         if !stream
             .bounds
             .iter()
-            .any(|it| quote!(#it).to_string().ends_with("Send"))
+            .any(|bound| quote!(#bound).to_string().ends_with("Send"))
         {
             stream.bounds.push(parse_quote!(::core::marker::Send));
         }
@@ -238,23 +246,28 @@ fn names(at: usize) -> (Ident, Ident) {
 
 /// The struct of a call's arguments, and its `Method`.
 fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
-    let (root, serde) = (options.runtime.root(), options.runtime.serde());
-    let ((arguments, method), serde_path) = (names(at), serde.to_string());
-    let (name, cfgs) = (&call.name, call.cfgs().collect::<Vec<_>>());
+    let root = options.runtime.root();
+    let serde = options.runtime.serde();
+    let (arguments, method) = names(at);
+    let serde_path = serde.to_string();
+    let name = &call.name;
+    let cfgs = call.cfgs().collect::<Vec<_>>();
     let answer = sent_type(call, options);
     let fields = call.arguments().map(|argument| {
-        let (ident, ty, serde) = (&argument.ident, &argument.ty, &argument.serde);
+        let ident = &argument.ident;
+        let ty = &argument.ty;
+        let serde = &argument.serde;
         // An implementation that ignores an argument must still match it by name.
         let plain = ident.unraw().to_string().trim_start_matches('_').to_owned();
-        let is_renamed = serde.iter().any(|it| {
-            let mut keys = it
+        let is_renamed = serde.iter().any(|attribute| {
+            let mut keys = attribute
                 .meta
                 .require_list()
                 .into_iter()
                 .flat_map(|list| list.tokens.clone());
             keys.any(|token| matches!(token, TokenTree::Ident(key) if key == "rename"))
         });
-        let is_taken = call.arguments().any(|it| it.ident.unraw() == plain);
+        let is_taken = call.arguments().any(|other| other.ident.unraw() == plain);
         let rename = (!is_taken && !is_renamed).then(|| quote!(#[serde(rename = #plain)]));
         let ty = if serde.iter().all(fields::is_plain) {
             checked(ty, options)
@@ -286,7 +299,7 @@ fn declaration(at: usize, call: &Call, options: &Options) -> TokenStream {
 /// The type of a call's answer or items on the wire.
 fn sent_type(call: &Call, options: &Options) -> TokenStream {
     let answer = checked(&call.answer, options);
-    match call.error.as_ref().map(|it| checked(it, options)) {
+    match call.error.as_ref().map(|error| checked(error, options)) {
         Some(error) => quote!(::core::result::Result<#answer, #error>),
         None => answer,
     }
@@ -306,7 +319,8 @@ fn chain(settings: &[Setting]) -> TokenStream {
 
 /// The hidden functions that return the builders of both sides.
 fn builders(service: &Service, options: &Options) -> TokenStream {
-    let (root, ident) = (options.runtime.root(), &service.ident);
+    let root = options.runtime.root();
+    let ident = &service.ident;
     let name = service_name(service, options);
     let [this, network, builder] = ["this", "network", "builder"].map(local);
     let (generics, own) = match &service.own {
@@ -316,7 +330,8 @@ fn builders(service: &Service, options: &Options) -> TokenStream {
     let calls = service.calls.iter().enumerate();
     let handlers = calls.map(|(at, call)| handler(at, call, &own, options));
     let methods = add_methods(service, &builder);
-    let (server, client) = (chain(&options.server), chain(&options.client));
+    let server = chain(&options.server);
+    let client = chain(&options.client);
     quote! {
         fn __server #generics(#this: ::std::sync::Arc<#own>, #network: &#root::Network) -> #root::services::ServerBuilder {
             let #builder = #network.services().server_builder(#name);
@@ -382,8 +397,10 @@ fn handler(at: usize, call: &Call, own: &TokenStream, options: &Options) -> Toke
         "this", "builder", "_caller", "_request", "items", "opened", "refusal",
     ]
     .map(local);
-    let (method, ident, cfgs) = (names(at).1, &call.ident, call.cfgs());
-    let passed = call.parameters.iter().map(|it| match it {
+    let method = names(at).1;
+    let ident = &call.ident;
+    let cfgs = call.cfgs();
+    let passed = call.parameters.iter().map(|parameter| match parameter {
         Parameter::Caller => quote!(&#caller),
         Parameter::Argument(argument) => {
             let field = &argument.ident;
@@ -413,7 +430,8 @@ fn handler(at: usize, call: &Call, own: &TokenStream, options: &Options) -> Toke
             },
         ),
     };
-    let (adder, items) = (local(adder), call.is_stream.then_some(&items));
+    let adder = local(adder);
+    let items = call.is_stream.then_some(&items);
     quote! {
         #(#cfgs)*
         let #builder = #builder.#adder::<_, #checked, _>(#method, {
@@ -435,23 +453,34 @@ fn client_method(at: usize, call: &Call, kind: &str, options: &Options) -> Token
         answer,
         ..
     } = call;
-    let (root, sent) = (options.runtime.root(), checked(answer, options));
+    let root = options.runtime.root();
+    let sent = checked(answer, options);
     let result = local(match kind {
         "call" => "Call",
         "stream" => "Answers",
         _ => "Replies",
     });
-    let ((arguments, method), kind) = (names(at), local(kind));
+    let (arguments, method) = names(at);
+    let kind = local(kind);
     let result = quote!(#root::services::#result<#answer>);
-    let (result, function) = match call.error.as_ref().map(|it| (it, checked(it, options))) {
+    let (result, function) = match call
+        .error
+        .as_ref()
+        .map(|error| (error, checked(error, options)))
+    {
         Some((error, sent_error)) => (
             quote!(#root::services::Call<::core::result::Result<#result, #error>>),
             quote!(fallible_stream::<_, #sent, #sent_error>),
         ),
         None => (result, quote!(#kind::<_, #sent>)),
     };
-    let (fields, types): (Vec<_>, Vec<_>) = call.arguments().map(|it| (&it.ident, &it.ty)).unzip();
-    let is_documented = attrs.iter().any(|it| it.path().is_ident("doc"));
+    let (fields, types): (Vec<_>, Vec<_>) = call
+        .arguments()
+        .map(|argument| (&argument.ident, &argument.ty))
+        .unzip();
+    let is_documented = attrs
+        .iter()
+        .any(|attribute| attribute.path().is_ident("doc"));
     let doc =
         (!is_documented).then(|| quote!(#[doc = "Calls the service's method with this name."]));
     let guarantees = match call.options.is_idempotent {
@@ -469,7 +498,8 @@ fn client_method(at: usize, call: &Call, kind: &str, options: &Options) -> Token
 
 /// The methods that every client has, except those whose names the service's calls take.
 fn helpers(service: &Service, root: &TokenStream) -> TokenStream {
-    let (vis, all) = (&service.vis, service.named("All"));
+    let vis = &service.vis;
+    let all = service.named("All");
     let helpers = [
         (
             "new",
@@ -519,7 +549,7 @@ fn helpers(service: &Service, root: &TokenStream) -> TokenStream {
     ];
     let free = helpers
         .into_iter()
-        .filter(|(name, ..)| service.calls.iter().all(|it| it.ident.unraw() != name));
+        .filter(|(name, ..)| service.calls.iter().all(|call| call.ident.unraw() != name));
     free.map(|(name, doc, rest)| {
         let name = Ident::new(name, Span::call_site());
         quote!(#[doc = #doc] #[inline] #vis fn #name #rest)

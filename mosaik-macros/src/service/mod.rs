@@ -53,7 +53,7 @@ pub(crate) fn service(args: TokenStream, item: TokenStream) -> TokenStream {
             if let Item::Trait(declared) = &mut item {
                 expand::extend_trait(declared, &service, &options);
             }
-            if service.own.is_some() && Scope::read().is_some_and(|it| it.is_repeated()) {
+            if service.own.is_some() && Scope::read().is_some_and(|scope| scope.is_repeated()) {
                 return second_block(&service, &options);
             }
             expand::service(&service, &options)
@@ -70,8 +70,9 @@ fn second_block(service: &Service, options: &Options) -> TokenStream {
     let stubs = service
         .calls
         .iter()
-        .map(|it| error::stub(&failed, &it.ident, it.arguments().count()));
-    let (report, client) = (error.to_compile_error(), service.named("Client"));
+        .map(|call| error::stub(&failed, &call.ident, call.arguments().count()));
+    let report = error.to_compile_error();
+    let client = service.named("Client");
     quote!(#report impl #client { #(#stubs)* })
 }
 
@@ -104,7 +105,7 @@ fn of_impl(
         ));
     }
     let ident = match &own {
-        Type::Path(it) => it.path.segments.last().map(|it| it.ident.clone()),
+        Type::Path(it) => it.path.segments.last().map(|segment| segment.ident.clone()),
         _ => None,
     };
     let ident =
@@ -114,11 +115,14 @@ fn of_impl(
         ReplaceSelf(&own).visit_expr_mut(value);
     }
     // The block does not show the visibility of its type, so the client is as visible as its methods.
-    let widest = calls.iter().map(|it| &it.vis).max_by_key(|it| match it {
-        Visibility::Public(_) => 3,
-        Visibility::Restricted(it) => 1 + u8::from(it.path.is_ident("crate")),
-        Visibility::Inherited => 0,
-    });
+    let widest = calls
+        .iter()
+        .map(|call| &call.vis)
+        .max_by_key(|visibility| match visibility {
+            Visibility::Public(_) => 3,
+            Visibility::Restricted(visibility) => 1 + u8::from(visibility.path.is_ident("crate")),
+            Visibility::Inherited => 0,
+        });
     let vis = widest.cloned().unwrap_or(Visibility::Inherited);
     Ok(Service {
         ident,
@@ -130,7 +134,8 @@ fn of_impl(
 }
 
 fn of_trait(declared: &mut ItemTrait, errors: &mut Vec<Error>) -> syn::Result<Service> {
-    let (ident, vis) = (declared.ident.clone(), declared.vis.clone());
+    let ident = declared.ident.clone();
+    let vis = declared.vis.clone();
     let methods = declared.items.iter_mut().filter_map(|item| match item {
         TraitItem::Fn(it) => Some((&mut it.attrs, vis.clone(), &mut it.sig)),
         _ => None,
@@ -181,7 +186,7 @@ fn calls<'a>(
         let is_rival =
             |a: &Call, b: &Call| a.name.value() == b.name.value() && a.cfgs().eq(b.cfgs());
         match parsed {
-            Ok(call) if calls.iter().any(|it| is_rival(it, &call)) => {
+            Ok(call) if calls.iter().any(|earlier| is_rival(earlier, &call)) => {
                 errors.push(Error::new(
                     call.name.span(),
                     "another call of this service has this name",

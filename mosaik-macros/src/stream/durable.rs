@@ -60,7 +60,7 @@ pub(crate) struct Durable {
 impl Durable {
     pub(super) fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
         let millis = || literal::duration(&literal::time(value(meta)?)?);
-        match (key, LIMITS.iter().position(|it| *it == key)) {
+        match (key, LIMITS.iter().position(|limit| *limit == key)) {
             ("retain_bytes", Some(at)) => self.limits[at] = Some(literal::size(value(meta)?)?),
             (_, Some(at)) => self.limits[at] = Some(millis()?),
             ("queues", _) => self.queues = queues(meta)?,
@@ -71,16 +71,16 @@ impl Durable {
     }
 
     fn find(&self, name: &str) -> Option<&Ident> {
-        self.given.iter().find(|it| *it == name)
+        self.given.iter().find(|option| *option == name)
     }
 
     /// Whether the handles are those of a durable topic. This also holds if `retain` was forgotten, to avoid further errors.
     pub(super) fn is_meant(&self) -> bool {
-        names().any(|it| it != "key" && self.find(it).is_some())
+        names().any(|name| name != "key" && self.find(name).is_some())
     }
 
     pub(super) fn check(&self, declared: &Declared, lag: Option<&Ident>) -> Option<syn::Error> {
-        let is_own = |option: &&Ident| names().any(|it| *option == it);
+        let is_own = |option: &&Ident| names().any(|name| *option == name);
         let Some(retain) = self.find("retain") else {
             let option = self.given.iter().find(is_own)?;
             let text = match option == "key" {
@@ -92,7 +92,7 @@ impl Durable {
         let volatile = self
             .given
             .iter()
-            .find(|option| !is_own(option) && !SHARED.iter().any(|it| *option == it));
+            .find(|option| !is_own(option) && !SHARED.iter().any(|name| *option == name));
         let (at, text) = if let Some(option) = volatile {
             (
                 option,
@@ -103,7 +103,7 @@ impl Durable {
                 retain,
                 "a durable topic cannot be generic: declare a type for each instance",
             )
-        } else if lag.is_some_and(|it| it == "Disconnect") {
+        } else if lag.is_some_and(|policy| policy == "Disconnect") {
             (
                 self.find("lag")?,
                 "the policies of a durable topic are `block` and `drop_oldest`",
@@ -126,8 +126,11 @@ impl Durable {
         declaration: &TokenStream,
         runtime: &Runtime,
     ) -> TokenStream {
-        let (root, private, network) = (runtime.root(), runtime.private(), variable("network"));
-        let (topics, options) = (quote!(#root::topics), self.group.statements());
+        let root = runtime.root();
+        let private = runtime.private();
+        let network = variable("network");
+        let topics = quote!(#root::topics);
+        let options = self.group.statements();
         let limits = self.limits.map(|limit| match limit {
             Some(limit) => quote!(::core::option::Option::Some(#limit)),
             None => quote!(::core::option::Option::None),

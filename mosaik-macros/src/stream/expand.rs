@@ -55,7 +55,8 @@ fn implementation(declared: &Declared, options: &Options) -> TokenStream {
         .map(|policy| quote!(.lag(#private::Lag::#policy)));
     let mut generics = declared.generics.clone();
     let key = valid::key(declared).map(|(member, field)| {
-        let (ty, datum) = (&field.ty, variable("datum"));
+        let ty = &field.ty;
+        let datum = variable("datum");
         if declared.is_generic() {
             generics
                 .make_where_clause()

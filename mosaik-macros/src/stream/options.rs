@@ -95,7 +95,7 @@ impl Options {
     fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
         self.durable.given.extend(meta.path.get_ident().cloned());
         match key {
-            _ if durable::names().any(|it| it == key) => self.durable.set(key, meta)?,
+            _ if durable::names().any(|name| name == key) => self.durable.set(key, meta)?,
             "name" => self.name = Some(Name::parse(value(meta)?, MAX_NAME)?),
             "samples" => self.samples = Samples::parse(meta)?,
             "schema" => self.schema = Some(Name::parse(value(meta)?, MAX_NAME)?),

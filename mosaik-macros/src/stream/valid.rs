@@ -10,7 +10,9 @@ use crate::common::{
 /// Returns the variant of `Lag` for a policy.
 pub(crate) fn lag(input: ParseStream<'_>) -> syn::Result<Ident> {
     let span = input.span();
-    let policy = input.parse::<Option<Ident>>()?.map(|it| it.to_string());
+    let policy = input
+        .parse::<Option<Ident>>()?
+        .map(|ident| ident.to_string());
     match policy.unwrap_or_default().as_str() {
         "block" => Ok(variable("Block")),
         "drop_oldest" => Ok(variable("DropOldest")),
