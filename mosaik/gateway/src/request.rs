@@ -112,7 +112,9 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Probl
         return Ok(None);
     };
     // The draft of the IETF puts the key in quotes, and most clients do not.
-    let quoted = value.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+    let quoted = value
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'));
     match quoted.unwrap_or(value) {
         key if (1..=MAX_KEY).contains(&key.len()) => Ok(Some(key)),
         _ => Err(Code::Invalid.because(format!(

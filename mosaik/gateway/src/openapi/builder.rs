@@ -200,7 +200,7 @@ fn with_named_variants(mut types: Map<String, Value>) -> Map<String, Value> {
 
 /// A name of which generators can make an identifier.
 fn plain(name: &str) -> String {
-    name.replace(|it: char| !it.is_ascii_alphanumeric(), "_")
+    name.replace(|c: char| !c.is_ascii_alphanumeric(), "_")
 }
 
 fn undescribed(name: &str, why: impl std::fmt::Display) -> Problem {
@@ -222,7 +222,11 @@ pub(super) fn array(items: Value) -> Value {
 
 /// An object that has all these members.
 pub(super) fn object<'a>(members: impl IntoIterator<Item = (&'a str, Value)>) -> Value {
-    let members = Map::from_iter(members.into_iter().map(|(name, it)| (name.into(), it)));
+    let members = Map::from_iter(
+        members
+            .into_iter()
+            .map(|(name, value)| (name.into(), value)),
+    );
     let required = Vec::from_iter(members.keys());
     json!({ "type": "object", "required": required, "properties": members })
 }

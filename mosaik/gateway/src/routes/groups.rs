@@ -155,7 +155,7 @@ pub(super) async fn list_keys(
 ) -> Handled {
     caller.rules.check(Right::Read, &name, KEYS)?;
     let listed = gateway.handles.directory(&name).await?.list().await;
-    let existing = listed.map_err(of_key)?.into_iter().filter(|it| it.exists);
+    let existing = listed.map_err(of_key)?.into_iter().filter(|key| key.exists);
     json(&existing.map(|info| info.key).collect())
 }
 

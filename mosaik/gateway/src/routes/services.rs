@@ -67,7 +67,7 @@ fn metadata(headers: &HeaderMap, caller: &Caller) -> Result<Metadata, Problem> {
                 let why = format!("only the gateway sets the metadata `{TOKEN_KEY}`");
                 return Err(Code::Invalid.because(why));
             }
-            Some(key) => entries.extend(header(headers, name.as_str())?.map(|it| (key, it))),
+            Some(key) => entries.extend(header(headers, name.as_str())?.map(|value| (key, value))),
             None => {}
         }
     }
