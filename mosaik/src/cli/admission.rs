@@ -26,13 +26,14 @@ pub(super) async fn explained(
     has_secret: bool,
     work: impl Future<Output = anyhow::Result<End>>,
 ) -> anyhow::Result<End> {
-    let (began, mut has_met) = (rt::now(), false);
+    let began = rt::now();
+    let mut has_met = false;
     let meeting = async {
         let mut catalogs = network.discovery().watch();
         while catalogs
             .next()
             .await
-            .is_some_and(|it| it.iter().all(|entry| entry.is_command()))
+            .is_some_and(|catalog| catalog.iter().all(|entry| entry.is_command()))
         {}
         has_met = true;
     };
@@ -72,7 +73,7 @@ pub(super) async fn is_locked_out(network: &Network) -> bool {
             .discovery()
             .catalog()
             .iter()
-            .all(|it| it.is_command())
+            .all(|entry| entry.is_command())
 }
 
 async fn await_late_refusal(network: &Network, deadline: rt::Instant) {

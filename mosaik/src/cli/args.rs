@@ -420,7 +420,7 @@ pub(super) struct DhtNodes {
 impl DhtNodes {
     pub(super) fn given(&self) -> Option<Vec<String>> {
         let nodes = self.dht_bootstrap.iter();
-        let nodes = nodes.flat_map(|it| crate::network::values::list(it));
+        let nodes = nodes.flat_map(|text| crate::network::values::list(text));
         // Empty quotes must not turn a private DHT into the public one.
         let is_given =
             (self.dht_bootstrap.concat()).contains(|c: char| c != ',' && !c.is_whitespace());

@@ -51,11 +51,11 @@ pub(super) fn rows(survey: &Survey) -> Vec<Row> {
 }
 
 pub(super) fn state(worst: Option<Severity>) -> String {
-    worst.map_or_else(|| "ok".into(), |it| it.to_string())
+    worst.map_or_else(|| "ok".into(), |severity| severity.to_string())
 }
 
 /// The rows with problems come first, then the greatest backlogs.
 pub(super) fn ranked(mut rows: Vec<Row>) -> Vec<Row> {
-    rows.order_by_key(|it| (it.worst.is_none(), it.worst, Reverse(it.backlog)));
+    rows.order_by_key(|row| (row.worst.is_none(), row.worst, Reverse(row.backlog)));
     rows
 }

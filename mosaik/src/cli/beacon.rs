@@ -81,7 +81,7 @@ async fn serve(args: &Beacon, networks: &mut Vec<Network>) -> anyhow::Result<()>
         join_all(
             networks
                 .iter()
-                .map(|it| admission::warn_once(it, has_secret)),
+                .map(|network| admission::warn_once(network, has_secret)),
         )
         .await;
     }
@@ -105,7 +105,7 @@ async fn wait_for_relays(networks: &[Network]) {
     let known = async {
         while networks
             .iter()
-            .any(|it| it.local().addr().relays.is_empty())
+            .any(|network| network.local().addr().relays.is_empty())
         {
             rt::sleep(POLL_INTERVAL).await;
         }

@@ -46,15 +46,17 @@ pub(super) async fn run(args: Dht, interrupt: &Interrupt) -> anyhow::Result<End>
     let mut texts = Vec::new();
     let minute = rt::unix_millis() / 60_000;
     for record in published.records.values() {
-        let (peer, age) = (record.addr.peer, minute.saturating_sub(record.renewed));
-        let (addresses, expired) = (address_strings(&record.addr), !record.is_fresh(minute));
+        let peer = record.addr.peer;
+        let age = minute.saturating_sub(record.renewed);
+        let addresses = address_strings(&record.addr);
+        let expired = !record.is_fresh(minute);
         let text = if args.json {
             let peer = peer.to_string();
             json!({ "peer": peer, "addresses": addresses, "age_min": age, "expired": expired })
                 .to_string()
         } else {
-            let (addresses, expired) =
-                (addresses.join(", "), if expired { ", expired" } else { "" });
+            let addresses = addresses.join(", ");
+            let expired = if expired { ", expired" } else { "" };
             format!("{peer}\n  addresses  {addresses}\n  renewed    {age} min ago{expired}")
         };
         texts.push(text);

@@ -136,8 +136,8 @@ fn as_text(report: &GroupReport, names: &PeerNames) -> String {
             let _ = write!(text, "\n  {:<10}   name: {name}", "");
         }
     }
-    for place in best.iter().flat_map(|it| &it.members) {
-        if report.parts.iter().all(|it| it.peer != place.peer) {
+    for place in best.iter().flat_map(|best| &best.members) {
+        if report.parts.iter().all(|part| part.peer != place.peer) {
             let _ = write!(text, "\n  {:<10} {}", "missing", names.label(place.peer));
         }
     }
@@ -233,12 +233,13 @@ fn as_json(report: &GroupReport) -> Value {
 
 /// The name of each member and observer, by its id.
 fn names_as_json(report: &GroupReport) -> Value {
-    let (names, members) = (names::known(), report.answers().flat_map(|it| &it.members));
+    let names = names::known();
+    let members = report.answers().flat_map(|answer| &answer.members);
     let peers = members
-        .map(|it| it.peer)
-        .chain(report.parts.iter().map(|it| it.peer));
+        .map(|member| member.peer)
+        .chain(report.parts.iter().map(|part| part.peer));
     peers
-        .filter_map(|it| Some((it.to_string(), names.get(it)?)))
+        .filter_map(|peer| Some((peer.to_string(), names.get(peer)?)))
         .collect()
 }
 

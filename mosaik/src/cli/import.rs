@@ -114,7 +114,9 @@ async fn save(network: &Network, args: &Import, at: PeerId) -> anyhow::Result<()
         .await?;
     if !exporting.is_current() {
         let report = network.groups().report(&args.group).await?;
-        let is_empty = report.answers().any(|it| it.leads() && it.awaits_restore());
+        let is_empty = report
+            .answers()
+            .any(|member| member.leads() && member.awaits_restore());
         // An import may be the remedy for a state whose replay has changed its results.
         let is_changed = report.has_leader_with_quorum() && exporting.is_contradicted();
         export::warn_if_contradicted(&exporting);

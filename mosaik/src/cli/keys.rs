@@ -58,13 +58,11 @@ impl Keys {
     /// The released format of the file matches by name, not by kind. `text_keys_are_saved_by_name_and_with_their_secret` pins it.
     fn of_family(&self, group: &str) -> Option<&Option<String>> {
         let family = family_of(group)?;
-        let (catalog, id) = (
-            self.discovery.get()?.catalog(),
-            GroupId::from_name(&directory_name(family)),
-        );
+        let catalog = self.discovery.get()?.catalog();
+        let id = GroupId::from_name(&directory_name(family));
         self.named
             .get(family)
-            .filter(|_| catalog.iter().any(|it| it.group(id).is_some()))
+            .filter(|_| catalog.iter().any(|entry| entry.group(id).is_some()))
     }
 }
 

@@ -55,11 +55,11 @@ pub(super) fn rows(survey: &Survey) -> Vec<Row> {
         let served = status
             .servers
             .iter()
-            .map(|it| (&it.service, &it.recent, true));
+            .map(|server| (&server.service, &server.recent, true));
         let called = status
             .clients
             .iter()
-            .map(|it| (&it.service, &it.recent, false));
+            .map(|client| (&client.service, &client.recent, false));
         for (service, recent, is_server) in served.chain(called) {
             for it in recent {
                 all.entry((service, &it.calls.method, it.server))
@@ -71,7 +71,11 @@ pub(super) fn rows(survey: &Survey) -> Vec<Row> {
     // Rare calls and servers of earlier versions have only totals.
     for (node, status) in survey.statuses() {
         for server in &status.servers {
-            for calls in server.methods.iter().filter(|it| it.latency.count() > 0) {
+            for calls in server
+                .methods
+                .iter()
+                .filter(|calls| calls.latency.count() > 0)
+            {
                 let sides = all
                     .entry((&server.service, &calls.method, node.peer))
                     .or_default();
@@ -85,7 +89,7 @@ pub(super) fn rows(survey: &Survey) -> Vec<Row> {
         sides.row(format!("{service}.{method}"), survey.name_of(*server))
     });
     let mut rows: Vec<_> = rows.collect();
-    let rank = |it: &Row| (it.worst.is_none(), it.worst, Reverse(it.micros));
+    let rank = |row: &Row| (row.worst.is_none(), row.worst, Reverse(row.micros));
     rows.order_by(|a, b| rank(a).cmp(&rank(b)));
     rows
 }
@@ -106,11 +110,14 @@ impl Sides {
 
     fn row(&self, method: String, server: String) -> Row {
         let [served, called] = [&self.served.latency, &self.called.latency]
-            .map(|it| it.micros.checked_div(it.count()));
+            .map(|latency| latency.micros.checked_div(latency.count()));
         let cells = [
             Some(method),
             Some(server),
-            Some(self.worst.map_or_else(|| "ok".into(), |it| it.to_string())),
+            Some(
+                self.worst
+                    .map_or_else(|| "ok".into(), |severity| severity.to_string()),
+            ),
             Some(if self.is_total { "all" } else { "1m" }.into()),
             Some(self.calls().to_string()),
             served.map(duration),
@@ -123,7 +130,7 @@ impl Sides {
             false => (self.calls(), served.max(called).unwrap_or(0)),
         };
         Row {
-            cells: cells.map(|it| it.unwrap_or_else(|| "-".into())),
+            cells: cells.map(|cell| cell.unwrap_or_else(|| "-".into())),
             worst: self.worst,
             calls,
             micros,

@@ -54,8 +54,8 @@ pub(super) async fn learn_members(network: &Network, reports: &[GroupReport]) {
     let mut members = reports
         .iter()
         .flat_map(GroupReport::answers)
-        .flat_map(|it| &it.members);
-    if members.any(|it| names.get(it.peer).is_none()) {
+        .flat_map(|answer| &answer.members);
+    if members.any(|member| names.get(member.peer).is_none()) {
         network.survey(ANSWER_TIME).await;
     }
 }
@@ -81,7 +81,8 @@ pub(super) fn after_lines(text: &str) -> String {
 
 /// Adds a line with the name below each line that begins with a full id. The members' notes get names too.
 pub(super) fn below_ids(text: &str) -> String {
-    let (names, mut lines) = (known(), Vec::new());
+    let names = known();
+    let mut lines = Vec::new();
     for line in text.split('\n') {
         let is_note = line.starts_with("    ");
         lines.push(if is_note {
@@ -92,8 +93,8 @@ pub(super) fn below_ids(text: &str) -> String {
         let peer = line
             .split_whitespace()
             .next()
-            .and_then(|it| it.parse::<PeerId>().ok());
-        if let Some(name) = peer.and_then(|it| names.get(it)) {
+            .and_then(|word| word.parse::<PeerId>().ok());
+        if let Some(name) = peer.and_then(|peer| names.get(peer)) {
             let indent = line.len() - line.trim_start().len() + 2;
             lines.push(format!("{:indent$}name: {name}", ""));
         }

@@ -62,9 +62,10 @@ pub(super) async fn fields_at(
 
 /// The first answer of any member, which may be behind.
 pub(super) async fn fields_of(network: &Network, group: &str) -> Option<FieldKinds> {
-    let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(group));
-    let members = catalog.iter().filter(|it| it.group(id).is_some());
-    let asked = stream::iter(members).map(|it| fields_at(network, group, it.peer()));
+    let catalog = network.discovery().catalog();
+    let id = GroupId::from_name(group);
+    let members = catalog.iter().filter(|entry| entry.group(id).is_some());
+    let asked = stream::iter(members).map(|member| fields_at(network, group, member.peer()));
     let mut answers = asked.buffer_unordered(MAX_ASKED);
     loop {
         if let Ok(fields) = answers.next().await? {

@@ -222,7 +222,9 @@ fn started(entry: &Entry) -> Duration {
 fn age(entry: &Entry) -> String {
     let now = Duration::from_millis(rt::unix_millis());
     let seconds = now.saturating_sub(started(entry)).as_secs();
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
+    let days = seconds / 86_400;
     match seconds {
         0..60 => format!("{seconds} s"),
         60..3600 => format!("{minutes} min {} s", seconds % 60),

@@ -251,7 +251,8 @@ where
             Err(error) => return Err(error).context("the lines cannot be delivered"),
         }
         self.settle();
-        let (sent, lost) = (self.sent, self.delivery.lost());
+        let sent = self.sent;
+        let lost = self.delivery.lost();
         let open = sent - self.delivery.settled();
         if lost + open > 0 {
             bail!("{} of {sent} lines did not arrive", lost + open);
@@ -266,7 +267,8 @@ where
         future: F,
     ) -> anyhow::Result<F::Output> {
         let mut future = pin!(future);
-        let (began, mut moved) = (rt::now(), rt::now());
+        let began = rt::now();
+        let mut moved = rt::now();
         let mut mentioned = false;
         loop {
             tokio::select! {

@@ -49,15 +49,23 @@ fn parse() -> Result<Cli, clap::Error> {
         return Ok(cli);
     }
     let doubts = variables::doubts(&command, &matches)?;
-    let mut unknown: Vec<_> = std::env::vars_os().filter_map(|it| unknown(&it)).collect();
-    for doubt in doubts.iter().chain(unknown.iter().map(|it| &it.doubt)) {
+    let mut unknown: Vec<_> = std::env::vars_os()
+        .filter_map(|variable| unknown(&variable))
+        .collect();
+    for doubt in doubts
+        .iter()
+        .chain(unknown.iter().map(|variable| &variable.doubt))
+    {
         output::note(format_args!("warning: {doubt}"));
     }
     if let Command::Beacon(beacon) = &mut cli.command {
         // No variable sets the data directory of a beacon.
-        unknown.retain(|it| it.is_risk(beacon.node.shared_secret.get().is_some(), true));
+        unknown
+            .retain(|variable| variable.is_risk(beacon.node.shared_secret.get().is_some(), true));
         beacon.doubts = doubts;
-        beacon.doubts.extend(unknown.into_iter().map(|it| it.doubt));
+        beacon
+            .doubts
+            .extend(unknown.into_iter().map(|variable| variable.doubt));
     }
     Ok(cli)
 }

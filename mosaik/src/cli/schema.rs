@@ -99,7 +99,8 @@ fn diff(
 
 /// Describes the state and the commands of a group, and then its collections or its queries and event.
 async fn of_group(network: &Network, report: &GroupReport) -> anyhow::Result<Vec<String>> {
-    let (groups, name) = (network.groups(), &report.name);
+    let groups = network.groups();
+    let name = &report.name;
     let schema = groups.schema_of(report).await?;
     let mut texts = vec![format!("// group `{name}`, {schema}\n\n{}", schema.types)];
     let member = report.best().ok_or(UpgradeError::NoLeader)?.peer;
@@ -111,9 +112,9 @@ async fn of_group(network: &Network, report: &GroupReport) -> anyhow::Result<Vec
     }
     match groups.running_types(report.id, member).await {
         Ok((running, event)) => {
-            let queries = running.methods().filter(|it| !it.is_command);
+            let queries = running.methods().filter(|method| !method.is_command);
             let mut queries: Vec<_> = queries
-                .map(|it| method("query", it.name, it.takes, it.returns))
+                .map(|query| method("query", query.name, query.takes, query.returns))
                 .collect();
             queries.order();
             texts.extend(queries);
@@ -189,19 +190,21 @@ async fn of_service(network: &Network, name: &str) -> anyhow::Result<Vec<String>
         "// service `{name}`, as {} serves it",
         server.short()
     ));
-    let methods = methods.iter().map(|it| {
-        let kind = if it.signature.is_stream {
+    let methods = methods.iter().map(|served| {
+        let kind = if served.signature.is_stream {
             "streaming method"
         } else {
             "method"
         };
-        method(kind, &it.signature.name, &it.takes, &it.returns)
+        method(kind, &served.signature.name, &served.takes, &served.returns)
     });
     Ok(std::iter::once(head).chain(methods).collect())
 }
 
 fn method(kind: &str, name: &str, takes: &Schema, returns: &Schema) -> String {
-    let (name, takes, returns) = (printable(name), one_line(takes), one_line(returns));
+    let name = printable(name);
+    let takes = one_line(takes);
+    let returns = one_line(returns);
     format!(
         "// what the {kind} `{name}` takes\n{takes}\n\n// what the {kind} `{name}` returns\n{returns}"
     )

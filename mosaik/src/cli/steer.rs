@@ -143,8 +143,16 @@ impl GroupCommand {
 
     pub(super) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
         match &self {
-            Self::Transfer(args) => args.common.run(interrupt, |it| args.run(it)).await,
-            Self::Remove(args) => args.common.run(interrupt, |it| args.run(it)).await,
+            Self::Transfer(args) => {
+                args.common
+                    .run(interrupt, |network| args.run(network))
+                    .await
+            }
+            Self::Remove(args) => {
+                args.common
+                    .run(interrupt, |network| args.run(network))
+                    .await
+            }
         }
     }
 }
@@ -175,8 +183,8 @@ impl Drain {
             )),
         }
         let survey = watcher::survey(&network, limit).await;
-        let mut statuses = survey.nodes.iter().filter_map(|it| it.status.as_ref());
-        if statuses.any(|it| it.peer == peer && it.health.is_ready) {
+        let mut statuses = survey.nodes.iter().filter_map(|node| node.status.as_ref());
+        if statuses.any(|status| status.peer == peer && status.health.is_ready) {
             note("the node stays ready, because the drain has proved none of its credentials");
         }
         warn_of_few_voters(&drained);
@@ -253,16 +261,16 @@ impl Common {
             voters,
         } = steered;
         if self.json {
-            let leader = leader.map(|it| it.to_string());
+            let leader = leader.map(|leader| leader.to_string());
             return json!({ "group": group, "leader": leader, "voters": voters }).to_string();
         }
-        let leader = leader.map_or("none".into(), |it| it.short());
+        let leader = leader.map_or("none".into(), |leader| leader.short());
         format!("{}  leader {leader}, voters {voters}", printable(group))
     }
 }
 
 fn warn_of_few_voters(groups: &[Steered]) {
-    for steered in groups.iter().filter(|it| matches!(it.voters, 1 | 2)) {
+    for steered in groups.iter().filter(|group| matches!(group.voters, 1 | 2)) {
         note(format_args!(
             "warning: `{}` has fewer than three voters, and stops if one fails",
             printable(&steered.group)

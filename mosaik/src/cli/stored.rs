@@ -33,8 +33,8 @@ pub(super) fn topics(survey: &Survey, problems: &[Finding]) -> Vec<Row> {
         let subject = Subject::new(Kind::Group, name);
         let worst = problems
             .iter()
-            .filter(|it| it.problem.subject == subject)
-            .map(|it| it.problem.severity)
+            .filter(|finding| finding.problem.subject == subject)
+            .map(|finding| finding.problem.severity)
             .min();
         let cells = [
             it.name.clone(),
@@ -80,7 +80,8 @@ pub(super) fn readers(survey: &Survey) -> Vec<Row> {
                 state(worst),
                 it.backlog.to_string(),
                 it.missed.to_string(),
-                it.workers.map_or_else(|| "-".into(), |it| it.to_string()),
+                it.workers
+                    .map_or_else(|| "-".into(), |workers| workers.to_string()),
                 if it.is_share {
                     it.dead_letters.to_string()
                 } else {

@@ -26,8 +26,9 @@ const NAMES: [&str; 6] = [
 fn each_suggestion_parses_with_its_names() {
     let sources = sources();
     let calls = sources.split("suggest(").skip(1);
-    let templates =
-        Vec::from_iter(calls.filter_map(|it| it.trim_start().strip_prefix('"')?.split('"').next()));
+    let templates = Vec::from_iter(
+        calls.filter_map(|call| call.trim_start().strip_prefix('"')?.split('"').next()),
+    );
     assert!(templates.len() > 30);
     for template in templates {
         for name in NAMES {
@@ -78,7 +79,11 @@ fn sources() -> &'static str {
     let mut all = String::new();
     while let Some(path) = paths.pop() {
         if path.is_dir() {
-            paths.extend(fs::read_dir(path).unwrap().map(|it| it.unwrap().path()));
+            paths.extend(
+                fs::read_dir(path)
+                    .unwrap()
+                    .map(|entry| entry.unwrap().path()),
+            );
         } else if !path.ends_with("suggestion.rs") && !path.ends_with("suggestion_tests.rs") {
             let bytes = fs::read(path).unwrap();
             let text = String::from_utf8_lossy(&bytes).replace("\\`", "`");

@@ -17,7 +17,8 @@ pub(super) async fn run(args: Timers, interrupt: &Interrupt) -> anyhow::Result<E
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
 keyed::check_name(&network, &args.group).await?;
-        let (groups, group) = (network.groups(), printable(&args.group));
+        let groups = network.groups();
+        let group = printable(&args.group);
         let report = groups.report(&args.group).await?;
         let best = report.best().with_context(|| format!("no member of `{group}` answers"))?;
         let list = groups.timers_at(report.id, best.peer, args.key.get()).await;
@@ -30,7 +31,8 @@ keyed::check_name(&network, &args.group).await?;
             }
             rows.retain(|(_, method, _)| method == wanted);
         }
-        let (count, now) = (rows.len(), rt::unix_millis());
+        let count = rows.len();
+        let now = rt::unix_millis();
         rows.truncate(args.limit.unwrap_or(count));
         print(rows.into_iter().map(|(due, method, key)| match args.json {
             // A key can exceed the integers of `serde_json`.

@@ -64,7 +64,9 @@ async fn all_keys(network: &Network, args: &Wait, began: rt::Instant) -> anyhow:
         .with_context(|| family.unlisted())?;
     let groups = family.listed().await?;
     family
-        .each(&groups, &|it| Box::pin(one_group(network, args, it, began)))
+        .each(&groups, &|group| {
+            Box::pin(one_group(network, args, group, began))
+        })
         .await
 }
 
@@ -173,7 +175,8 @@ async fn compare(
         }
         Err(error) => return Ok(Some(error.to_string())),
     };
-    let (version, voters) = (found.version, voters(report));
+    let version = found.version;
+    let voters = voters(report);
     if let Some(peer) = outvoted(&found, &voters) {
         bail!(
             "the state of {} differs from the state of the majority at version {version}",
@@ -188,7 +191,8 @@ async fn compare(
                 return Ok(Some(format!("{} {why}", peer.short())));
             }
             Err(why) => {
-                let (peer, why) = (peer.short(), printable(why));
+                let peer = peer.short();
+                let why = printable(why);
                 note(format_args!("{prefix}{peer} was not compared: it {why}"));
             }
         }
@@ -232,7 +236,10 @@ fn check_voters(report: &GroupReport) -> anyhow::Result<()> {
 
 fn voters(report: &GroupReport) -> Vec<PeerId> {
     let places = report.best().into_iter().flat_map(|best| &best.members);
-    places.filter(|it| it.voter).map(|it| it.peer).collect()
+    places
+        .filter(|place| place.voter)
+        .map(|place| place.peer)
+        .collect()
 }
 
 /// Returns a member whose digest differs from the digest of a majority of the voters. As in a repair, a
@@ -240,15 +247,18 @@ fn voters(report: &GroupReport) -> Vec<PeerId> {
 fn outvoted(found: &Verification, voters: &[PeerId]) -> Option<PeerId> {
     let members = &found.members;
     let counts = |peer: &PeerId| voters.contains(peer) && !found.unconfirmed.contains(peer);
-    let digests = || (members.iter()).filter_map(|(peer, it)| Some((*peer, *it.as_ref().ok()?)));
-    let votes = |digest| digests().filter(move |(peer, it)| *it == digest && counts(peer));
-    let (_, majority) = digests().find(|(_, it)| votes(*it).count() > (voters.len() / 2).max(1))?;
+    let digests =
+        || (members.iter()).filter_map(|(peer, answer)| Some((*peer, *answer.as_ref().ok()?)));
+    let votes = |digest| digests().filter(move |(peer, theirs)| *theirs == digest && counts(peer));
+    let (_, majority) =
+        digests().find(|(_, digest)| votes(*digest).count() > (voters.len() / 2).max(1))?;
     Some(digests().find(|(_, digest)| *digest != majority)?.0)
 }
 
 /// Describes the members that have not caught up.
 fn missing(network: &Network, group: &str, catch_up: &CatchUp) -> String {
-    let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(group));
+    let catalog = network.discovery().catalog();
+    let id = GroupId::from_name(group);
     let known = catalog.iter().any(|entry| entry.group(id).is_some());
     if known && catch_up.members.is_empty() {
         return "its members have not answered yet".into();
@@ -267,7 +277,8 @@ async fn wait(
     loop {
         // The report fails until a member has been discovered.
         if let Ok(report) = network.groups().report(group).await {
-            let repaired = |it: &MemberReport| Some((it.peer, it.repaired()?.to_owned()));
+            let repaired =
+                |member: &MemberReport| Some((member.peer, member.repaired()?.to_owned()));
             let repaired = report.answers().find_map(repaired);
             if let Some((peer, why)) = repaired {
                 bars.clear();
@@ -340,7 +351,8 @@ impl CatchUp {
     fn update(&mut self, report: &GroupReport) {
         let best = report.best().filter(|best| best.online);
         let goal = best.and_then(|best| {
-            let (charter, version) = (best.charter?, best.version?);
+            let charter = best.charter?;
+            let version = best.version?;
             Some(Goal { charter, version })
         });
         match (self.goal, goal) {

@@ -116,22 +116,23 @@ pub(super) async fn resolve_member(
         return Ok(peer);
     }
     let survey = first_survey(network, limit).await;
-    let (peer, names) = (find(&survey, given)?, survey.names());
+    let peer = find(&survey, given)?;
+    let names = survey.names();
     let mut found = vec![peer];
-    if survey.statuses().any(|(_, it)| it.name == given) {
+    if survey.statuses().any(|(_, status)| status.name == given) {
         let voters = survey
             .groups()
             .remove(group)
             .into_iter()
-            .flat_map(|it| &it.voters);
+            .flat_map(|group| &group.voters);
         let is_dead = |peer: &PeerId| {
             !survey
                 .nodes
                 .iter()
-                .any(|it| it.peer == *peer && it.is_alive())
+                .any(|node| node.peer == *peer && node.is_alive())
         };
-        let dead = voters.map(|it| it.peer).filter(is_dead);
-        found.extend(dead.filter(|it| names.get(*it).is_none_or(|name| name == given)));
+        let dead = voters.map(|voter| voter.peer).filter(is_dead);
+        found.extend(dead.filter(|peer| names.get(*peer).is_none_or(|name| name == given)));
     }
     only(&survey, given, found)
 }
@@ -139,8 +140,8 @@ pub(super) async fn resolve_member(
 /// Also finds dead members, unless a live node has their name. Refuses a text that fits several nodes.
 pub(super) fn find(survey: &Survey, given: &str) -> anyhow::Result<PeerId> {
     let mut named = with_name(survey, given);
-    if named.iter().any(|it| answers(survey, *it)) {
-        named.retain(|it| answers(survey, *it));
+    if named.iter().any(|peer| answers(survey, *peer)) {
+        named.retain(|peer| answers(survey, *peer));
     }
     only(survey, given, [named, with_id(survey, given)].concat())
 }
@@ -150,7 +151,7 @@ fn answers(survey: &Survey, peer: PeerId) -> bool {
 }
 
 fn with_name(survey: &Survey, given: &str) -> Vec<PeerId> {
-    let listed = survey.nodes.iter().map(|it| (it.peer, &*it.name));
+    let listed = survey.nodes.iter().map(|node| (node.peer, &*node.name));
     let fits = |&(peer, name): &(PeerId, &str)| {
         let id = format!("#{}", peer.short());
         name.trim_end_matches(&id) == given.trim_end_matches(&id)
@@ -164,8 +165,10 @@ fn with_name(survey: &Survey, given: &str) -> Vec<PeerId> {
 
 fn with_id(survey: &Survey, given: &str) -> Vec<PeerId> {
     let groups = survey.statuses().flat_map(|(_, status)| &status.groups);
-    let voters = groups.flat_map(|group| &group.voters).map(|it| it.peer);
-    let known = survey.nodes.iter().map(|it| it.peer).chain(voters);
+    let voters = groups
+        .flat_map(|group| &group.voters)
+        .map(|voter| voter.peer);
+    let known = survey.nodes.iter().map(|node| node.peer).chain(voters);
     let prefix = given.to_ascii_lowercase();
     known
         .chain(survey.reported_names().map(|(peer, _)| peer))

@@ -140,7 +140,7 @@ impl Access {
         }
         let show = suggest("group show {}", &[group]);
         let mut why = anyhow!("it is not online; {show} says why");
-        if !self.is_for_import && report.answers().any(|it| it.awaits_restore()) {
+        if !self.is_for_import && report.answers().any(|member| member.awaits_restore()) {
             why = anyhow!("{}", Unavailable::AwaitsRestore);
         }
         let members = report.online_members(self.is_for_import).into_iter();

@@ -87,11 +87,11 @@ async fn save_all(
         earlier: args.reuse.as_deref(),
         topics: &[],
     };
-    let (mut search, mut saved) = (
-        Search::new(network, args, access),
-        VecMap::<String, Option<Saved>>::new(),
-    );
-    let (mut linked, mut links, mut families) = (Vec::new(), Links::default(), 0);
+    let mut search = Search::new(network, args, access);
+    let mut saved = VecMap::<String, Option<Saved>>::new();
+    let mut linked = Vec::new();
+    let mut links = Links::default();
+    let mut families = 0;
     loop {
         let wanted = search.wanted().await?;
         if let Some(group) = wanted.iter().find(|group| !saved.contains_key(*group)) {
@@ -108,7 +108,7 @@ async fn save_all(
             saved.retain(|group, _| !search.is_of_family(group));
             linked.retain(|group| !search.is_of_family(group));
             let (holds, keys) = hold_keys(saver, operator, &mut search).await?;
-            let saving = stream::iter(&keys).map(|it| saver.save_unless_linked(it, false));
+            let saving = stream::iter(&keys).map(|group| saver.save_unless_linked(group, false));
             let exports: Vec<_> = saving.buffered(CONCURRENT_KEYS).try_collect().await?;
             for (group, export) in keys.into_iter().zip(exports) {
                 linked.extend(export.is_none().then(|| group.clone()));
@@ -117,7 +117,11 @@ async fn save_all(
             let exports;
             (exports, links) =
                 together::save(saver, operator, &linked, holds, &search.plain).await?;
-            saved.extend(exports.into_iter().map(|it| (it.group.clone(), Some(it))));
+            saved.extend(
+                exports
+                    .into_iter()
+                    .map(|export| (export.group.clone(), Some(export))),
+            );
         } else {
             break;
         }
@@ -140,7 +144,8 @@ async fn hold_keys(
     operator: &Operator,
     search: &mut Search<'_>,
 ) -> anyhow::Result<(Vec<Hold>, Vec<String>)> {
-    let (mut holds, mut groups) = (Vec::new(), Vec::new());
+    let mut holds = Vec::new();
+    let mut groups = Vec::new();
     for name in &search.families {
         let family = saver.access.family(saver.network, name);
         let held =
@@ -160,6 +165,6 @@ async fn hold_keys(
             Err(error) => return Err(Failure::Lasting(error).into()),
         }
     }
-    groups.retain(|it| search.is_of_family(it) && !search.skips(it));
+    groups.retain(|group| search.is_of_family(group) && !search.skips(group));
     Ok((holds, groups))
 }

@@ -77,12 +77,15 @@ impl Directory {
         files
             .iter()
             .filter(|file| is_export(file))
-            .try_for_each(
-                |file| match file.extension().is_some_and(|it| it == SEGMENTS) {
+            .try_for_each(|file| {
+                match file
+                    .extension()
+                    .is_some_and(|extension| extension == SEGMENTS)
+                {
                     true => std::fs::remove_dir_all(file),
                     false => fs::remove(file),
-                },
-            )
+                }
+            })
     }
 }
 

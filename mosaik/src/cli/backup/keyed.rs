@@ -38,9 +38,11 @@ pub(super) struct Hold {
 
 impl Hold {
     pub(super) async fn take(family: &Family<'_>, operator: &Operator) -> anyhow::Result<Self> {
-        let ((reply, taken), (end, ends), (result, ended)) =
-            (oneshot::channel(), oneshot::channel(), oneshot::channel());
-        let (keys, id) = (family.operator.clone(), rt::random_u64());
+        let (reply, taken) = oneshot::channel();
+        let (end, ends) = oneshot::channel();
+        let (result, ended) = oneshot::channel();
+        let keys = family.operator.clone();
+        let id = rt::random_u64();
         // The command's own thread blocks on files, and may be interrupted. A hold that is not released lapses.
         Tasks::new(Span::current()).spawn(operator.keepers.track_future(async move {
             let answer = keys.hold(id, LEASE).await;
@@ -93,8 +95,8 @@ pub(super) async fn prepare(
     let keys = Vec::from_iter(
         groups
             .iter()
-            .filter(|it| !is_hosted(network, &it.group))
-            .filter_map(|it| it.as_key()),
+            .filter(|saved| !is_hosted(network, &saved.group))
+            .filter_map(|saved| saved.as_key()),
     );
     for name in BTreeSet::from_iter(keys.iter().map(|(family, _)| *family)) {
         if !is_keyed(network, name).await {
@@ -134,7 +136,10 @@ pub(super) async fn phases(
         .await
         .with_context(|| family.unlisted())?;
     Ok(Some(
-        listed.into_iter().map(|it| (it.key, it.phase)).collect(),
+        listed
+            .into_iter()
+            .map(|info| (info.key, info.phase))
+            .collect(),
     ))
 }
 
@@ -147,7 +152,7 @@ pub(super) async fn check_hosted(
     let keys = Vec::from_iter(
         saved
             .iter()
-            .filter(|it| !is_hosted(network, &it.group))
+            .filter(|saved| !is_hosted(network, &saved.group))
             .filter_map(Saved::as_key),
     );
     for name in BTreeSet::from_iter(keys.iter().map(|(family, _)| *family)) {
@@ -178,7 +183,7 @@ pub(super) async fn warn_of_others(network: &Network, access: &Access, restored:
             .unwrap_or_default();
         for group in groups
             .iter()
-            .filter(|group| restored.iter().all(|it| it.group != **group))
+            .filter(|group| restored.iter().all(|saved| saved.group != **group))
         {
             let fate = match is_hosted(network, group) {
                 true => "keeps its state",

@@ -69,8 +69,9 @@ impl Links {
 
     /// Whether the backup lacks the position of an end.
     pub(super) fn has_unchecked(&self) -> bool {
-        let mut known = self.outboxes.iter().filter(|it| it.to.is_some());
-        !self.unheld.is_empty() || known.any(|it| it.sender.is_none() || it.receiver.is_none())
+        let mut known = self.outboxes.iter().filter(|link| link.to.is_some());
+        !self.unheld.is_empty()
+            || known.any(|link| link.sender.is_none() || link.receiver.is_none())
     }
 
     /// Warns of each link of which a restore names only one end.
@@ -89,17 +90,17 @@ impl Links {
 
     /// The groups whose saved states may have a hold.
     pub(super) fn senders(&self) -> VecSet<&String> {
-        let held = self.outboxes.iter().filter(|it| it.sender.is_some());
-        held.map(|it| &it.from).chain(&self.unheld).collect()
+        let held = self.outboxes.iter().filter(|link| link.sender.is_some());
+        held.map(|link| &link.from).chain(&self.unheld).collect()
     }
 
     /// The saved groups that may receive from a sender.
     pub(super) fn receivers(&self, sender: &str, keys: &[&str]) -> impl Iterator<Item = &String> {
-        let links = Vec::from_iter(self.outboxes.iter().filter(|it| it.from == sender));
+        let links = Vec::from_iter(self.outboxes.iter().filter(|link| link.from == sender));
         self.inboxes.iter().filter(move |inbox| {
             links
                 .iter()
-                .any(|it| it.may_reach(inbox, keys.contains(&inbox.as_str())))
+                .any(|link| link.may_reach(inbox, keys.contains(&inbox.as_str())))
         })
     }
 
@@ -110,9 +111,9 @@ impl Links {
         receiver: &str,
         keys: &[&str],
     ) -> impl Iterator<Item = &SavedLink> {
-        self.outboxes
-            .iter()
-            .filter(move |it| it.from == sender && it.may_reach(receiver, keys.contains(&receiver)))
+        self.outboxes.iter().filter(move |link| {
+            link.from == sender && link.may_reach(receiver, keys.contains(&receiver))
+        })
     }
 }
 

@@ -97,7 +97,7 @@ impl Segments {
             count: segments.len(),
             bytes: segments
                 .iter()
-                .map(|it| it.bytes)
+                .map(|segment| segment.bytes)
                 .fold(0, u64::saturating_add),
         }
     }
@@ -271,14 +271,19 @@ impl Saved {
     }
 
     fn line(&self) -> String {
-        let (group, bytes) = (printable(&self.group), HumanBytes(self.bytes));
+        let group = printable(&self.group);
+        let bytes = HumanBytes(self.bytes);
         let stale = match (self.current, self.contradicted) {
             (true, _) => "",
             (false, false) => ", may be stale",
             (false, true) => ", changed by a restart",
         };
-        let segments = self.segments.map_or_else(String::new, |it| {
-            format!(", and {} in {} segment(s)", HumanBytes(it.bytes), it.count)
+        let segments = self.segments.map_or_else(String::new, |segments| {
+            format!(
+                ", and {} in {} segment(s)",
+                HumanBytes(segments.bytes),
+                segments.count
+            )
         });
         format!(
             "{group}: version {}, {bytes}{segments}{stale}",

@@ -30,7 +30,10 @@ pub(super) async fn all(
 ) -> anyhow::Result<()> {
     let mut failed = 0;
     for (name, group) in watcher::survey(network, answer_time).await.groups() {
-        if group.outboxes.iter().any(|it| it.flow == OutboxFlow::Held)
+        if group
+            .outboxes
+            .iter()
+            .any(|outbox| outbox.flow == OutboxFlow::Held)
             && let Err(error) = operator.end_restore(name).await
         {
             warn(&error.to_string());
@@ -78,14 +81,14 @@ impl Release<'_> {
 
     /// Fails if a live sender has reached a restored receiver, which takes a lapsed hold or a very late delivery.
     pub(super) async fn check_replaced(&self) -> anyhow::Result<()> {
-        for link in self.links.outboxes.iter().filter(|it| it.fits()) {
+        for link in self.links.outboxes.iter().filter(|link| link.fits()) {
             let mut ends = link.to.iter().chain([&link.from]);
-            if !ends.all(|it| self.restored.contains(&it)) {
+            if !ends.all(|group| self.restored.contains(&group)) {
                 continue;
             }
             let view = self.operator.get(&link.from, &link.outbox).await;
             let view = view.context(STILL_HELD)?;
-            let saved = link.receiver.as_ref().map(|it| it.number);
+            let saved = link.receiver.as_ref().map(|position| position.number);
             let is_at_start = saved == Some(0) && view.applied == saved;
             match view.condition {
                 // A receiver that is still at its start has got no delivery.
@@ -104,7 +107,7 @@ impl Release<'_> {
     pub(super) async fn run(&self) -> anyhow::Result<()> {
         let senders = Vec::from_iter(self.links.senders());
         // All decisions precede the first release, because a receiver's own hold shows that it is restored.
-        let decisions = join_all(senders.iter().map(|it| self.is_due(it))).await;
+        let decisions = join_all(senders.iter().map(|sender| self.is_due(sender))).await;
         let ends = senders.iter().zip(decisions);
         let results = join_all(ends.map(|(sender, is_due)| self.end(sender, is_due))).await;
         results
@@ -134,11 +137,14 @@ impl Release<'_> {
         else {
             return Ok(());
         };
-        let may_wait = match [from, to].map(|it| self.restored.contains(&it)) {
+        let may_wait = match [from, to].map(|group| self.restored.contains(&group)) {
             [true, false] => self.is_online(to).await,
             [false, true] => self.is_online(from).await,
             // A manifest of 0.1.3 does not show that a link has started again.
-            [true, true] => link.receiver.as_ref().is_some_and(|it| it.number == 0),
+            [true, true] => link
+                .receiver
+                .as_ref()
+                .is_some_and(|position| position.number == 0),
             [false, false] => false,
         };
         if may_wait
@@ -174,7 +180,7 @@ impl Release<'_> {
             || self
                 .links
                 .receivers(sender, self.keys)
-                .any(|it| self.restored.contains(&it));
+                .any(|receiver| self.restored.contains(&receiver));
         let is_asked =
             self.restored.contains(&sender) || is_concerned && self.is_online(sender).await;
         if !is_asked || !self.operator.is_restoring(sender).await? {
@@ -183,7 +189,7 @@ impl Release<'_> {
         for receiver in self
             .links
             .receivers(sender, self.keys)
-            .filter(|it| !self.is_last && !self.restored.contains(it))
+            .filter(|receiver| !self.is_last && !self.restored.contains(receiver))
         {
             if self.must_wait(sender, receiver).await? {
                 warn(&format!(

@@ -65,7 +65,7 @@ pub(super) async fn run(args: Restore, interrupt: &Interrupt) -> anyhow::Result<
     let is_copy = dir
         .canonicalize()?
         .file_name()
-        .is_some_and(|it| it.to_string_lossy().starts_with(replace::COPY));
+        .is_some_and(|name| name.to_string_lossy().starts_with(replace::COPY));
     let groups = chosen(&manifest, args).context(UNCHANGED)?;
     let checked = verify::check(dir, &groups, interrupt).await;
     let Some(checked) = checked.context(UNCHANGED)? else {
@@ -132,7 +132,7 @@ async fn only_lift(args: &Restore, interrupt: &Interrupt) -> anyhow::Result<End>
                 .discovery()
                 .catalog()
                 .iter()
-                .any(|it| it.is_writer())
+                .any(|entry| entry.is_writer())
         };
         settled(network).await;
         while !is_found() {
@@ -190,9 +190,9 @@ fn chosen(manifest: &Manifest, args: &Restore) -> anyhow::Result<Vec<Saved>> {
     manifest.links.check();
     if !args.groups.is_empty() {
         groups.retain(|saved| args.groups.iter().any(|name| covers(name, saved)));
-        manifest
-            .links
-            .warn_of_halves(&Vec::from_iter(groups.iter().map(|it| it.group.clone())));
+        manifest.links.warn_of_halves(&Vec::from_iter(
+            groups.iter().map(|saved| saved.group.clone()),
+        ));
     }
     for saved in groups.iter().filter(|saved| !saved.current) {
         ensure!(
@@ -245,7 +245,8 @@ type Versions = VecMap<usize, Option<u64>>;
 
 impl Restorer<'_> {
     async fn restore_all(&self) -> anyhow::Result<Vec<Option<u64>>> {
-        let (mut versions, all) = (Versions::new(), self.groups.len());
+        let mut versions = Versions::new();
+        let all = self.groups.len();
         let partial =
             |done| format!("only {done} of {all} groups are restored; run the command again");
         let mut holds = Vec::new();
@@ -347,7 +348,9 @@ impl Restorer<'_> {
                     && of == family
                     && !done.contains_key(&at)
                     && !self.args.groups.contains(group)
-                    && listed.get(key).is_none_or(|it| *it == KeyPhase::Deleting)
+                    && listed
+                        .get(key)
+                        .is_none_or(|phase| *phase == KeyPhase::Deleting)
                 {
                     note(printable(&format!(
                         "`{group}` has been deleted since its directory was restored; name it to restore it"
@@ -388,7 +391,7 @@ impl Restorer<'_> {
         let mut deliveries = VecMap::new();
         for (at, is_missing) in ready {
             let saved = &self.groups[*at];
-            if *is_missing && saved.segments.is_some_and(|it| it.count > 0) {
+            if *is_missing && saved.segments.is_some_and(|segments| segments.count > 0) {
                 let brought =
                     Delivery::bring(self.network, self.operator, &self.access, self.dir, saved)
                         .await;
@@ -409,8 +412,8 @@ impl Restorer<'_> {
             restored: self
                 .groups
                 .iter()
-                .map(|it| &it.group)
-                .filter(|it| !self.deleted.borrow().contains(it))
+                .map(|saved| &saved.group)
+                .filter(|group| !self.deleted.borrow().contains(group))
                 .collect(),
             is_last: self.args.lift,
         };
@@ -426,7 +429,9 @@ impl Restorer<'_> {
     async fn next_round(&self, done: &Versions) -> anyhow::Result<VecMap<usize, bool>> {
         let all = self.groups.len();
         let mut asked = Box::pin(self.due(done)).await?;
-        let (mut ready, mut refused, mut waits_since) = (VecMap::new(), 0, None);
+        let mut ready = VecMap::new();
+        let mut refused = 0;
+        let mut waits_since = None;
         loop {
             let is_late =
                 waits_since.is_some_and(|since| rt::now() - since >= self.args.target.timeout());
@@ -487,12 +492,14 @@ impl Restorer<'_> {
             .discovery()
             .catalog()
             .iter()
-            .any(|it| it.group(id).is_some())
+            .any(|entry| entry.group(id).is_some())
     }
 
     async fn check_group(&self, saved: &Saved, checked: &Checked) -> Result<bool, Failure> {
-        let (groups, group) = (self.network.groups(), &checked.0.group);
-        let (key, replace) = (self.access.key(group), self.args.replace);
+        let groups = self.network.groups();
+        let group = &checked.0.group;
+        let key = self.access.key(group);
+        let replace = self.args.replace;
         let attempt = async |at| {
             let types = saved.schema().map_err(Failure::Lasting)?;
             let is_topic = saved.segments.is_some();
@@ -502,7 +509,7 @@ impl Restorer<'_> {
         let answer = self.access.round(self.network, group, &attempt).await?;
         if replace && let Some(converts) = answer {
             let types = saved.schema().map_err(Failure::Lasting)?;
-            let is_store = types.is_some_and(|it| it.is_store());
+            let is_store = types.is_some_and(|schema| schema.is_store());
             // A member converts an earlier state of a store without asking for its types.
             if converts || is_store {
                 self.converted
@@ -515,10 +522,14 @@ impl Restorer<'_> {
 
     /// A group that awaits a restore has no state.
     async fn live(&self, ready: &VecMap<usize, bool>) -> anyhow::Result<Live<'_>> {
-        let (groups, mut live) = (self.network.groups(), Live::default());
+        let groups = self.network.groups();
+        let mut live = Live::default();
         for name in ready.keys().map(|at| &self.groups[*at].group) {
             let report = groups.report(name).await?;
-            if report.answers().any(|it| it.leads() && it.awaits_restore()) {
+            if report
+                .answers()
+                .any(|member| member.leads() && member.awaits_restore())
+            {
                 continue;
             }
             let silent = || format!("`{}` does not answer", printable(name));
@@ -541,10 +552,8 @@ impl Restorer<'_> {
         if live.linked.is_empty() && live.others.is_empty() {
             return Ok(());
         }
-        let (began, dir) = (
-            rt::unix_millis(),
-            self.args.saving.create_dir(Some(self.dir))?,
-        );
+        let began = rt::unix_millis();
+        let dir = self.args.saving.create_dir(Some(self.dir))?;
         let directory = Directory::claim(&dir)?;
         let mut stale = Vec::new();
         let linked = live.linked.iter().map(|group| (group.as_str(), false));
@@ -564,7 +573,7 @@ impl Restorer<'_> {
         let plain = self.groups.iter().filter(|saved| saved.plain);
         let plain = plain.map(|saved| saved.group.clone()).collect();
         // Segments can take long. A first pass fetches them, so that the saved states are those just before the imports.
-        if self.groups.iter().any(|it| it.segments.is_some()) {
+        if self.groups.iter().any(|saved| saved.segments.is_some()) {
             for early in Box::pin(together::save(
                 saver,
                 self.operator,
@@ -606,7 +615,9 @@ impl Restorer<'_> {
     async fn is_changed(&self, group: &str) -> anyhow::Result<bool> {
         let report = self.network.groups().report(group).await?;
         Ok(report.has_leader_with_quorum()
-            && report.answers().any(|it| it.changed_by_restart().is_some()))
+            && report
+                .answers()
+                .any(|member| member.changed_by_restart().is_some()))
     }
 
     async fn restore(
@@ -614,8 +625,10 @@ impl Restorer<'_> {
         saved: &Saved,
         mut delivery: Option<Delivery<'_>>,
     ) -> anyhow::Result<Option<u64>> {
-        let (groups, group) = (self.network.groups(), &saved.group);
-        let (key, replace) = (self.access.key(group), self.args.replace);
+        let groups = self.network.groups();
+        let group = &saved.group;
+        let key = self.access.key(group);
+        let replace = self.args.replace;
         let attempt = async |at| {
             let export = self.load(saved).await.map_err(Failure::Lasting)?;
             let header = export.header.clone();
@@ -642,7 +655,8 @@ impl Restorer<'_> {
     }
 
     async fn load(&self, saved: &Saved) -> anyhow::Result<Export> {
-        let (dir, saved) = (self.dir.to_owned(), saved.clone());
+        let dir = self.dir.to_owned();
+        let saved = saved.clone();
         rt::blocking(move || verify::load(&dir, &saved)).await
     }
 }

@@ -86,7 +86,8 @@ impl Saver<'_> {
         group: &str,
         member: PeerId,
     ) -> Result<Exporting, ExportError> {
-        let (groups, key) = (self.network.groups(), self.access.key(group));
+        let groups = self.network.groups();
+        let key = self.access.key(group);
         groups
             .export_state(
                 group.into(),
@@ -126,8 +127,10 @@ impl Saver<'_> {
         exporting: Exporting,
         bar: &ProgressBar,
     ) -> anyhow::Result<Saved> {
-        let (header, is_current) = (exporting.header().clone(), exporting.is_current());
-        let (at, file) = (exporting.at(), self.dir.join(file_name(&header.group)));
+        let header = exporting.header().clone();
+        let is_current = exporting.is_current();
+        let at = exporting.at();
+        let file = self.dir.join(file_name(&header.group));
         let is_contradicted = exporting.is_contradicted();
         export::warn_if_contradicted(&exporting);
         let ask = || self.older_types(&header, at, is_current);
@@ -249,8 +252,8 @@ pub(super) async fn check_replay(
 ) -> Result<(), Failure> {
     let report = network.groups().report(group).await;
     let report = report.map_err(|error| Failure::Passing(error.into()))?;
-    let own = report.answers().find(|it| it.peer == member);
-    match own.and_then(|it| it.changed_by_restart()) {
+    let own = report.answers().find(|answer| answer.peer == member);
+    match own.and_then(|own| own.changed_by_restart()) {
         Some(_) => Err(contradicted(member)),
         None => Ok(()),
     }
@@ -276,7 +279,8 @@ pub(super) async fn is_linked(
 
 /// Whether the catalog lists a member of the group with version 0.1.2 or later.
 fn has_newer_member(network: &Network, group: &str) -> bool {
-    let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(group));
+    let catalog = network.discovery().catalog();
+    let id = GroupId::from_name(group);
     let mut newer = catalog
         .iter()
         .filter(|entry| entry.protocol() >= Protocol::V2);
@@ -292,13 +296,14 @@ async fn open_stale(saver: Saver<'_>, group: &str) -> anyhow::Result<Exporting> 
         suggest("group end --charter ID {}", &[group])
     );
     ensure!(
-        !report.answers().any(|it| it.awaits_restore()),
+        !report.answers().any(|member| member.awaits_restore()),
         Unavailable::AwaitsRestore
     );
     let members = report
         .answers()
-        .filter(|it| matches!(it.role, MemberRole::Voter | MemberRole::Learner));
-    let member = members.max_by_key(|it| (it.changed_by_restart().is_none(), it.version));
+        .filter(|member| matches!(member.role, MemberRole::Voter | MemberRole::Learner));
+    let member =
+        members.max_by_key(|member| (member.changed_by_restart().is_none(), member.version));
     let member = member.context("no member with a state answers")?;
     Ok(saver.export(group, member.peer).await?)
 }

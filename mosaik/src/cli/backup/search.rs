@@ -106,14 +106,15 @@ impl<'a> Search<'a> {
                 self.hint(group, Hint::Exists);
             }
             self.decide_kinds().await?;
-            let is_group = |it: &str| {
-                !self.families.contains(it) || self.announced.contains_key(&GroupId::from_name(it))
+            let is_group = |name: &str| {
+                !self.families.contains(name)
+                    || self.announced.contains_key(&GroupId::from_name(name))
             };
             return Ok(self
                 .args
                 .groups
                 .iter()
-                .filter(|it| is_group(it) && !self.is_of_family(it))
+                .filter(|name| is_group(name) && !self.is_of_family(name))
                 .cloned()
                 .collect());
         }
@@ -127,7 +128,7 @@ impl<'a> Search<'a> {
                 .iter()
                 .filter(|(id, _)| self.skipped_as(**id).is_none());
             self.add_families(
-                kept.filter_map(|(_, it)| family_of_directory(it))
+                kept.filter_map(|(_, group)| family_of_directory(group))
                     .map(Into::into)
                     .collect(),
             )
@@ -242,13 +243,13 @@ impl<'a> Search<'a> {
 
     pub(super) fn is_of_family(&self, group: &str) -> bool {
         self.family(group)
-            .is_some_and(|it| self.families.contains(it))
+            .is_some_and(|family| self.families.contains(family))
     }
 
     /// Whether `--skip` leaves this key out, which is then noted as a gap.
     pub(super) fn skips(&mut self, group: &str) -> bool {
         let skipped = self.skipped_as(GroupId::from_name(group)).cloned();
-        skipped.map(|it| self.gaps.skipped.insert(it)).is_some()
+        skipped.map(|name| self.gaps.skipped.insert(name)).is_some()
     }
 
     /// The value of `--skip` that stands for this group.
@@ -258,12 +259,13 @@ impl<'a> Search<'a> {
                 .get(&id)
                 .or_else(|| self.evidence.get(&id)?.name.as_ref())
         };
-        let is_family = |it: &str| {
-            name(id).and_then(|name| self.family(name)) == Some(it)
-                && name(GroupId::from_name(&directory_name(it))).is_some()
+        let is_family = |skipped: &str| {
+            name(id).and_then(|name| self.family(name)) == Some(skipped)
+                && name(GroupId::from_name(&directory_name(skipped))).is_some()
         };
-        (self.args.skip.iter())
-            .find(|it| GroupId::from_name(it) == id || **it == id.short() || is_family(it))
+        (self.args.skip.iter()).find(|skipped| {
+            GroupId::from_name(skipped) == id || **skipped == id.short() || is_family(skipped)
+        })
     }
 
     /// Returns a reason to wait if an entry lacks pages.
@@ -282,9 +284,10 @@ impl<'a> Search<'a> {
     }
 
     async fn ask_new_nodes(&mut self) {
-        let (network, catalog) = (self.network, self.network.discovery().catalog());
-        let new =
-            (catalog.iter()).filter(|it| !it.has_tag(WATCHER) && self.asked.insert(it.peer()));
+        let network = self.network;
+        let catalog = self.network.discovery().catalog();
+        let new = (catalog.iter())
+            .filter(|entry| !entry.has_tag(WATCHER) && self.asked.insert(entry.peer()));
         let asking = new.map(|entry| async move {
             let answer = insight::inventory_of(network.insight(), &entry).await;
             (entry.peer(), answer)
@@ -330,7 +333,11 @@ impl<'a> Search<'a> {
             (named(inventory.used), "has a handle for it"),
         ] {
             for (id, name) in groups {
-                if self.evidence.get(&id).is_none_or(|it| it.name.is_none()) {
+                if self
+                    .evidence
+                    .get(&id)
+                    .is_none_or(|evidence| evidence.name.is_none())
+                {
                     self.evidence.insert(
                         id,
                         Evidence {
@@ -348,7 +355,12 @@ impl<'a> Search<'a> {
     /// Describes the groups that are known to exist, and have no running member.
     fn missing(&self) -> Option<String> {
         let missing = (self.evidence.iter())
-            .filter(|(_, it)| it.name.as_ref().is_none_or(|name| !self.is_of_family(name)))
+            .filter(|(_, evidence)| {
+                evidence
+                    .name
+                    .as_ref()
+                    .is_none_or(|name| !self.is_of_family(name))
+            })
             .filter(|(id, _)| !self.announced.contains_key(id) && self.skipped_as(**id).is_none());
         let lines = missing.map(
             |(

@@ -30,18 +30,22 @@ pub(super) async fn save(
     mut courier: Courier,
     saved: &mut Saved,
 ) -> anyhow::Result<()> {
-    let (segments, folder) = (listed(saver.dir, saved).await?, saved.folder(saver.dir));
-    let (total, mut fetched) = (Segments::of(&segments), 0);
+    let segments = listed(saver.dir, saved).await?;
+    let folder = saved.folder(saver.dir);
+    let total = Segments::of(&segments);
+    let mut fetched = 0;
     let bar = export::bar(total.bytes)?;
     let cannot_write = || format!("cannot write to {}", folder.0.display());
     fs::create_dir_all(&folder.0).with_context(cannot_write)?;
     for Segment { id, bytes, .. } in segments {
-        let (own, earlier) = (folder.clone(), saver.earlier.map(|dir| saved.folder(dir)));
+        let own = folder.clone();
+        let earlier = saver.earlier.map(|dir| saved.folder(dir));
         if !rt::blocking(move || reuse(&own, earlier, id))
             .await
             .with_context(cannot_write)?
         {
-            let (own, file) = (folder.clone(), courier.fetch(id).await?);
+            let own = folder.clone();
+            let file = courier.fetch(id).await?;
             rt::blocking(move || own.store(id, &file, None))
                 .await
                 .with_context(cannot_write)?;
@@ -78,7 +82,8 @@ fn reuse(folder: &Folder, earlier: Option<Folder>, id: SegmentId) -> io::Result<
 }
 
 async fn listed(dir: &Path, saved: &Saved) -> anyhow::Result<Vec<Segment>> {
-    let (dir, saved) = (dir.to_owned(), saved.clone());
+    let dir = dir.to_owned();
+    let saved = saved.clone();
     rt::blocking(move || verify::segments(&dir, &saved)).await
 }
 
@@ -99,8 +104,9 @@ impl<'a> Delivery<'a> {
         dir: &Path,
         saved: &'a Saved,
     ) -> anyhow::Result<Self> {
-        let (group, folder, segments) =
-            (&*saved.group, saved.folder(dir), listed(dir, saved).await?);
+        let group = &*saved.group;
+        let folder = saved.folder(dir);
+        let segments = listed(dir, saved).await?;
         let total = Segments::of(&segments);
         note(format_args!(
             "bringing {} segment(s) to the members of `{}`",
@@ -115,10 +121,11 @@ impl<'a> Delivery<'a> {
             courier: access.courier(network, group),
             segments,
         };
-        let bring = async |it: &Self, peer| {
+        let bring = async |delivery: &Self, peer| {
             bar.inc_length(total.bytes);
-            it.courier
-                .bring(peer, &folder, &it.segments, |bytes| bar.inc(bytes))
+            delivery
+                .courier
+                .bring(peer, &folder, &delivery.segments, |bytes| bar.inc(bytes))
                 .await
         };
         delivery.on_members(bring).await?;
@@ -127,8 +134,10 @@ impl<'a> Delivery<'a> {
 
     /// Counts again just before the import, since the members may have changed during a long transfer.
     pub(super) async fn confirm(&mut self) -> anyhow::Result<()> {
-        self.on_members(async |it: &Self, peer| it.courier.confirm(peer, &it.segments).await)
-            .await
+        self.on_members(async |delivery: &Self, peer| {
+            delivery.courier.confirm(peer, &delivery.segments).await
+        })
+        .await
     }
 
     /// Pins the files, and runs `work` on all members. Fails unless a majority of the voters succeeds.
@@ -142,8 +151,9 @@ impl<'a> Delivery<'a> {
         if !view.awaits_restore() {
             self.courier.pin(&self.operator.keepers).await?;
         }
-        let results = join_all(view.members.iter().map(|it| work(self, it.peer))).await;
-        let (mut voters, mut served) = (0, 0);
+        let results = join_all(view.members.iter().map(|member| work(self, member.peer))).await;
+        let mut voters = 0;
+        let mut served = 0;
         for (member, result) in view.members.iter().zip(results) {
             voters += usize::from(member.voter);
             match result {

@@ -57,7 +57,8 @@ pub(super) async fn save(
     mut keys: Vec<Hold>,
     plain: &BTreeSet<String>,
 ) -> anyhow::Result<(Vec<Saved>, Links)> {
-    let (mut members, mut links) = (VecMap::new(), Links::default());
+    let mut members = VecMap::new();
+    let mut links = Links::default();
     let pace = Pace::new(CONCURRENT_GROUPS);
     let preparations = groups.iter().map(|group| prepare(saver, operator, group));
     let found = join_all(preparations.map(|step| pace.run(Box::pin(step)))).await;
@@ -83,7 +84,8 @@ pub(super) async fn save(
     }
     let mut couriers = pin_topics(saver, operator, groups, &links).await?;
     let topics = &Vec::from_iter(couriers.keys().copied());
-    let (saver, mut saved) = (Saver { topics, ..saver }, Vec::new());
+    let saver = Saver { topics, ..saver };
+    let mut saved = Vec::new();
     if !members.is_empty() {
         let cut = Cut {
             saver: Saver {
@@ -94,7 +96,10 @@ pub(super) async fn save(
             plain,
             pace: &pace,
             groups: members.keys().copied().collect(),
-            reports: survey.as_ref().map(|it| it.groups()).unwrap_or_default(),
+            reports: survey
+                .as_ref()
+                .map(|survey| survey.groups())
+                .unwrap_or_default(),
             released: CancellationToken::new(),
             bar: export::bar(0)?,
         };
@@ -126,7 +131,7 @@ async fn save_unheld(saver: Saver<'_>, links: &mut Links) -> anyhow::Result<Vec<
         saved.push(Saver { access, ..saver }.save(group).await?);
         if fields_of(saver.network, group)
             .await
-            .is_none_or(|it| it.receives)
+            .is_none_or(|fields| fields.receives)
         {
             links.inboxes.push(group.clone());
         }
@@ -201,7 +206,8 @@ impl Cut<'_> {
             .hold(&self.groups)
             .await
             .context("cannot hold the outboxes")?;
-        let (copies, mut captures) = (FuturesUnordered::new(), Vec::new());
+        let copies = FuturesUnordered::new();
+        let mut captures = Vec::new();
         for (group, member) in members {
             let (captured, capture) = oneshot::channel();
             copies.push(self.copy(group, *member, captured));
@@ -222,7 +228,7 @@ impl Cut<'_> {
                 }
                 all.insert(*group, ends);
             }
-            let whole = Vec::from_iter(keys.iter().map(|it| it.family.as_str()));
+            let whole = Vec::from_iter(keys.iter().map(|held| held.family.as_str()));
             let is_key = |group: &str| {
                 !self.plain.contains(group)
                     && keyed::split(group).is_some_and(|(family, _)| whole.contains(&family))
@@ -231,7 +237,8 @@ impl Cut<'_> {
             self.operator.disconnect();
             holds.release().await?;
             try_join_all(keys.into_iter().map(Hold::release)).await?;
-            let (count, millis) = (all.len(), (rt::now() - began).as_millis());
+            let count = all.len();
+            let millis = (rt::now() - began).as_millis();
             self.bar.suspend(|| {
                 note(format_args!(
                     "the links of {count} group(s) were held for {millis} ms"
@@ -267,8 +274,10 @@ impl Cut<'_> {
             let exporting = match self.saver.export(group, member).await {
                 Ok(exporting) if exporting.is_current() => exporting,
                 other => {
-                    let why =
-                        other.map_or_else(|it| it.to_string(), |_| "its state may be stale".into());
+                    let why = other.map_or_else(
+                        |error| error.to_string(),
+                        |_| "its state may be stale".into(),
+                    );
                     self.bar
                         .suspend(|| note(printable(&format!("asking `{group}` again: {why}"))));
                     self.saver.open(group).await?

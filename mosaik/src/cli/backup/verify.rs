@@ -63,7 +63,8 @@ pub(super) async fn check(
     groups: &[Saved],
     interrupt: &Interrupt,
 ) -> anyhow::Result<Option<Vec<Checked>>> {
-    let (dir, groups) = (dir.to_owned(), groups.to_vec());
+    let dir = dir.to_owned();
+    let groups = groups.to_vec();
     tokio::select! {
         biased;
         () = interrupt.raised() => Ok(None),
@@ -74,7 +75,12 @@ pub(super) async fn check(
 fn check_all(dir: &Path, groups: &[Saved]) -> anyhow::Result<Vec<Checked>> {
     let total = groups
         .iter()
-        .flat_map(|saved| [saved.bytes, saved.segments.map_or(0, |it| it.bytes)])
+        .flat_map(|saved| {
+            [
+                saved.bytes,
+                saved.segments.map_or(0, |segments| segments.bytes),
+            ]
+        })
         .fold(0, u64::saturating_add);
     let bar = ProgressBar::new(total).with_style(ProgressStyle::with_template(BAR)?);
     let bar = bar.with_finish(ProgressFinish::AndClear);
@@ -82,7 +88,7 @@ fn check_all(dir: &Path, groups: &[Saved]) -> anyhow::Result<Vec<Checked>> {
     for saved in groups {
         let mut hasher = blake3::Hasher::new();
         let header = read(dir, saved, &mut bar.wrap_write(&mut hasher));
-        match header.and_then(|it| check_segments(dir, saved, &bar).map(|()| it)) {
+        match header.and_then(|header| check_segments(dir, saved, &bar).map(|()| header)) {
             Ok(header) => checked.push((header, hasher.finalize().into())),
             Err(error) => bar.suspend(|| note(format_args!("{error:#}"))),
         }
@@ -101,7 +107,8 @@ fn check_segments(dir: &Path, saved: &Saved, bar: &ProgressBar) -> anyhow::Resul
     if saved.segments.is_none() {
         return Ok(());
     }
-    let (folder, mut bad) = (saved.folder(dir), 0);
+    let folder = saved.folder(dir);
+    let mut bad = 0;
     for Segment { id, bytes, .. } in segments(dir, saved)? {
         if let Err(error) = folder.load(id) {
             bar.suspend(|| note(format_args!("{}: {error}", folder.path(id).display())));

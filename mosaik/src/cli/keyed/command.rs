@@ -166,13 +166,14 @@ impl Command {
             "no live peer hosts a keyed group `{name}`"
         );
         let family = Family::new(network, name, common.key.get(), Some(common.timeout()));
-        let (operator, group) = (&family.operator, group_name(name, key));
+        let operator = &family.operator;
+        let group = group_name(name, key);
         let (result, outcome) = match self {
             Self::List(_) => {
                 let keys = operator.list().await.with_context(|| family.unlisted())?;
                 return Ok(keys
                     .iter()
-                    .map(|it| line(network, name, it, common.json))
+                    .map(|info| line(network, name, info, common.json))
                     .collect());
             }
             Self::Adopt(_) => {
@@ -265,16 +266,14 @@ fn line(network: &Network, family: &str, info: &KeyInfo, json: bool) -> String {
         KeyPhase::Deleting => "deleting",
     };
     if json {
-        let [hosts, leaving] =
-            [&info.hosts, &info.leaving].map(|it| Vec::from_iter(it.iter().map(PeerId::to_string)));
+        let [hosts, leaving] = [&info.hosts, &info.leaving]
+            .map(|peers| Vec::from_iter(peers.iter().map(PeerId::to_string)));
         return json!({ "group": group, "key": info.key, "phase": phase, "hosted": is_hosted, "hosts": hosts, "leaving": leaving }).to_string();
     }
-    let (names, mut parts) = (
-        names::known(),
-        vec![format!("{}: {phase}", printable(&group))],
-    );
+    let names = names::known();
+    let mut parts = vec![format!("{}: {phase}", printable(&group))];
     for (role, peers) in [("on", &info.hosts), ("leaving", &info.leaving)] {
-        let labels = Vec::from_iter(peers.iter().map(|it| names.label(*it)));
+        let labels = Vec::from_iter(peers.iter().map(|peer| names.label(*peer)));
         parts.extend((!labels.is_empty()).then(|| format!("{role} {}", labels.join(", "))));
     }
     parts.extend((!is_hosted).then(|| "no running host holds it".into()));

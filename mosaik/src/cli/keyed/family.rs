@@ -77,7 +77,7 @@ impl<'a> Family<'a> {
             let report = self.network.groups().report(&group).await;
             if is_plain(self.network, &group).await {
                 groups.plain.insert(group);
-            } else if report.is_ok_and(|it| it.has_leader_with_quorum()) {
+            } else if report.is_ok_and(|report| report.has_leader_with_quorum()) {
                 // An older directory has yet to adopt this key.
                 groups.keys.insert(group);
             } else if let Some((_, key)) = split(&group)
@@ -97,11 +97,11 @@ impl<'a> Family<'a> {
             let names = entry
                 .groups()
                 .iter()
-                .filter(|it| it.charter.is_some())
-                .map(|it| &it.name);
+                .filter(|group| group.charter.is_some())
+                .map(|group| &group.name);
             groups.extend(
                 names
-                    .filter(|it| split(it).is_some_and(|(family, _)| family == self.name))
+                    .filter(|group| split(group).is_some_and(|(family, _)| family == self.name))
                     .cloned(),
             );
         }
@@ -144,7 +144,8 @@ impl<'a> Family<'a> {
                 note(printable(&format!("`{group}`: {error:#}")));
             }
         }
-        let (all, name) = (groups.len(), printable(self.name));
+        let all = groups.len();
+        let name = printable(self.name);
         ensure!(
             results.is_empty(),
             "failed for {} of the {all} group(s) of `{name}`",
@@ -160,7 +161,11 @@ impl<'a> Family<'a> {
     }
 
     async fn is_deleted(&self, group: &str) -> bool {
-        split(group).is_some() && self.listed().await.is_ok_and(|it| !it.contains(group))
+        split(group).is_some()
+            && self
+                .listed()
+                .await
+                .is_ok_and(|groups| !groups.contains(group))
     }
 }
 
@@ -228,7 +233,8 @@ pub(in crate::cli) async fn check_name(network: &Network, group: &str) -> anyhow
         return Ok(());
     }
     let list = suggest("keyed list {}", &[family]);
-    let (group, family) = (printable(group), printable(family));
+    let group = printable(group);
+    let family = printable(family);
     let problem = match group == family {
         true => format!("`{family}` is a keyed group, so name one key, as in `{family}/KEY`"),
         false => format!("the key `{group}` does not exist, or all its hosts are down"),
@@ -253,6 +259,7 @@ pub(in crate::cli) fn is_hosted(network: &Network, group: &str) -> bool {
 }
 
 fn has_nodes(network: &Network, group: &str) -> bool {
-    let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(group));
-    catalog.iter().any(|it| it.group(id).is_some())
+    let catalog = network.discovery().catalog();
+    let id = GroupId::from_name(group);
+    catalog.iter().any(|entry| entry.group(id).is_some())
 }

@@ -133,7 +133,8 @@ impl Command {
 
     pub(in crate::cli) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
         let (_, common) = self.target();
-        let (builder, keys) = (common.watcher.builder()?, common.keys.read()?);
+        let builder = common.watcher.builder()?;
+        let keys = common.keys.read()?;
         operator::with(
             builder,
             interrupt,
@@ -156,9 +157,10 @@ impl Command {
     async fn work(&self, network: &Network, operator: &Operator) -> anyhow::Result<()> {
         let (group, common) = self.target();
         if let Some(name) = group {
-            let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(name));
+            let catalog = network.discovery().catalog();
+            let id = GroupId::from_name(name);
             ensure!(
-                catalog.iter().any(|it| it.group(id).is_some()),
+                catalog.iter().any(|entry| entry.group(id).is_some()),
                 "no live peer takes part in a group `{name}`"
             );
         }

@@ -59,15 +59,16 @@ pub(super) async fn run(
         network.explain()
     );
     let reports = survey.groups();
-    let reported = |name: &str| reports.get(name).map_or(&[][..], |it| &it.outboxes);
+    let reported = |name: &str| reports.get(name).map_or(&[][..], |group| &group.outboxes);
     // A leader whose restart has changed its results runs no outbox, so only its health has the reason.
     let difference = |name: &str| {
         let leader = reports.get(name)?.leader?;
         let (_, status) = survey.statuses().find(|(node, _)| node.peer == leader)?;
         let mut problems = status.health.problems.iter();
-        problems.find(|it| it.code == Code::ReplicasDiffer && it.subject.name == name)
+        problems
+            .find(|problem| problem.code == Code::ReplicasDiffer && problem.subject.name == name)
     };
-    let offered = survey.nodes.iter().flat_map(|it| &it.offers.groups);
+    let offered = survey.nodes.iter().flat_map(|node| &node.offers.groups);
     let names: VecSet<&str> = match only {
         Some(name) => [name].into_iter().collect(),
         None => offered.map(String::as_str).collect(),
@@ -77,7 +78,7 @@ pub(super) async fn run(
         let has_none = reported(name).is_empty()
             && fields_of(network, name)
                 .await
-                .is_some_and(|it| !it.sends && !it.runs);
+                .is_some_and(|fields| !fields.sends && !fields.runs);
         (
             name,
             if has_none {
@@ -87,13 +88,14 @@ pub(super) async fn run(
             },
         )
     });
-    let (mut rows, mut failed) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut failed = 0;
     for (name, views) in asked.buffered(MAX_ASKED).collect::<Vec<_>>().await {
         match views {
             Ok(views) => rows.extend(
                 views
                     .into_iter()
-                    .map(|it| Row::new(name, it, reported(name), difference(name))),
+                    .map(|view| Row::new(name, view, reported(name), difference(name))),
             ),
             Err(error) => {
                 note(escaped(&error.to_string()));
@@ -129,10 +131,12 @@ impl<'a> Row<'a> {
         let (name, key) = split_lane(&view.name);
         let status = reported
             .iter()
-            .filter(|it| it.name == name)
-            .max_by_key(|it| it.sent);
+            .filter(|status| status.name == name)
+            .max_by_key(|status| status.sent);
         let now = UNIX_EPOCH + Duration::from_millis(rt::unix_millis());
-        let age = view.oldest.and_then(|it| now.duration_since(it).ok());
+        let age = view
+            .oldest
+            .and_then(|oldest| now.duration_since(oldest).ok());
         let lane = key
             .and(status)
             .map(|all| of_lane(&view, age.unwrap_or_default(), all));
@@ -143,15 +147,15 @@ impl<'a> Row<'a> {
         }
         Self {
             group,
-            to: status.and_then(|it| it.to.clone()).or(view.to),
+            to: status.and_then(|status| status.to.clone()).or(view.to),
             outbox: view.name,
             is_effect: view.is_effect,
-            flow: flow.map_or_else(|| UNKNOWN.into(), |it| it.to_string()),
+            flow: flow.map_or_else(|| UNKNOWN.into(), |flow| flow.to_string()),
             cause,
             sent: view.sent,
             applied: view.applied,
             backlog: view.backlog,
-            oldest_millis: age.map_or(0, |it| it.as_millis() as u64),
+            oldest_millis: age.map_or(0, |age| age.as_millis() as u64),
             blocked: match view.condition {
                 Condition::Blocked { number, .. } => Some(number),
                 _ => None,
@@ -176,8 +180,8 @@ impl<'a> Row<'a> {
         });
         let mut line = format!("{group} {outbox} → {to}: {flow}, {sent} sent, backlog {backlog}");
         line.extend((*backlog > 0).then(|| format!(", oldest {}s", self.oldest_millis / 1000)));
-        let cause = self.cause.as_ref().map(|it| format!("  it {it}"));
-        [line].into_iter().chain(cause).map(|it| escaped(&it))
+        let cause = self.cause.as_ref().map(|cause| format!("  it {cause}"));
+        [line].into_iter().chain(cause).map(|line| escaped(&line))
     }
 }
 

@@ -29,7 +29,12 @@ impl Mender<'_> {
             .operator
             .messages(self.group, self.outbox, from, limit.saturating_add(1))
             .await?;
-        print(messages.iter().take(limit as usize).map(|it| self.line(it)))?;
+        print(
+            messages
+                .iter()
+                .take(limit as usize)
+                .map(|message| self.line(message)),
+        )?;
         match messages.get(limit as usize) {
             Some(next) => note(format_args!(
                 "`--from {}` prints further messages",
@@ -56,7 +61,7 @@ impl Mender<'_> {
             .operator
             .messages(self.group, self.outbox, number, 1)
             .await?;
-        let message = found.first().filter(|it| it.number == number);
+        let message = found.first().filter(|message| message.number == number);
         let message = message
             .with_context(|| format!("the outbox `{}` holds no message {number}", self.outbox))?;
         if through {
@@ -78,8 +83,8 @@ impl Mender<'_> {
                 .await?;
             print(
                 page.iter()
-                    .filter(|it| it.number <= last)
-                    .map(|it| self.line(it)),
+                    .filter(|message| message.number <= last)
+                    .map(|message| self.line(message)),
             )?;
             let Some(end) = page.last() else { break };
             from = end.number.saturating_add(1);
@@ -158,7 +163,9 @@ impl Mender<'_> {
         first: u64,
         later: Option<u64>,
     ) -> anyhow::Result<()> {
-        let lost = view.applied.map_or(0, |it| gone(view).saturating_sub(it));
+        let lost = view
+            .applied
+            .map_or(0, |applied| gone(view).saturating_sub(applied));
         note(format_args!("the link waits: {why}"));
         if view.has_other_history {
             note(
@@ -170,7 +177,8 @@ impl Mender<'_> {
             ));
         }
         if let Some(later) = later {
-            let choices = [first, later].map(|it| json!({ "first": it, "drops": drops(view, it) }));
+            let choices = [first, later]
+                .map(|number| json!({ "first": number, "drops": drops(view, number) }));
             self.conclude(
                 &json!({ "resumed": false, "first": null, "choices": choices, "lost": lost }),
                 &format!(
@@ -219,7 +227,7 @@ impl Mender<'_> {
     ) -> String {
         let sent = sent
             .duration_since(UNIX_EPOCH)
-            .map_or(0, |it| it.as_millis());
+            .map_or(0, |since_epoch| since_epoch.as_millis());
         match self.json {
             true => {
                 format!(r#"{{"number":{number},"key":"{key}","sent_ms":{sent},"value":{json}}}"#)

@@ -59,7 +59,8 @@ pub(super) async fn may_stop(
     nonempty_survey(network, limit).await?;
     let survey = network.survey(limit).await;
     let peer = watcher::find(&survey, asked)?;
-    let (name, mut reasons) = (survey.name_of(peer), survey.needed_for(peer));
+    let name = survey.name_of(peer);
+    let mut reasons = survey.needed_for(peer);
     let is_id = asked.len() >= watcher::MIN_PREFIX
         && peer.to_string().starts_with(&asked.to_ascii_lowercase());
     if reasons.is_empty() && !is_id && may_have_namesake(&survey, asked) {
@@ -86,12 +87,14 @@ pub(super) async fn may_stop(
 fn may_have_namesake(survey: &Survey, name: &str) -> bool {
     let names = survey.names();
     let groups = survey.statuses().flat_map(|(_, status)| &status.groups);
-    let voters = groups.flat_map(|group| &group.voters).map(|it| it.peer);
+    let voters = groups
+        .flat_map(|group| &group.voters)
+        .map(|voter| voter.peer);
     let working = survey
         .nodes
         .iter()
-        .filter(|it| !it.offers.groups.is_empty() || !it.offers.services.is_empty());
-    let mut peers = working.map(|it| it.peer).chain(voters);
+        .filter(|node| !node.offers.groups.is_empty() || !node.offers.services.is_empty());
+    let mut peers = working.map(|node| node.peer).chain(voters);
     peers.any(|peer| {
         names.get(peer).is_none_or(|known| known == name)
             && survey.statuses().all(|(node, _)| node.peer != peer)
@@ -225,7 +228,8 @@ fn more(count: usize, shown: usize) -> String {
 }
 
 fn columns(table: &Table) -> String {
-    let (widths, mut text) = (table.widths(), String::new());
+    let widths = table.widths();
+    let mut text = String::new();
     for cells in [&table.headers]
         .into_iter()
         .chain(table.rows.iter().map(|row| &row.cells))

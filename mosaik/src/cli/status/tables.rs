@@ -74,7 +74,7 @@ pub(super) fn width(text: &str) -> usize {
 pub(super) fn headline(survey: &Survey) -> String {
     let ready = survey
         .statuses()
-        .filter(|(_, it)| it.health.is_ready)
+        .filter(|(_, status)| status.health.is_ready)
         .count();
     let problems = match survey.problems().len() {
         0 => "no problems".into(),
@@ -111,8 +111,9 @@ pub(super) fn problem_lines(
 
 /// With an earlier survey the tables show rates, and without one totals.
 pub(super) fn all(now: &Survey, before: Option<&Survey>) -> Vec<Table> {
-    let before = before.map(|it| {
-        it.statuses()
+    let before = before.map(|survey| {
+        survey
+            .statuses()
             .map(|(node, status)| (node.peer, status))
             .collect()
     });
@@ -135,7 +136,7 @@ pub(super) fn all(now: &Survey, before: Option<&Survey>) -> Vec<Table> {
             of_methods(now),
         ]
         .into_iter()
-        .filter(|it| !it.rows.is_empty()),
+        .filter(|table| !table.rows.is_empty()),
     );
     tables
 }
@@ -192,17 +193,17 @@ impl View<'_> {
                 (None, _) => "silent",
             };
             let status = node.status.as_ref();
-            let groups = status.iter().flat_map(|it| &it.groups);
+            let groups = status.iter().flat_map(|status| &status.groups);
             let rate = status.map_or(0.0, |status| self.count(status, &work));
             let cells = [
                 node.name.clone(),
                 node.peer.short(),
                 state.into(),
                 node.software.trim_start_matches("mosaik/").into(),
-                known(status.map(|it| uptime(it.uptime_ms / 1000))),
+                known(status.map(|status| uptime(status.uptime_ms / 1000))),
                 groups
                     .clone()
-                    .filter(|it| it.role == Role::Leader)
+                    .filter(|group| group.role == Role::Leader)
                     .count()
                     .to_string(),
                 number(rate),
@@ -216,11 +217,11 @@ impl View<'_> {
             let own = self
                 .problems
                 .iter()
-                .find(|it| it.nodes.contains(&node.peer));
+                .find(|finding| finding.nodes.contains(&node.peer));
             let lag = groups.map(|group| group.behind).max().unwrap_or(0);
             Row {
                 cells: cells.map(|cell| escaped(&cell)).into(),
-                worst: own.map(|it| it.problem.severity),
+                worst: own.map(|finding| finding.problem.severity),
                 rank: 0,
                 rate,
                 lag,
@@ -243,28 +244,32 @@ impl View<'_> {
         let row = |name: &str| {
             let producers = || {
                 self.statuses()
-                    .flat_map(|it| named(&it.producers, |it| &it.topic, name))
+                    .flat_map(|status| named(&status.producers, |producer| &producer.topic, name))
             };
             let consumers = self
                 .statuses()
-                .flat_map(|it| named(&it.consumers, |it| &it.topic, name));
-            let sent =
-                |it: &Status| sum(named(&it.producers, |it| &it.topic, name).map(|it| it.datums));
+                .flat_map(|status| named(&status.consumers, |consumer| &consumer.topic, name));
+            let sent = |status: &Status| {
+                sum(named(&status.producers, |producer| &producer.topic, name)
+                    .map(|producer| producer.datums))
+            };
             let lag = producers()
-                .flat_map(|it| &it.channels)
-                .map(|it| it.lag)
+                .flat_map(|producer| &producer.channels)
+                .map(|channel| channel.lag)
                 .max()
                 .unwrap_or(0);
             let unread = consumers
-                .flat_map(|it| &it.channels)
-                .map(|it| it.lag)
+                .flat_map(|consumer| &consumer.channels)
+                .map(|channel| channel.lag)
                 .max()
                 .unwrap_or(0);
-            let jobs = sum(producers().flat_map(|it| &it.shares).map(|it| it.open));
+            let jobs = sum(producers()
+                .flat_map(|producer| &producer.shares)
+                .map(|share| share.open));
             let rate = self.total(&sent);
             let cells = [
-                self.offering(name, |it| &it.produces),
-                self.offering(name, |it| &it.consumes),
+                self.offering(name, |offers| &offers.produces),
+                self.offering(name, |offers| &offers.consumes),
                 number(rate),
                 lag.to_string(),
                 HumanBytes(unread).to_string(),
@@ -274,8 +279,8 @@ impl View<'_> {
         };
         let feeds = self.now.feeds();
         let names = self
-            .offered(|it| &it.produces)
-            .chain(self.offered(|it| &it.consumes))
+            .offered(|offers| &offers.produces)
+            .chain(self.offered(|offers| &offers.consumes))
             .filter(|name| !feeds.contains(*name));
         let headers = [
             "TOPIC",
@@ -297,19 +302,24 @@ impl View<'_> {
     fn services(&self) -> Table {
         let row = |name: &str| {
             let count = |status: &Status, counts: fn(&Calls) -> u64| {
-                let servers = status.servers.iter().filter(|it| it.service == name);
-                sum(servers.flat_map(|it| &it.methods).map(counts))
+                let servers = status
+                    .servers
+                    .iter()
+                    .filter(|server| server.service == name);
+                sum(servers.flat_map(|server| &server.methods).map(counts))
             };
             let rate = self.total(&|status| count(status, |calls| calls.latency.count()));
             let failed = self.total(&|status| count(status, failures));
-            let servers = self.each(|it| &it.servers).filter(|it| it.service == name);
-            let queued = sum(servers.map(|it| it.queued as u64));
+            let servers = self
+                .each(|status| &status.servers)
+                .filter(|server| server.service == name);
+            let queued = sum(servers.map(|server| server.queued as u64));
             let clients = self
-                .each(|it| &it.clients)
-                .filter(|it| it.service == name)
+                .each(|status| &status.clients)
+                .filter(|client| client.service == name)
                 .count();
             let cells = [
-                self.offering(name, |it| &it.services),
+                self.offering(name, |offers| &offers.services),
                 clients.to_string(),
                 number(rate),
                 number(failed),
@@ -317,9 +327,10 @@ impl View<'_> {
             ];
             self.row(Kind::Service, name, cells, (rate, queued))
         };
-        let names = self
-            .offered(|it| &it.services)
-            .chain(self.each(|it| &it.clients).map(|it| &*it.service));
+        let names = self.offered(|offers| &offers.services).chain(
+            self.each(|status| &status.clients)
+                .map(|client| &*client.service),
+        );
         let headers = [
             "SERVICE", "STATE", "SERVERS", "CLIENTS", "CALLS*", "FAILED*", "QUEUED",
         ];
@@ -333,47 +344,48 @@ impl View<'_> {
     fn groups(&self) -> Table {
         let best = self.now.lines();
         let row = |name: &str| {
-            let sent = |it: &Status| {
-                let keyed = it.keyed.iter().filter(|it| it.name == name);
-                sum(named(&it.groups, |it| &it.name, name)
+            let sent = |status: &Status| {
+                let keyed = status.keyed.iter().filter(|line| line.name == name);
+                sum(named(&status.groups, |group| &group.name, name)
                     .chain(keyed)
-                    .map(|it| it.commands.latency.count()))
+                    .map(|group| group.commands.latency.count()))
             };
-            let (rate, best) = (self.total(&sent), best.get(name));
+            let rate = self.total(&sent);
+            let best = best.get(name);
             let own = self
                 .now
                 .nodes
                 .iter()
                 .filter_map(|node| node.group(name))
-                .map(|it| it.behind);
-            let voters = best.iter().flat_map(|it| &it.voters);
+                .map(|group| group.behind);
+            let voters = best.iter().flat_map(|group| &group.voters);
             let lag = own
-                .chain(best.map(|it| it.behind))
+                .chain(best.map(|group| group.behind))
                 .chain(voters.clone().filter_map(|voter| voter.behind))
                 .max()
                 .unwrap_or(0);
-            let reachable = best.map_or(0, |it| self.now.working_voters(it));
+            let reachable = best.map_or(0, |group| self.now.working_voters(group));
             let spare = reachable.checked_sub(voters.clone().count() / 2 + 1);
             let cells = [
-                known(best.and_then(|it| match it.keys {
-                    Some(keys) => (it.is_online || keys.all > 0).then(|| keys.to_string()),
-                    None => Some(self.now.name_of(self.now.leader_of(it)?)),
+                known(best.and_then(|group| match group.keys {
+                    Some(keys) => (group.is_online || keys.all > 0).then(|| keys.to_string()),
+                    None => Some(self.now.name_of(self.now.leader_of(group)?)),
                 })),
                 known(
                     Some(voters.count())
                         .filter(|all| *all > 0)
                         .map(|all| format!("{reachable} of {all}")),
                 ),
-                known(best.and_then(|it| it.spare).min(spare)),
-                known(best.and_then(|it| it.applied)),
+                known(best.and_then(|group| group.spare).min(spare)),
+                known(best.and_then(|group| group.applied)),
                 number(rate),
                 lag.to_string(),
             ];
             self.row(Kind::Group, name, cells, (rate, lag))
         };
         let names = self
-            .offered(|it| &it.groups)
-            .filter(|it| self.keyed.family(it).is_none())
+            .offered(|offers| &offers.groups)
+            .filter(|name| self.keyed.family(name).is_none())
             .chain(best.keys().map(String::as_str));
         let headers = [
             "GROUP",
@@ -397,7 +409,10 @@ impl View<'_> {
         let unit = if self.before.is_some() { "/S" } else { "" };
         Table {
             title,
-            headers: headers.iter().map(|it| it.replace('*', unit)).collect(),
+            headers: headers
+                .iter()
+                .map(|header| header.replace('*', unit))
+                .collect(),
             rows,
         }
     }
@@ -410,12 +425,14 @@ impl View<'_> {
         cells: [String; N],
         (rate, lag): (f64, u64),
     ) -> Row {
-        let mut problems = self.problems.iter().map(|it| &it.problem);
+        let mut problems = self.problems.iter().map(|finding| &finding.problem);
         let family = self.keyed.family(name).filter(|_| kind == Kind::Group);
-        let covers = |it: &str| it == name || (family.is_some() && self.keyed.family(it) == family);
+        let covers = |subject: &str| {
+            subject == name || (family.is_some() && self.keyed.family(subject) == family)
+        };
         let worst = problems
-            .find(|it| it.subject.kind == kind && covers(&it.subject.name))
-            .map(|it| it.severity);
+            .find(|problem| problem.subject.kind == kind && covers(&problem.subject.name))
+            .map(|problem| problem.severity);
         let is_reported = self.now.statuses().any(|(node, status)| {
             let Offers {
                 produces,
@@ -430,11 +447,11 @@ impl View<'_> {
                 || status
                     .keyed
                     .iter()
-                    .any(|it| it.name == name && it.role != Role::Client)
+                    .any(|line| line.name == name && line.role != Role::Client)
         });
         let state = worst.map_or_else(
             || if is_reported { "ok" } else { "unknown" }.into(),
-            |it| it.to_string(),
+            |severity| severity.to_string(),
         );
         let cells = [name.to_owned(), state].into_iter().chain(cells);
         Row {
@@ -497,15 +514,23 @@ impl View<'_> {
 
 /// The datums, calls and commands that a node has sent or served.
 fn work(status: &Status) -> u64 {
-    let workers = status.groups.iter().flat_map(|it| &it.workers);
+    let workers = status.groups.iter().flat_map(|group| &group.workers);
     let datums = status
         .producers
         .iter()
-        .map(|it| it.datums)
-        .chain(status.consumers.iter().chain(workers).map(|it| it.datums));
-    let served = status.servers.iter().flat_map(|it| &it.methods);
-    let called = status.clients.iter().flat_map(|it| &it.methods);
-    let asked = status.lines().flat_map(|it| [&it.commands, &it.queries]);
+        .map(|producer| producer.datums)
+        .chain(
+            status
+                .consumers
+                .iter()
+                .chain(workers)
+                .map(|consumer| consumer.datums),
+        );
+    let served = status.servers.iter().flat_map(|server| &server.methods);
+    let called = status.clients.iter().flat_map(|client| &client.methods);
+    let asked = status
+        .lines()
+        .flat_map(|group| [&group.commands, &group.queries]);
     sum(datums.chain(
         served
             .chain(called)
@@ -515,13 +540,15 @@ fn work(status: &Status) -> u64 {
 }
 
 fn has(sorted: &[String], name: &str) -> bool {
-    sorted.binary_search_by(|it| it.as_str().cmp(name)).is_ok()
+    sorted
+        .binary_search_by(|item| item.as_str().cmp(name))
+        .is_ok()
 }
 
 /// The items with this name, in a list that is sorted by name.
 fn named<'a, T>(sorted: &'a [T], key: fn(&T) -> &String, name: &str) -> std::slice::Iter<'a, T> {
-    let rest = &sorted[sorted.partition_point(|it| key(it).as_str() < name)..];
-    rest[..rest.iter().take_while(|it| key(it) == name).count()].iter()
+    let rest = &sorted[sorted.partition_point(|item| key(item).as_str() < name)..];
+    rest[..rest.iter().take_while(|item| key(item) == name).count()].iter()
 }
 
 fn failures(calls: &Calls) -> u64 {

@@ -19,15 +19,16 @@ const HOSTILE: &str = "a\u{1b}[2J\n\"b\"";
 
 /// A network after `seconds`, in which `fast` has the greater rate and `slow` the greater lag.
 fn survey(seconds: u64) -> Survey {
-    let first = node(1, |it| {
-        it.uptime_ms = seconds * 1000;
-        it.producers = vec![
+    let first = node(1, |status| {
+        status.uptime_ms = seconds * 1000;
+        status.producers = vec![
             producer(HOSTILE, 0, 0),
             producer("fast", seconds * 500, 1),
             producer("slow", seconds * 20, 900),
         ];
-        it.groups.push(bank(1));
-        it.health
+        status.groups.push(bank(1));
+        status
+            .health
             .problems
             .push(Subject::new(Kind::Topic, HOSTILE).fault(
                 crate::status::Code::NoCounterpart,
@@ -37,8 +38,8 @@ fn survey(seconds: u64) -> Survey {
     });
     let mut nodes = vec![
         first,
-        node(2, |it| it.groups.push(bank(2))),
-        node(3, |it| it.groups.push(bank(3))),
+        node(2, |status| status.groups.push(bank(2))),
+        node(3, |status| status.groups.push(bank(3))),
     ];
     (nodes[2].status, nodes[2].silence) = (None, Some(Silence::OldVersion));
     Survey { nodes }
@@ -92,7 +93,7 @@ fn top_shows_whole_problems_at_any_width() {
             "act",
         )
     });
-    let nodes = vec![node(1, |it| it.health.problems.extend(problems))];
+    let nodes = vec![node(1, |status| status.health.problems.extend(problems))];
     let mut screen = Screen::default();
     screen.update(Survey { nodes });
     let shows = |screen: &mut Screen, width, text: &str| {
@@ -136,20 +137,21 @@ fn methods_combine_servers_and_clients() {
         recent(3, calls("timed_out", 2_000_000))
     ]);
     let nodes = vec![
-        node(1, |it| {
-            it.servers = from_value(shop("methods", json!([calls("cancelled", 900)]))).unwrap()
+        node(1, |status| {
+            status.servers = from_value(shop("methods", json!([calls("cancelled", 900)]))).unwrap()
         }),
-        node(2, |it| {
-            it.servers = from_value(shop("recent", json!([recent(2, calls("busy", 700))]))).unwrap()
+        node(2, |status| {
+            status.servers =
+                from_value(shop("recent", json!([recent(2, calls("busy", 700))]))).unwrap()
         }),
-        node(3, |it| {
-            it.clients = from_value(shop("recent", called)).unwrap()
+        node(3, |status| {
+            status.clients = from_value(shop("recent", called)).unwrap()
         }),
     ];
     let text = as_text(&Survey { nodes }, 9);
     let rows: Vec<_> = text
         .lines()
-        .filter_map(|it| it.strip_prefix("shop.buy"))
+        .filter_map(|line| line.strip_prefix("shop.buy"))
         .map(words)
         .collect();
     assert_eq!(
@@ -238,7 +240,10 @@ fn thousand_keys_fold_into_one_line() {
         "plain/1 ok node-1",
         "market/*.fills (effect) ok flowing 0 2000",
     ] {
-        assert!(lines.iter().any(|it| it.starts_with(start)), "{lines:#?}");
+        assert!(
+            lines.iter().any(|line| line.starts_with(start)),
+            "{lines:#?}"
+        );
     }
     assert_eq!(survey.needed_for(survey.nodes[0].peer).len(), 1);
 }

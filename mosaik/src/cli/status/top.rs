@@ -48,7 +48,8 @@ pub(super) async fn run(network: &Network, limit: Duration) -> anyhow::Result<En
         rt::sleep(INTERVAL).await;
         watcher::survey(network, limit).await
     }));
-    let (mut screen, mut has_changed) = (Screen::default(), true);
+    let mut screen = Screen::default();
+    let mut has_changed = true;
     loop {
         if std::mem::take(&mut has_changed) {
             terminal
@@ -165,22 +166,21 @@ impl Screen {
     /// The lines of each problem.
     fn problems(&self, width: usize) -> Vec<Vec<Line<'static>>> {
         let lines = |finding: &Finding| {
-            let [cause, remedy] =
-                tables::problem_lines(&self.now, finding).map(|it| wrapped(&it, width).into_iter());
-            let cause = cause.map(|it| Line::styled(it, style(Some(finding.problem.severity))));
+            let [cause, remedy] = tables::problem_lines(&self.now, finding)
+                .map(|text| wrapped(&text, width).into_iter());
+            let cause = cause.map(|line| Line::styled(line, style(Some(finding.problem.severity))));
             cause.chain(remedy.map(Line::from)).collect()
         };
         self.now.problems().iter().map(lines).collect()
     }
 
     pub(super) fn draw(&mut self, frame: &mut Frame<'_>) {
-        let (problems, height) = (
-            self.problems(frame.area().width.into()),
-            usize::from(frame.area().height),
-        );
+        let problems = self.problems(frame.area().width.into());
+        let height = usize::from(frame.area().height);
         let mut lines = vec![self.headline()];
         if let Some(first) = &mut self.scrolled {
-            let (all, room) = (problems.concat(), height.saturating_sub(2));
+            let all = problems.concat();
+            let room = height.saturating_sub(2);
             *first = (*first).min(all.len().saturating_sub(room));
             lines.extend(all.into_iter().skip(*first));
             lines.resize(room + 1, Line::default());
@@ -226,7 +226,8 @@ impl Screen {
 
 /// Breaks a text at spaces. A word that is wider than a line is broken anywhere, but a command never is.
 pub(super) fn wrapped(text: &str, width: usize) -> Vec<String> {
-    let (mut lines, mut line) = (Vec::new(), String::new());
+    let mut lines = Vec::new();
+    let mut line = String::new();
     let mut add = |piece: &str| {
         if line.len() > INDENT.len()
             && tables::width(&line) + tables::width(piece.trim_end()) > width
@@ -237,8 +238,12 @@ pub(super) fn wrapped(text: &str, width: usize) -> Vec<String> {
     };
     let mut rest = text;
     while let Some(word) = rest.split_inclusive(' ').next() {
-        let command = commands_in(rest).next().filter(|it| it.start < word.len());
-        let word = command.as_ref().map_or(word, |it| &rest[..it.end]);
+        let command = commands_in(rest)
+            .next()
+            .filter(|command| command.start < word.len());
+        let word = command
+            .as_ref()
+            .map_or(word, |command| &rest[..command.end]);
         rest = &rest[word.len()..];
         match INDENT.len() + tables::width(word) > width {
             true if command.is_some() => add("(see `mosaik status`)"),

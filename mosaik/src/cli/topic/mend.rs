@@ -29,7 +29,7 @@ pub(in crate::cli) struct NewLimits {
     #[arg(long, value_name = "TIME", value_parser = parse_span)]
     remember: Option<u64>,
     /// Whether retention waits for named consumers and shares
-    #[arg(long = "lag", value_name = "POLICY", value_parser = PossibleValuesParser::new(["block", "drop-oldest"]).map(|it| it == "block"))]
+    #[arg(long = "lag", value_name = "POLICY", value_parser = PossibleValuesParser::new(["block", "drop-oldest"]).map(|policy| policy == "block"))]
     keeps_unread: Option<bool>,
 }
 
@@ -138,7 +138,7 @@ impl Mender<'_> {
             let shares = self.operator.get(&self.topic).await?.shares;
             let share = shares
                 .iter()
-                .find(|it| it.name == *name)
+                .find(|share| share.name == *name)
                 .with_context(|| format!("the topic has no share `{name}`"))?;
             self.confirm(&format!("removes {} open job(s), {} dead letter(s), and the record of the jobs that `{name}` has finished", share.open, share.dead_letters))?;
             self.operator.forget_share(&self.topic, name).await?;
@@ -164,14 +164,10 @@ impl Mender<'_> {
             } => Place::Oldest,
             _ => Place::Latest,
         };
-        let (from, to) = (
-            self.consumer(name).await?.position,
-            self.operator.locate(&self.topic, place).await?,
-        );
-        let (verb, count) = (
-            if to > from { "skip" } else { "repeat" },
-            to.offset().abs_diff(from.offset()),
-        );
+        let from = self.consumer(name).await?.position;
+        let to = self.operator.locate(&self.topic, place).await?;
+        let verb = if to > from { "skip" } else { "repeat" };
+        let count = to.offset().abs_diff(from.offset());
         self.confirm(&format!(
             "makes `{name}` {verb} {count} datum(s), and takes the name from a running consumer"
         ))?;
@@ -193,7 +189,7 @@ impl Mender<'_> {
             .operator
             .letters(&self.topic, share, from, limit.saturating_add(1))
             .await?;
-        print(letters.iter().take(limit).map(|it| self.letter(it)))?;
+        print(letters.iter().take(limit).map(|letter| self.letter(letter)))?;
         match letters.get(limit) {
             Some(next) => note(format_args!(
                 "`--from {}` prints further letters",
@@ -259,8 +255,8 @@ impl Mender<'_> {
                 .context(lack)?;
             letters = list().await?;
         }
-        letters.retain(|it| *all || offsets.contains(&it.offset));
-        let found: Vec<_> = letters.iter().map(|it| it.offset).collect();
+        letters.retain(|letter| *all || offsets.contains(&letter.offset));
+        let found: Vec<_> = letters.iter().map(|letter| letter.offset).collect();
         for letter in &letters {
             let mut out = Output::new();
             let readers = [out.line(self.letter(letter).as_bytes())?, out.flush()?];
@@ -299,7 +295,7 @@ impl Mender<'_> {
         let consumers = self.operator.get(&self.topic).await?.consumers;
         consumers
             .into_iter()
-            .find(|it| it.name == name)
+            .find(|consumer| consumer.name == name)
             .with_context(|| format!("the topic has no consumer `{name}`"))
     }
 

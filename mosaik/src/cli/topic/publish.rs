@@ -98,23 +98,25 @@ impl Storing {
                 Err(error) => Err(anyhow!(escaped(&error.to_string()))),
             }
         };
-        let end = page(Place::Latest, &[]).await?.map_or(0, |it| it.end);
-        let (place, mut schemas) = (
-            Place::AfterOffset(end.saturating_sub(1)),
-            Schemas::default(),
-        );
+        let end = page(Place::Latest, &[])
+            .await?
+            .map_or(0, |cursor| cursor.end);
+        let place = Place::AfterOffset(end.saturating_sub(1));
+        let mut schemas = Schemas::default();
         let newest = page(place, &[]).await?.and_then(|mut cursor| {
             schemas.learn(std::mem::take(&mut cursor.layouts));
             let (run, payload) = cursor.peek()?;
             Some(schemas.decode(run.layout, payload?))
         });
         // An unfit field fails with the first line.
-        let Some(Ok(Some(key))) = newest.map(|it| self.key_of(&it.to_string())) else {
+        let Some(Ok(Some(key))) = newest.map(|newest| self.key_of(&newest.to_string())) else {
             return Ok(true);
         };
-        Ok(page(place, &[key])
-            .await?
-            .is_none_or(|it| it.peek().is_some_and(|(run, _)| run.first.offset() == end)))
+        Ok(page(place, &[key]).await?.is_none_or(|cursor| {
+            cursor
+                .peek()
+                .is_some_and(|(run, _)| run.first.offset() == end)
+        }))
     }
 
     /// Stores the lines up to the first failure, and no later line.
@@ -123,7 +125,8 @@ impl Storing {
         publisher: DurablePublisher,
         encoding: Encoding,
     ) -> anyhow::Result<()> {
-        let (mut lines, mut window) = (Lines::of_text(encoding), Window::default());
+        let mut lines = Lines::of_text(encoding);
+        let mut window = Window::default();
         let input = loop {
             let has_room = window.batches.len() < WINDOW;
             let batch = tokio::select! {
@@ -219,7 +222,8 @@ struct Window {
 impl Window {
     fn push(&mut self, queued: Queued) {
         self.sent += 1;
-        self.batches.pop_back_if(|it| it.0.shares_batch(&queued));
+        self.batches
+            .pop_back_if(|batch| batch.0.shares_batch(&queued));
         self.last = Some(queued.clone());
         self.batches.push_back((queued, self.sent));
     }
@@ -231,7 +235,8 @@ impl Window {
             self.stored = last;
             return self.batches.pop_front().map(|_| Ok(()));
         };
-        let (stored, why) = (self.stored, escaped(&error.to_string()));
+        let stored = self.stored;
+        let why = escaped(&error.to_string());
         Some(Err(match error {
             AppendError::InDoubt(_) | AppendError::Closed => anyhow!(
                 "the first {stored} line(s) are stored, and perhaps the first {last}: {why}"

@@ -95,7 +95,7 @@ async fn stored(network: &Network, topic: &str) {
 async fn is_stored(network: &Network, catalog: &Catalog, topic: &str) -> bool {
     let group = format!("{GROUP_PREFIX}{topic}");
     let id = GroupId::from_name(&group);
-    catalog.iter().any(|it| it.group(id).is_some())
+    catalog.iter().any(|entry| entry.group(id).is_some())
         && Box::pin(is_topic(network.groups(), &group)).await != Some(false)
 }
 

@@ -38,7 +38,7 @@ pub(super) async fn list(
         "no node was found\n{}",
         network.explain()
     );
-    let groups = survey.nodes.iter().flat_map(|it| &it.offers.groups);
+    let groups = survey.nodes.iter().flat_map(|node| &node.offers.groups);
     let groups: VecSet<&str> = groups.map(String::as_str).collect();
     let kinds = stream::iter(groups).map(|group| async move {
         // A group whose members are silent may be a topic, so its failure is shown.
@@ -74,9 +74,10 @@ pub(super) async fn list(
 }
 
 pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyhow::Result<()> {
-    let (view, members) = (operator.get(topic).await?, operator.members(topic).await?);
+    let view = operator.get(topic).await?;
+    let members = operator.members(topic).await?;
     let mut postponed = Vec::new();
-    if view.shares.iter().any(|it| it.open > 0) {
+    if view.shares.iter().any(|share| share.open > 0) {
         match operator.postponed(topic).await {
             Ok(shares) => postponed = shares,
             Err(error) => note(escaped(&format!("the postponed jobs are unknown: {error}"))),
@@ -130,10 +131,10 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
         );
         rows.push(("postponed", text));
     }
-    rows.extend(members.iter().map(|it| {
+    rows.extend(members.iter().map(|replica| {
         (
-            if it.is_voter { "voter" } else { "learner" },
-            member(it, files),
+            if replica.is_voter { "voter" } else { "learner" },
+            member(replica, files),
         )
     }));
     for it in &view.schemas {
@@ -142,7 +143,7 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
             "schema",
             format!("last used at offset {}{keys}", it.last_offset),
         ));
-        rows.extend(it.definition.lines().map(|it| ("", it.into())));
+        rows.extend(it.definition.lines().map(|line| ("", line.into())));
     }
     let rows = rows
         .iter()
@@ -151,14 +152,14 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
         [headline(&view)]
             .into_iter()
             .chain(rows)
-            .map(|it| escaped(&it)),
+            .map(|line| escaped(&line)),
     )
 }
 
 pub(super) async fn verify(operator: &Operator, topic: &str, json: bool) -> anyhow::Result<()> {
     let members = operator.verify(topic).await?;
-    print(members.iter().map(|it| {
-        let text = member(it, |check| match check.bad.len() {
+    print(members.iter().map(|replica| {
+        let text = member(replica, |check| match check.bad.len() {
             0 => format!("{} sound file(s)", check.sound),
             bad => format!(
                 "{} sound file(s), and {bad} damaged or absent, with {}",
@@ -166,11 +167,11 @@ pub(super) async fn verify(operator: &Operator, topic: &str, json: bool) -> anyh
                 offsets(&check.bad)
             ),
         });
-        line(json, it, &text)
+        line(json, replica, &text)
     }))?;
-    let checks = || members.iter().filter_map(|it| it.answer.as_ref());
+    let checks = || members.iter().filter_map(|member| member.answer.as_ref());
     ensure!(
-        checks().all(|it| it.bad.is_empty()),
+        checks().all(|check| check.bad.is_empty()),
         "files are damaged or absent; the members now fetch those of which a sound copy exists, and {} names the rest",
         suggest("topic show {}", &[topic])
     );
@@ -207,7 +208,7 @@ pub(super) fn limits(it: TopicLimits) -> String {
 pub(super) fn offsets(segments: &[RangeInclusive<u64>]) -> String {
     let runs = segments.chunk_by(|a, b| a.end().saturating_add(1) == *b.start());
     let runs: Vec<_> = runs
-        .map(|it| format!("{} to {}", it[0].start(), it[it.len() - 1].end()))
+        .map(|run| format!("{} to {}", run[0].start(), run[run.len() - 1].end()))
         .collect();
     format!("offsets {}", runs.join(", "))
 }
@@ -221,7 +222,10 @@ fn headline(view: &TopicView) -> String {
         size(view.limits.retain_bytes),
         view.consumers.len(),
         view.shares.len(),
-        view.shares.iter().map(|it| it.dead_letters).sum::<usize>()
+        view.shares
+            .iter()
+            .map(|share| share.dead_letters)
+            .sum::<usize>()
     );
     line.extend(
         view.stall

@@ -97,11 +97,12 @@ impl Reading {
         commits: &Commits,
     ) -> anyhow::Result<()> {
         let mut out = Printer::new(true);
-        let (mut left, mut end) = (count.unwrap_or(u64::MAX), u64::MAX);
+        let mut left = count.unwrap_or(u64::MAX);
+        let mut end = u64::MAX;
         loop {
             let cursor = &mut subscriber.cursor;
             let mut has_moved = self.next_page(cursor).await?;
-            if has_keys && cursor.layouts.iter().any(|it| !it.has_key) {
+            if has_keys && cursor.layouts.iter().any(|layout| !layout.has_key) {
                 note("warning: datums that were stored without a key are printed despite `--key`");
             }
             if self.to_end && end == u64::MAX {
@@ -127,7 +128,9 @@ impl Reading {
             let cursor = &subscriber.cursor;
             let is_done = left == 0
                 || cursor.peek().is_some()
-                || cursor.position.is_some_and(|it| it.offset() >= end);
+                || cursor
+                    .position
+                    .is_some_and(|position| position.offset() >= end);
             if self.name.is_some() && (has_moved || is_done) {
                 commits.commit(cursor).await?;
             }

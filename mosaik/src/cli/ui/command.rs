@@ -111,14 +111,17 @@ impl Command {
         match self {
             Self::Ui(args) => {
                 let builder = args.watcher.builder()?;
-                let served =
-                    node::with(builder, interrupt, |it| async move { ui(&it, &args).await });
+                let served = node::with(builder, interrupt, |network| async move {
+                    ui(&network, &args).await
+                });
                 // A signal is the regular end of a server.
                 Box::pin(served).await.map(|_| End::Done)
             }
             Self::Graph(args) => {
                 let builder = args.watcher.builder()?;
-                let printed = watcher::with(builder, interrupt, async |it| graph(it, &args).await);
+                let printed = watcher::with(builder, interrupt, async |network| {
+                    graph(network, &args).await
+                });
                 Box::pin(printed).await
             }
         }

@@ -95,9 +95,12 @@ struct Folder<'a> {
 impl Flow {
     /// Nodes fold into one box if they run the same executable and have handles for the same names.
     pub(super) fn new(survey: &Survey, tracker: &Tracker, problems: &[Finding]) -> Self {
-        let (keyed, mut problems) = (survey.keyed_names(), problems.to_vec());
-        let subjects = problems.iter_mut().map(|it| &mut it.problem.subject);
-        for subject in subjects.filter(|it| it.kind == Kind::Group) {
+        let keyed = survey.keyed_names();
+        let mut problems = problems.to_vec();
+        let subjects = problems
+            .iter_mut()
+            .map(|finding| &mut finding.problem.subject);
+        for subject in subjects.filter(|subject| subject.kind == Kind::Group) {
             subject.name = hub_name(&keyed, &subject.name);
         }
         let mut folder = Folder {
@@ -173,7 +176,7 @@ impl Folder<'_> {
             (_, Some(program)) => {
                 // Default names are `program@host`, and a part of a host's name would mislead.
                 let stem = shared_stem(&names);
-                stem.filter(|it| !it.starts_with(&format!("{program}@")))
+                stem.filter(|stem| !stem.starts_with(&format!("{program}@")))
                     .unwrap_or(program)
             }
             (_, None) => "unnamed nodes",
@@ -191,17 +194,22 @@ impl Folder<'_> {
     fn add_replica(&self, edge: &mut Edge, node: &Node, reading: &Reading) -> State {
         let producers = self.producers.get(edge.name.as_str());
         let producers = producers.filter(|_| edge.verb == Verb::Consumes);
-        let (mut lag, mut holds_back) = (reading.lag, false);
+        let mut lag = reading.lag;
+        let mut holds_back = false;
         let mut missing = reading.missing.as_ref();
         let consumers = node.status.iter().flat_map(|status| &status.consumers);
         let shares: Vec<_> = consumers
-            .filter(|it| it.topic == edge.name)
-            .flat_map(|it| &it.share)
+            .filter(|consumer| consumer.topic == edge.name)
+            .flat_map(|consumer| &consumer.share)
             .collect();
         for producer in producers.into_iter().flatten() {
-            holds_back |=
-                (producer.shares.iter()).any(|it| it.holds_back && shares.contains(&&it.name));
-            for channel in producer.channels.iter().filter(|it| it.peer == node.peer) {
+            holds_back |= (producer.shares.iter())
+                .any(|share| share.holds_back && shares.contains(&&share.name));
+            for channel in producer
+                .channels
+                .iter()
+                .filter(|channel| channel.peer == node.peer)
+            {
                 lag = lag.saturating_add(channel.lag);
                 holds_back |= channel.holds_back;
                 missing = missing.or(channel.missing.as_ref());
@@ -218,8 +226,8 @@ impl Folder<'_> {
             let consumers = node.status.iter().flat_map(|status| &status.consumers);
             let lags = edge.verb == Verb::Consumes
                 && consumers
-                    .filter(|it| it.topic == edge.name)
-                    .any(|it| it.lags());
+                    .filter(|consumer| consumer.topic == edge.name)
+                    .any(|consumer| consumer.lags());
             return if holds_back || lags {
                 State::Risk
             } else {
@@ -241,7 +249,10 @@ impl Folder<'_> {
     fn hub(&mut self, edge: &Edge) -> usize {
         let kind = edge.verb.kind();
         let own = (kind, edge.name.clone());
-        let similar = edge.missing.as_ref().and_then(|it| it.similar.clone());
+        let similar = edge
+            .missing
+            .as_ref()
+            .and_then(|missing| missing.similar.clone());
         let key = match similar.map(|name| (kind, name)) {
             Some(it) if !self.provided.contains(&own) && self.provided.contains(&it) => it,
             _ => own,
@@ -250,7 +261,8 @@ impl Folder<'_> {
     }
 
     fn hub_of(&mut self, key: &(Kind, String)) -> usize {
-        let (kind, name) = (key.0, &key.1);
+        let kind = key.0;
+        let name = &key.1;
         *self.hubs.entry(key.clone()).or_insert_with(|| {
             self.flow.boxes.push(Block {
                 kind,
@@ -275,7 +287,8 @@ impl Folder<'_> {
         for (name, group) in &lines {
             for outbox in &group.outboxes {
                 if let Some(to) = outbox.to.as_ref().map(target).filter(|to| to != name) {
-                    let [from, to] = [name, &to].map(|it| self.hub_of(&(Kind::Group, it.into())));
+                    let [from, to] =
+                        [name, &to].map(|group| self.hub_of(&(Kind::Group, group.into())));
                     self.flow.edges.push(Edge {
                         from,
                         to,
@@ -291,12 +304,13 @@ impl Folder<'_> {
         for (key @ (kind, name), &index) in &self.hubs {
             let group = groups.get(name.as_str()).filter(|_| *kind == Kind::Group);
             let voters = group.map_or(&[][..], |group| &group.voters);
-            let working = group.map_or(0, |it| self.survey.working_voters(it));
-            let keys = group.and_then(|it| it.keys.filter(|keys| it.is_online || keys.all > 0));
+            let working = group.map_or(0, |group| self.survey.working_voters(group));
+            let keys =
+                group.and_then(|group| group.keys.filter(|keys| group.is_online || keys.all > 0));
             self.flow.boxes[index].detail = match (kind, self.provided.contains(key)) {
                 (_, true) if keys.is_some() => keys.unwrap_or_default().to_string(),
                 _ if !voters.is_empty() => {
-                    let is_topic = group.is_some_and(|it| it.topic.is_some());
+                    let is_topic = group.is_some_and(|group| group.topic.is_some());
                     let kind = if is_topic { Kind::Topic } else { Kind::Group };
                     format!("{kind}, {working}/{} voters", voters.len())
                 }
@@ -351,9 +365,12 @@ impl Edge {
 
     fn label(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        let rate = self.rate.filter(|it| *it > 0.0 || self.missing.is_none());
+        let rate = self
+            .rate
+            .filter(|rate| *rate > 0.0 || self.missing.is_none());
         lines.extend(rate.map(|rate| format!("{}/s", rounded(rate))));
-        let (lag, holds_back) = (self.lag as f64, !self.holding_back.is_empty());
+        let lag = self.lag as f64;
+        let holds_back = !self.holding_back.is_empty();
         if holds_back || lag >= rate.unwrap_or(0.0).max(SMALL_LAG) {
             lines.push(format!("lag {}", rounded(lag)));
         }
@@ -421,7 +438,7 @@ fn shared_stem<'a>(names: &[&'a str]) -> Option<&'a str> {
     let is_shared =
         |stem: &&str| (names.iter()).all(|name| name.strip_prefix(stem).is_some_and(ends_word));
     stems
-        .filter(|stem| stem.ends_with(char::is_alphabetic) || names.iter().all(|it| it == stem))
+        .filter(|stem| stem.ends_with(char::is_alphabetic) || names.iter().all(|name| name == stem))
         .find(is_shared)
 }
 

@@ -165,7 +165,8 @@ fn key(index: usize) -> String {
 /// Breaks a name into lines, after punctuation where possible.
 fn wrap(name: &str) -> Vec<String> {
     let name: Vec<_> = escaped(name).chars().take(MAX_NAME).collect();
-    let (mut lines, mut rest) = (Vec::new(), &name[..]);
+    let mut lines = Vec::new();
+    let mut rest = &name[..];
     // From this character on, most scripts are twice as wide.
     let is_wide = name.iter().any(|c| *c >= '\u{2e80}');
     let most = if is_wide { LINE / 2 } else { LINE };
@@ -193,10 +194,8 @@ mod tests {
             .map(|_| rng.random_range(48.0..100.0))
             .collect();
         let ends = (0..rng.random_range(0..16)).map(|_| {
-            let (even, odd) = (
-                2 * rng.random_range(0..pairs),
-                2 * rng.random_range(0..pairs) + 1,
-            );
+            let even = 2 * rng.random_range(0..pairs);
+            let odd = 2 * rng.random_range(0..pairs) + 1;
             if rng.random() {
                 (even, odd)
             } else {
@@ -217,7 +216,10 @@ mod tests {
             assert_eq!(layout.edges, again.edges, "seed {seed}");
             let points = layout.edges.iter().flat_map(|route| &route.via);
             let points = points.map(|&[x, y]| (x, y, 0.0));
-            let boxes = layout.boxes.iter().map(|it| (it.x, it.y, it.height));
+            let boxes = layout
+                .boxes
+                .iter()
+                .map(|block| (block.x, block.y, block.height));
             let parts: Vec<_> = boxes.chain(points).collect();
             for (index, place) in layout.boxes.iter().enumerate() {
                 for (x, y, height) in &parts[index + 1..] {

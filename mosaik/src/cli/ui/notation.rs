@@ -13,8 +13,11 @@ pub(super) fn dot(flow: &Flow) -> String {
         "  node [fontname=Helvetica];".to_owned(),
         "  edge [fontname=Helvetica, fontsize=10];".to_owned(),
     ];
-    let paint =
-        |state| colour(state).map_or(String::new(), |it| format!(", color=\"{it}\", penwidth=2"));
+    let paint = |state| {
+        colour(state).map_or(String::new(), |colour| {
+            format!(", color=\"{colour}\", penwidth=2")
+        })
+    };
     for (index, block) in flow.boxes.iter().enumerate() {
         let shape = match block.kind {
             Kind::Node => "box",
@@ -22,12 +25,14 @@ pub(super) fn dot(flow: &Flow) -> String {
             Kind::Service => "hexagon",
             Kind::Group => "cylinder",
         };
-        let (label, paint) = (dot_label([&block.name, &block.detail]), paint(block.state));
+        let label = dot_label([&block.name, &block.detail]);
+        let paint = paint(block.state);
         lines.push(format!("  n{index} [label={label}, shape={shape}{paint}];"));
     }
     for edge in &flow.edges {
         let style = edge.missing.as_ref().map_or("", |_| ", style=dashed");
-        let (label, paint) = (dot_label(&edge.label), paint(edge.state));
+        let label = dot_label(&edge.label);
+        let paint = paint(edge.state);
         lines.push(format!(
             "  n{} -> n{} [label={label}{style}{paint}];",
             edge.from, edge.to
@@ -48,7 +53,8 @@ pub(super) fn mermaid(flow: &Flow) -> String {
         let label = mermaid_label([&block.name, &block.detail]);
         lines.push(format!("  n{index}{open}{label}{close}"));
         lines.extend(
-            colour(block.state).map(|it| format!("  style n{index} stroke:{it},stroke-width:3px")),
+            colour(block.state)
+                .map(|colour| format!("  style n{index} stroke:{colour},stroke-width:3px")),
         );
     }
     for edge in &flow.edges {

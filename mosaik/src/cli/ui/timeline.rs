@@ -54,7 +54,8 @@ impl Timeline {
 }
 
 fn compare_nodes(before: &Survey, now: &Survey, changes: &mut Changes) {
-    let mut earlier: VecMap<PeerId, &Node> = before.nodes.iter().map(|it| (it.peer, it)).collect();
+    let mut earlier: VecMap<PeerId, &Node> =
+        before.nodes.iter().map(|node| (node.peer, node)).collect();
     let uptime = |node: &Node| node.status.as_ref().map(|status| status.uptime_ms);
     for node in &now.nodes {
         let (state, what) = match earlier.remove(&node.peer) {
@@ -85,7 +86,8 @@ fn compare_group(
     // Only the leader's own report counts, because followers name a dead leader until the next election.
     // A leader of an old version gives no report.
     let is_old = |peer| {
-        (survey.nodes.iter()).any(|it| it.peer == peer && it.is_alive() && it.status.is_none())
+        (survey.nodes.iter())
+            .any(|node| node.peer == peer && node.is_alive() && node.status.is_none())
     };
     let lead = |group: &Group| {
         group
@@ -126,7 +128,7 @@ fn compare_group(
         (before, now, "is no longer a voter"),
     ] {
         let peers = these.voters.iter().map(|voter| voter.peer);
-        for peer in peers.filter(|peer| others.voters.iter().all(|it| it.peer != *peer)) {
+        for peer in peers.filter(|peer| others.voters.iter().all(|voter| voter.peer != *peer)) {
             changes.push((
                 State::Ok,
                 format!("`{}` {what} of group `{name}`", tracker.name_of(peer)),

@@ -183,7 +183,7 @@ impl Verb {
 
 /// The name of a group's box. The keys and the directory of a keyed group share one box.
 pub(super) fn hub_name(keyed: &KeyedNames, group: &str) -> String {
-    let family = family_of_directory(group).filter(|it| keyed.families.contains(*it));
+    let family = family_of_directory(group).filter(|family| keyed.families.contains(*family));
     family.map_or_else(|| keyed.line(group), line_name)
 }
 
@@ -199,7 +199,10 @@ fn read(status: &Status) -> Readings {
         add(Verb::Produces, &it.topic, it.datums, 0, it.waits.as_ref());
     }
     for it in &status.consumers {
-        let refused = it.channels.iter().find_map(|it| it.missing.as_ref());
+        let refused = it
+            .channels
+            .iter()
+            .find_map(|channel| channel.missing.as_ref());
         let missing = it.waits.as_ref().or(refused);
         add(Verb::Consumes, &it.topic, it.datums, unread(it), missing);
     }
@@ -214,7 +217,7 @@ fn read(status: &Status) -> Readings {
     let keyed = status.keyed_names();
     for it in status
         .lines()
-        .filter(|it| hub_name(&keyed, &it.name) == it.name)
+        .filter(|group| hub_name(&keyed, &group.name) == group.name)
     {
         let (verb, count) = match it.role {
             Role::Client => (Verb::Uses, calls([&it.commands, &it.queries])),
@@ -242,6 +245,8 @@ fn unread(consumer: &Consumer) -> u64 {
 }
 
 fn calls<'a>(methods: impl IntoIterator<Item = &'a Calls>) -> u64 {
-    let counts = methods.into_iter().flat_map(|it| it.outcomes.values());
+    let counts = methods
+        .into_iter()
+        .flat_map(|calls| calls.outcomes.values());
     counts.copied().fold(0, u64::saturating_add)
 }

@@ -42,12 +42,12 @@ impl Viewer {
         self.timeline.update(survey.clone(), &self.tracker, at);
         if !survey.nodes.is_empty() {
             self.seen
-                .retain(|_, it| at.saturating_sub(it.1) < LAST_SEEN_MS);
+                .retain(|_, seen| at.saturating_sub(seen.1) < LAST_SEEN_MS);
             self.seen.extend(
                 survey
                     .nodes
                     .iter()
-                    .map(|it| (it.peer, (it.name.clone(), at))),
+                    .map(|node| (node.peer, (node.name.clone(), at))),
             );
         }
 
@@ -59,7 +59,7 @@ impl Viewer {
         let rows: Vec<_> = live.chain(self.gone_rows(&survey, &groups)).collect();
         let problems: Vec<_> = problems
             .iter()
-            .map(|it| Self::problem(it, &survey))
+            .map(|finding| Self::problem(finding, &survey))
             .chain(survey.nodes.is_empty().then(|| self.outage()))
             .collect();
         let columns = groups.iter().map(|(name, group)| {
@@ -74,7 +74,7 @@ impl Viewer {
             "flow": flow,
             "groups": columns.collect::<Vec<_>>(),
             "nodes": rows,
-            "last_seen": self.seen.values().map(|it| it.1).max(),
+            "last_seen": self.seen.values().map(|seen| seen.1).max(),
             "methods": table(&methods::HEADERS, &methods::rows(&survey)),
             "stored": table(&stored::TOPICS, &topics),
             "readers": table(&stored::READERS, &stored::readers(&survey)),
@@ -127,7 +127,7 @@ impl Viewer {
         );
         let row = |peer: PeerId| {
             json!({
-                "name": self.seen.get(&peer).map_or_else(|| self.tracker.name_of(peer), |it| it.0.clone()),
+                "name": self.seen.get(&peer).map_or_else(|| self.tracker.name_of(peer), |seen| seen.0.clone()),
                 "peer": peer.to_string(),
                 "state": "gone",
                 "cells": groups.values().map(|group| cell(peer, None, group)).collect::<Vec<_>>(),
@@ -190,7 +190,7 @@ fn role(own: &Group, is_voter: bool, best: &Group) -> Value {
     let lacks_members = own
         .waits
         .as_ref()
-        .is_some_and(|it| it.obstacle == Obstacle::Absent);
+        .is_some_and(|missing| missing.obstacle == Obstacle::Absent);
     match own.role {
         Role::Joining if is_voter => json!(Role::Voter),
         // No member knows the voters.
@@ -211,7 +211,8 @@ mod tests {
 
     /// A node that has produced `datums` in `seconds`.
     fn feed(number: u8, seconds: u64, datums: u64) -> Node {
-        let (peer, name) = (PeerId::from_bytes([number; 32]), format!("feed-{number}"));
+        let peer = PeerId::from_bytes([number; 32]);
+        let name = format!("feed-{number}");
         let status = json!({
             "peer": peer.to_string(), "name": name, "program": "app", "version": "", "network": "", "tags": [],
             "uptime_ms": 1000 * seconds, "health": {}, "peers": 0, "consumers": [], "servers": [], "clients": [],
@@ -273,15 +274,15 @@ mod tests {
     #[test]
     fn sick_voter_stays_a_voter() {
         let sick = |number| {
-            samples::node(number, |it| {
-                it.groups.push(Group {
+            samples::node(number, |status| {
+                status.groups.push(Group {
                     name: "bank".into(),
                     waits: Some(Missing::new(Obstacle::Other, "the disk is full")),
                     ..Group::default()
                 })
             })
         };
-        let leader = samples::node(1, |it| it.groups.push(samples::bank(1)));
+        let leader = samples::node(1, |status| status.groups.push(samples::bank(1)));
         let view = render(&mut Viewer::default(), [leader, sick(2), sick(4)]);
         assert_eq!(
             view["nodes"][1]["cells"][0],
