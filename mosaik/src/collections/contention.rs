@@ -122,7 +122,8 @@ mod tests {
         let contention = Contention::default();
         for (left, expected) in [(MAX_WAIT * 9, MAX_WAIT), (MAX_WAIT / 2, MAX_WAIT / 2)] {
             let _stalled = contention.join(1, true);
-            let (mut place, began) = (contention.join(1, true).unwrap(), rt::now());
+            let mut place = contention.join(1, true).unwrap();
+            let began = rt::now();
             place.wait(began + left).await;
             assert_eq!((place.has_turn(), began.elapsed()), (false, expected));
             assert!(!place.is_for(Some(1)) && contention.join(1, false).is_none());

@@ -154,7 +154,8 @@ mod tests {
         /// Writes and publishes each key in turn. Returns the average number of key clones per
         /// write.
         fn clones(&mut self, keys: std::ops::Range<u16>) -> usize {
-            let (before, count) = (CLONED.get(), keys.len());
+            let before = CLONED.get();
+            let count = keys.len();
             for key in keys {
                 self.write([MapWrite::Insert(Counted(key), Held::default())]);
                 self.publish();

@@ -214,7 +214,8 @@ impl Feed {
             let mut state = Some(lock(&self.0.last).state.clone());
             return Box::new(move |_| Some(Step::Reset(state.take()?)));
         }
-        let (watcher, mut cursor) = (Watcher::new(self), FeedCursor::new(self, None, false));
+        let watcher = Watcher::new(self);
+        let mut cursor = FeedCursor::new(self, None, false);
         // An empty state can encode changes, and keeps no data alive.
         let encoder = lock(&self.0.last).state.empty();
         Box::new(move |rules| {

@@ -61,7 +61,9 @@ impl Outline {
     fn new(store: &GroupSchema, index: usize, command: &str) -> Self {
         // Both types are lists of the form `(first, rest)`. The stamps precede the snapshots.
         let keys = store.keys().and_then(|keys| keys.list_item(index));
-        let snapshot = store.state().and_then(|it| it.schema.list_item(index + 1));
+        let snapshot = store
+            .state()
+            .and_then(|state| state.schema.list_item(index + 1));
         let marker = keys.map(|keys| keys.part(&[0]).unwrap_or(keys));
         let kind = marker.and_then(|marker| Kind::marked(marker.name()?));
         let kind = kind.filter(|_| snapshot.is_some());

@@ -138,7 +138,11 @@ impl Readings {
         program: usize,
         trace: impl FnOnce() -> Result<RowTypes, String>,
     ) -> Result<RowTypes, String> {
-        if let Some((_, types)) = lock(&self.0).types.as_ref().filter(|it| it.0 == program) {
+        if let Some((_, types)) = lock(&self.0)
+            .types
+            .as_ref()
+            .filter(|cached| cached.0 == program)
+        {
             return Ok(types.clone());
         }
         let types = trace()?;
@@ -162,7 +166,7 @@ impl Readings {
     pub(super) fn next(&self, id: u64, page: u64) -> Response {
         let reading = lock(&self.0).open.remove(&id);
         // A repeated request must not skip the page whose response was lost.
-        match reading.filter(|it| it.page == page) {
+        match reading.filter(|reading| reading.page == page) {
             Some(reading) => self.serve(id, reading),
             None => Response::Lost,
         }
@@ -208,7 +212,7 @@ impl Readings {
 
 /// Ends idle readings until none is open, because no further write or request may come.
 async fn sweep(table: Weak<Mutex<Table>>, _alive: Arc<()>) {
-    while let Some(due) = table.upgrade().and_then(|it| lock(&it).sweep()) {
+    while let Some(due) = table.upgrade().and_then(|table| lock(&table).sweep()) {
         rt::sleep_until(due).await;
     }
 }
@@ -216,7 +220,9 @@ async fn sweep(table: Weak<Mutex<Table>>, _alive: Arc<()>) {
 impl Table {
     /// Ends the readings of clients that have left, because each may pin an old state.
     fn expire(&mut self) {
-        let idle = self.open.extract_if(|_, it| it.used.elapsed() >= MAX_IDLE);
+        let idle = self
+            .open
+            .extract_if(|_, reading| reading.used.elapsed() >= MAX_IDLE);
         idle.for_each(|reading| rt::drop_aside(Box::new(reading)));
     }
 
@@ -226,14 +232,19 @@ impl Table {
         if self.open.is_empty() {
             self.sweeper = Weak::new();
         }
-        self.open.values().map(|it| it.used + MAX_IDLE).min()
+        self.open
+            .values()
+            .map(|reading| reading.used + MAX_IDLE)
+            .min()
     }
 }
 
 impl Reading {
     /// Returns the rows of the next page, and whether the page has ended at a limit.
     fn page(&mut self) -> Result<(Vec<Row>, bool), String> {
-        let (mut rows, mut steps, mut bytes) = (Vec::new(), 0, 0);
+        let mut rows = Vec::new();
+        let mut steps = 0;
+        let mut bytes = 0;
         let is_full = loop {
             if steps == PAGE_ROWS || bytes >= PAGE_BYTES {
                 break true;
@@ -348,7 +359,8 @@ mod tests {
     #[test]
     fn full_table_refuses_until_readings_expire() {
         rt::simulated(1, async |_| {
-            let (readings, tasks) = (Readings::default(), Tasks::new(tracing::Span::none()));
+            let readings = Readings::default();
+            let tasks = Tasks::new(tracing::Span::none());
             // The second round needs a new sweeping task.
             for _ in 0..2 {
                 let open =

@@ -189,10 +189,8 @@ fn store_interface_depends_on_collections() {
         print(Replica::<Alone<MapState<String, u32>>>::interface())
     );
     assert_ne!(prices, print(Replica::<Market>::interface()));
-    let (one, other) = (
-        print(Replica::<Pair<0>>::interface()),
-        print(Replica::<Pair<1>>::interface()),
-    );
+    let one = print(Replica::<Pair<0>>::interface());
+    let other = print(Replica::<Pair<1>>::interface());
     assert_ne!(one, other, "the order of collections must matter");
     let unknown = number("else").to_le_bytes();
     assert!(PriceStore::decode(&unknown).is_err());
@@ -230,7 +228,8 @@ fn transaction_with_valid_reads_applies_atomically() {
     insert(&mut store, &ctx, "a", 1);
     store.publish(Cursor::bare(1));
     let first = propose(&published, "a");
-    let (applied, refused) = (wire::encode(&true).unwrap(), wire::encode(&false).unwrap());
+    let applied = wire::encode(&true).unwrap();
+    let refused = wire::encode(&false).unwrap();
     let trades = |store: &mut Replica<Market>| {
         store.publish(Cursor::bare(9));
         published.load().state::<VecState<u64>>(1).len()
@@ -253,13 +252,15 @@ fn price_after(store: &mut Replica<Market>, published: &Published, key: &str) ->
 
 #[test]
 fn transaction_from_other_charter_must_retry() {
-    let (ctx, other) = (Ctx::example(), Ctx::example_of([8; 16]));
+    let ctx = Ctx::example();
+    let other = Ctx::example_of([8; 16]);
     let mut store = Replica::<Market>::default();
     let published = store.published().clone();
     insert(&mut store, &ctx, "a", 1);
     store.publish(Cursor::bare(1));
     let first = propose(&published, "a");
-    let (applied, refused) = (wire::encode(&true).unwrap(), wire::encode(&false).unwrap());
+    let applied = wire::encode(&true).unwrap();
+    let refused = wire::encode(&false).unwrap();
     assert_eq!(apply(&mut store, &other, TRANSACTION, &first), refused);
     store.publish(Cursor::bare(2));
     assert_eq!(
@@ -284,7 +285,8 @@ fn transaction_from_other_charter_must_retry() {
 #[test]
 fn transaction_from_before_import_is_rejected() {
     let ctx = Ctx::example();
-    let (mut store, mut other) = (Replica::<Market>::default(), Replica::<Market>::default());
+    let mut store = Replica::<Market>::default();
+    let mut other = Replica::<Market>::default();
     insert(&mut store, &ctx, "a", 1);
     insert(&mut other, &ctx, "a", 2);
     let published = store.published().clone();
@@ -295,7 +297,8 @@ fn transaction_from_before_import_is_rejected() {
     let mut imported = Replica::<Market>::from_image(wire::decode(&image).unwrap());
     imported.succeed(&mut store);
     imported.imported(ctx.charter_id(), 2);
-    let (applied, refused) = (wire::encode(&true).unwrap(), wire::encode(&false).unwrap());
+    let applied = wire::encode(&true).unwrap();
+    let refused = wire::encode(&false).unwrap();
     assert_eq!(apply(&mut imported, &ctx, TRANSACTION, &before), refused);
     imported.publish(Cursor::bare(3));
     let after = propose(&published, "a");
@@ -325,7 +328,8 @@ fn expired_keys_are_removed_before_command() {
     assert_eq!(expiry.borrow().expiry.clock, Some(1010));
     let reads_a = propose(&published, "a");
     let reads_b = propose(&published, "b");
-    let (applied, refused) = (wire::encode(&true).unwrap(), wire::encode(&false).unwrap());
+    let applied = wire::encode(&true).unwrap();
+    let refused = wire::encode(&false).unwrap();
     assert_eq!(apply(&mut store, &at(1010), TRANSACTION, &reads_a), refused);
     assert_eq!(
         apply(&mut store, &at(1019), TRANSACTION, &reads_b),
@@ -419,7 +423,8 @@ fn imported_lock_keeps_lease_and_token_floor() {
             LockWrote::Was(_) => panic!("expected the holder"),
         }
     };
-    let (mut old, mut ahead) = (LockStore::default(), LockStore::default());
+    let mut old = LockStore::default();
+    let mut ahead = LockStore::default();
     acquire(&mut old, 90_000, 20_000);
     acquire(&mut ahead, 500_000, 1);
     for (current, exported_at, expected) in [

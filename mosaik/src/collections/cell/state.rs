@@ -236,7 +236,8 @@ mod tests {
         ) {
             let mut replica = Replica::<CellState<u8>>::default();
             let mut behind = replica.state.clone();
-            let (mut model, mut followed) = (None, None);
+            let mut model = None;
+            let mut followed = None;
             for (write, (current, is_behind)) in writes.into_iter().zip(exchanges) {
                 if let CellWrite::CompareExchange { new, .. } = write {
                     if !is_behind {

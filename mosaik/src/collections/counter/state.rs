@@ -161,7 +161,8 @@ mod tests {
         #[test]
         fn writes_match_integer_model(writes in writes()) {
             let mut replica = Replica::<CounterState>::default();
-            let (model, mut followed) = (Cell::new(0_i128), 0);
+            let model = Cell::new(0_i128);
+            let mut followed = 0;
             for write in writes {
                 let (CounterWrote(answer), changes) = replica.write_marked(&write);
                 prop_assert_eq!(answer, match write {

@@ -352,7 +352,9 @@ mod tests {
             writes in writes(), pauses in prop::collection::vec(0..4u64, 20),
         ) {
             let mut replica = Replica::<LockState>::default();
-            let (mut model, mut followed, mut now) = (Model::default(), None, 0);
+            let mut model = Model::default();
+            let mut followed = None;
+            let mut now = 0;
             for (write, pause) in writes.iter().zip(pauses) {
                 now += pause;
                 for change in replica.elapse(now) {

@@ -546,7 +546,8 @@ macro_rules! map {
                 current: Option<Mark>,
                 new: &Option<V>,
             ) -> impl Future<Output = Result<Exchanged<V>, GroupError>> + Send + use<K, V> {
-                let (key, new) = (key.clone(), new.clone());
+                let key = key.clone();
+                let new = new.clone();
                 let write = MapWrite::CompareExchange { key, current, new };
                 self.0.0.write(&write, |answer| match answer {
                     MapWrote::Exchanged(exchanged) => Some(exchanged),

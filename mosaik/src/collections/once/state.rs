@@ -116,7 +116,8 @@ mod tests {
         #[test]
         fn writes_match_std_model(writes in writes()) {
             let mut replica = Replica::<OnceState<u8>>::default();
-            let (model, mut followed) = (OnceLock::new(), None);
+            let model = OnceLock::new();
+            let mut followed = None;
             for write in writes {
                 let (OnceWrote(answer), changes) = replica.write(&write);
                 let OnceWrite::Set(value) = write;

@@ -138,7 +138,8 @@ impl<P: Clone, K: Clone, V: Clone, W> PriorityQueueChange<P, K, V, W> {
                 }
             }
             QueueChange::Updated { old, new } => {
-                let ((before, key, old), (priority, _, new)) = (cloned(&old), cloned(&new));
+                let (before, key, old) = cloned(&old);
+                let (priority, _, new) = cloned(&new);
                 Self::Updated {
                     key,
                     old: (before, old),

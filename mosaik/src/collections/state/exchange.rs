@@ -92,10 +92,8 @@ mod tests {
     #[test]
     fn caller_compares_by_value() {
         let mut stamps = Stamps::default();
-        let (old, new) = (
-            Stamped::new(stamps.take(), 7),
-            Stamped::new(stamps.take(), 7),
-        );
+        let old = Stamped::new(stamps.take(), 7);
+        let new = Stamped::new(stamps.take(), 7);
         let guess = |here, current: Option<&u8>| guess(here, ORIGIN, current);
         assert_eq!(guess(Some(&old), Some(&7)), Some(mark(old.stamp())));
         assert_eq!(guess(Some(&old), Some(&8)), Some(mark(Stamp::NEVER)));

@@ -190,7 +190,8 @@ mod tests {
     struct Opaque;
 
     fn check_state<S: State>() {
-        let (state, stamps) = (S::default(), Stamps::default());
+        let state = S::default();
+        let stamps = Stamps::default();
         assert!(state.reads_still_valid(&S::Read::default()));
         assert_eq!(state.last_stamp(), Stamp::NEVER);
         assert!(state.fits(&stamps));

@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn repeated_read_keeps_first_stamp() {
         let mut stamps = Stamps::default();
-        let (first, later) = (stamps.take(), stamps.take());
+        let first = stamps.take();
+        let later = stamps.take();
         let mut seen = Seen::default();
         seen.key(1, Some(first));
         seen.key(1, Some(later));
@@ -98,7 +99,8 @@ mod tests {
     #[test]
     fn whole_read_replaces_key_reads() {
         let mut stamps = Stamps::default();
-        let (changed, later) = (stamps.take(), stamps.take());
+        let changed = stamps.take();
+        let later = stamps.take();
         let mut whole = Seen::default();
         whole.whole(changed);
         let mut seen = Seen::default();

@@ -157,7 +157,8 @@ impl<S: State> Replica<S> {
 
     /// Returns a new replica that is restored from a snapshot of `self`.
     pub(crate) fn restored(&self) -> Self {
-        let (state, stamps) = (encode(&self.state), encode(&self.stamps));
+        let state = encode(&self.state);
+        let stamps = encode(&self.stamps);
         let restored = Self {
             state: decode(&state).unwrap(),
             stamps: decode(&stamps).unwrap(),
@@ -178,7 +179,8 @@ where
     S::Answer: PartialEq + Debug,
 {
     let (before, after) = writes.split_at(split.index(writes.len() + 1));
-    let (mut followed, mut other) = (Replica::<S>::default(), Replica::<S>::default());
+    let mut followed = Replica::<S>::default();
+    let mut other = Replica::<S>::default();
     let mut times = (0..).step_by(2);
     for (write, now) in before.iter().zip(&mut times) {
         followed.elapse(now);
@@ -189,7 +191,8 @@ where
         other.write_all(std::slice::from_ref(write));
     }
     let mut restored = followed.restored();
-    let (snapshot, bytes) = (followed.state.clone(), encode(&followed.state));
+    let snapshot = followed.state.clone();
+    let bytes = encode(&followed.state);
     for (write, now) in after.iter().zip(times) {
         let expired = (followed.elapse(now).len(), restored.elapse(now).len());
         assert_eq!(expired.0, expired.1);

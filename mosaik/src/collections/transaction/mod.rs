@@ -193,7 +193,9 @@ async fn attempts(store: &Store, attempt: Attempt<'_>) -> Result<(), GroupError>
     let deadline = || store.group().deadline(began);
     // Whether the published snapshot includes every write acknowledged before this call.
     let mut is_fresh = false;
-    let (mut has_lost, mut has_waited, mut place) = (false, false, None::<Place<'_>>);
+    let mut has_lost = false;
+    let mut has_waited = false;
+    let mut place = None::<Place<'_>>;
     loop {
         let snapshot = store.published().load_full();
         let (commits, proposal) = attempt(&snapshot);
@@ -201,7 +203,8 @@ async fn attempts(store: &Store, attempt: Attempt<'_>) -> Result<(), GroupError>
         if commits && proposal.has_writes() {
             // After a wait, one attempt is sent in any case.
             if !std::mem::take(&mut has_waited) {
-                let (contention, footprint) = (&store.published().contention, proposal.footprint());
+                let contention = &store.published().contention;
+                let footprint = proposal.footprint();
                 place = (place.filter(|held| held.is_for(footprint)))
                     .or_else(|| contention.join(footprint?, has_lost));
                 if let Some(waiting) = place.as_mut().filter(|place| !place.has_turn()) {

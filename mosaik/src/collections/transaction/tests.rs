@@ -238,7 +238,8 @@ enum VecStep {
 }
 
 fn vec_step() -> impl Strategy<Value = VecStep> {
-    let (index, value) = (|| 0..5u8, || 0..3u8);
+    let index = || 0..5u8;
+    let value = || 0..3u8;
     prop_oneof![
         4 => index().prop_map(VecStep::Get),
         3 => Just(VecStep::Ends),
@@ -260,7 +261,8 @@ fn vec_step() -> impl Strategy<Value = VecStep> {
 }
 
 fn vec_write() -> impl Strategy<Value = VecWrite<u8>> {
-    let (index, value) = (|| 0..5u64, || 0..3u8);
+    let index = || 0..5u64;
+    let value = || 0..3u8;
     prop_oneof![
         4 => value().prop_map(VecWrite::PushBack),
         2 => value().prop_map(VecWrite::PushFront),

@@ -195,7 +195,8 @@ impl<T: Value> VecTransaction<T> {
     /// # Errors
     /// Fails if either index is out of bounds.
     pub fn swap(&mut self, one: usize, other: usize) -> Result<(), OutOfBounds> {
-        let (one, other) = (one as u64, other as u64);
+        let one = one as u64;
+        let other = other as u64;
         if self.read(one).and(self.read(other)).is_none() {
             return Err(self.out_of_bounds());
         }

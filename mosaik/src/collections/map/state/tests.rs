@@ -144,7 +144,8 @@ type Step<K> = (Write<K>, Option<u8>, bool, u64);
 fn check_model<K: Keys, B: Table<K, Stamped<u8>>>(steps: Vec<Step<K>>) {
     let mut replica = Replica::<MapState<K, u8, B>>::default();
     let mut behind = replica.state.clone();
-    let (mut model, mut followed) = (BTreeMap::new(), BTreeMap::new());
+    let mut model = BTreeMap::new();
+    let mut followed = BTreeMap::new();
     let mut ends = Ends {
         now: 0,
         ends: BTreeMap::new(),

@@ -97,7 +97,8 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         items: Vec<(P, K, V)>,
         edit: &mut Edit<'_, QueueChange<P, K, V>>,
     ) -> QueueWrote<P, K, Stamped<V>> {
-        let (mut inserted, mut evicted) = (0, 0);
+        let mut inserted = 0;
+        let mut evicted = 0;
         for item in items {
             let is_new = !self.by_key.contains_key(&item.1);
             let is_refused = is_new && self.is_refused(&item.0);

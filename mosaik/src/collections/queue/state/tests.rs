@@ -99,7 +99,8 @@ impl Model {
                 return QueueWrote::Inserted { replaced, evicted };
             }
             QueueWrite::Extend(items) => {
-                let (mut inserted, mut evicted) = (0, 0);
+                let mut inserted = 0;
+                let mut evicted = 0;
                 for item in items {
                     let (replaced, gone) = self.insert(*item);
                     let is_in = gone.is_none_or(|gone| gone.1 != item.1);
@@ -230,7 +231,8 @@ proptest! {
     #[test]
     fn writes_match_list_model(writes in writes(), span in testing::spans::<u8>()) {
         let mut replica = Replica::<State>::default();
-        let (mut model, mut followed) = (Model::default(), Followed::default());
+        let mut model = Model::default();
+        let mut followed = Followed::default();
         for write in &writes {
             let (answer, changes) = replica.write_marked(write);
             prop_assert_eq!(answer, model.expected(write));

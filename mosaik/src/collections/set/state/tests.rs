@@ -64,7 +64,8 @@ proptest! {
     #[test]
     fn writes_match_std_model(writes in writes()) {
         let mut replica = Replica::<SetState<CollidingKey>>::default();
-        let (mut model, mut followed) = (BTreeSet::new(), BTreeSet::new());
+        let mut model = BTreeSet::new();
+        let mut followed = BTreeSet::new();
         for write in writes {
             let (answer, changes) = replica.write_marked(&write);
             prop_assert_eq!(answer, expected(&mut model, write));

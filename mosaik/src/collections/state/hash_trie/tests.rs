@@ -99,7 +99,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 /// Applies the same steps to a trie and to the model.
 fn check_model<const N: u16>(steps: &[Step]) {
-    let (mut table, mut model) = (Table::<N>::default(), BTreeMap::new());
+    let mut table = Table::<N>::default();
+    let mut model = BTreeMap::new();
     let mut copies = Vec::new();
     for (count, step) in (0u32..).zip(steps) {
         match step {

@@ -81,7 +81,8 @@ fn comparisons(count: u32, end: End) -> u64 {
 #[test]
 fn comparisons_grow_linearly_with_pops() {
     for end in [End::Min, End::Max] {
-        let (few, many) = (comparisons(200, end), comparisons(2_000, end));
+        let few = comparisons(200, end);
+        let many = comparisons(2_000, end);
         // The larger tree is also deeper, which adds about 50% more comparisons.
         assert!(many < 30 * few, "{end:?}: {few}, then {many}");
     }

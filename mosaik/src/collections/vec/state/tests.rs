@@ -134,7 +134,8 @@ proptest! {
     #[test]
     fn writes_match_std_model(writes in writes(), (start, end) in (indices(), indices())) {
         let mut replica = Replica::<VecState<u8>>::default();
-        let (mut model, mut followed) = (VecDeque::new(), VecDeque::new());
+        let mut model = VecDeque::new();
+        let mut followed = VecDeque::new();
         for write in &writes {
             let (answer, changes) = replica.write_marked(write);
             prop_assert_eq!(answer, expected(&mut model, write));
@@ -155,7 +156,8 @@ proptest! {
             prop_assert_eq!(value, model.get(index as usize).copied());
         }
         let values = state.range(start, end).map(|value| **value);
-        let (start, end) = (start as usize, end as usize);
+        let start = start as usize;
+        let end = end as usize;
         let expected = model.iter().copied().take(end).skip(start);
         prop_assert_eq!(values.len(), expected.len());
         prop_assert!(values.rev().eq(expected.rev()));
