@@ -45,7 +45,8 @@ proptest! {
 
     #[test]
     fn set_matches_btree_after_each_step(steps in pairs()) {
-        let (mut ours, mut model) = (VecSet::new(), BTreeSet::new());
+        let mut ours = VecSet::new();
+        let mut model = BTreeSet::new();
         for (item, choice) in steps {
             match choice % 3 {
                 0 => assert_eq!(ours.remove(&item), model.remove(&item)),
