@@ -158,7 +158,8 @@ fn compare(first: &Declaration, second: &Declaration) -> Result<(), ConflictErro
         let resolved = decl.schema().resolve(decl.name());
         resolved.map_err(|source| ConflictError::Untraceable { location, source })
     };
-    let (a, b) = (schema(first)?, schema(second)?);
+    let a = schema(first)?;
+    let b = schema(second)?;
     if a.fingerprint() == b.fingerprint() && a.length_difference(&b).is_none() {
         return Ok(());
     }

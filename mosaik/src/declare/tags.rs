@@ -23,17 +23,17 @@ pub(crate) fn register_tags(all: fn() -> Vec<GroupTags>) {
 
 /// If no node has joined the group, names a node whose tag resembles a tag that joins it.
 pub(crate) fn mistaken_tag(discovery: &Discovery, group: &str) -> Option<Sentence> {
-    let mut named = declared().filter(|it| it.group == group && !it.is_held(discovery));
-    named.find_map(|it| Some(discovery.find(|entry| it.mistake(entry))?.1))
+    let mut named = declared().filter(|tags| tags.group == group && !tags.is_held(discovery));
+    named.find_map(|tags| Some(discovery.find(|entry| tags.mistake(entry))?.1))
 }
 
 /// The groups that no node has joined, and for which a tag of this node seems meant, each with a description.
 pub(crate) fn own_mistaken_tags(
     discovery: &Discovery,
 ) -> impl Iterator<Item = (&'static str, Sentence)> {
-    declared().filter_map(|it| {
-        let mistake = it.mistake(&discovery.me())?;
-        (!it.is_held(discovery)).then_some((it.group, mistake))
+    declared().filter_map(|tags| {
+        let mistake = tags.mistake(&discovery.me())?;
+        (!tags.is_held(discovery)).then_some((tags.group, mistake))
     })
 }
 
@@ -52,10 +52,14 @@ impl GroupTags {
         if self.join.iter().any(|tag| entry.has_tag(tag)) {
             return None;
         }
-        let is_declared =
-            |tag: &str| declared().any(|it| it.join.contains(&tag) || it.observe.contains(&tag));
+        let is_declared = |tag: &str| {
+            declared().any(|tags| tags.join.contains(&tag) || tags.observe.contains(&tag))
+        };
         entry.tags().find_map(|tag| {
-            let needed = self.join.iter().find(|it| is_similar_tag(tag, it))?;
+            let needed = self
+                .join
+                .iter()
+                .find(|needed| is_similar_tag(tag, needed))?;
             let group = self.group;
             let need = format!("no node holds `{group}`, which needs the tag `{needed}`, but ");
             let mistake = format!(" has the tag `{tag}`");

@@ -416,7 +416,7 @@ fn as_released(name: &'static str) -> &'static str {
         let moved = |(now, then)| Some(format!("{then}{}", path.strip_prefix(now)?));
         MOVED.into_iter().find_map(moved).unwrap_or(path.into())
     };
-    let paths = name.split_inclusive(|it: char| !it.is_alphanumeric() && !"_:".contains(it));
+    let paths = name.split_inclusive(|c: char| !c.is_alphanumeric() && !"_:".contains(c));
     let released = || &*paths.map(respell).collect::<String>().leak();
     lock(&NAMES).entry(name).or_insert_with(released)
 }
