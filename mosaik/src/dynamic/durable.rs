@@ -91,8 +91,8 @@ impl Client {
         }
         let converter = description
             .as_ref()
-            .and_then(|it| it.converter(&declare::Place::Datum));
-        let opening = RawProducer::open(connection, converter.map(|it| it.full));
+            .and_then(|description| description.converter(&declare::Place::Datum));
+        let opening = RawProducer::open(connection, converter.map(|converter| converter.full));
         let producer = Box::pin(opening).await.map_err(Error::of_topic)?;
         let description = match description {
             Some(description) => description,

@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn repeated_resets_pause_longer_and_then_fail() {
-        let pauses = [1, 2, 3, 4].map(|n| pause_after(n).unwrap().map(|it| it.as_secs()));
+        let pauses = [1, 2, 3, 4].map(|n| pause_after(n).unwrap().map(|pause| pause.as_secs()));
         assert_eq!(pauses, [None, Some(1), Some(2), Some(4)]);
         assert!(pause_after(5).is_err());
     }

@@ -217,8 +217,10 @@ impl Answers {
 
 pub(crate) fn servers_of(network: &Network, service: &str) -> Vec<PeerId> {
     let catalog = network.discovery().catalog();
-    let servers = catalog.iter().filter(|it| it.server(service).is_some());
-    servers.map(|it| it.peer()).collect()
+    let servers = catalog
+        .iter()
+        .filter(|entry| entry.server(service).is_some());
+    servers.map(|server| server.peer()).collect()
 }
 
 /// Returns the first server that describes the service, with its methods. During a deployment only
@@ -239,7 +241,7 @@ pub(crate) async fn methods_of(
     while let Some((server, answer)) = answers.next().await {
         match answer {
             Ok(methods) => {
-                let has = |name| methods.iter().any(|it| it.signature.name == name);
+                let has = |name| methods.iter().any(|method| method.signature.name == name);
                 if wanted.is_none_or(has) {
                     return Ok((server, methods));
                 }

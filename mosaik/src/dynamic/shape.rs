@@ -138,7 +138,7 @@ impl Shape {
             parts.insert("with".into(), index(&row.value)?);
         }
         if matches!(row.verb, Verb::Set | Verb::Inserted) {
-            parts.extend(self.value(&row.value)?.map(|it| ("value".into(), it)));
+            parts.extend(self.value(&row.value)?.map(|value| ("value".into(), value)));
             if let Some(priority) = &self.outline.priority {
                 parts.insert("priority".into(), decode(priority, &row.priority)?);
             }
