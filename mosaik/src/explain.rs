@@ -57,7 +57,9 @@ impl fmt::Display for Explanation {
         }
         self.discovery(f)?;
         write!(f, "{}", self.streams)?;
-        self.keyed.iter().try_for_each(|it| writeln!(f, "{it}"))?;
+        self.keyed
+            .iter()
+            .try_for_each(|summary| writeln!(f, "{summary}"))?;
         for group in &self.groups {
             write!(f, "{group}")?;
         }
@@ -89,7 +91,8 @@ impl Explanation {
 
     fn discovery(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let discovery = &self.discovery;
-        let (peers, neighbours) = (discovery.peers, discovery.neighbours.len());
+        let peers = discovery.peers;
+        let neighbours = discovery.neighbours.len();
         writeln!(
             f,
             "discovery: {peers} other live peer(s), {neighbours} gossip neighbour(s)"
@@ -124,14 +127,16 @@ impl Explanation {
             writeln!(f, "  {}", self.names.append_to(&source.to_string()))?;
         }
         for unreached in &discovery.unreached {
-            let (peer, error) = (self.names.label(unreached.peer), &unreached.error);
+            let peer = self.names.label(unreached.peer);
+            let error = &unreached.error;
             writeln!(f, "  found {peer}, which cannot be reached: {error}")?;
         }
         if let Some(rival) = &discovery.rival {
             writeln!(f, "  {}", self.names.apply(&Sentence::decode(&rival.text)))?;
         }
         for refusal in &discovery.refusals {
-            let (peer, reason) = (self.names.label(refusal.peer), &refusal.reason);
+            let peer = self.names.label(refusal.peer);
+            let reason = &refusal.reason;
             match refusal.count {
                 1 => writeln!(f, "  refused {peer}: {reason}")?,
                 count => writeln!(f, "  refused {peer} {count} times: {reason}")?,

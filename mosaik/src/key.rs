@@ -62,7 +62,10 @@ pub(crate) fn key_text<K: Serialize>(key: &K) -> Result<String, String> {
 /// JSON shows a newtype as its content. A `Value` could not hold an integer of 128 bits.
 fn text_of_json(json: serde_json::Result<String>, type_name: &str) -> Result<String, String> {
     let json = json.map_err(|error| error.to_string())?;
-    let text = match json.bytes().all(|it| it.is_ascii_digit() || it == b'-') {
+    let text = match json
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'-')
+    {
         true => json,
         false => serde_json::from_str(&json).map_err(|_| {
             format!("a key is an integer, a string, or a newtype of one, but `{type_name}` is not")

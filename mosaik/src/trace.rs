@@ -79,7 +79,7 @@ mod otel {
     /// Whether `span` is a span that labels the logs of mosaik's own tasks. Its trace would last as long as the node.
     fn is_of_node(span: &SpanContext) -> bool {
         let current = Span::current();
-        let target = current.metadata().map_or("", |it| it.target());
+        let target = current.metadata().map_or("", |metadata| metadata.target());
         target.starts_with("mosaik::")
             && target != TARGET
             && current.context().span().span_context().span_id() == span.span_id()
@@ -112,7 +112,7 @@ mod otel {
 
         /// Starts a child of a local span, if that span is sampled.
         pub(crate) fn client(parent: Option<&TraceContext>, service: &str, method: &str) -> Self {
-            let Some(parent) = parent.filter(|it| it.is_sampled()) else {
+            let Some(parent) = parent.filter(|parent| parent.is_sampled()) else {
                 return Self(None);
             };
             // With a parent in `tracing`, an answer stream would keep the caller's span open.
@@ -136,7 +136,7 @@ mod otel {
         }
 
         pub(crate) fn is_recorded(&self) -> bool {
-            self.0.as_ref().is_some_and(|it| !it.span.is_disabled())
+            self.0.as_ref().is_some_and(|call| !call.span.is_disabled())
         }
 
         /// The context for the children of this span.
