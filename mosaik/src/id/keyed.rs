@@ -41,7 +41,7 @@ pub(crate) fn record_path(records_dir: &Path, key: &str) -> PathBuf {
 fn file_name(text: &str) -> String {
     format!(
         "{}-{}",
-        text.replace(|it: char| !it.is_ascii_alphanumeric(), "-"),
+        text.replace(|c: char| !c.is_ascii_alphanumeric(), "-"),
         GroupId::from_name(text)
     )
 }

@@ -231,7 +231,8 @@ mod tests {
             ("`job/of ID` on ID", "`job/of ID` on zü\\n#ID"),
             ("run `recover --at ID`", "run `recover --at ID`"),
         ] {
-            let [text, expected] = [text, expected].map(|it| it.replace("ID", "ababababab"));
+            let [text, expected] =
+                [text, expected].map(|template| template.replace("ID", "ababababab"));
             assert_eq!(names.apply(&Sentence::decode(&text)), expected);
             assert_eq!(names.apply(&Sentence::decode(&expected)), expected);
         }
