@@ -18,14 +18,13 @@ pub(crate) fn start(
     connections: mpsc::Receiver<Connection>,
     is_simulated: bool,
 ) {
-    let (mesh, served) = (&insight.sources.mesh, insight.clone());
+    let mesh = &insight.sources.mesh;
+    let served = insight.clone();
     mesh.serve(connections, move |connection| {
         exchange::serve(served.clone(), connection)
     });
-    let (services, changes) = (
-        &insight.sources.services,
-        insight.sources.readiness.changes(),
-    );
+    let services = &insight.sources.services;
+    let changes = insight.sources.readiness.changes();
     services.follow_readiness(insight.readiness_check(), changes);
     if is_simulated {
         return;
@@ -37,7 +36,8 @@ pub(crate) fn start(
         mesh.tasks.spawn(async move {
             let mut used = None;
             for round in 0_u64.. {
-                let (dir, known) = (dir.clone(), used.filter(|_| round % ROUNDS_PER_WALK != 0));
+                let dir = dir.clone();
+                let known = used.filter(|_| round % ROUNDS_PER_WALK != 0);
                 let measured = rt::retry_blocking(move || disk::measure(&dir, known)).await;
                 used = measured.as_ref().ok().map(|disk| disk.used_bytes);
                 insight.set_disk(measured);

@@ -278,9 +278,11 @@ pub(crate) async fn survey(
     search: BoxFuture<'_, ()>,
 ) -> Survey {
     let mesh = &insight.sources.mesh;
-    let (mut catalogs, turns) = (mesh.discovery.snapshots(), Semaphore::new(MAX_ASKING));
-    let (mut search, mut asked, mut asking) =
-        (search.fuse(), BTreeSet::new(), FuturesUnordered::new());
+    let mut catalogs = mesh.discovery.snapshots();
+    let turns = Semaphore::new(MAX_ASKING);
+    let mut search = search.fuse();
+    let mut asked = BTreeSet::new();
+    let mut asking = FuturesUnordered::new();
     let mut nodes = Vec::new();
     catalogs.mark_changed();
     loop {

@@ -73,7 +73,8 @@ pub(super) struct Facts {
 
 impl Sources {
     pub(super) fn facts(&self) -> Facts {
-        let (discovery, peer_table) = (&self.mesh.discovery, self.groups.peer_table());
+        let discovery = &self.mesh.discovery;
+        let peer_table = self.groups.peer_table();
         let groups = AllGroups::of(&self.groups, &self.keys);
         let addr = self.endpoint.addr().borrow().clone();
         Facts {
@@ -97,11 +98,16 @@ impl Sources {
     /// The names of the members of all groups, and of the peers in `problems`.
     pub(super) fn names(&self, facts: &Facts, problems: &[Problem]) -> Vec<NamedPeer> {
         let names = self.mesh.discovery.names();
-        let mut peers: BTreeSet<_> = facts.groups.node.members().map(|it| it.peer).collect();
+        let mut peers: BTreeSet<_> = facts
+            .groups
+            .node
+            .members()
+            .map(|member| member.peer)
+            .collect();
         peers.extend(
             problems
                 .iter()
-                .flat_map(|it| names.mentioned(&it.sentence()))
+                .flat_map(|problem| names.mentioned(&problem.sentence()))
                 .flatten(),
         );
         let named = |peer| {

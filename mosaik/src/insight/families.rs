@@ -54,43 +54,53 @@ impl Names {
 }
 
 pub(super) fn of(status: &Status, names: &mut Names) -> Vec<Family> {
-    let (producers, consumers) = (status.producers.iter(), status.consumers.iter());
+    let producers = status.producers.iter();
+    let consumers = status.consumers.iter();
     let shares = producers
         .clone()
-        .flat_map(|it| &it.shares)
-        .map(|it| &it.name);
-    let stored = status.groups.iter().flat_map(|it| &it.topic);
+        .flat_map(|producer| &producer.shares)
+        .map(|share| &share.name);
+    let stored = status.groups.iter().flat_map(|group| &group.topic);
     let readers = |is_share| {
-        let readers = stored.clone().flat_map(|it| &it.readers);
+        let readers = stored.clone().flat_map(|topic| &topic.readers);
         readers
-            .filter(move |it| it.is_share == is_share)
-            .map(|it| &it.name)
+            .filter(move |reader| reader.is_share == is_share)
+            .map(|reader| &reader.name)
     };
     names.update("consumer", readers(false));
     names.update(
         "share",
-        shares
-            .chain(readers(true))
-            .chain(consumers.clone().filter_map(|it| it.share.as_ref())),
+        shares.chain(readers(true)).chain(
+            consumers
+                .clone()
+                .filter_map(|consumer| consumer.share.as_ref()),
+        ),
     );
     names.update(
         "topic",
         producers
-            .map(|it| &it.topic)
-            .chain(consumers.map(|it| &it.topic)),
+            .map(|producer| &producer.topic)
+            .chain(consumers.map(|consumer| &consumer.topic)),
     );
-    let served = status.servers.iter().map(|it| &it.service);
+    let served = status.servers.iter().map(|server| &server.service);
     names.update(
         "service",
-        served.chain(status.clients.iter().map(|it| &it.service)),
+        served.chain(status.clients.iter().map(|client| &client.service)),
     );
-    let subjects = status.health.problems.iter().map(|it| &it.subject);
-    let troubled = subjects.filter(|it| it.kind == Kind::Group);
+    let subjects = status
+        .health
+        .problems
+        .iter()
+        .map(|problem| &problem.subject);
+    let troubled = subjects.filter(|subject| subject.kind == Kind::Group);
     let keyed = status.keyed_names();
     let troubled = troubled
-        .map(|it| &it.name)
-        .filter(|it| keyed.family(it).is_none());
-    names.update("group", status.lines().map(|it| &it.name).chain(troubled));
+        .map(|subject| &subject.name)
+        .filter(|name| keyed.family(name).is_none());
+    names.update(
+        "group",
+        status.lines().map(|group| &group.name).chain(troubled),
+    );
     let mut all = Families {
         network: &status.network,
         names,
@@ -186,8 +196,8 @@ impl Families<'_> {
         for kind in [Kind::Node, Kind::Group, Kind::Topic, Kind::Service] {
             for severity in [Severity::Fault, Severity::Risk] {
                 let problems = status.health.problems.iter();
-                let problems =
-                    problems.filter(|it| (it.subject.kind, it.severity) == (kind, severity));
+                let problems = problems
+                    .filter(|problem| (problem.subject.kind, problem.severity) == (kind, severity));
                 self.at(&[
                     ("kind", &kind.to_string()),
                     ("severity", &severity.to_string()),
@@ -203,7 +213,7 @@ impl Families<'_> {
 
     fn alerts(&mut self, status: &Status, keyed: &KeyedNames) {
         let problems = status.health.problems.iter();
-        for it in problems.filter(|it| it.alert != Alert::General) {
+        for it in problems.filter(|problem| problem.alert != Alert::General) {
             let name = |kind| match it.subject.kind == kind {
                 true => it.subject.name.as_str(),
                 false => "",
@@ -569,7 +579,7 @@ impl Families<'_> {
         );
         it.readers
             .iter()
-            .for_each(|it| self.reader(&group.name, it));
+            .for_each(|reader| self.reader(&group.name, reader));
     }
 
     fn reader(&mut self, group: &str, it: &TopicReader) {

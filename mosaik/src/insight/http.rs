@@ -48,7 +48,8 @@ pub(crate) async fn serve_probes(
     listener: TcpListener,
     compute: impl Fn(&Parts) -> Response<Bytes> + Clone + Send + Sync + 'static,
 ) {
-    let (ready, others) = (Arc::new(Mutex::new(())), Arc::new(Mutex::new(())));
+    let ready = Arc::new(Mutex::new(()));
+    let others = Arc::new(Mutex::new(()));
     let answer = move |request: Parts| -> Answer {
         let lane = match request.uri.path() {
             "/live" => return Box::pin(async { response(StatusCode::OK, TEXT, "live\n") }),
@@ -208,7 +209,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let shared = Arc::new((Notify::new(), Mutex::new(())));
-        let (seen, closed) = (shared.clone(), shared.1.lock().await);
+        let seen = shared.clone();
+        let closed = shared.1.lock().await;
         let serving = serve_probes(listener, move |request| {
             if request.uri.path() == "/metrics" {
                 seen.0.notify_one();
@@ -218,7 +220,8 @@ mod tests {
         });
         let get = async |path: &str| {
             let mut stream = TcpStream::connect(addr).await.unwrap();
-            let (request, mut text) = (format!("GET {path} HTTP/1.1\r\n\r\n"), String::new());
+            let request = format!("GET {path} HTTP/1.1\r\n\r\n");
+            let mut text = String::new();
             stream.write_all(request.as_bytes()).await.unwrap();
             stream.read_to_string(&mut text).await.unwrap();
             assert!(text.contains(" 200 "), "{path}: {text}");

@@ -50,7 +50,7 @@ impl Inventory {
             || names
                 .families
                 .iter()
-                .any(|it| keyed::directory_name(it) == group)
+                .any(|family| keyed::directory_name(family) == group)
     }
 
     pub(super) async fn take(sources: &Sources, sightings: &Mutex<Sightings>) -> Self {
@@ -65,15 +65,15 @@ impl Inventory {
         let directories = names
             .families
             .iter()
-            .map(|it| keyed::directory_name(it))
-            .filter(|it| !held.contains_key(it));
+            .map(|family| keyed::directory_name(family))
+            .filter(|directory| !held.contains_key(directory));
         let used = held
             .keys()
-            .filter(|it| names.family(it).is_none())
+            .filter(|name| names.family(name).is_none())
             .cloned()
             .chain(directories);
         // A group with a bad name exists only if it is stored.
-        let used = used.filter(|it| check_name(it).is_ok()).collect();
+        let used = used.filter(|name| check_name(name).is_ok()).collect();
         let plain = held.values().filter(|group| group.is_key == Some(false));
         let mut sightings = lock(sightings);
         sightings.read(&groups.peer_table().catalog());
@@ -139,13 +139,17 @@ impl Sightings {
         let now = rt::now();
         for sighting in self.0.values_mut() {
             let runs = |(peer, boot): &(PeerId, u64)| {
-                catalog.get(peer).is_some_and(|it| it.boot() == *boot)
+                catalog.get(peer).is_some_and(|entry| entry.boot() == *boot)
             };
             sighting.holder = sighting.holder.filter(runs);
             sighting.withdrawn.get_or_insert(now);
         }
         for entry in catalog.iter() {
-            for group in entry.groups().iter().filter(|it| it.charter.is_some()) {
+            for group in entry
+                .groups()
+                .iter()
+                .filter(|group| group.charter.is_some())
+            {
                 let mut sighting = Sighting {
                     holder: Some((entry.peer(), entry.boot())),
                     withdrawn: None,
@@ -160,10 +164,10 @@ impl Sightings {
                 }
             }
         }
-        let leaving = |it: &Sighting| it.holder.and(it.withdrawn);
+        let leaving = |sighting: &Sighting| sighting.holder.and(sighting.withdrawn);
         self.0
-            .retain(|_, it| leaving(it).is_none_or(|since| now - since < SHUTDOWN));
-        self.0.values().all(|it| leaving(it).is_none())
+            .retain(|_, sighting| leaving(sighting).is_none_or(|since| now - since < SHUTDOWN));
+        self.0.values().all(|sighting| leaving(sighting).is_none())
     }
 
     pub(super) fn has(&self, group: &str) -> bool {
@@ -189,7 +193,7 @@ impl Sightings {
         let vanished = self
             .0
             .iter()
-            .filter(|(_, it)| it.holder.is_none() && it.may_be_key == may_be_key);
+            .filter(|(_, sighting)| sighting.holder.is_none() && sighting.may_be_key == may_be_key);
         vanished.map(|(name, _)| name.clone()).collect()
     }
 }

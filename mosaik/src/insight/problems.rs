@@ -36,7 +36,7 @@ pub(super) fn of_handles(status: &Status) -> Vec<Problem> {
 pub(super) fn abandoned_jobs(status: &Status) -> Vec<Problem> {
     let mut found = Vec::new();
     for producer in &status.producers {
-        for share in producer.shares.iter().filter(|it| it.abandoned > 0) {
+        for share in producer.shares.iter().filter(|share| share.abandoned > 0) {
             let cause = format!(
                 "share `{}` has abandoned {} job(s)",
                 share.name, share.abandoned
@@ -66,7 +66,7 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
     for channel in producer
         .channels
         .iter()
-        .filter(|it| it.holds_back && it.is_connected)
+        .filter(|channel| channel.holds_back && channel.is_connected)
     {
         let fault = " lags, and holds the producer back";
         let cause = Sentence::about("the consumer on ", channel.peer, fault);
@@ -88,7 +88,8 @@ fn of_producer(producer: &Producer, found: &mut Vec<Problem>) {
 }
 
 pub(super) fn of_failing_workers(topic: &Subject, share: &Share) -> Option<Problem> {
-    let (name, count) = (&share.name, share.failing_workers);
+    let name = &share.name;
+    let count = share.failing_workers;
     let cause = format!("{count} worker(s) of share `{name}` fail most jobs");
     (count > 0).then(|| topic.risk(Code::JobsFail, cause, "see the logs of the workers"))
 }
@@ -96,7 +97,9 @@ pub(super) fn of_failing_workers(topic: &Subject, share: &Share) -> Option<Probl
 /// A failing job that delays no other job is no problem before it is abandoned.
 pub(super) fn of_failing_keys(topic: &Subject, share: &Share) -> Option<Problem> {
     let stops_all = share.holds_back && share.is_full_of_failures;
-    let (name, keys, blocked) = (&share.name, share.failing_keys, share.blocked);
+    let name = &share.name;
+    let keys = share.failing_keys;
+    let blocked = share.blocked;
     let cause = match &share.failure {
         Some(failure) => format!(
             "{keys} key(s) of share `{name}` fail, with {blocked} job(s) behind them: {failure}"
@@ -143,7 +146,9 @@ fn of_consumer(consumer: &Consumer, found: &mut Vec<Problem>) {
 
 /// Reports why some channels of a working handle carry nothing.
 fn of_channels(topic: &Subject, channels: &[Channel], found: &mut Vec<Problem>) {
-    let broken = channels.iter().filter_map(|it| it.missing.as_ref());
+    let broken = channels
+        .iter()
+        .filter_map(|channel| channel.missing.as_ref());
     let broken = broken.filter(|missing| missing.obstacle != Obstacle::Absent);
     found.extend(broken.map(|missing| of_missing(topic, missing)));
 }

@@ -77,7 +77,7 @@ impl Readiness {
         let rules = lock(&self.0);
         for problem in problems
             .iter_mut()
-            .filter(|it| it.subject.kind == Kind::Group)
+            .filter(|problem| problem.subject.kind == Kind::Group)
         {
             problem.blocks_readiness &= !rules.ignored.borrow().contains(&problem.subject.name);
         }

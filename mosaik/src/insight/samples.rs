@@ -42,8 +42,16 @@ pub(crate) fn node(number: u8, edit: impl FnOnce(&mut Status)) -> Node {
         name: status.name.clone(),
         software: "mosaik/0.1.2".into(),
         offers: Offers {
-            produces: status.producers.iter().map(|it| it.topic.clone()).collect(),
-            groups: status.groups.iter().map(|it| it.name.clone()).collect(),
+            produces: status
+                .producers
+                .iter()
+                .map(|producer| producer.topic.clone())
+                .collect(),
+            groups: status
+                .groups
+                .iter()
+                .map(|group| group.name.clone())
+                .collect(),
             ..Offers::default()
         },
         status: Some(status),

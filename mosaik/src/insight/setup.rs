@@ -24,7 +24,7 @@ impl fmt::Display for Doubt {
 pub(super) fn problems(node: &Subject, doubts: &[Doubt], discovery: &Discovery) -> Vec<Problem> {
     let doubts = doubts
         .iter()
-        .map(|it| node.risk(Code::DoubtfulSetting, &it.cause, it.remedy));
+        .map(|doubt| node.risk(Code::DoubtfulSetting, &doubt.cause, doubt.remedy));
     let tags = declare::own_mistaken_tags(discovery).map(|(group, cause)| {
         Subject::new(Kind::Group, group).risk(
             Code::DoubtfulSetting,
@@ -36,10 +36,10 @@ pub(super) fn problems(node: &Subject, doubts: &[Doubt], discovery: &Discovery) 
     let left_out = discovery
         .left_out()
         .map(|cause| node.fault(Code::NotAnnounced, cause, remedy));
-    let misnamed = discovery.misnamed_groups().into_iter().map(|it| {
+    let misnamed = discovery.misnamed_groups().into_iter().map(|group| {
         let cause = format!(
             "the name {:?} cannot be announced, so other nodes do not find this group",
-            it.name
+            group.name
         );
         node.risk(
             Code::NotAnnounced,

@@ -30,7 +30,7 @@ impl Survey {
         let mut groups: VecMap<&str, Vec<View<'_>>> = VecMap::new();
         for (_, status) in self.statuses() {
             let held = status.groups.iter();
-            for group in held.filter(|it| !matches!(it.role, Role::Client | Role::Ended)) {
+            for group in held.filter(|group| !matches!(group.role, Role::Client | Role::Ended)) {
                 groups.entry(&group.name).or_default().push((status, group));
             }
         }
@@ -53,7 +53,7 @@ impl Survey {
                 0 => format!("group `{}` {why}", names[0]),
                 more => format!("group `{}`, like {more} more key(s), {why}", names[0]),
             });
-            let servers = node.status.iter().flat_map(|it| &it.servers);
+            let servers = node.status.iter().flat_map(|status| &status.servers);
             let services =
                 servers.filter_map(|server| service_objection(self, node.peer, server, &unfounded));
             groups.chain(services).collect()
@@ -112,9 +112,9 @@ fn service_objection(
     unfounded: &Unfounded,
 ) -> Option<String> {
     let name = &own.service;
-    let others = survey.statuses().filter(|(it, status)| {
-        it.peer != peer
-            && it.offers.services.contains(name)
+    let others = survey.statuses().filter(|(node, status)| {
+        node.peer != peer
+            && node.offers.services.contains(name)
             && unfounded.is_otherwise_ready(status)
             && serves(survey, status, name)
     });
@@ -123,22 +123,24 @@ fn service_objection(
         return Some(format!("service `{name}` has no other server that works"));
     }
     let is_served = |method: &str| {
-        let mut servers = others.iter().flat_map(|(_, it)| &it.servers);
-        servers.any(|it| it.service == *name && it.methods.iter().any(|it| it.method == method))
+        let mut servers = others.iter().flat_map(|(_, status)| &status.servers);
+        servers.any(|server| {
+            server.service == *name && server.methods.iter().any(|calls| calls.method == method)
+        })
     };
     // A deployment may remove a method that no running client has called.
     let is_called = |method: &str| {
         let clients = survey
             .statuses()
-            .filter(|(it, _)| it.peer != peer)
-            .flat_map(|(_, it)| &it.clients);
+            .filter(|(node, _)| node.peer != peer)
+            .flat_map(|(_, status)| &status.clients);
         let mut calls = clients
-            .filter(|it| it.service == *name)
-            .flat_map(|it| &it.methods);
-        calls.any(|it| it.method == method && it.latency.count() > 0)
+            .filter(|client| client.service == *name)
+            .flat_map(|client| &client.methods);
+        calls.any(|calls| calls.method == method && calls.latency.count() > 0)
     };
-    let mut methods = own.methods.iter().map(|it| &it.method);
-    let only = methods.find(|it| !is_served(it) && is_called(it))?;
+    let mut methods = own.methods.iter().map(|calls| &calls.method);
+    let only = methods.find(|method| !is_served(method) && is_called(method))?;
     Some(format!(
         "method `{name}.{only}` has no other server that works"
     ))
@@ -146,14 +148,18 @@ fn service_objection(
 
 /// Whether neither the server nor any client sees one of its methods fail.
 fn serves(survey: &Survey, server: &Status, service: &str) -> bool {
-    let own = server.servers.iter().filter(|it| it.service == service);
-    let clients = survey.statuses().flat_map(|(_, it)| &it.clients);
-    let clients = clients.filter(|it| it.service == service);
+    let own = server
+        .servers
+        .iter()
+        .filter(|server| server.service == service);
+    let clients = survey.statuses().flat_map(|(_, status)| &status.clients);
+    let clients = clients.filter(|client| client.service == service);
     let mut recent = own
-        .flat_map(|it| &it.recent)
-        .chain(clients.flat_map(|it| &it.recent));
-    let fails = |it: &Recent| it.has_last_failed || it.severity == Some(Severity::Fault);
-    !recent.any(|it| it.server == server.peer && fails(it))
+        .flat_map(|server| &server.recent)
+        .chain(clients.flat_map(|client| &client.recent));
+    let fails =
+        |recent: &Recent| recent.has_last_failed || recent.severity == Some(Severity::Fault);
+    !recent.any(|recent| recent.server == server.peer && fails(recent))
 }
 
 /// Why a group needs the peer, as the rest of a sentence.
@@ -161,44 +167,49 @@ fn objection(views: &[View<'_>], peer: PeerId, unfounded: &Unfounded) -> Option<
     let own = view_of(views, peer).map(|(_, group)| group);
     let mut groups = views.iter().map(|(_, group)| *group);
     // A voter that has just started may not have joined yet.
-    if own.is_none() && !groups.clone().any(|it| votes(it, peer)) {
+    if own.is_none() && !groups.clone().any(|group| votes(group, peer)) {
         return None;
     }
-    let mut leaders = groups.clone().filter(|it| it.role == Role::Leader);
+    let mut leaders = groups.clone().filter(|group| group.role == Role::Leader);
     let Some(led) = leaders.next() else {
         return Some("has no leader that answers and has a quorum");
     };
     if leaders.next().is_some() {
         return Some("has several leaders");
     }
-    if groups.any(|it| it.differs) {
+    if groups.any(|group| group.differs) {
         return Some("has replicas that differ, and a restart may change their results");
     }
-    if led.is_changing || own.is_some_and(|it| !it.voters.is_empty() && !has_same_voters(it, led)) {
+    if led.is_changing
+        || own.is_some_and(|own| !own.voters.is_empty() && !has_same_voters(own, led))
+    {
         return Some("is changing its members");
     }
     // A learner or a drained node may have the last copy too.
-    let lacks =
-        |(it, group): &View<'_>| group.is_incomplete && it.peer != peer && votes(led, it.peer);
+    let lacks = |(status, group): &View<'_>| {
+        group.is_incomplete && status.peer != peer && votes(led, status.peer)
+    };
     // Two members with full disks must not wait for each other.
-    let complete = views
-        .iter()
-        .filter(|(it, group)| group.is_online && !group.is_incomplete && votes(led, it.peer));
+    let complete = views.iter().filter(|(status, group)| {
+        group.is_online && !group.is_incomplete && votes(led, status.peer)
+    });
     let may_give_way =
-        own.is_some_and(|it| it.is_incomplete) && complete.count() > led.voters.len() / 2;
+        own.is_some_and(|own| own.is_incomplete) && complete.count() > led.voters.len() / 2;
     if views.iter().any(lacks) && !may_give_way {
         return Some("has another voter that still lacks segments");
     }
     if !votes(led, peer) {
         // The second voter is needed as soon as it is promoted.
-        let may_be_next = own.is_some_and(|it| it.role != Role::Observer) && led.voters.len() == 1;
+        let may_be_next =
+            own.is_some_and(|own| own.role != Role::Observer) && led.voters.len() == 1;
         return may_be_next.then_some("may be about to make this node its second voter");
     }
     if led.voters.len() == 1 {
         return Some("has no other voter");
     }
     // A further member with the same build could give the wrong results a majority.
-    if views.iter().any(|(_, it)| it.was_outvoted) && !own.is_some_and(|it| it.was_outvoted) {
+    if views.iter().any(|(_, group)| group.was_outvoted) && !own.is_some_and(|own| own.was_outvoted)
+    {
         return Some(
             "has outvoted another member, so restart that member first, with a correct build",
         );
@@ -210,10 +221,10 @@ fn objection(views: &[View<'_>], peer: PeerId, unfounded: &Unfounded) -> Option<
 fn rollback(views: &[View<'_>], peer: PeerId) -> Option<&'static str> {
     let is_online = view_of(views, peer).is_some_and(|(_, group)| group.is_online);
     let has_retired_items = views.iter().any(|(status, group)| {
-        status.health.problems.iter().any(|it| {
-            it.code == Code::SwitchFailed
-                && it.severity == Severity::Fault
-                && it.subject.name == group.name
+        status.health.problems.iter().any(|problem| {
+            problem.code == Code::SwitchFailed
+                && problem.severity == Severity::Fault
+                && problem.subject.name == group.name
         })
     });
     (is_online && has_retired_items)
@@ -222,8 +233,8 @@ fn rollback(views: &[View<'_>], peer: PeerId) -> Option<&'static str> {
 
 /// Whether a majority of the voters works without the peer. `led` is the leader's view.
 fn keeps_quorum(views: &[View<'_>], led: &Group, peer: PeerId, unfounded: &Unfounded) -> bool {
-    let counted = led.voters.iter().filter(|it| it.missing.is_none());
-    let others = counted.clone().filter(|it| it.peer != peer);
+    let counted = led.voters.iter().filter(|voter| voter.missing.is_none());
+    let others = counted.clone().filter(|voter| voter.peer != peer);
     let working: Vec<_> = others
         .filter_map(|voter| {
             view_of(views, voter.peer).filter(|view| works(*view, voter, led, unfounded))
@@ -233,7 +244,7 @@ fn keeps_quorum(views: &[View<'_>], led: &Group, peer: PeerId, unfounded: &Unfou
     let is_cut = |voter: &Voter| voter.missing.is_some() && view_of(&working, voter.peer).is_some();
     let linked = working
         .iter()
-        .filter(|(_, it)| !it.voters.iter().any(is_cut));
+        .filter(|(_, group)| !group.voters.iter().any(is_cut));
     // A leader of an earlier version reports no change of the voters, but its `spare` covers both majorities.
     let lost = counted.count() - linked.count();
     led.spare.is_some_and(|spare| lost <= spare)
@@ -241,7 +252,7 @@ fn keeps_quorum(views: &[View<'_>], led: &Group, peer: PeerId, unfounded: &Unfou
 
 /// A leader notices a failure only after a while, so the voter must agree. A node that stops or drains is not ready.
 fn works((status, own): View<'_>, voter: &Voter, led: &Group, unfounded: &Unfounded) -> bool {
-    let has_log = own.role == Role::Leader || voter.behind.is_some_and(|it| it <= MAX_LAG);
+    let has_log = own.role == Role::Leader || voter.behind.is_some_and(|behind| behind <= MAX_LAG);
     unfounded.is_otherwise_ready(status)
         && own.is_online
         && has_log
@@ -252,11 +263,14 @@ fn works((status, own): View<'_>, voter: &Voter, led: &Group, unfounded: &Unfoun
 }
 
 fn view_of<'a>(views: &[View<'a>], peer: PeerId) -> Option<View<'a>> {
-    views.iter().copied().find(|(it, _)| it.peer == peer)
+    views
+        .iter()
+        .copied()
+        .find(|(status, _)| status.peer == peer)
 }
 
 fn votes(group: &Group, peer: PeerId) -> bool {
-    group.voters.iter().any(|it| it.peer == peer)
+    group.voters.iter().any(|voter| voter.peer == peer)
 }
 
 fn has_same_voters(a: &Group, b: &Group) -> bool {

@@ -99,12 +99,14 @@ impl Survey {
 
     /// The nodes' own names, and then the names that they remember. A peer can appear several times.
     pub(crate) fn reported_names(&self) -> impl Iterator<Item = (PeerId, &str)> {
-        let own = self.statuses().map(|(_, it)| (it.peer, &*it.name));
-        let remembered = self.statuses().flat_map(|(_, it)| &it.names);
+        let own = self
+            .statuses()
+            .map(|(_, status)| (status.peer, &*status.name));
+        let remembered = self.statuses().flat_map(|(_, status)| &status.names);
         // A node may have restarted under another name.
-        let answering: VecSet<_> = self.statuses().map(|(it, _)| it.peer).collect();
-        let remembered = remembered.filter(move |it| !answering.contains(&it.peer));
-        own.chain(remembered.map(|it| (it.peer, &*it.name)))
+        let answering: VecSet<_> = self.statuses().map(|(node, _)| node.peer).collect();
+        let remembered = remembered.filter(move |named| !answering.contains(&named.peer));
+        own.chain(remembered.map(|named| (named.peer, &*named.name)))
     }
 
     pub(crate) fn names(&self) -> PeerNames {
@@ -128,20 +130,31 @@ impl Survey {
         let mut found: BTreeMap<Problem, Vec<PeerId>> = BTreeMap::new();
         let mut reported = Vec::new();
         for node in &self.nodes {
-            let own = node.status.iter().flat_map(|it| it.health.problems.clone());
-            let own = own.filter(|it| !self.follows_from_disks(node, it));
-            reported.extend(own.chain(node.silence_problem()).map(|it| (it, node.peer)));
+            let own = node
+                .status
+                .iter()
+                .flat_map(|status| status.health.problems.clone());
+            let own = own.filter(|problem| !self.follows_from_disks(node, problem));
+            reported.extend(
+                own.chain(node.silence_problem())
+                    .map(|problem| (problem, node.peer)),
+            );
         }
         // A node of an earlier version reports the same problem with other advice, and without its code or alert.
-        let identity = |it: &Problem| {
+        let identity = |problem: &Problem| {
             (
-                it.severity,
-                it.subject.clone(),
-                it.cause.clone(),
-                it.blocks_readiness,
+                problem.severity,
+                problem.subject.clone(),
+                problem.cause.clone(),
+                problem.blocks_readiness,
             )
         };
-        let detail = |it: &Problem| (it.code != Code::Unknown, it.alert != Alert::General);
+        let detail = |problem: &Problem| {
+            (
+                problem.code != Code::Unknown,
+                problem.alert != Alert::General,
+            )
+        };
         let mut fullest = VecMap::new();
         for (problem, _) in &reported {
             let known = fullest.entry(identity(problem)).or_insert(problem);
@@ -161,16 +174,17 @@ impl Survey {
         let keyed = self.keyed_names();
         let has_failed_disk = self
             .statuses()
-            .any(|(_, it)| it.health.raises(Alert::DiskFailed));
+            .any(|(_, status)| status.health.raises(Alert::DiskFailed));
         // With working disks, an offline key that no host reports is just being created.
-        let is_new =
-            |it: &Group| !it.is_online && !has_failed_disk && keyed.family(&it.name).is_some();
-        for group in self.groups().into_values().filter(|it| !is_new(it)) {
+        let is_new = |group: &Group| {
+            !group.is_online && !has_failed_disk && keyed.family(&group.name).is_some()
+        };
+        for group in self.groups().into_values().filter(|group| !is_new(group)) {
             if let Some(fault) = self.unreported(group, &found) {
                 let holders = self
                     .nodes
                     .iter()
-                    .filter(|it| it.group(&group.name).is_some());
+                    .filter(|node| node.group(&group.name).is_some());
                 found.insert(fault, holders.map(|node| node.peer).collect());
             }
         }
@@ -190,8 +204,8 @@ impl Survey {
     }
 
     pub(crate) fn keyed_names(&self) -> KeyedNames {
-        let mut names = KeyedNames::of(self.statuses().flat_map(|(_, it)| &it.keyed));
-        for node in self.nodes.iter().filter(|it| !it.is_alive()) {
+        let mut names = KeyedNames::of(self.statuses().flat_map(|(_, status)| &status.keyed));
+        for node in self.nodes.iter().filter(|node| !node.is_alive()) {
             names.add_announced(&node.offers.groups, &node.offers.kinds);
         }
         names.without_plain(self.statuses().flat_map(|(_, status)| &status.groups))
@@ -203,16 +217,26 @@ impl Survey {
         let offers = self.nodes.iter().map(|node| &node.offers);
         let groups = self.groups();
         let mut feeds: VecSet<_> = offers
-            .flat_map(|it| it.produces.iter().chain(&it.consumes))
+            .flat_map(|offers| offers.produces.iter().chain(&offers.consumes))
             .filter(|name| {
-                crate::status::split_feed(name).is_some_and(|it| groups.contains_key(it.0))
+                crate::status::split_feed(name).is_some_and(|feed| groups.contains_key(feed.0))
             })
             .cloned()
             .collect();
         // A status lists only plain topics.
         for (_, status) in self.statuses() {
-            feeds.retain(|name| status.producers.iter().all(|it| it.topic != *name));
-            feeds.retain(|name| status.consumers.iter().all(|it| it.topic != *name));
+            feeds.retain(|name| {
+                status
+                    .producers
+                    .iter()
+                    .all(|producer| producer.topic != *name)
+            });
+            feeds.retain(|name| {
+                status
+                    .consumers
+                    .iter()
+                    .all(|consumer| consumer.topic != *name)
+            });
         }
         feeds
     }
@@ -220,17 +244,18 @@ impl Survey {
     /// Like [`groups`](Self::groups), but with one line for all keys of a keyed group.
     #[cfg(feature = "cli")]
     pub(crate) fn lines(&self) -> VecMap<String, Group> {
-        let (names, mut lines) = (self.keyed_names(), VecMap::new());
-        for mut line in names.families.iter().map(|it| Group::line(it)) {
-            let mut views = self.statuses().flat_map(|(_, it)| &it.keyed);
-            line.is_online = views.any(|it| it.name == line.name && it.role != Role::Client);
+        let names = self.keyed_names();
+        let mut lines = VecMap::new();
+        for mut line in names.families.iter().map(|family| Group::line(family)) {
+            let mut views = self.statuses().flat_map(|(_, status)| &status.keyed);
+            line.is_online = views.any(|view| view.name == line.name && view.role != Role::Client);
             lines.insert(line.name.clone(), line);
         }
         for (name, group) in self.groups() {
             match lines.get_mut(&names.line(name)) {
                 Some(line) => {
                     line.add_key(group);
-                    let lags = group.voters.iter().filter_map(|it| it.behind);
+                    let lags = group.voters.iter().filter_map(|voter| voter.behind);
                     line.behind = lags.fold(line.behind, u64::max);
                     // A key without voters may be just being created.
                     line.is_online &= group.is_online || group.voters.is_empty();
@@ -266,15 +291,19 @@ impl Survey {
     #[cfg(feature = "cli")]
     pub(crate) fn leader_of(&self, group: &Group) -> Option<PeerId> {
         (group.leader)
-            .filter(|peer| group.is_online || self.nodes.iter().any(|it| it.peer == *peer))
+            .filter(|peer| group.is_online || self.nodes.iter().any(|node| node.peer == *peer))
     }
 
     /// The number of voters that a member's view counts as working, and that are alive in this survey.
     pub(crate) fn working_voters(&self, group: &Group) -> usize {
-        let is_alive = |peer| self.nodes.iter().any(|it| it.peer == peer && it.is_alive());
+        let is_alive = |peer| {
+            self.nodes
+                .iter()
+                .any(|node| node.peer == peer && node.is_alive())
+        };
         let voters = group.voters.iter();
         voters
-            .filter(|it| it.missing.is_none() && is_alive(it.peer))
+            .filter(|voter| voter.missing.is_none() && is_alive(voter.peer))
             .count()
     }
 
@@ -282,13 +311,15 @@ impl Survey {
     fn follows_from_disks(&self, node: &Node, problem: &Problem) -> bool {
         let has_failed = |voter: &Voter| {
             let mut statuses = self.statuses();
-            statuses.any(|(_, it)| it.peer == voter.peer && it.health.raises(Alert::DiskFailed))
+            statuses.any(|(_, status)| {
+                status.peer == voter.peer && status.health.raises(Alert::DiskFailed)
+            })
         };
         let voters = node
             .group(&problem.subject.name)
             .into_iter()
-            .flat_map(|it| &it.voters);
-        let mut missing = voters.filter(|it| it.missing.is_some()).peekable();
+            .flat_map(|group| &group.voters);
+        let mut missing = voters.filter(|voter| voter.missing.is_some()).peekable();
         matches!(problem.alert, Alert::NoVoterToSpare | Alert::VoterMissing)
             && missing.peek().is_some()
             && missing.all(has_failed)
@@ -303,14 +334,15 @@ impl Survey {
         let subject = Subject::new(Kind::Group, &group.name);
         let fault = if group.is_online {
             // The members notice the loss of their quorum only after a while.
-            let (working, all) = (self.working_voters(group), group.voters.len());
+            let working = self.working_voters(group);
+            let all = group.voters.len();
             let cause = format!("no quorum: only {working} of {all} voters answer");
             (all > 0 && working <= all / 2)
                 .then(|| subject.fault(Code::NoQuorum, cause, "bring the missing voters back"))
         } else {
             // A member whose disk has failed reports only its disk.
-            let is_known =
-                (reported.keys()).any(|it| it.subject == subject && it.severity == Severity::Fault);
+            let is_known = (reported.keys())
+                .any(|problem| problem.subject == subject && problem.severity == Severity::Fault);
             (!is_known).then(|| {
                 subject.fault(
                     Code::GroupOffline,
@@ -328,11 +360,11 @@ fn fold(
     found: BTreeMap<Problem, Vec<PeerId>>,
 ) -> BTreeMap<Problem, Vec<PeerId>> {
     let mut found = Vec::from_iter(found);
-    names.fold(found.iter_mut().map(|it| &mut it.0));
+    names.fold(found.iter_mut().map(|finding| &mut finding.0));
     let mut folded: BTreeMap<Problem, Vec<PeerId>> = BTreeMap::new();
     for (problem, mut nodes) in found {
         let known = folded.entry(problem).or_default();
-        nodes.retain(|it| !known.contains(it));
+        nodes.retain(|peer| !known.contains(peer));
         known.extend(nodes);
     }
     folded
@@ -349,7 +381,7 @@ impl Node {
         let groups = &self.status.as_ref()?.groups;
         groups.get(
             groups
-                .binary_search_by(|it| it.name.as_str().cmp(name))
+                .binary_search_by(|group| group.name.as_str().cmp(name))
                 .ok()?,
         )
     }

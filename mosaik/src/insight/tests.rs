@@ -13,7 +13,7 @@ fn status(edit: impl FnOnce(&mut Status)) -> Status {
 }
 
 fn members() -> Survey {
-    let member = |number| node(number, |it| it.groups.push(bank(number)));
+    let member = |number| node(number, |status| status.groups.push(bank(number)));
     Survey {
         nodes: [1, 2, 3].map(member).into(),
     }
@@ -26,7 +26,7 @@ fn node_may_stop_only_if_a_majority_answers_without_it() {
         survey
             .nodes
             .iter()
-            .all(|it| survey.needed_for(it.peer).is_empty())
+            .all(|node| survey.needed_for(node.peer).is_empty())
     );
     // The leader has not noticed yet that node 3 is gone.
     (survey.nodes[2].status, survey.nodes[2].silence) = (None, Some(Silence::TimedOut));
@@ -89,7 +89,7 @@ fn cause_is_searched_for_ids_only_without_offsets() {
 
 #[test]
 fn status_of_another_version_is_read() {
-    let own = status(|it| it.groups.push(bank(1)));
+    let own = status(|status| status.groups.push(bank(1)));
     let mut json = serde_json::to_value(&own).unwrap();
     assert_eq!(json["peer"], peer(1).to_string());
     json["later"] = 1.into();
@@ -106,19 +106,20 @@ fn status_of_another_version_is_read() {
 fn names_beyond_the_cap_fold_and_keep_their_place() {
     let mut names = Names::default();
     let mut check = |topics: &[String], expected: [(&str, Value); 2]| {
-        let status = status(|it| {
-            it.producers
+        let status = status(|status| {
+            status
+                .producers
                 .extend(topics.iter().map(|name| producer(name, 1, 0)))
         });
         let all = families::of(&status, &mut names);
         let sent = all
             .iter()
-            .find(|it| it.name == "mosaik_producer_datums_total")
+            .find(|family| family.name == "mosaik_producer_datums_total")
             .unwrap();
         assert_eq!(sent.series.len(), MAX_NAMES + 1);
         for (topic, value) in expected {
             let found = sent.series.iter().find(|(labels, _)| labels[1].1 == topic);
-            assert_eq!(found.map(|it| it.1), Some(&value), "{topic}");
+            assert_eq!(found.map(|series| series.1), Some(&value), "{topic}");
         }
     };
     let mut topics: Vec<_> = (0..MAX_NAMES + 5).map(|n| format!("t{n:03}")).collect();
@@ -150,11 +151,11 @@ fn disk_is_nearly_full_by_share_and_by_size() {
 #[test]
 fn voter_without_spare_in_any_view_is_needed() {
     let mut survey = members();
-    survey.nodes.push(node(4, |it| {
+    survey.nodes.push(node(4, |status| {
         let mut own = bank(4);
         own.voters.truncate(1);
         own.voters[0].peer = peer(4);
-        it.groups.push(own);
+        status.groups.push(own);
     }));
     assert!(survey.needed_for(peer(2)).is_empty() && !survey.needed_for(peer(4)).is_empty());
     survey.nodes[0].status.as_mut().unwrap().groups[0].spare = Some(0);

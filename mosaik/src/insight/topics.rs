@@ -23,14 +23,16 @@ pub(super) fn judge(
     for group in &mut status.groups {
         let subject = Subject::new(Kind::Group, &group.name);
         let is_feed = |topic: &str| {
-            feeds.contains(topic) && split_feed(topic).is_some_and(|it| it.0 == subject.name)
+            feeds.contains(topic) && split_feed(topic).is_some_and(|feed| feed.0 == subject.name)
         };
         let feeds: Vec<_> = status
             .producers
-            .extract_if(.., |it| is_feed(&it.topic))
-            .flat_map(|it| it.shares)
+            .extract_if(.., |producer| is_feed(&producer.topic))
+            .flat_map(|producer| producer.shares)
             .collect();
-        let volatile = status.consumers.extract_if(.., |it| is_feed(&it.topic));
+        let volatile = status
+            .consumers
+            .extract_if(.., |consumer| is_feed(&consumer.topic));
         group.workers.extend(volatile);
         merge_workers(&mut group.workers);
         if group.is_online {
@@ -38,7 +40,7 @@ pub(super) fn judge(
                 group
                     .workers
                     .iter()
-                    .filter_map(|it| of_worker(&subject, it)),
+                    .filter_map(|worker| of_worker(&subject, worker)),
             );
         }
         let Some(topic) = &mut group.topic else {
@@ -56,7 +58,7 @@ pub(super) fn judge(
         let slowest = topic
             .readers
             .first()
-            .map(|it| it.offset)
+            .map(|reader| reader.offset)
             .filter(|_| topic.is_full);
         for reader in &mut topic.readers {
             let mut own = Vec::from_iter(of_lag(
@@ -69,7 +71,7 @@ pub(super) fn judge(
             if reader.is_share {
                 let feed = feeds
                     .iter()
-                    .find(|it| it.name == reader.name)
+                    .find(|share| share.name == reader.name)
                     .cloned()
                     .unwrap_or_default();
                 let feed = with_all_workers(feed, reader);
@@ -80,7 +82,7 @@ pub(super) fn judge(
                 reader.is_stalled = true;
                 own.extend(of_stall(&subject, reader, stall));
             }
-            reader.severity = own.iter().map(|it| it.severity).min();
+            reader.severity = own.iter().map(|problem| problem.severity).min();
             found.extend(own);
         }
     }
@@ -93,8 +95,8 @@ pub(super) fn damaged_files(status: &Status) -> impl Iterator<Item = Problem> {
         let count = group
             .topic
             .as_ref()
-            .map(|it| it.files.damaged)
-            .filter(|it| *it > 0)?;
+            .map(|topic| topic.files.damaged)
+            .filter(|count| *count > 0)?;
         let cause = format!("{count} segment file(s) were found damaged or gone");
         let subject = Subject::new(Kind::Group, &group.name);
         let verify = suggest("topic verify {}", &[subject.topic()]);
@@ -144,7 +146,8 @@ fn with_all_workers(mut feed: Share, share: &mut TopicReader) -> Share {
 }
 
 fn of_worker(subject: &Subject, worker: &Consumer) -> Option<Problem> {
-    let (waits, share) = (worker.waits.as_ref()?, worker.share.as_ref()?);
+    let waits = worker.waits.as_ref()?;
+    let share = worker.share.as_ref()?;
     Some(match waits.obstacle {
         Obstacle::Absent | Obstacle::Route => subject.risk(
             Code::NoCounterpart,
@@ -233,10 +236,14 @@ fn of_topic(subject: &Subject, topic: &TopicStatus, entries: &[Entry], found: &m
         ));
     }
     // The command may try both kinds of topic.
-    let programs = entries.iter().filter(|it| !it.is_command());
+    let programs = entries.iter().filter(|entry| !entry.is_command());
     if let Some(peer) = programs
-        .filter(|it| it.topics().any(|(_, it)| it.name == topic.name))
-        .map(|it| it.peer())
+        .filter(|entry| {
+            entry
+                .topics()
+                .any(|(_, offered)| offered.name == topic.name)
+        })
+        .map(|entry| entry.peer())
         .min()
     {
         let fault = format!(

@@ -29,15 +29,15 @@ impl AllGroups {
             let problems = report
                 .problems
                 .iter()
-                .filter(|it| names.line(&it.subject.name) == line.name);
+                .filter(|problem| names.line(&problem.subject.name) == line.name);
             let (own, of_keys): (Vec<_>, Vec<_>) =
-                problems.partition(|it| it.subject.name == line.name);
+                problems.partition(|problem| problem.subject.name == line.name);
             let keys = line.keys.unwrap_or_default();
             let mut seen = VecSet::new();
             let troubled: Vec<_> = of_keys
                 .iter()
-                .map(|it| &it.subject.name)
-                .filter(|it| seen.insert(*it))
+                .map(|problem| &problem.subject.name)
+                .filter(|name| seen.insert(*name))
                 .collect();
             summaries.push(format!(
                 "keyed group {}: hosts {keys}, leads {}; {} key(s) with problems",
@@ -47,18 +47,22 @@ impl AllGroups {
             ));
             summaries.extend(
                 own.iter()
-                    .map(|it| format!("  {}; {}", it.cause, it.remedy)),
+                    .map(|problem| format!("  {}; {}", problem.cause, problem.remedy)),
             );
             shown.extend(troubled.into_iter().take(MAX_KEYS));
         }
         // Online clients are left out, as they have nothing to report.
-        let clients = self.node.clients.into_iter().filter(|it| !it.status.online);
+        let clients = self
+            .node
+            .clients
+            .into_iter()
+            .filter(|client| !client.status.online);
         let explained = self
             .node
             .joined
             .into_iter()
             .chain(clients)
-            .filter(|it| it.family().is_none() || shown.contains(&&it.name))
+            .filter(|group| group.family().is_none() || shown.contains(&&group.name))
             .map(|facts| facts.explain(peers.clone()).without_task_errors());
         (explained.collect(), summaries)
     }

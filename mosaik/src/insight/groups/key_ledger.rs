@@ -38,7 +38,7 @@ impl KeyLedger {
 
     /// Releases the handles that have ended.
     pub(super) fn sweep(&mut self) {
-        let has_ended = |it: &mut Arc<GroupInner>| matches!(&*it.routes().borrow(), Err(why) if *why != CloseReason::Superseded);
+        let has_ended = |group: &mut Arc<GroupInner>| matches!(&*group.routes().borrow(), Err(why) if *why != CloseReason::Superseded);
         for shared in self.open.extract_if(.., has_ended) {
             count(&mut self.ended, &shared);
         }
@@ -48,7 +48,7 @@ impl KeyLedger {
     pub(super) fn totals(&mut self) -> VecMap<String, Group> {
         self.sweep();
         let mut totals = self.ended.clone();
-        self.open.iter().for_each(|it| count(&mut totals, it));
+        self.open.iter().for_each(|group| count(&mut totals, group));
         totals
     }
 }

@@ -45,10 +45,12 @@ impl AllGroups {
 
     /// A key keeps the number of hosts with which it was created, so a raised `founders` does not protect it.
     fn small_keys(&self, host: &HostFacts, subject: &Subject) -> Option<Problem> {
-        let directory = self.members_of(host).find(|it| it.id == host.directory)?;
+        let directory = self
+            .members_of(host)
+            .find(|member| member.id == host.directory)?;
         let founders = directory.status.founders;
-        let mut online = self.members_of(host).filter(|it| it.status.online);
-        let small = online.find(|it| it.status.founders < founders)?;
+        let mut online = self.members_of(host).filter(|member| member.status.online);
+        let small = online.find(|member| member.status.founders < founders)?;
         let cause = format!(
             "keys such as `{}` were created before `founders` rose to {founders}, and keep fewer copies",
             small.name
@@ -66,28 +68,28 @@ impl AllGroups {
             .node
             .joined
             .iter()
-            .chain(self.node.failed.iter().map(|it| &it.1));
-        all.filter(|it| it.id == host.directory || it.family() == Some(&host.family))
+            .chain(self.node.failed.iter().map(|failed| &failed.1));
+        all.filter(|member| member.id == host.directory || member.family() == Some(&host.family))
     }
 
     fn awaited_member(&self, host: &HostFacts) -> Option<String> {
         let is_early = lock(&self.keys).began.elapsed() < DISCOVERY;
         // `host.waits` may come from a directory that had not caught up yet.
-        let works = |it: &GroupFacts| {
-            if it.id == host.directory {
+        let works = |member: &GroupFacts| {
+            if member.id == host.directory {
                 host.is_current
             } else {
-                it.status.works()
+                member.status.works()
             }
         };
         let mut late = self
             .members_of(host)
-            .filter(|it| !works(it) || it.status.awaits_vote);
-        if let Some(member) = late.find(|it| is_early || self.may_be_led(it)) {
+            .filter(|member| !works(member) || member.status.awaits_vote);
+        if let Some(member) = late.find(|member| is_early || self.may_be_led(member)) {
             return Some(format!("its member of `{}` has not caught up", member.name));
         }
         // A host that is cut off takes all keys for dead.
-        let serves = self.members_of(host).any(|it| it.status.online);
+        let serves = self.members_of(host).any(|member| member.status.online);
         (!serves).then(|| "neither the directory nor a key is online".into())
     }
 
@@ -104,7 +106,7 @@ impl AllGroups {
                 }),
                 _,
             ) => {
-                return have + holders.filter(|it| missing.contains(it)).count() >= *need;
+                return have + holders.filter(|holder| missing.contains(holder)).count() >= *need;
             }
             (_, Phase::Voter) | (None, Phase::Opening) => true,
             _ => false,
@@ -129,11 +131,11 @@ impl AllGroups {
             let is_own = |name: &str| names.family(name) == Some(family);
             let keys = groups
                 .values()
-                .filter(|it| is_own(&it.name) && it.role != Role::Client);
-            keys.for_each(|it| line.add_key(it));
+                .filter(|group| is_own(&group.name) && group.role != Role::Client);
+            keys.for_each(|key| line.add_key(key));
             let directory = GroupId::from_name(&keyed::directory_name(family));
-            line.role = match self.hosts.iter().any(|it| it.directory == directory) {
-                true if line.keys.is_some_and(|it| it.led > 0) => Role::Leader,
+            line.role = match self.hosts.iter().any(|host| host.directory == directory) {
+                true if line.keys.is_some_and(|keys| keys.led > 0) => Role::Leader,
                 true => Role::Voter,
                 false => Role::Client,
             };
@@ -142,7 +144,7 @@ impl AllGroups {
                     .node
                     .catalog
                     .iter()
-                    .all(|it| it.group(directory).is_none())
+                    .all(|entry| entry.group(directory).is_none())
             {
                 let fault = Subject::new(Kind::Group, &line.name).fault(
                     Code::GroupOffline,
@@ -151,17 +153,17 @@ impl AllGroups {
                 );
                 problems.push(fault.raising(Alert::GroupOffline));
             }
-            let outage = problems
-                .iter()
-                .find(|it| it.alert == Alert::GroupOffline && is_own(&it.subject.name));
-            line.waits = outage.map(|it| {
-                let key = Sentence::from(format!("`{}`: ", it.subject.name));
-                Missing::new(Obstacle::Other, key.then(it.sentence()))
+            let outage = problems.iter().find(|problem| {
+                problem.alert == Alert::GroupOffline && is_own(&problem.subject.name)
             });
-            let has_no_disk = |it: &GroupFacts| {
-                it.family() == Some(family)
-                    && it.status.phase == Phase::Opening
-                    && it.status.unavailable.is_some()
+            line.waits = outage.map(|problem| {
+                let key = Sentence::from(format!("`{}`: ", problem.subject.name));
+                Missing::new(Obstacle::Other, key.then(problem.sentence()))
+            });
+            let has_no_disk = |member: &GroupFacts| {
+                member.family() == Some(family)
+                    && member.status.phase == Phase::Opening
+                    && member.status.unavailable.is_some()
             };
             line.is_online = outage.is_none() && !self.node.joined.iter().any(has_no_disk);
         }

@@ -79,7 +79,7 @@ impl AllGroups {
             report.add(facts, *side, self.weight(facts));
         }
         for facts in &self.node.clients {
-            let risk = optional_key(facts).filter(|it| !report.problems.contains(it));
+            let risk = optional_key(facts).filter(|risk| !report.problems.contains(risk));
             report.problems.extend(risk);
             // A key that no host announces may not exist. If it does, the directory's leader reports it.
             if facts.family().is_none() || self.node.catalog.has_holder(facts.id) {
@@ -90,10 +90,10 @@ impl AllGroups {
             report.problems.extend(self.host_problems(host));
             let names = self
                 .members_of(host)
-                .filter(|it| it.closed.is_none())
-                .map(|it| &it.name);
+                .filter(|member| member.closed.is_none())
+                .map(|member| &member.name);
             let (failed, working): (Vec<&String>, Vec<_>) =
-                names.partition(|it| report.without_disk.contains_key(*it));
+                names.partition(|name| report.without_disk.contains_key(*name));
             if !working.is_empty() {
                 report.spared.extend(failed.into_iter().cloned());
             }
@@ -178,7 +178,8 @@ impl Report {
 
     /// The one risk of all groups of `node` that have no room for a snapshot.
     pub(crate) fn lack_of_room(&self, node: &Subject) -> Option<Problem> {
-        let (count, names) = (self.without_room.len(), listed(self.without_room.iter()));
+        let count = self.without_room.len();
+        let names = listed(self.without_room.iter());
         let cause =
             format!("the disk has {NO_ROOM} of {count} group(s) ({names}), so their logs grow");
         let risk = node.risk(
@@ -244,10 +245,11 @@ impl Report {
             // A recovery also changes the charter, so the log may just be old.
             let cause =
                 "its log is in the data directory, but the members run with another charter";
-            let differs = log.charter.is_some_and(|it| !running.contains(&it));
+            let differs = log.charter.is_some_and(|charter| !running.contains(&charter));
             differs.then(|| subject.risk(Code::LogUnjoined, cause, &remedy))
         });
-        let (faults, risks): (Vec<_>, _) = problems.partition(|it| it.severity == Severity::Fault);
+        let (faults, risks): (Vec<_>, _) =
+            problems.partition(|problem| problem.severity == Severity::Fault);
         self.problems
             .extend(faults.into_iter().chain(risks).take(MAX_UNJOINED));
     }
@@ -269,7 +271,8 @@ impl Report {
         if facts.closed == Some(CloseReason::Closed) {
             return;
         }
-        let (status, group) = (&facts.status, describe(facts, side));
+        let status = &facts.status;
+        let group = describe(facts, side);
         let subject = Subject::new(Kind::Group, &group.name);
         if let Some(why) = disk_failure(status) {
             self.without_disk.insert(group.name.clone(), why.clone());
@@ -300,8 +303,11 @@ impl Report {
                 self.add_snapshot_failure(&subject, failure);
             }
         }
-        self.problems
-            .extend(facts.timer_loop.map(|it| timer_loop(&subject, it)));
+        self.problems.extend(
+            facts
+                .timer_loop
+                .map(|looping| timer_loop(&subject, looping)),
+        );
         for failures in facts.tasks.failing.values() {
             self.problems.extend(failures.problem(&subject));
         }
@@ -311,13 +317,13 @@ impl Report {
         self.incidents.extend(incidents(&subject, facts));
         let replica = facts.replica.as_ref();
         self.problems
-            .extend(replica.and_then(|it| slow_clone(&subject, it.copy_time)));
-        if replica.is_some_and(|it| it.has_retired_items) {
+            .extend(replica.and_then(|replica| slow_clone(&subject, replica.copy_time)));
+        if replica.is_some_and(|replica| replica.has_retired_items) {
             let cause = "a retired collection has items, so this replica stops at its next start";
             let remedy = "roll back, and empty the collection or keep it";
             self.problems
                 .push(subject.fault(Code::SwitchFailed, cause, remedy));
-        } else if replica.is_some_and(|it| it.has_failed_switch) {
+        } else if replica.is_some_and(|replica| replica.has_failed_switch) {
             // The failure's own text can hold the application's data.
             let cause = "the switch to the new types has failed";
             self.problems
@@ -352,9 +358,11 @@ fn listed<'a>(mut names: impl Iterator<Item = &'a String>) -> String {
 }
 
 fn describe(facts: &GroupFacts, side: Side) -> Group {
-    let (status, replica, position) = (&facts.status, facts.replica.as_ref(), facts.position());
+    let status = &facts.status;
+    let replica = facts.replica.as_ref();
+    let position = facts.position();
     let applied = facts.version.filter(|_| side == Side::Member);
-    let committed = position.and_then(|it| it.committed);
+    let committed = position.and_then(|position| position.committed);
     // Raft's positions may be some milliseconds old.
     let committed = committed
         .or(applied.map(|index| index + status.behind))
@@ -363,7 +371,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
     let role = role(status, side);
     let voter = |member: &MemberId| {
         let leading = position.filter(|_| role == Role::Leader);
-        let matched = leading.and_then(|it| *it.matched.get(member)?);
+        let matched = leading.and_then(|position| *position.matched.get(member)?);
         let missing = status.missing.iter().find(|(peer, _)| *peer == member.peer);
         Voter {
             peer: member.peer,
@@ -374,10 +382,11 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
     let membership = status.membership.as_ref().filter(|_| position.is_some());
     let voters: BTreeSet<_> = membership
         .iter()
-        .flat_map(|it| it.configs().flatten())
+        .flat_map(|membership| membership.configs().flatten())
         .collect();
     let is_online = status.online && facts.closed.is_none();
-    let leader = (status.leader).filter(|it| Some(*it) != status.me || role == Role::Leader);
+    let leader =
+        (status.leader).filter(|leader| Some(*leader) != status.me || role == Role::Leader);
     Group {
         name: facts.name.clone(),
         role,
@@ -395,14 +404,15 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         voters: voters.into_iter().map(voter).collect(),
         spare: membership
             .filter(|_| is_online)
-            .and_then(|it| spare(it, &status.missing)),
-        is_changing: membership.is_some_and(|it| it.leaving.is_some() || !it.committed),
+            .and_then(|membership| spare(membership, &status.missing)),
+        is_changing: membership
+            .is_some_and(|membership| membership.leaving.is_some() || !membership.committed),
         differs: status.open_difference.is_some(),
         was_outvoted: status.was_outvoted,
-        switches: replica.map_or(0, |it| it.switches),
-        log_bytes: replica.map_or(0, |it| it.log_bytes),
-        timers: replica.map_or(0, |it| it.timers),
-        sessions: replica.map_or(0, |it| it.sessions),
+        switches: replica.map_or(0, |replica| replica.switches),
+        log_bytes: replica.map_or(0, |replica| replica.log_bytes),
+        timers: replica.map_or(0, |replica| replica.timers),
+        sessions: replica.map_or(0, |replica| replica.sessions),
         timer_lateness: facts.timer_lateness.clone(),
         task_turns: facts.tasks.turns,
         task_failures: facts.tasks.failures,
@@ -410,7 +420,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         topic: facts.layers.topic.clone(),
         workers: facts.layers.workers.clone(),
         running_tasks: facts.tasks.running,
-        snapshot_bytes: replica.map_or(0, |it| it.snapshot_bytes),
+        snapshot_bytes: replica.map_or(0, |replica| replica.snapshot_bytes),
         commands: facts.commands.clone(),
         queries: facts.queries.clone(),
         keys: None,
@@ -499,7 +509,11 @@ fn waits(facts: &GroupFacts) -> Missing {
         Some(closed) => return Missing::new(Obstacle::Other, closed.error().to_string()),
         None => {}
     }
-    if let Some(progress) = facts.replica.as_ref().and_then(|it| it.incoming_snapshot) {
+    if let Some(progress) = facts
+        .replica
+        .as_ref()
+        .and_then(|replica| replica.incoming_snapshot)
+    {
         return Missing::new(Obstacle::Other, progress.to_string());
     }
     let Some(found) = &facts.obstacle else {
@@ -731,8 +745,9 @@ fn timer_loop(subject: &Subject, Looping { method, starves }: Looping) -> Proble
 
 /// The risk that the loss of one zone stops a group of several voters. A group within one zone is not meant to survive that.
 fn crowded_zone(facts: &GroupFacts) -> Option<Problem> {
-    let (zones, all) = (&facts.zones, facts.status.membership.as_ref()?.voters.len());
-    let count = |zone| (zones.iter().filter(|it| *it == zone).count(), zone);
+    let zones = &facts.zones;
+    let all = facts.status.membership.as_ref()?.voters.len();
+    let count = |zone| (zones.iter().filter(|other| *other == zone).count(), zone);
     let (held, zone) = zones.iter().map(count).max()?;
     (facts.spans_zones && all > 1 && held > all / 2).then(|| {
         Subject::new(Kind::Group, &facts.name).risk(
@@ -748,7 +763,8 @@ fn crowded_zone(facts: &GroupFacts) -> Option<Problem> {
 
 /// A cause counts its events, so that a further event is a further problem.
 fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
-    let (status, mut found) = (&facts.status, Vec::new());
+    let status = &facts.status;
+    let mut found = Vec::new();
     if let (count @ 1.., latest) = &status.harmful_differences
         && status.open_difference.is_none()
     {
@@ -789,7 +805,10 @@ fn incidents(subject: &Subject, facts: &GroupFacts) -> Vec<Problem> {
             "find the keys and the panics in the node's log, and set those timers again",
         );
     }
-    let rewritten = facts.replica.as_ref().map_or(0, |it| it.damaged_snapshots);
+    let rewritten = facts
+        .replica
+        .as_ref()
+        .map_or(0, |replica| replica.damaged_snapshots);
     let count = status.damaged_snapshots.saturating_add(rewritten);
     if count > 0 && !matches!(status.unavailable, Some(Unavailable::Storage { .. })) {
         add(
@@ -826,7 +845,11 @@ mod tests {
                 ..Group::default()
             };
             let found = risks(&subject, &GroupStatus::default(), &group).pop();
-            assert_eq!(found.map(|it| it.severity), expected, "{sessions}");
+            assert_eq!(
+                found.map(|problem| problem.severity),
+                expected,
+                "{sessions}"
+            );
         }
     }
 }
