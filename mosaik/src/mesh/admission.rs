@@ -104,7 +104,11 @@ impl Mesh {
         peer: &PeerId,
         required: &RequiredTickets,
     ) -> Result<Authorization, NotAdmitted> {
-        let listed = rt::timeout(CATALOG_TIMEOUT, self.until(|it| it.contains(peer))).await;
+        let listed = rt::timeout(
+            CATALOG_TIMEOUT,
+            self.until(|catalog| catalog.contains(peer)),
+        )
+        .await;
         listed.map_err(|_| NotAdmitted::Unknown)?;
         let deadline = rt::now() + VERDICT_TIMEOUT;
         loop {

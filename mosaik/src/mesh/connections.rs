@@ -84,7 +84,8 @@ impl Mesh {
 
     /// Completes when the local entry or the peer's entry changes, which may add a ticket or a tag.
     pub(crate) async fn entry_changed(&self, peer: &PeerId) {
-        let (mut edits, before) = (self.discovery.edits(), self.entry(peer));
+        let mut edits = self.discovery.edits();
+        let before = self.entry(peer);
         tokio::select! {
             biased;
             Ok(()) = edits.changed() => {}

@@ -47,7 +47,8 @@ mod tests {
 
     #[test]
     fn peer_has_one_claim_until_it_is_unwanted() {
-        let (tasks, peer) = (PeerTasks::default(), PeerId::from_bytes([1; 32]));
+        let tasks = PeerTasks::default();
+        let peer = PeerId::from_bytes([1; 32]);
         let claim = tasks.claim(peer).unwrap();
         assert!(claim.keep_if(|| true) && tasks.claim(peer).is_none());
         assert!(!claim.keep_if(|| false) && tasks.claim(peer).is_some());

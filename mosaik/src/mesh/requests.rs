@@ -118,7 +118,11 @@ impl<W> Table<W> {
     /// Whether at least `count` waiters match. Looks at the latest waiters first.
     pub(crate) fn has(&self, count: usize, matches: impl Fn(&W) -> bool) -> bool {
         let waiters = lock(&self.0);
-        let matching = waiters.by_id.values().rev().filter(|it| matches(it));
+        let matching = waiters
+            .by_id
+            .values()
+            .rev()
+            .filter(|waiter| matches(waiter));
         matching.take(count).count() == count
     }
 }
