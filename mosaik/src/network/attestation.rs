@@ -82,7 +82,8 @@ impl Renewal {
     }
 
     async fn renew(&mut self, node: &Insight) -> anyhow::Result<()> {
-        let (network, mesh) = (node.sources.network, &node.sources.mesh);
+        let network = node.sources.network;
+        let mesh = &node.sources.mesh;
         let (ticket, expiry) = {
             let mut issued = std::pin::pin!(self.attester.issue(network, mesh.me));
             match rt::timeout(LONGEST_PAUSE, &mut issued).await {

@@ -654,7 +654,8 @@ impl Builder {
         let simulated = !matches!(carrier, CarrierConfig::Iroh { .. });
         let endpoint = bind(Arc::new(identity), carrier, data_dir.as_ref());
         let endpoint = tracing::Instrument::instrument(endpoint, entered).await?;
-        let (tasks, tags) = (Tasks::new(span.clone()), self.tags.clone());
+        let tasks = Tasks::new(span.clone());
+        let tags = self.tags.clone();
         let parts =
             span.in_scope(|| self.start(endpoint, bootstrap, data_dir, simulated, tasks))?;
         #[cfg(feature = "http")]
@@ -692,7 +693,7 @@ impl Builder {
         if self
             .operator_secret
             .as_ref()
-            .is_some_and(|it| it.0.trim().is_empty())
+            .is_some_and(|secret| secret.0.trim().is_empty())
         {
             return Err(BuildError::EmptyOperatorSecret);
         }
@@ -770,7 +771,7 @@ impl Builder {
         let readiness = Readiness::new(status_mesh.loading.ignored.clone());
         self.conditions
             .iter()
-            .for_each(|it| readiness.set(it, false));
+            .for_each(|condition| readiness.set(condition, false));
         let mut pools = vec![discovery_pool, streams_pool, groups_pool, services_pool];
         let insight = Insight::new(Sources {
             network: self.network,
@@ -1246,7 +1247,8 @@ mod tests {
         let builder = || Builder::new("n".into());
         assert_eq!(relays(builder()), (true, None), "the public ones");
         assert_eq!(relays(builder().offline()), (false, None));
-        let (one, two) = ("https://one.example/", "https://two.example/");
+        let one = "https://one.example/";
+        let two = "https://two.example/";
         let own: Option<Vec<String>> = Some(vec![one.into(), two.into()]);
         let add = |builder: Builder| builder.relays([one]).relays([two]);
         assert_eq!(relays(add(builder())), (true, own.clone()));

@@ -38,26 +38,35 @@ const NEVER_EMPTY: [&str; 9] = [
 
 /// The setter of a `…_FILE` variable gets the text of the file.
 const VARIABLES: &[(&str, Setter)] = &[
-    (NETWORK, |it, text| set(&mut it.network, text.into())),
-    ("MOSAIK_BOOTSTRAP", |it, text| {
+    (NETWORK, |builder, text| {
+        set(&mut builder.network, text.into())
+    }),
+    ("MOSAIK_BOOTSTRAP", |builder, text| {
         let remedy = "give tickets, ids, `id@ip:port` or `name:port`, separated by commas";
         let PeerList(peers) = text.parse().map_err(|_| remedy)?;
-        set(&mut it.bootstrap, peers.iter().map(Into::into).collect())
-    }),
-    ("MOSAIK_OFFLINE", |it, text| {
-        set(&mut it.offline, is_true(text))
-    }),
-    #[cfg(feature = "dht")]
-    ("MOSAIK_NO_DHT", |it, text| forbid(&mut it.dht, text)),
-    #[cfg(feature = "dht")]
-    ("MOSAIK_DHT_BOOTSTRAP", |it, text| {
         set(
-            &mut it.dht_bootstrap,
+            &mut builder.bootstrap,
+            peers.iter().map(Into::into).collect(),
+        )
+    }),
+    ("MOSAIK_OFFLINE", |builder, text| {
+        set(&mut builder.offline, is_true(text))
+    }),
+    #[cfg(feature = "dht")]
+    ("MOSAIK_NO_DHT", |builder, text| {
+        forbid(&mut builder.dht, text)
+    }),
+    #[cfg(feature = "dht")]
+    ("MOSAIK_DHT_BOOTSTRAP", |builder, text| {
+        set(
+            &mut builder.dht_bootstrap,
             Some(list(text).map(Into::into).collect()),
         )
     }),
     #[cfg(feature = "lan")]
-    ("MOSAIK_NO_LAN", |it, text| forbid(&mut it.lan, text)),
+    ("MOSAIK_NO_LAN", |builder, text| {
+        forbid(&mut builder.lan, text)
+    }),
     (SECRET, set_secret),
     (SECRET_FILE, set_secret),
     (ALSO_ACCEPTED, set_also_accepted),
@@ -68,47 +77,55 @@ const VARIABLES: &[(&str, Setter)] = &[
     (KEY_FILE, set_key),
     ("MOSAIK_ACCESS_TICKET", set_ticket),
     (TICKET_FILE, set_ticket),
-    ("MOSAIK_TAGS", |it, text| {
-        set(&mut it.tags, list(text).map(Into::into).collect())
+    ("MOSAIK_TAGS", |builder, text| {
+        set(&mut builder.tags, list(text).map(Into::into).collect())
     }),
-    ("MOSAIK_NAME", |it, text| {
-        set(&mut it.name, Some(word(text, MAX_NAME)?))
+    ("MOSAIK_NAME", |builder, text| {
+        set(&mut builder.name, Some(word(text, MAX_NAME)?))
     }),
     // An empty value is an empty list, with which the node founds nothing.
-    ("MOSAIK_FOUNDED_BY", |it, text| {
+    ("MOSAIK_FOUNDED_BY", |builder, text| {
         let names = list(text).map(|name| word(name, MAX_NAME));
-        set(&mut it.founded_by, Some(names.collect::<Result<_, _>>()?))
+        set(
+            &mut builder.founded_by,
+            Some(names.collect::<Result<_, _>>()?),
+        )
     }),
-    ("MOSAIK_ZONE", |it, text| {
-        set(&mut it.zone, Some(word(text, MAX_ZONE)?))
+    ("MOSAIK_ZONE", |builder, text| {
+        set(&mut builder.zone, Some(word(text, MAX_ZONE)?))
     }),
-    ("MOSAIK_BIND", |it, text| {
+    ("MOSAIK_BIND", |builder, text| {
         let bind = list(text).map(address).collect::<Result<Vec<_>, _>>()?;
         let v4 = bind.iter().filter(|addr| addr.is_ipv4()).count();
         match v4.max(bind.len() - v4) {
-            1 => set(&mut it.bind, bind),
+            1 => set(&mut builder.bind, bind),
             _ => Err("give one address, or one for each IP version".into()),
         }
     }),
-    (RELAYS, |it, text| {
+    (RELAYS, |builder, text| {
         match list(text).all(|url| parse_relay(url).is_some()) {
-            true => set(&mut it.relays, Some(list(text).map(Into::into).collect())),
+            true => set(
+                &mut builder.relays,
+                Some(list(text).map(Into::into).collect()),
+            ),
             false => Err("give URLs such as `https://relay.example`, separated by commas".into()),
         }
     }),
     (DATA_DIR, set_data_dir),
-    ("MOSAIK_AWAIT_RESTORE", |it, text| {
-        set(&mut it.awaits_restore, is_true(text))
+    ("MOSAIK_AWAIT_RESTORE", |builder, text| {
+        set(&mut builder.awaits_restore, is_true(text))
     }),
-    ("MOSAIK_HTTP", |it, text| match cfg!(feature = "http") {
-        true => set(&mut it.http, Some(address(text)?)),
-        false => Err("build the program with mosaik's feature `http`".into()),
+    ("MOSAIK_HTTP", |builder, text| {
+        match cfg!(feature = "http") {
+            true => set(&mut builder.http, Some(address(text)?)),
+            false => Err("build the program with mosaik's feature `http`".into()),
+        }
     }),
 ];
 
 /// Overrides the builder's options with the variables, and warns of probable mistakes.
 pub(super) fn apply(builder: &mut Builder, all: &[(OsString, OsString)]) -> Result<(), BuildError> {
-    let var = |name: &str| Some(&all.iter().find(|it| it.0 == name)?.1);
+    let var = |name: &str| Some(&all.iter().find(|variable| variable.0 == name)?.1);
     let is_set = |name: &str| {
         var(name).is_some_and(|value| !variables::counts_as_unset(name, &value.to_string_lossy()))
     };
@@ -259,8 +276,11 @@ fn set_data_dir(builder: &mut Builder, text: &str) -> Result<(), String> {
 fn has_stray_data(dir: &str) -> bool {
     let spellings = ["", "\"", "'"]
         .map(|quote| ["", " ", "\r", "\n"].map(|end| format!("{quote}{dir}{quote}{end}")));
-    let mut others = spellings.iter().flatten().filter(|it| *it != dir);
-    others.any(|it| matches!(datadir::is_used(it.as_ref()), Ok(true)))
+    let mut others = spellings
+        .iter()
+        .flatten()
+        .filter(|spelling| *spelling != dir);
+    others.any(|spelling| matches!(datadir::is_used(spelling.as_ref()), Ok(true)))
 }
 
 fn set<T>(option: &mut T, value: T) -> Result<(), String> {
@@ -294,7 +314,7 @@ mod tests {
     fn with(mut builder: Builder, variables: &[(&str, &str)]) -> Result<Builder, BuildError> {
         let all: Vec<_> = variables
             .iter()
-            .map(|it| (it.0.into(), it.1.into()))
+            .map(|variable| (variable.0.into(), variable.1.into()))
             .collect();
         apply(&mut builder, &all).map(|()| builder)
     }
@@ -315,7 +335,8 @@ mod tests {
 
     #[test]
     fn variable_replaces_the_builders_value() {
-        let [old, v4, v6] = ["127.0.0.1:1", "127.0.0.1:2", "[::1]:2"].map(|it| it.parse().unwrap());
+        let [old, v4, v6] =
+            ["127.0.0.1:1", "127.0.0.1:2", "[::1]:2"].map(|address| address.parse().unwrap());
         check(new(), "NETWORK", "m", Builder::new("m".into()));
         check(
             new().bootstrap(["a:1"]),
@@ -383,7 +404,7 @@ mod tests {
     ];
 
     fn spellings(text: &str) -> [String; 8] {
-        SPELLINGS.map(|it| it.replace('_', text))
+        SPELLINGS.map(|template| template.replace('_', text))
     }
 
     /// Checks that the variable gives one risk, which names the variable and not the value.
@@ -537,8 +558,8 @@ mod tests {
         }
         let others = "GROUP_KEY SIM_SEED SERVICE_HOST SERVICE_PORT SERVICE_PORT_HTTP PORT PORT_4000_UDP \
                       PORT_4000_TCP_ADDR HTTP_PORT HTTP_SERVICE_HOST";
-        let others = others.split(' ').map(|it| format!("MOSAIK_{it}"));
-        for name in others.chain(VARIABLES.iter().map(|it| it.0.into())) {
+        let others = others.split(' ').map(|suffix| format!("MOSAIK_{suffix}"));
+        for name in others.chain(VARIABLES.iter().map(|variable| variable.0.into())) {
             assert!(unknown(&name).is_none(), "{name}");
         }
         let _ = doubted("MOSAIK_SECRET", "sesame");

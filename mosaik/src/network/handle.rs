@@ -503,7 +503,8 @@ async fn accept(endpoint: Endpoint, pools: Arc<[Pool]>, discovery: Discovery, ta
             return;
         };
         let patience = discovery.patience();
-        let (pools, discovery) = (pools.clone(), discovery.clone());
+        let pools = pools.clone();
+        let discovery = discovery.clone();
         tasks.spawn(async move {
             if let Err(refused) = Pool::accept(&pools, incoming).await {
                 discovery.not_admitted(refused).await;

@@ -34,12 +34,12 @@ pub enum Nodes {
 }
 
 fn declared_tags() -> Vec<GroupTags> {
-    let all = inventory::iter::<Joining>().map(|it| ((it.declaration)(), it));
+    let all = inventory::iter::<Joining>().map(|joining| ((joining.declaration)(), joining));
     all.filter(|(group, _)| !declare::is_previous_type(group.type_id))
-        .map(|(group, it)| GroupTags {
+        .map(|(group, joining)| GroupTags {
             group: group.name,
-            join: it.join.tags(),
-            observe: it.observe.tags(),
+            join: joining.join.tags(),
+            observe: joining.observe.tags(),
         })
         .collect()
 }
@@ -85,13 +85,16 @@ impl Network {
 
     fn open_members(&self, tags: &[String]) -> Result<(), (String, String)> {
         let mut wanted: Vec<_> = inventory::iter::<Joining>()
-            .filter(|it| it.join.includes(tags) || it.observe.includes(tags))
-            .map(|it| ((it.declaration)(), it))
+            .filter(|joining| joining.join.includes(tags) || joining.observe.includes(tags))
+            .map(|joining| ((joining.declaration)(), joining))
             .filter(|(group, _)| !declare::is_previous_type(group.type_id))
             .collect();
         // The linker's order would make simulations differ between builds.
         wanted.order_by_key(|(group, _)| (group.name, group.type_name));
-        if let Some([(a, _), (b, _)]) = wanted.windows(2).find(|it| it[0].0.name == it[1].0.name) {
+        if let Some([(a, _), (b, _)]) = wanted
+            .windows(2)
+            .find(|pair| pair[0].0.name == pair[1].0.name)
+        {
             let reason = format!(
                 "both `{}` and `{}` are declared for this node; keep `join` and `observe` on one of them",
                 a.type_name, b.type_name

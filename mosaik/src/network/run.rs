@@ -48,7 +48,8 @@ impl Network {
     fn boxed_run(&self) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async {
             // The node's listener keeps a signal between two calls. A concurrent call needs another listener.
-            let (mut kept, mut own) = (self.signals().try_lock(), None);
+            let mut kept = self.signals().try_lock();
+            let mut own = None;
             let signals = kept.as_deref_mut().unwrap_or(&mut own);
             if signals.is_none() && !self.is_simulated() {
                 *signals = Some(Signals::new().context("cannot listen for signals")?);

@@ -43,7 +43,7 @@ pub(crate) fn list(text: &str) -> impl Iterator<Item = &str> {
     items
         .split(SEPARATORS)
         .map(plain)
-        .filter(|it| !it.is_empty())
+        .filter(|item| !item.is_empty())
 }
 
 /// Returns `None` if the text is neither yes nor no.
@@ -172,7 +172,8 @@ mod tests {
 
     #[test]
     fn commas_separate_peers_and_addresses() {
-        let (a, b) = (SecretKey::generate().peer(), SecretKey::generate().peer());
+        let a = SecretKey::generate().peer();
+        let b = SecretKey::generate().peer();
         let first = PeerAddr::new(a)
             .with_ip("127.0.0.1:1".parse().unwrap())
             .with_ip("[::1]:2".parse().unwrap());

@@ -77,7 +77,7 @@ const KNOWN: &[(&str, Form)] = &[
 ];
 
 fn form(variable: &str) -> Option<Form> {
-    Some(KNOWN.iter().find(|it| it.0 == variable)?.1)
+    Some(KNOWN.iter().find(|known| known.0 == variable)?.1)
 }
 
 /// Whether the variable names a file whose text counts literally.
@@ -200,9 +200,9 @@ pub(crate) fn unknown((name, value): &(OsString, OsString)) -> Option<Unknown> {
     {
         return None;
     }
-    let known = KNOWN.iter().map(|it| it.0);
+    let known = KNOWN.iter().map(|known| known.0);
     let ranked = known.map(|known| (distance(rest, &known[PREFIX.len()..]), known));
-    let (distance, nearest) = ranked.min_by_key(|it| it.0)?;
+    let (distance, nearest) = ranked.min_by_key(|candidate| candidate.0)?;
     let flaw = match word == name {
         true => "is unknown to mosaik",
         false => "has stray characters in its name",
@@ -219,7 +219,7 @@ pub(crate) fn unknown((name, value): &(OsString, OsString)) -> Option<Unknown> {
 /// Whether Kubernetes sets this variable for a Service such as `mosaik` or `mosaik-http`.
 fn is_service_link(name: &str, value: &str) -> bool {
     let words: Vec<_> = name.split('_').collect();
-    let has_port = |it: &[&str]| matches!(it, ["PORT", _, "TCP" | "UDP" | "SCTP"]);
+    let has_port = |words: &[&str]| matches!(words, ["PORT", _, "TCP" | "UDP" | "SCTP"]);
     name.ends_with("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
         || name.ends_with("_PORT") && value.contains("://")
