@@ -43,7 +43,7 @@ impl Claims {
     /// Waits until the present claims on `subject` are dropped. Later claims do not count.
     pub(crate) async fn until_released(&self, subject: &str) {
         let mut present = lock(&self.0).clone();
-        present.retain(|claim| claim.upgrade().is_some_and(|it| &*it == subject));
+        present.retain(|claim| claim.upgrade().is_some_and(|claimed| &*claimed == subject));
         while present.iter().any(|claim| claim.strong_count() > 0) {
             sleep(POLL).await;
         }

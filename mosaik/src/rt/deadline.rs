@@ -16,5 +16,5 @@ pub(crate) fn with_deadline<F: Future>(
 
 /// The deadline of the enclosing [`with_deadline`].
 pub(crate) fn inherited_deadline() -> Option<Instant> {
-    DEADLINE.try_with(|it| *it).ok()
+    DEADLINE.try_with(|deadline| *deadline).ok()
 }

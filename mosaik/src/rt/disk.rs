@@ -269,7 +269,8 @@ impl Disk {
         let bytes = &mut file.durable;
         let used = || (0..bytes.len()).filter(|at| bytes[*at] != 0);
         let nth = state.random.random_range(0..used().count().max(1));
-        let (at, len) = (used().nth(nth), bytes.len());
+        let at = used().nth(nth);
+        let len = bytes.len();
         match (damage, at) {
             (Damage::Remove, _) => {
                 state.names.remove(path);
@@ -759,7 +760,8 @@ mod tests {
                 }
             }
         };
-        let (lost, kept) = (None, Some(b"x".to_vec()));
+        let lost = None;
+        let kept = Some(b"x".to_vec());
         assert_eq!(outcomes(write(&["d"])), [lost, kept.clone()].into());
         assert_eq!(outcomes(write(&["d", "."])), [kept].into());
     }

@@ -34,7 +34,8 @@ impl<'a> Patience<'a> {
             return future.await;
         }
         let mut future = pin!(future);
-        let (tasks, timer) = (self.tasks, &mut self.timer);
+        let tasks = self.tasks;
+        let timer = &mut self.timer;
         // Start the timer lazily, so that a ready future needs none.
         let passed = async { timer.get_or_insert_with(|| start(tasks)).await };
         tokio::select! {
@@ -75,7 +76,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn long_wait_across_futures_is_reported_once() {
         let tasks = Tasks::new(tracing::Span::none());
-        let (noticed, mut patience) = (Cell::new(0), Patience::new(&tasks));
+        let noticed = Cell::new(0);
+        let mut patience = Patience::new(&tasks);
         let late = || noticed.set(noticed.get() + 1);
         for _ in 0..4 {
             patience.wait(sleep(PATIENCE / 5), late).await;

@@ -347,7 +347,8 @@ mod tests {
         let order = Arc::new(Mutex::new(Vec::new()));
         let tasks: Vec<_> = (0..50)
             .map(|n| {
-                let (mut receiver, order) = (receiver.clone(), order.clone());
+                let mut receiver = receiver.clone();
+                let order = order.clone();
                 #[expect(clippy::disallowed_methods, reason = "this is a part of `rt`")]
                 tokio::task::spawn(async move {
                     receiver.changed().await.unwrap();
