@@ -87,7 +87,8 @@ impl Walk {
 }
 
 fn compare(here: &Table, there: &Table, step: &Step, walk: &mut Walk) -> Option<String> {
-    let (a, b) = (here.get(step.pair.here), there.get(step.pair.there));
+    let a = here.get(step.pair.here);
+    let b = there.get(step.pair.there);
     match (a, b) {
         (Type::Option(x), Type::Option(y)) | (Type::Seq(x), Type::Seq(y)) => {
             walk.part(step, *x, *y);
@@ -148,7 +149,8 @@ fn bodies(owner: &str, here: &Body, there: &Body, walk: &mut Walk) -> Option<Str
         }
         (Body::Struct(x), Body::Struct(y)) => fields(owner, x, y, walk),
         _ => {
-            let (mine, theirs) = (kind(here), kind(there));
+            let mine = kind(here);
+            let theirs = kind(there);
             Some(format!("`{owner}` has {mine} here and {theirs} there"))
         }
     }
@@ -201,7 +203,8 @@ fn variant_names(variants: &[Variant]) -> Vec<&str> {
 
 /// Describes how two member lists differ in content or order. Members match if they share any name.
 fn listing(owner: &str, what: &str, here: &[&str], there: &[&str]) -> Option<String> {
-    let (mine, theirs) = (names(here), names(there));
+    let mine = names(here);
+    let theirs = names(there);
     let lacks = |known: &HashSet<&str>, member: &str| known.is_disjoint(&names(&[member]));
     if let Some(name) = here.iter().find(|name| lacks(&theirs, name)) {
         return Some(format!("`{owner}` has {what} `{name}` only here"));
@@ -217,7 +220,8 @@ fn listing(owner: &str, what: &str, here: &[&str], there: &[&str]) -> Option<Str
         ));
     }
     // Two members of `there` may be aliases of one member of `here`.
-    let (here, there) = (here.len(), there.len());
+    let here = here.len();
+    let there = there.len();
     (here != there).then(|| format!("`{owner}` has {here} {what}s here and {there} there"))
 }
 

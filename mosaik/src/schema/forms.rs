@@ -22,7 +22,10 @@ impl Forms {
     pub(crate) fn with_empty_defaults(&self) -> Option<Self> {
         let is_other = |text: &String| !EMPTY.contains(&text.as_str());
         let has_other = |form: &Form| match form {
-            Form::Members(members) => members.iter().flat_map(|it| &it.default).any(is_other),
+            Form::Members(members) => members
+                .iter()
+                .flat_map(|member| &member.default)
+                .any(is_other),
             _ => false,
         };
         let mut forms = self.0.iter().any(has_other).then(|| self.clone())?;

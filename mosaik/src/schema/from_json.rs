@@ -244,7 +244,10 @@ impl<'a> Writer<'a> {
             Type::Struct {
                 body: Body::Struct(fields),
                 ..
-            } => fields.iter().map(|it| (it.name.clone(), it.ty)).collect(),
+            } => fields
+                .iter()
+                .map(|field| (field.name.clone(), field.ty))
+                .collect(),
             _ => numbered(&[Table::ROOT]),
         };
         if let Some((name, ty)) = wanted.get(given.len()) {
@@ -407,8 +410,8 @@ impl<'a> Writer<'a> {
     fn fields(&mut self, fields: &[Field], path: &str, json: &str) -> Written {
         let mut values = vec![None; fields.len()];
         for (key, value) in entries(path, json)? {
-            let Some(at) = fields.iter().position(|it| is_named(&it.name, &key)) else {
-                let known = listed(fields.iter().map(|it| &it.name));
+            let Some(at) = fields.iter().position(|field| is_named(&field.name, &key)) else {
+                let known = listed(fields.iter().map(|field| &field.name));
                 let path = member(path, &key);
                 return Err(format!("`{path}` is unknown: the fields are {known}"));
             };
@@ -430,7 +433,9 @@ impl<'a> Writer<'a> {
                 (None, Some(default)) => {
                     let default = checked(&path, default)?;
                     // A default is complete, so a faulty peer's defaults cannot multiply.
-                    self.plainly(|it| it.guided(Guide::default(), field.ty, &path, default))?;
+                    self.plainly(|writer| {
+                        writer.guided(Guide::default(), field.ty, &path, default)
+                    })?;
                 }
                 (None, None) => return Err(format!("`{path}` is missing")),
             }
@@ -447,11 +452,13 @@ impl<'a> Writer<'a> {
             },
         };
         let found = given.and_then(|(name, body)| {
-            let index = variants.iter().position(|it| is_named(&it.name, &name))?;
+            let index = variants
+                .iter()
+                .position(|variant| is_named(&variant.name, &name))?;
             Some((index, member(path, &name), body))
         });
         let Some((index, path, body)) = found else {
-            let known = listed(variants.iter().map(|it| &it.name));
+            let known = listed(variants.iter().map(|variant| &variant.name));
             return Err(misfit(format_args!("one of {known}"), path, json));
         };
         self.put(&index)?;
@@ -486,7 +493,8 @@ impl<'a> Writer<'a> {
 
     /// A key that is no string is written as JSON inside a string.
     fn map(&mut self, key_type: Ref, value_type: Ref, path: &str, json: &str) -> Written {
-        let (entries, mut seen) = (entries(path, json)?, BTreeSet::new());
+        let entries = entries(path, json)?;
+        let mut seen = BTreeSet::new();
         self.put(&entries.len())?;
         for (key, value) in entries {
             // Each nested value copies the path, so a long key must not be part of it.
@@ -502,7 +510,8 @@ impl<'a> Writer<'a> {
     }
 
     fn key(&mut self, ty: Ref, path: &str, key: &str) -> Written {
-        let (quoted, start) = (serde_json::Value::from(key).to_string(), self.out.len());
+        let quoted = serde_json::Value::from(key).to_string();
+        let start = self.out.len();
         if self.checks_lengths {
             return match self.quoted_keys.pop_front() {
                 Some(false) => self.item(0, ty, path, checked(path, key)?),
@@ -524,14 +533,16 @@ impl<'a> Writer<'a> {
 
 /// Refuses the forms that only the other dialects take, and each number that its sender may have rounded.
 fn check_portable(guide: Guide<'_>, ty: &Type, path: &str, json: &str) -> Written {
-    let text = json.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+    let text = json
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'));
     let digits = text.unwrap_or(json).trim_start_matches('-');
-    let is_exact = text.is_some() || digits.parse().is_ok_and(|it: u64| it <= MAX_EXACT);
+    let is_exact = text.is_some() || digits.parse().is_ok_and(|number: u64| number <= MAX_EXACT);
     let format = guide
         .format()
         .or((*ty == Type::Bytes).then_some(Format::Hex));
     let is_wide = matches!(ty, Type::I64 | Type::I128 | Type::U64 | Type::U128);
-    let is_decimal = digits.bytes().all(|it| it.is_ascii_digit());
+    let is_decimal = digits.bytes().all(|byte| byte.is_ascii_digit());
     let wanted = match format {
         Some(Format::Integer(_)) if is_exact => return Ok(()),
         None if !is_wide || (is_exact && is_decimal) => return Ok(()),
@@ -597,13 +608,16 @@ fn float<T: FromStr + Copy + Into<f64>>(
     is_portable: bool,
 ) -> Result<T, String> {
     let is_integer = !is_portable && !json.contains(['.', 'e', 'E']);
-    let mut mantissa = json.chars().take_while(|it| !matches!(it, 'e' | 'E'));
-    let is_zero = !mantissa.any(|it| matches!(it, '1'..='9'));
+    let mut mantissa = json.chars().take_while(|c| !matches!(c, 'e' | 'E'));
+    let is_zero = !mantissa.any(|c| matches!(c, '1'..='9'));
     let fits = |number: f64| match is_integer {
         true => format!("{number:.0}") == json,
         false => number.is_finite() && (is_zero || number != 0.0),
     };
-    let number = json.parse::<T>().ok().filter(|it| fits((*it).into()));
+    let number = json
+        .parse::<T>()
+        .ok()
+        .filter(|number| fits((*number).into()));
     let bits = 8 * size_of::<T>();
     number.ok_or_else(|| misfit(format_args!("a number that fits f{bits}"), path, json))
 }

@@ -95,7 +95,7 @@ pub(super) fn shown_name<'n>(
     let Some((first, _)) = names.split_once(OR) else {
         return names;
     };
-    let fitting = siblings.filter(|it| it.split(OR).any(|name| name == first));
+    let fitting = siblings.filter(|sibling| sibling.split(OR).any(|name| name == first));
     if fitting.count() == 1 { first } else { names }
 }
 
@@ -173,7 +173,7 @@ impl<'a> Reader<'a> {
                 let variant = usize::try_from(index).ok().and_then(|at| variants.get(at));
                 let variant = variant
                     .ok_or_else(|| SchemaError::Datum(format!("there is no variant {index}")))?;
-                let name = self.name(&variant.name, variants.iter().map(|it| &it.name));
+                let name = self.name(&variant.name, variants.iter().map(|sibling| &sibling.name));
                 if variant.body == Body::Unit {
                     return self.text(name);
                 }
@@ -246,7 +246,7 @@ impl<'a> Reader<'a> {
             Body::Struct(fields) => {
                 let mut object = Map::new();
                 for field in fields {
-                    let name = self.name(&field.name, fields.iter().map(|it| &it.name));
+                    let name = self.name(&field.name, fields.iter().map(|sibling| &sibling.name));
                     let key = self.key(name)?;
                     let guide = self.guide.member(&field.name);
                     object.insert(key, self.guided(guide, field.ty, depth + 1)?);

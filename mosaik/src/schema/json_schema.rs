@@ -106,7 +106,7 @@ impl Definitions {
         let mut new = None;
         let name = self.names.entry(signature).or_insert_with(|| {
             // OpenAPI allows only these characters in the name of a component.
-            let plain = wanted.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
+            let plain = wanted.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
             let mut name = plain.clone();
             for number in 2.. {
                 if !self.defined.contains_key(&name) {
@@ -259,7 +259,11 @@ impl Walk<'_> {
         let mut properties = Map::new();
         let mut required = Vec::new();
         for (index, field) in fields.iter().enumerate() {
-            let name = shown_name(guide, &field.name, fields.iter().map(|it| &it.name));
+            let name = shown_name(
+                guide,
+                &field.name,
+                fields.iter().map(|sibling| &sibling.name),
+            );
             let described = self.value(field.ty, guide.field(index, &field.name))?;
             properties.insert(name.into(), described);
             let has_default = matches!(self.table.get(field.ty), Type::Option(_))
@@ -281,7 +285,11 @@ impl Walk<'_> {
         let mut words = Vec::new();
         let mut choices = Vec::new();
         for variant in variants {
-            let name = shown_name(guide, &variant.name, variants.iter().map(|it| &it.name));
+            let name = shown_name(
+                guide,
+                &variant.name,
+                variants.iter().map(|sibling| &sibling.name),
+            );
             if variant.body == Body::Unit {
                 words.push(name);
                 continue;

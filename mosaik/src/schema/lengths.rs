@@ -147,7 +147,9 @@ fn children((here, a): (Ref, &Type), (there, b): (Ref, &Type), work: &mut usize)
         (Type::Enum { name, variants }, Type::Enum { variants: all, .. }) => {
             *work += variants.len() * all.len();
             let matched = variants.iter().filter_map(|variant| {
-                let other = all.iter().find(|it| is_same(&variant.name, &it.name))?;
+                let other = all
+                    .iter()
+                    .find(|other| is_same(&variant.name, &other.name))?;
                 let owner = format!("{name}::{}", variant.name);
                 Some(fields(&owner, &variant.body, &other.body, work))
             });
@@ -168,7 +170,9 @@ fn fields(owner: &str, here: &Body, there: &Body, work: &mut usize) -> Vec<Child
         return pairs.map(|(a, b)| (Some(owner.into()), a, b)).collect();
     };
     let matched = here.iter().filter_map(|field| {
-        let other = there.iter().find(|it| is_same(&field.name, &it.name))?;
+        let other = there
+            .iter()
+            .find(|other| is_same(&field.name, &other.name))?;
         Some((Some(format!("{owner}.{}", field.name)), field.ty, other.ty))
     });
     matched.collect()

@@ -291,7 +291,7 @@ impl Schema {
         let Kind::Traced(table) = &self.kind else {
             return false;
         };
-        matches!(table.get(Table::ROOT), Type::Enum { variants, .. } if variants.iter().map(|it| it.name.as_str()).eq(["Ok", "Err"]))
+        matches!(table.get(Table::ROOT), Type::Enum { variants, .. } if variants.iter().map(|variant| variant.name.as_str()).eq(["Ok", "Err"]))
     }
 
     pub(crate) fn is_stated(&self) -> bool {

@@ -12,7 +12,9 @@ impl Schema {
         let Kind::Traced(table) = &self.kind else {
             return None;
         };
-        let lengths = self.lengths().and_then(|it| part(it.table(), path));
+        let lengths = self
+            .lengths()
+            .and_then(|lengths| part(lengths.table(), path));
         let mut schema = Self::of_kind(Kind::Traced(part(table, path)?));
         schema.style = self.style.as_ref().map(|style| style.part(path).into());
         Some(schema.with_lengths(lengths.and_then(Lengths::new)))

@@ -248,7 +248,8 @@ fn types_of_other_crates_can_be_traced() {
         page: Result<url::Url, (u8, SocketAddr)>,
     }
     fn check<T: DeserializeOwned>(expected: &str) {
-        let (one, other) = (traced::<T>(), traced::<T>());
+        let one = traced::<T>();
+        let other = traced::<T>();
         assert_eq!(one.to_string(), expected);
         assert_eq!(one.fingerprint(), other.fingerprint());
     }
@@ -383,7 +384,8 @@ fn difference_changes_fingerprint_and_is_described() {
     #[expect(dead_code, reason = "only traced")]
     struct Swapped(u8, u16);
     fn check<A: DeserializeOwned, B: DeserializeOwned>(expected: Option<&str>) {
-        let (a, b) = (traced::<A>(), traced::<B>());
+        let a = traced::<A>();
+        let b = traced::<B>();
         assert_eq!(a.difference(&b).as_deref(), expected);
         assert_eq!(a.fingerprint() == b.fingerprint(), expected.is_none());
     }
@@ -406,7 +408,8 @@ fn difference_changes_fingerprint_and_is_described() {
 #[test]
 fn declaration_site_does_not_affect_fingerprint() {
     fn check<A: DeserializeOwned, B: DeserializeOwned>() {
-        let (a, b) = (traced::<A>(), traced::<B>());
+        let a = traced::<A>();
+        let b = traced::<B>();
         assert_eq!(a.difference(&b), None);
         assert_eq!(a.to_string(), b.to_string());
         assert_eq!(a.fingerprint(), b.fingerprint());
@@ -448,33 +451,31 @@ fn types_with_same_path_are_distinguished() {
             pair(one, other)
         }};
     }
-    let (names, sizes, variants) = (
-        pair!(
-            struct P {
-                _a: u8,
-            }
-            struct P {
-                _b: u8,
-            }
-        ),
-        pair!(
-            struct P {
-                _a: u8,
-            }
-            struct P {
-                _a: u16,
-            }
-        ),
-        pair!(
-            enum P {
-                A,
-                B,
-            }
-            enum P {
-                A,
-                C(()),
-            }
-        ),
+    let names = pair!(
+        struct P {
+            _a: u8,
+        }
+        struct P {
+            _b: u8,
+        }
+    );
+    let sizes = pair!(
+        struct P {
+            _a: u8,
+        }
+        struct P {
+            _a: u16,
+        }
+    );
+    let variants = pair!(
+        enum P {
+            A,
+            B,
+        }
+        enum P {
+            A,
+            C(()),
+        }
     );
     assert_eq!(names, "(P, P); struct P { _a: u8 }; struct P { _b: u8 }");
     assert_eq!(sizes, "(P, P); struct P { _a: u8 }; struct P { _a: u16 }");

@@ -19,7 +19,8 @@ enum Shape {
 }
 
 fn check<T: Serialize + DeserializeOwned>(value: &T) {
-    let (schema, bytes) = (Schema::trace::<T>().unwrap(), wire::encode(value).unwrap());
+    let schema = Schema::trace::<T>().unwrap();
+    let bytes = wire::encode(value).unwrap();
     let printed = schema.to_json(&bytes).unwrap();
     for json in [printed.to_string(), format!("{printed:#}")] {
         assert_eq!(schema.encode_json("it", &json), Ok(bytes.clone()), "{json}");
@@ -38,7 +39,8 @@ fn printed_json_encodes_to_the_same_bytes() {
     check(&[7_u16; 9]);
     check(&BTreeMap::from([((1_u8, 'x'), 2_u8), ((2, '"'), 3)]));
     check(&BTreeMap::from([(1_u8, "],:{".to_owned())]));
-    let (text, first) = ("\"\n".into(), None);
+    let text = "\"\n".into();
+    let first = None;
     let shapes = [Shape::Dot, Shape::Circle(0.1), Shape::Line(-1, 1)];
     check(&(shapes, vec![Shape::Text { text, first }]));
 }
@@ -126,10 +128,8 @@ fn json_budget_grows_only_with_the_datum() {
     let bytes = wire::encode(&vec![0_u8; 2 << 20]).unwrap();
     let schema = Schema::trace::<Vec<u8>>().unwrap();
     assert!(schema.to_large_json(&bytes).is_ok());
-    let (units, count) = (
-        Schema::trace::<Vec<()>>().unwrap(),
-        wire::encode(&u32::MAX).unwrap(),
-    );
+    let units = Schema::trace::<Vec<()>>().unwrap();
+    let count = wire::encode(&u32::MAX).unwrap();
     let error = units.to_large_json(&count).unwrap_err();
     assert!(error.to_string().contains("bytes as JSON"), "{error}");
 }
@@ -152,10 +152,8 @@ fn member_with_alias_prints_one_name() {
         is_limit: true,
         price: 2,
     };
-    let (schema, bytes) = (
-        Schema::trace::<Order>().unwrap().with_aliases(),
-        wire::encode(&order).unwrap(),
-    );
+    let schema = Schema::trace::<Order>().unwrap().with_aliases();
+    let bytes = wire::encode(&order).unwrap();
     let printed = schema.to_large_json(&bytes).unwrap();
     let fields = serde_json::json!({ "amount": 1, "amount or less": true, "price": 2 });
     assert_eq!(printed["Buy"], fields);

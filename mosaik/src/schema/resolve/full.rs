@@ -208,7 +208,8 @@ pub(super) fn outermost(
 
 /// Copies the bytes outside `ranges`, which must ascend.
 pub(super) fn without(bytes: &[u8], ranges: &[Range<usize>]) -> Vec<u8> {
-    let (mut kept, mut next) = (Vec::new(), 0);
+    let mut kept = Vec::new();
+    let mut next = 0;
     for range in ranges {
         kept.extend_from_slice(&bytes[next..range.start]);
         next = range.end;

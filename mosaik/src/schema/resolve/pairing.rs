@@ -99,7 +99,8 @@ impl<'a, S> Pairing<'a, S> {
     /// Returns the step for two types, and queues the pair if it is new.
     pub(super) fn pair(&mut self, label: &str, written: Ref, read: Ref) -> StepId {
         self.work += 1;
-        let (id, in_key) = (self.steps.len(), self.in_key);
+        let id = self.steps.len();
+        let in_key = self.in_key;
         let planned = self.planned.entry((written, read, in_key));
         *planned.or_insert_with(|| {
             self.steps.push(None);

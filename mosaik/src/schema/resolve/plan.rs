@@ -61,7 +61,9 @@ impl Plan {
             let step = planner.step(&pair)?;
             planner.pairs.set(&pair, step);
         }
-        let (steps, trials, unknown) = (planner.pairs.finish(), planner.trials, planner.unknown);
+        let steps = planner.pairs.finish();
+        let trials = planner.trials;
+        let unknown = planner.unknown;
         Ok((
             Self {
                 steps,
@@ -81,9 +83,11 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     fn step(&mut self, pair: &Pair) -> Result<Step, String> {
-        let (writer, reader) = (self.pairs.writer, self.pairs.reader);
+        let writer = self.pairs.writer;
+        let reader = self.pairs.reader;
         let mismatch = || {
-            let (label, written) = (&pair.label, expression(writer, pair.written));
+            let label = &pair.label;
+            let written = expression(writer, pair.written);
             let read = expression(reader, pair.read);
             format!("{label} is written as {written} and cannot be read as {read}")
         };
@@ -139,7 +143,8 @@ impl Planner<'_> {
     ) -> Result<Step, String> {
         let [written, read] = sides;
         let (matches, is_unchanged) = self.pairs.members(owner, sides, |field| &field.name)?;
-        let (mut steps, mut keys) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut keys = Vec::new();
         for (index, (field, found)) in written.iter().zip(matches).enumerate() {
             let name = found.map_or(&*field.name, |(_, name)| name);
             let step = match found {
@@ -189,7 +194,8 @@ impl Planner<'_> {
                 steps.push((VariantId::Unknown(variant.name.clone()), skip));
                 continue;
             };
-            let (label, index) = (format!("{owner}::{name}"), at as u32);
+            let label = format!("{owner}::{name}");
+            let index = at as u32;
             let step = match [&variant.body, &read[at].body] {
                 [Body::NewType(w), Body::NewType(r)] => {
                     self.pairs.pair(&format!("`{label}`"), *w, *r)

@@ -154,7 +154,8 @@ impl Samples {
         self.written.get_or_init(|| {
             let mut samples = Vec::new();
             trace::for_each_sample(ty, is_searched, &mut |sample| {
-                let (mut bytes, mut released) = (Vec::new(), Vec::new());
+                let mut bytes = Vec::new();
+                let mut released = Vec::new();
                 if wire::write_erased(sample, rules, &mut bytes).is_ok()
                     && wire::write_released(sample, &mut released).is_ok()
                 {
@@ -264,7 +265,7 @@ impl<'a> Prober<'a> {
         let others = outermost(&found, |(other, index), range| {
             let inner = structs
                 .iter()
-                .find(|it| it.0 == other)
+                .find(|owner| owner.0 == other)
                 .and_then(|(.., fields)| without_newtypes(table, fields[index].ty));
             let can_be_empty = matches!(
                 inner.map(|at| table.get(at)),

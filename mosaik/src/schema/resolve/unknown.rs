@@ -49,7 +49,9 @@ impl Walk<'_> {
                 (0..input.take::<usize>()?).try_for_each(|_| self.each(entry, input))
             }
             Step::ByPosition(steps) => self.each(steps, input),
-            Step::ByName(fields) => fields.iter().try_for_each(|it| self.value(it.1, input)),
+            Step::ByName(fields) => fields
+                .iter()
+                .try_for_each(|field| self.value(field.1, input)),
             Step::Enum(variants) => self.value(input.variant(variants)?.1, input),
             Step::Skip(types) => {
                 let before = input.rest();
@@ -69,7 +71,10 @@ impl Walk<'_> {
             return Ok(());
         };
         let is_default = match self.writer {
-            Some(writer) => writer.defaults.get(field).is_some_and(|it| it == skipped),
+            Some(writer) => writer
+                .defaults
+                .get(field)
+                .is_some_and(|default| default == skipped),
             None => skipped.iter().all(|byte| *byte == 0),
         };
         match is_default {

@@ -236,8 +236,10 @@ impl Read {
     /// Pairs each written or omitted field with the field that was read. Also returns the variants
     /// outside omitted fields. Returns `None` if the fields do not match.
     fn matched(&self, parts: &SampleParts) -> Option<(Vec<&ReadField>, Variants)> {
-        let (mut fields, mut variants) = (Vec::new(), Vec::new());
-        let (mut next, mut from) = (0, 0);
+        let mut fields = Vec::new();
+        let mut variants = Vec::new();
+        let mut next = 0;
+        let mut from = 0;
         for place in 0..parts.fields.len() {
             let field = self.fields.get(next)?;
             fields.push(field);
@@ -521,11 +523,13 @@ impl Lessons {
             let written: VecSet<&str> = written.map(|(.., field)| *field).collect();
             // Fields with aliases have no names in a schema.
             if read.contains("0") {
-                let (written, read) = (written.len(), read.len());
+                let written = written.len();
+                let read = read.len();
                 let words = format!("it writes {written} fields of `{name}`, and reads {read}");
                 return (written != read).then_some(words);
             }
-            let (more, less) = (written.len() > read.len(), written.len() < read.len());
+            let more = written.len() > read.len();
+            let less = written.len() < read.len();
             let is_renamed = |field| !more && self.varied.contains(&(*name, *variant, field));
             let mut unread = written.iter().filter(|field| !read.contains(**field));
             let unread = unread.find(|field| !is_renamed(**field));

@@ -641,7 +641,8 @@ impl Tracer {
         let name = key.name.to_owned();
         let ty = Type::Struct { name, body };
         let named = self.named(key);
-        let (at, before) = (named.at as usize, named.defined);
+        let at = named.at as usize;
+        let before = named.defined;
         named.defined = true;
         // In compared samples, the same container can be empty at one position and filled at
         // another.

@@ -48,7 +48,8 @@ impl Position {
         let path = self.owner.split('<').next().unwrap_or_default();
         let owner = path.rsplit("::").next().unwrap_or_default();
         let name = self.names.and_then(|names| names.get(self.index));
-        let (number, name) = (self.index + 1, name.unwrap_or(&"_"));
+        let number = self.index + 1;
+        let name = name.unwrap_or(&"_");
         format!("field {number}, `{owner}.{name}`,")
     }
 }

@@ -164,7 +164,9 @@ impl<'a> Planner<'a> {
     }
 
     fn step(&mut self, pair: &Pair) -> Result<Step, String> {
-        let (label, source, target) = (&pair.label, self.pairs.writer, self.pairs.reader);
+        let label = &pair.label;
+        let source = self.pairs.writer;
+        let target = self.pairs.reader;
         let change = || {
             let from = expression(source, pair.written);
             let to = expression(target, pair.read);
@@ -248,7 +250,7 @@ impl<'a> Planner<'a> {
         [from, to]: [&[Field]; 2],
     ) -> Result<Step, String> {
         let owner = &names[0];
-        let (matches, is_unchanged) = self.pairs.members(owner, [from, to], |it| &it.name)?;
+        let (matches, is_unchanged) = self.pairs.members(owner, [from, to], |field| &field.name)?;
         check_distinct(owner, &matches, |at| &to[at].name)?;
         if !is_unchanged {
             self.rewrites(&format!("`{owner}`"))?;
@@ -328,7 +330,9 @@ impl<'a> Planner<'a> {
         [source, target]: [Ref; 2],
         [from, to]: [&[Variant]; 2],
     ) -> Result<Step, String> {
-        let (matches, _) = self.pairs.members(owner, [from, to], |it| &it.name)?;
+        let (matches, _) = self
+            .pairs
+            .members(owner, [from, to], |variant| &variant.name)?;
         check_distinct(owner, &matches, |at| &to[at].name)?;
         let mut steps = Vec::new();
         for (index, (variant, matched)) in from.iter().zip(matches).enumerate() {

@@ -47,7 +47,8 @@ fn full<T: Serialize + DeserializeOwned>() -> Arc<FullSchema> {
 }
 
 fn both_ways() -> [Transcoder; 2] {
-    let (old, new) = (full::<Old>(), full::<New>());
+    let old = full::<Old>();
+    let new = full::<New>();
     [
         Transcoder::new(&old, &new).unwrap(),
         Transcoder::new(&new, &old).unwrap(),
@@ -148,7 +149,8 @@ fn large_fields_do_not_wait_in_memory() {
         c: 3,
         d: 4,
     };
-    let (old, new) = (full::<Before>(), full::<After>());
+    let old = full::<Before>();
+    let new = full::<After>();
     let forward = Transcoder::new(&old, &new).unwrap();
     let back = Transcoder::new(&new, &old).unwrap();
     let old = wire::encode(&before).unwrap();

@@ -602,12 +602,14 @@ mod converted {
         }
         impl From<RawOrder> for Order {
             fn from(RawOrder { px, qty }: RawOrder) -> Self {
-                let (price, size) = (px, qty);
+                let price = px;
+                let size = qty;
                 Self { price, size }
             }
         }
         assert!(!rules::<Vec<Order>>().is_partial());
-        let (price, size) = (5, 312_554);
+        let price = 5;
+        let size = 312_554;
         carries(vec![Order { price, size }]);
     }
 
