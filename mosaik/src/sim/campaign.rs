@@ -85,7 +85,8 @@ impl Campaign {
     /// # Panics
     /// Panics if a seed fails.
     pub fn run(&self, scenario: impl Fn(&World, &Schedule)) -> u64 {
-        let (seeds, keep) = (self.chosen(), numbers(FAULTS));
+        let seeds = self.chosen();
+        let keep = numbers(FAULTS);
         let every = if env::var_os(TWICE).is_some() {
             1
         } else {

@@ -85,7 +85,8 @@ impl DiskNemesis {
             let Some((host, file)) = minority.choose(random).zip(self.files.choose(random)) else {
                 break;
             };
-            let (host, file) = (host.clone(), file.clone());
+            let host = host.clone();
+            let file = file.clone();
             let fault = match DAMAGES.get(random.random_range(0..=DAMAGES.len())) {
                 Some(damage) => Fault::DamageFile(host, file, *damage),
                 None => Fault::RollBackFile(host, file),

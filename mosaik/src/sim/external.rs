@@ -64,7 +64,8 @@ impl<T: Send + 'static> External<T> {
         &self,
         request: impl FnOnce(&mut T) -> R + Send + 'static,
     ) -> Result<R, NoAnswer> {
-        let (system, (sender, receiver)) = (self.clone(), oneshot::channel());
+        let system = self.clone();
+        let (sender, receiver) = oneshot::channel();
         self.inner.world.spawn_outside(async move {
             let answer = system.travel().await.map(|()| system.with(request));
             // The caller may have crashed.
@@ -99,7 +100,8 @@ impl<T: Send + 'static> External<T> {
     /// Delays or loses one request or answer.
     async fn travel(&self) -> Result<(), NoAnswer> {
         const STEPS: u64 = 1 << 32;
-        let (world, line) = (&self.inner.world, *lock(&self.inner.line));
+        let world = &self.inner.world;
+        let line = *lock(&self.inner.line);
         rt::sleep(world.random_duration(line.latency)).await;
         let drawn = world.random(0..STEPS) as f64 / STEPS as f64;
         if drawn < line.loss {

@@ -170,7 +170,8 @@ mod tests {
             disk: 2,
             ..Nemesis::default()
         };
-        let (one, other) = (nemesis.schedule(5, &hosts), nemesis.schedule(5, &hosts));
+        let one = nemesis.schedule(5, &hosts);
+        let other = nemesis.schedule(5, &hosts);
         assert_eq!(one, other);
         assert_ne!(one, nemesis.schedule(6, &hosts));
         assert!(one.steps().iter().all(|step| step.at < nemesis.duration));

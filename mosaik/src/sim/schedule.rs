@@ -225,7 +225,8 @@ impl AppliedFaults {
 
     fn links(&mut self, world: &World, hosts: &VecMap<String, Host>, active: &[&Fault]) {
         let names: Vec<_> = hosts.keys().cloned().collect();
-        let (mut cut, mut degraded) = (BTreeSet::new(), VecMap::new());
+        let mut cut = BTreeSet::new();
+        let mut degraded = VecMap::new();
         for from in &names {
             for to in &names {
                 let link = (from.clone(), to.clone());

@@ -127,7 +127,8 @@ fn brute_force(operations: &[StoreOperation]) -> bool {
         });
         chosen.collect::<Vec<_>>()
     };
-    let (certain, uncertain) = (of(false), of(true));
+    let certain = of(false);
+    let uncertain = of(true);
     (0..1u32 << uncertain.len()).any(|choice| {
         let chosen = uncertain.iter().enumerate();
         let chosen = chosen.filter(|(i, _)| choice & (1 << i) != 0);
@@ -180,7 +181,8 @@ fn is_sound(violation: &Violation, operations: &[StoreOperation]) -> bool {
 /// Runs `property` on random plans. The property returns whether the history passed; both results
 /// must be common.
 fn for_each_history(property: impl Fn(&[Plan]) -> Result<bool, TestCaseError>) {
-    let (passed, failed) = (Cell::new(0u32), Cell::new(0u32));
+    let passed = Cell::new(0u32);
+    let failed = Cell::new(0u32);
     let config = Config {
         failure_persistence: None,
         ..Config::with_cases(CASES)

@@ -87,13 +87,15 @@ impl List {
     }
 
     fn unlink(&mut self, place: usize) {
-        let (previous, next) = (self.previous[place], self.next[place]);
+        let previous = self.previous[place];
+        let next = self.next[place];
         self.next[previous] = next;
         self.previous[next] = previous;
     }
 
     fn relink(&mut self, place: usize) {
-        let (previous, next) = (self.previous[place], self.next[place]);
+        let previous = self.previous[place];
+        let next = self.next[place];
         self.next[previous] = place;
         self.previous[next] = place;
     }

@@ -118,7 +118,8 @@ fn spoil(operations: &mut [Operation<StoreOp, StoreRet>]) -> OperationId {
     let middle = operations.len() / 2;
     let mut rest = operations[middle..].iter_mut();
     let read = rest.find(|one| is_read(one)).expect("half are reads");
-    let (completed, position) = (read.completed().unwrap(), read.position().unwrap());
+    let completed = read.completed().unwrap();
+    let position = read.position().unwrap();
     *read = read
         .clone()
         .ok_at(completed, StoreRet::Value(u64::MAX), position);

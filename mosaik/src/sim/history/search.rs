@@ -249,7 +249,8 @@ impl<'a, M: Model> Search<'a, M> {
     /// Marks a step as taken, unless it leads to a visited configuration.
     fn enter(&mut self, step: Step, state: &M::State) -> bool {
         self.mark(step);
-        let (placed, used) = (self.placed.pack(), self.used.pack());
+        let placed = self.placed.pack();
+        let used = self.used.pack();
         let is_new = self.visited.insert(placed, state.clone(), used);
         if !is_new {
             self.unmark(step);

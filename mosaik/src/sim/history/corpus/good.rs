@@ -178,7 +178,8 @@ fn lock_unknown() -> Verdicts {
     let history = History::new();
     let acquire = history.invoke(1, Acquire(1));
     let release = history.invoke(1, Release(1));
-    let (acquired, released) = (acquire.id(), release.id());
+    let acquired = acquire.id();
+    let released = release.id();
     let refused = done(&history, 2, Acquire(2), false, Entry(2));
     let granted = done(&history, 2, Acquire(2), true, Entry(4));
     let log = [(1, acquired), (2, refused), (3, released), (4, granted)];
