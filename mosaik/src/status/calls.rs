@@ -121,7 +121,7 @@ impl Counts {
         let counts = Verdict::NAMES
             .into_iter()
             .zip(self.counts)
-            .filter(|it| it.1 > 0);
+            .filter(|counted| counted.1 > 0);
         Calls {
             method: method.into(),
             outcomes: counts.map(|(name, count)| (name.into(), count)).collect(),
@@ -141,7 +141,9 @@ impl Timing<'_> {
     /// Counts the call, and returns its duration.
     pub(crate) fn end(&mut self, verdict: Verdict) -> Duration {
         let took = self.began.elapsed();
-        self.tally.take().inspect(|it| it.record(verdict, took));
+        self.tally
+            .take()
+            .inspect(|tally| tally.record(verdict, took));
         took
     }
 }

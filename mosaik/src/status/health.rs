@@ -209,7 +209,7 @@ impl Problem {
 
 impl Health {
     pub(crate) fn raises(&self, alert: Alert) -> bool {
-        self.problems.iter().any(|it| it.alert == alert)
+        self.problems.iter().any(|problem| problem.alert == alert)
     }
 }
 

@@ -31,7 +31,9 @@ pub(crate) struct KeyedNames {
 
 impl KeyedNames {
     pub(crate) fn of<'a>(lines: impl IntoIterator<Item = &'a Group>) -> Self {
-        let names = lines.into_iter().filter_map(|it| keyed::split(&it.name));
+        let names = lines
+            .into_iter()
+            .filter_map(|line| keyed::split(&line.name));
         Self {
             families: names.map(|(family, _)| family.to_owned()).collect(),
             plain: VecSet::new(),
@@ -94,7 +96,7 @@ impl KeyedNames {
         for ((line, ..), alike) in kinds {
             let keys: VecSet<_> = alike
                 .iter()
-                .filter_map(|it| Some(keyed::split(&it.subject.name)?.1))
+                .filter_map(|problem| Some(keyed::split(&problem.subject.name)?.1))
                 .collect();
             if keys.len() <= MAX_SEPARATE {
                 continue;
@@ -112,7 +114,9 @@ impl KeyedNames {
                 subject: Subject::new(Kind::Group, &line),
                 ..first
             };
-            alike.into_iter().for_each(|it| it.clone_from(&folded));
+            alike
+                .into_iter()
+                .for_each(|problem| problem.clone_from(&folded));
         }
     }
 }
@@ -128,7 +132,7 @@ impl Status {
         let plain = self
             .groups
             .iter()
-            .filter(move |it| names.family(&it.name).is_none());
+            .filter(move |group| names.family(&group.name).is_none());
         plain.chain(&self.keyed)
     }
 }
@@ -174,7 +178,7 @@ impl Group {
             match self
                 .outboxes
                 .iter_mut()
-                .find(|it| (&it.name, &it.to) == (&outbox.name, &outbox.to))
+                .find(|known| (&known.name, &known.to) == (&outbox.name, &outbox.to))
             {
                 Some(sum) => sum.add(outbox),
                 None => self.outboxes.push(outbox.clone()),
@@ -185,7 +189,7 @@ impl Group {
 
 impl OutboxStatus {
     fn add(&mut self, other: &Self) {
-        let urgency = |it: &Self| (it.severity.map(std::cmp::Reverse), it.flow);
+        let urgency = |outbox: &Self| (outbox.severity.map(std::cmp::Reverse), outbox.flow);
         if urgency(other) > urgency(self) {
             (self.severity, self.flow, self.cause) =
                 (other.severity, other.flow, other.cause.clone());

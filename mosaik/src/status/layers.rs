@@ -17,7 +17,7 @@ pub(crate) struct LayerStatus {
 
 impl LayerStatus {
     pub(crate) fn explain(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.topic.iter().try_for_each(|it| it.explain(f))?;
+        self.topic.iter().try_for_each(|topic| topic.explain(f))?;
         for outbox in &self.outboxes {
             writeln!(f, "  {outbox}")?;
         }

@@ -193,7 +193,7 @@ impl TopicStatus {
             (files.damaged, "file(s) were found damaged or gone"),
             (files.foreign, "file(s) in its directory are foreign"),
         ];
-        for (count, fact) in counts.into_iter().filter(|it| it.0 > 0) {
+        for (count, fact) in counts.into_iter().filter(|counted| counted.0 > 0) {
             writeln!(f, "  {count} {fact}")?;
         }
         files
