@@ -169,11 +169,12 @@ impl Lab {
     /// If a timer panics or loops, the clock stops at that timer.
     #[track_caller]
     pub fn advance(&self, by: Duration) -> Result<(), LabError> {
-        let (end, groups) = (self.after(by), self.groups.all());
+        let end = self.after(by);
+        let groups = self.groups.all();
         let next = || {
             let timers = groups
                 .iter()
-                .filter_map(|it| Some((it.solo().next_timer()?, it)));
+                .filter_map(|opened| Some((opened.solo().next_timer()?, opened)));
             timers
                 .min_by_key(|(due, _)| *due)
                 .filter(|(due, _)| *due <= end)
@@ -206,7 +207,9 @@ impl Lab {
     /// Returns a copy of a group's state.
     #[track_caller]
     pub fn state<M: Clone + 'static>(&self, group: &Group<M>) -> M {
-        let state = self.own(group).look(|it| it.downcast_ref::<M>().cloned());
+        let state = self
+            .own(group)
+            .look(|state| state.downcast_ref::<M>().cloned());
         state.expect("a handle has the type of its state")
     }
 
@@ -226,7 +229,7 @@ impl Lab {
         or_panic(
             events
                 .iter()
-                .map(|it| decode_all(it))
+                .map(|bytes| decode_all(bytes))
                 .collect::<Result<_, _>>(),
         )
     }
@@ -236,9 +239,9 @@ impl Lab {
     /// # Errors
     /// Fails if a state cannot be encoded or decoded.
     pub fn restart(&self) -> Result<(), LabError> {
-        self.groups.all().iter().try_for_each(|it| {
-            it.solo().restart().map_err(|why| LabError::Snapshot {
-                group: it.group.name().into(),
+        self.groups.all().iter().try_for_each(|opened| {
+            opened.solo().restart().map_err(|why| LabError::Snapshot {
+                group: opened.group.name().into(),
                 why,
             })
         })
@@ -253,9 +256,9 @@ impl Lab {
     /// # Errors
     /// Names the first difference.
     pub fn verify(&self) -> Result<(), LabError> {
-        self.groups.all().iter().try_for_each(|it| {
-            let compare = |restarts| it.solo().compare(it.program(), restarts);
-            let name = || it.group.name().to_owned();
+        self.groups.all().iter().try_for_each(|opened| {
+            let compare = |restarts| opened.solo().compare(opened.program(), restarts);
+            let name = || opened.group.name().to_owned();
             compare(false).map_err(|why| LabError::Differs { group: name(), why })?;
             compare(true).map_err(|why| LabError::Snapshot { group: name(), why })
         })
@@ -263,7 +266,10 @@ impl Lab {
 
     #[track_caller]
     pub(super) fn own<M>(&self, group: &Group<M>) -> Arc<SoloGroup> {
-        let own = self.groups.get(group.name()).filter(|it| it.is(group));
+        let own = self
+            .groups
+            .get(group.name())
+            .filter(|opened| opened.is(group));
         own.expect("this handle belongs to a node, or to another lab")
     }
 
@@ -274,7 +280,7 @@ impl Lab {
     #[track_caller]
     fn after(&self, duration: Duration) -> u64 {
         let end = u128::from(self.groups.inputs().now) + duration.as_nanos().div_ceil(1_000_000);
-        let end = u64::try_from(end).ok().filter(|it| *it < MAX_TIME);
+        let end = u64::try_from(end).ok().filter(|end| *end < MAX_TIME);
         end.expect("a group's clock ends with the year 9999")
     }
 

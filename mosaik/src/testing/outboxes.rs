@@ -59,11 +59,12 @@ impl Lab {
     /// Returns all datums that were [delivered](Self::deliver) to a durable topic, oldest first.
     #[track_caller]
     pub fn published<T: DurableTopic>(&self) -> Vec<T> {
-        let (datums, topic) = (lock(&self.datums), T::declaration().name);
+        let datums = lock(&self.datums);
+        let topic = T::declaration().name;
         let datums = datums.iter().filter(|(name, _)| *name == topic);
         or_panic(
             datums
-                .map(|(_, it)| decode_all(it))
+                .map(|(_, bytes)| decode_all(bytes))
                 .collect::<Result<_, _>>(),
         )
     }
@@ -116,10 +117,13 @@ impl Lab {
 
     /// Empties the links, or else the outboxes with effects.
     async fn drain(&self, links: bool) -> Result<usize, LabError> {
-        let (mut moved, mut failed) = (0, Vec::<(SoloOutbox, String)>::new());
+        let mut moved = 0;
+        let mut failed = Vec::<(SoloOutbox, String)>::new();
         for round in 0.. {
             let mut busy = Vec::from_iter(self.groups.all().iter().flat_map(SoloOutbox::busy));
-            busy.retain(|it| it.is_link() == links && failed.iter().all(|(other, _)| other != it));
+            busy.retain(|outbox| {
+                outbox.is_link() == links && failed.iter().all(|(other, _)| other != outbox)
+            });
             let Some(first) = busy.first() else { break };
             if round == MAX_ROUNDS || moved >= MAX_MOVED {
                 return Err(stuck(
