@@ -18,7 +18,9 @@ pub(crate) fn expiring(tickets: &[AccessTicket], now: f64) -> Vec<(&str, bool)> 
     let mut last: VecMap<&str, Times> = VecMap::new();
     for ticket in tickets {
         let claims = TokenClaims::read(ticket);
-        let (iat, exp) = claims.map_or((None, f64::INFINITY), |it| (it.issued, it.expires));
+        let (iat, exp) = claims.map_or((None, f64::INFINITY), |claims| {
+            (claims.issued, claims.expires)
+        });
         let times = Times { iat, exp };
         if last
             .get(&*ticket.class)
@@ -58,7 +60,8 @@ mod tests {
 
     #[test]
     fn last_ticket_of_a_class_decides() {
-        let (first, renewed) = (r#"{"iat":0,"exp":1000}"#, r#"{"iat":900,"exp":1900}"#);
+        let first = r#"{"iat":0,"exp":1000}"#;
+        let renewed = r#"{"iat":900,"exp":1900}"#;
         check(&[first], 899.0, None);
         check(&[first], 900.0, Some(false));
         check(&[first], 1000.0, Some(true));

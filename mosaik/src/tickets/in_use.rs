@@ -20,10 +20,15 @@ pub(crate) struct ValidatorsInUse(Arc<Mutex<VecMap<usize, Weak<dyn TicketValidat
 
 impl ValidatorsInUse {
     pub(crate) fn note(&self, required: &RequiredTickets) {
-        for validator in required.0.iter().filter(|it| expiry(it).is_some()) {
-            let (mut known, address) = (lock(&self.0), Arc::as_ptr(validator).addr());
+        for validator in required
+            .0
+            .iter()
+            .filter(|validator| expiry(validator).is_some())
+        {
+            let mut known = lock(&self.0);
+            let address = Arc::as_ptr(validator).addr();
             if known.insert(address, Arc::downgrade(validator)).is_none() {
-                known.retain(|_, it| it.strong_count() > 0);
+                known.retain(|_, validator| validator.strong_count() > 0);
             }
         }
     }
@@ -33,7 +38,10 @@ impl ValidatorsInUse {
         let validators: Vec<_> = lock(&self.0).values().filter_map(Weak::upgrade).collect();
         let mut classes = VecMap::<String, bool>::new();
         for validator in validators {
-            if let Some(left) = expiry(&validator).map(until).filter(|it| *it <= WARNING) {
+            if let Some(left) = expiry(&validator)
+                .map(until)
+                .filter(|left| *left <= WARNING)
+            {
                 *classes.entry(validator.class().into()).or_default() |= left.is_zero();
             }
         }

@@ -165,7 +165,8 @@ impl Jwt {
     /// Requires a claim that is an array with this element, such as `("roles", "trader")`, or that is this value alone.
     /// If you repeat the call, a token needs all the values.
     pub fn claim_contains(mut self, name: impl Into<String>, value: impl Into<Value>) -> Self {
-        let (claim, value) = (name.into(), value.into());
+        let claim = name.into();
+        let value = value.into();
         self.listed.push(Listed::Element { claim, value });
         self
     }

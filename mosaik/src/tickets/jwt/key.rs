@@ -165,7 +165,8 @@ impl VerifyingKey {
             }
             _ => {
                 let key = RsaPublicKeyRef::from_der(bytes).map_err(damaged)?;
-                let (modulus, exponent) = (key.modulus.as_bytes(), key.public_exponent.as_bytes());
+                let modulus = key.modulus.as_bytes();
+                let exponent = key.public_exponent.as_bytes();
                 return Self::rsa(algorithm, modulus, exponent);
             }
         };
@@ -178,7 +179,8 @@ impl VerifyingKey {
         modulus: &[u8],
         exponent: &[u8],
     ) -> Result<Self, BadKey> {
-        let (modulus, exponent) = (number(modulus)?, number(exponent)?);
+        let modulus = number(modulus)?;
+        let exponent = number(exponent)?;
         let sizes = (rsa::PublicKey::MIN_SIZE, rsa::PublicKey::MAX_SIZE);
         check_rsa_size(algorithm, bits(&modulus), sizes)?;
         let key = Public::Rsa(rsa::PublicKey::new(modulus, exponent).map_err(damaged)?);

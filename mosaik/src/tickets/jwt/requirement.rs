@@ -19,8 +19,8 @@ impl Listed {
                 None => Err(format!("it has no claim `{claim}`")),
             },
             Self::Scope(scopes) => {
-                let lacking = scopes.split(' ').find(|it| !has_scope(claims, it));
-                lacking.map_or(Ok(()), |it| Err(format!("it lacks the scope `{it}`")))
+                let lacking = scopes.split(' ').find(|scope| !has_scope(claims, scope));
+                lacking.map_or(Ok(()), |scope| Err(format!("it lacks the scope `{scope}`")))
             }
         }
     }
@@ -41,8 +41,8 @@ pub(super) fn elements(claim: &Value) -> &[Value] {
 /// No token has the empty scope, so a setting that is empty by mistake admits nobody.
 fn has_scope(claims: &Value, scope: &str) -> bool {
     let is_in = |name| match &claims[name] {
-        Value::String(words) => words.split(' ').any(|it| it == scope),
-        other => elements(other).iter().any(|it| it == scope),
+        Value::String(words) => words.split(' ').any(|word| word == scope),
+        other => elements(other).iter().any(|element| element == scope),
     };
     !scope.is_empty() && ["scope", "scp"].into_iter().any(is_in)
 }

@@ -121,7 +121,7 @@ impl<'a> Unverified<'a> {
     pub(super) fn parse(token: &'a [u8]) -> Result<Self, Fault> {
         if token
             .get(..7)
-            .is_some_and(|it| it.eq_ignore_ascii_case(b"bearer "))
+            .is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"bearer "))
         {
             return Err(Fault::Bearer);
         }

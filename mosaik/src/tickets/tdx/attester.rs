@@ -89,7 +89,9 @@ impl Attester {
 
 /// A useless quote must not replace a ticket that is still valid.
 fn checked_quote(source: &dyn QuoteSource, report_data: &[u8; 64]) -> Result<Vec<u8>, String> {
-    let bytes = source.quote(report_data).map_err(|it| it.to_string())?;
+    let bytes = source
+        .quote(report_data)
+        .map_err(|error| error.to_string())?;
     if bytes.len() > MAX_QUOTE {
         return Err(format!("the quote has more than {MAX_QUOTE} bytes"));
     }

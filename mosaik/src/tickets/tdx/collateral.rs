@@ -107,7 +107,8 @@ impl Collateral {
     pub async fn replace(&self, json: impl AsRef<[u8]>) -> Result<(), TdxError> {
         let json = json.as_ref().to_vec();
         let _turn = self.0.turn.lock().await;
-        let (root, now) = (self.platforms().root.clone(), now());
+        let root = self.platforms().root.clone();
+        let now = now();
         let mut verdicts = lock(&self.0.state).verdicts.clone();
         let renewed = rt::compute(move || {
             let platforms = Platforms::parse(&json, root)?;
@@ -158,7 +159,7 @@ impl Collateral {
         let latest = lock(&self.0.state).verdicts.get(&request.holder).cloned();
         if latest
             .as_ref()
-            .is_none_or(|it| it.request != *request || it.is_old_refusal(now))
+            .is_none_or(|verdict| verdict.request != *request || verdict.is_old_refusal(now))
         {
             self.start(Arc::new(request.clone()), now)?;
         }
@@ -175,7 +176,8 @@ impl Collateral {
         let tasks = Tasks::current().unwrap_or_else(|| Tasks::new(tracing::Span::none()));
         tasks.spawn(async move {
             let _turn = this.0.turn.lock().await;
-            let (platforms, asked) = (this.platforms(), request.clone());
+            let platforms = this.platforms();
+            let asked = request.clone();
             // The collateral may have been issued while this task waited for its turn.
             let now = now.max(self::now());
             let verdict = rt::compute(move || asked.verify(&platforms, now)).await;
@@ -192,13 +194,15 @@ impl Collateral {
 impl State {
     /// Notes the request as in flight. Returns false if its holder has another request in flight.
     fn reserve(&mut self, request: &Arc<Request>, now: SystemTime) -> Result<bool, Rejection> {
-        self.in_flight.retain(|_, it| it.strong_count() > 0);
+        self.in_flight
+            .retain(|_, request| request.strong_count() > 0);
         if self.in_flight.contains_key(&request.holder) {
             return Ok(false);
         }
         if !self.verdicts.contains_key(&request.holder) {
-            self.verdicts
-                .retain(|_, it| it.request.claim.expiry() > now && !it.is_old_refusal(now));
+            self.verdicts.retain(|_, verdict| {
+                verdict.request.claim.expiry() > now && !verdict.is_old_refusal(now)
+            });
             if self.verdicts.len() + self.in_flight.len() >= MAX_HOLDERS {
                 let why = format!("the verifier already knows {MAX_HOLDERS} attested peers");
                 return Err(Rejection::Invalid(why));
@@ -231,7 +235,7 @@ impl Verdict {
     fn is_old_refusal(&self, now: SystemTime) -> bool {
         let age = now
             .duration_since(self.at)
-            .unwrap_or_else(|it| it.duration());
+            .unwrap_or_else(|error| error.duration());
         self.guest.is_err() && age >= REFUSAL_LIFETIME
     }
 }

@@ -185,7 +185,8 @@ impl Reader {
         for block in pem::parse_many(chain)? {
             let signer = Certificate::from_der(block.contents())?;
             if has_signed(key_of(&signer), signed, signature) {
-                let (body, seal) = (signer.tbs_certificate(), signer.signature().raw_bytes());
+                let body = signer.tbs_certificate();
+                let seal = signer.signature().raw_bytes();
                 let is_certified = has_signed(&self.root_key, &body.to_der()?, seal);
                 ensure!(is_certified, "its signer belongs to another root CA");
                 let validity = body.validity();

@@ -101,7 +101,7 @@ impl TicketValidator for Tdx {
 fn request(ticket: &AccessTicket, entry: &Entry, now: SystemTime) -> Result<Request, Rejection> {
     let invalid = |why: &str| Rejection::Invalid(why.into());
     // The cache holds one verdict for each peer.
-    let last = entry.tickets().iter().rfind(|it| it.class == CLASS);
+    let last = entry.tickets().iter().rfind(|ticket| ticket.class == CLASS);
     if last != Some(ticket) && entry.tickets().contains(ticket) {
         return Err(invalid("only the last attested ticket of a peer counts"));
     }
