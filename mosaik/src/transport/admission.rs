@@ -296,7 +296,8 @@ async fn refusal(connection: &Connection, error: LinkError) -> ConnectError {
 
 /// Closes a connection that did not complete admission in time.
 pub(super) fn too_late(connection: &Connection) -> ConnectError {
-    let (code, reason) = (CloseCode::TimedOut, "no proof of admission in time");
+    let code = CloseCode::TimedOut;
+    let reason = "no proof of admission in time";
     connection.close(code, reason);
     ConnectError::Refused {
         code,

@@ -42,7 +42,8 @@ struct State {
 impl Connections {
     /// Records a connection that either side has dialed.
     pub(super) fn add(&self, connection: Connection) -> Tracked {
-        let (state, peer) = (&mut *lock(&self.0), connection.remote_id());
+        let state = &mut *lock(&self.0);
+        let peer = connection.remote_id();
         state.unanswered.remove(&peer);
         if state.until_pruning == 0 {
             state.connections.retain(|_, handles| {
@@ -68,12 +69,12 @@ impl Connections {
     /// Runs beside a dial. Closes the peer's other connections if they keep a dead path selected.
     pub(super) async fn free_stale_path(&self, addr: &PeerAddr, peer: PublicKey) -> Infallible {
         let open = self.open_to(&peer);
-        let earlier = Vec::from_iter(open.into_iter().map(|it| it.downgrade()));
+        let earlier = Vec::from_iter(open.into_iter().map(|connection| connection.downgrade()));
         let mut was_stale = false;
         let silent_at = self.silent_at(&peer, rt::now());
         loop {
             rt::sleep(POLL_INTERVAL).await;
-            let has_migrated = |it: Tracked| it.may_have_migrated(addr);
+            let has_migrated = |connection: Tracked| connection.may_have_migrated(addr);
             let open = self.open_to(&peer);
             let is_stale = !open.iter().any(Tracked::has_selected_path)
                 || rt::now() >= silent_at
@@ -84,7 +85,7 @@ impl Connections {
             if std::mem::replace(&mut was_stale, is_stale && !open.is_empty()) && is_stale {
                 debug!(peer = %peer.fmt_short(), "closing the connections that keep a dead path selected");
                 open.iter()
-                    .for_each(|it| it.cut("the path to the peer has changed"));
+                    .for_each(|connection| connection.cut("the path to the peer has changed"));
             }
         }
     }
@@ -114,7 +115,7 @@ impl Connections {
 
     /// Whether a connection runs through a relay, or has lately done so.
     pub(super) fn need_relays(&self) -> bool {
-        let is_relayed = |it: &Tracked| it.relays().iter().all(Option::is_some);
+        let is_relayed = |connection: &Tracked| connection.relays().iter().all(Option::is_some);
         let now = self.open().iter().any(is_relayed).then(rt::now);
         let last = &mut lock(&self.0).last_relayed;
         *last = now.or(*last);

@@ -135,7 +135,7 @@ impl Endpoint {
         for (at, second) in bind.iter().enumerate() {
             if let Some(first) = bind[..at]
                 .iter()
-                .find(|it| it.is_ipv4() == second.is_ipv4())
+                .find(|earlier| earlier.is_ipv4() == second.is_ipv4())
             {
                 return Err(BindError::SameIpVersion(*first, *second));
             }
@@ -226,7 +226,8 @@ impl Endpoint {
         addr: &PeerAddr,
         alpn: Alpn,
     ) -> Result<Connection, ConnectError> {
-        let (routes, inner) = (&self.shared.routes, self.inner().clone());
+        let routes = &self.shared.routes;
+        let inner = self.inner().clone();
         let inner = inner.ok_or(ConnectError::Closed)?;
         let Route {
             addr: target,
@@ -641,7 +642,8 @@ mod tests {
     /// Returns a dialer, an acceptor, and an unanswered incoming connection whose dial was
     /// cancelled.
     async fn half_open() -> (Endpoint, Endpoint, Incoming) {
-        let (dialer, acceptor) = (endpoint().await, endpoint().await);
+        let dialer = endpoint().await;
+        let acceptor = endpoint().await;
         let addr = acceptor.addr().borrow().clone();
         let incoming = {
             let mut dial = Box::pin(dialer.connect(&addr, Alpn::Streams));
@@ -737,7 +739,8 @@ mod tests {
     #[tokio::test]
     async fn close_after_unanswered_dial_is_fast() {
         is_soon(async || {
-            let (dialer, acceptor) = (endpoint().await, endpoint().await);
+            let dialer = endpoint().await;
+            let acceptor = endpoint().await;
             let addr = acceptor.addr().borrow().clone();
             let mut dial = Box::pin(dialer.connect(&addr, Alpn::Streams));
             let arrives = rt::timeout(Duration::from_millis(200), &mut dial).await;

@@ -122,7 +122,8 @@ impl Pool {
                         known: addr.clone(),
                         extra_addrs,
                     });
-                    let (inner, addr) = (self.inner.clone(), addr.clone());
+                    let inner = self.inner.clone();
+                    let addr = addr.clone();
                     self.inner.tasks.spawn(async move {
                         sender.send_replace(Some(inner.dial(addr, more).await));
                     });

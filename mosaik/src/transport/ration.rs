@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn dials_are_limited_for_each_peer_and_in_all() {
-        let (mut ration, began) = (Ration::default(), rt::now());
+        let mut ration = Ration::default();
+        let began = rt::now();
         let mut take = |peer, secs| {
             ration.take(
                 PeerId::from_bytes([peer; 32]),

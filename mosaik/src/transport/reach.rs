@@ -217,7 +217,8 @@ mod tests {
             let found: Vec<_> = reach.relays_of(&addr).map(|r| r.to_string()).collect();
             assert_eq!(found, expected, "{reach:?}");
         };
-        let (one, two) = ("https://one.example/", "https://two.example/");
+        let one = "https://one.example/";
+        let two = "https://two.example/";
         check(true, None, &[one, two]);
         check(true, relays(&[one]), &[one, two]);
         check(true, relays(&[]), &[]);
@@ -230,7 +231,8 @@ mod tests {
     fn dns_publishes_only_relay_and_external_addrs() {
         let ip = |text: &str| TransportAddr::Ip(text.parse().unwrap());
         let relay = TransportAddr::Relay(parse_relay("https://relay.example").unwrap());
-        let (external, local) = (ip("203.0.113.7:4000"), ip("10.0.0.1:4000"));
+        let external = ip("203.0.113.7:4000");
+        let local = ip("10.0.0.1:4000");
         let filter = published(BTreeSet::from(["203.0.113.7:4000".parse().unwrap()]));
         let all = vec![local, relay.clone(), external.clone()];
         assert_eq!(*filter.apply(&all), [relay, external]);

@@ -44,10 +44,8 @@ impl Monitor {
         relay: RelayUrl,
         proxy: Option<RelayUrl>,
     ) -> Option<Self> {
-        let (key, resolver) = (
-            SecretKey::from_bytes(&rt::random_bytes()),
-            endpoint.dns_resolver().ok()?,
-        );
+        let key = SecretKey::from_bytes(&rt::random_bytes());
+        let resolver = endpoint.dns_resolver().ok()?;
         let mut builder = ClientBuilder::new(relay, key, resolver.clone())
             .tls_client_config(endpoint.tls_config().clone());
         let has_proxy = proxy.is_some();

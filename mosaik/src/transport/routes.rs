@@ -296,7 +296,12 @@ impl Routes {
         }
         // The connections of a dead relay would fill its queue before they time out.
         if has_changed && !has_failed && is_needed {
-            let is_lost = |it: &Tracked| it.relays().iter().all(|it| it.as_ref() == Some(url));
+            let is_lost = |connection: &Tracked| {
+                connection
+                    .relays()
+                    .iter()
+                    .all(|relay| relay.as_ref() == Some(url))
+            };
             for connection in self.connections.open().into_iter().filter(is_lost) {
                 connection.cut("the relay has failed");
             }
@@ -308,7 +313,7 @@ impl Routes {
     fn remove_if_unused(&self, url: &RelayUrl) -> bool {
         let mut relays = lock(&self.relays);
         let is_idle = |relay: &Relay| relay.last_used.elapsed() >= FORGOTTEN_AFTER;
-        let uses = |it: &Tracked| it.relays().contains(&Some(url.clone()));
+        let uses = |connection: &Tracked| connection.relays().contains(&Some(url.clone()));
         if relays.get(url).is_some_and(is_idle) && !self.connections.open().iter().any(uses) {
             relays.remove(url);
         }

@@ -67,7 +67,8 @@ async fn node(
 
 /// Spawns a loop that passes the incoming connections of `node` to `pools`.
 fn accept(node: &Node, pools: Vec<Pool>) {
-    let (accepting, tasks) = (node.endpoint.clone(), node.tasks.clone());
+    let accepting = node.endpoint.clone();
+    let tasks = node.tasks.clone();
     node.tasks.spawn(async move {
         while let Some(incoming) = accepting.accept().await {
             let pools = pools.clone();
@@ -309,11 +310,13 @@ async fn simultaneous_dials_leave_one_connection() {
         for _ in 0..8 {
             let (a, mut fresh_a) = node(carrier.clone(), "n", None).await;
             let (b, mut fresh_b) = node(carrier.clone(), "n", None).await;
-            let (addr_a, addr_b) = (a.addr().await, b.addr().await);
+            let addr_a = a.addr().await;
+            let addr_b = b.addr().await;
             let (to_b, to_a) =
                 within(async { tokio::join!(a.pool.connect(&addr_b), b.pool.connect(&addr_a)) })
                     .await;
-            let (to_b, to_a) = (to_b.unwrap(), to_a.unwrap());
+            let to_b = to_b.unwrap();
+            let to_a = to_a.unwrap();
             assert!(to_b.is_open() && to_a.is_open());
             assert_ne!(to_b.dialed(), to_a.dialed(), "two ends of one connection");
             within(fresh_a.recv()).await.unwrap();
@@ -377,7 +380,8 @@ async fn protocols_use_separate_connections() {
     for carrier in carriers() {
         let (a, _) = bound(carrier.clone(), "n", None).await;
         let (b, _) = bound(carrier, "n", None).await;
-        let ((a_pools, _a_fresh), (b_pools, mut b_fresh)) = (pools(&a), pools(&b));
+        let (a_pools, _a_fresh) = pools(&a);
+        let (b_pools, mut b_fresh) = pools(&b);
         accept(&b, b_pools);
         let addr = b.addr().await;
         let mut ends = Vec::new();
@@ -433,7 +437,8 @@ async fn stale_dial_picks_up_new_address() {
         let new = b.addr().await;
         let (first, second) =
             within(async { tokio::join!(a.pool.connect(&old), a.pool.connect(&new)) }).await;
-        let (first, second) = (first.unwrap(), second.unwrap());
+        let first = first.unwrap();
+        let second = second.unwrap();
         assert_eq!(first.stable_id(), second.stable_id());
         assert!(first.is_open());
         within(fresh.recv()).await.unwrap();
@@ -453,7 +458,8 @@ async fn stale_dial_ends_on_incoming_connection() {
             let addr = a.addr().await;
             let (out, back) =
                 within(async { tokio::join!(a.pool.connect(&old), b.pool.connect(&addr)) }).await;
-            let (out, back) = (out.unwrap(), back.unwrap());
+            let out = out.unwrap();
+            let back = back.unwrap();
             assert!(!out.dialed() && back.dialed());
             out.close(CloseCode::Done, "");
             within(back.closed()).await;
@@ -498,7 +504,8 @@ async fn queued_dial_does_not_start_admission() {
     let carrier = CarrierConfig::memory(Fabric::default());
     let (a, _fresh) = node(carrier.clone(), "n", None).await;
     let (b, mut fresh_b) = node(carrier, "n", None).await;
-    let (addr, turn) = (b.addr().await, tokio::sync::Mutex::new(()));
+    let addr = b.addr().await;
+    let turn = tokio::sync::Mutex::new(());
     let held = turn.lock().await;
     let mut dial = std::pin::pin!(a.endpoint.connect(&addr, Alpn::Streams, &turn));
     // Paused time advances only when all tasks are idle, so this waits for quiescence.
@@ -514,7 +521,8 @@ async fn full_backlog_delays_new_connection() {
     let carrier = CarrierConfig::memory(Fabric::default());
     let (a, mut fresh) = node(carrier.clone(), "n", None).await;
     let (b, _fresh_b) = node(carrier, "n", None).await;
-    let (addr, peer) = (b.addr().await, b.endpoint.peer());
+    let addr = b.addr().await;
+    let peer = b.endpoint.peer();
     let mut reported = Vec::new();
     // Fill the backlog.
     while reported.len() < fresh.max_capacity() {

@@ -80,7 +80,8 @@ impl Tracked {
         };
         let may_be_mapped = |addr: &_| matches!(addr, TransportAddr::Ip(it) if !is_local(it));
         self.side().is_server()
-            && (self.paths().iter()).any(|it| it.is_selected() && may_be_mapped(it.remote_addr()))
+            && (self.paths().iter())
+                .any(|path| path.is_selected() && may_be_mapped(path.remote_addr()))
     }
 
     /// The relay of each path, or `None` for a direct path.
@@ -112,7 +113,10 @@ impl WeakTracked {
 
     /// Returns the connection if it is open.
     pub(super) fn upgrade(&self) -> Option<Tracked> {
-        let connection = self.0.upgrade().filter(|it| it.close_reason().is_none())?;
+        let connection = self
+            .0
+            .upgrade()
+            .filter(|connection| connection.close_reason().is_none())?;
         let ending = self.1.clone();
         Some(Tracked { connection, ending })
     }

@@ -134,7 +134,8 @@ impl Wire {
     /// Applies the current cuts, pauses and crashes to both ends.
     pub(super) fn refresh(&self) {
         for (me, other) in [(0, 1), (1, 0)] {
-            let (from, to) = (&self.ends[me], &self.ends[other]);
+            let from = &self.ends[me];
+            let to = &self.ends[other];
             let (open, reachable) = self.fabric.reaches(from, to);
             let reachable = reachable && !from.is_silent();
             let passes = open && !from.dead.load(Ordering::Relaxed);
@@ -160,7 +161,8 @@ impl Wire {
 
     /// Starts the idle timer, which closes the end unless packets resume within `CONNECTION_IDLE`.
     fn watch(&self, me: usize) {
-        let (wire, mut receiving) = (self.itself.clone(), self.ends[me].receiving.subscribe());
+        let wire = self.itself.clone();
+        let mut receiving = self.ends[me].receiving.subscribe();
         rt::spawn_detached(async move {
             let reachable = receiving.wait_for(|receiving| *receiving);
             if rt::timeout(CONNECTION_IDLE, reachable).await.is_ok() {
@@ -176,7 +178,8 @@ impl Wire {
 
     /// Closes an end, and notifies the other end if it is reachable.
     fn close(&self, me: usize, code: CloseCode, reason: &str) {
-        let (end, other) = (&self.ends[me], 1 - me);
+        let end = &self.ends[me];
+        let other = 1 - me;
         if end.is_closed() {
             return;
         }
@@ -185,11 +188,13 @@ impl Wire {
             return;
         }
         let due = self.direction(me).send(reason.as_bytes());
-        let (passage, now) = (*end.out.borrow(), rt::now());
+        let passage = *end.out.borrow();
+        let now = rt::now();
         if due <= now && passage.arrival(due) == Some(due) {
             self.ends[other].end(code, reason);
         } else if passage.is_open() {
-            let (wire, reason) = (self.itself.upgrade(), reason.to_owned());
+            let wire = self.itself.upgrade();
+            let reason = reason.to_owned();
             rt::spawn_detached(async move {
                 rt::sleep_until(due).await;
                 if let Some(wire) = wire {
@@ -316,7 +321,8 @@ impl Connection {
             return Err(LinkError::Connection(closed));
         }
         let wire = &self.end.wire;
-        let (near, far) = (wire.side(self.end.me), wire.side(1 - self.end.me));
+        let near = wire.side(self.end.me);
+        let far = wire.side(1 - self.end.me);
         Ok(halves(stream::open(
             &near,
             &far,

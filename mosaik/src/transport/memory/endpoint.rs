@@ -78,7 +78,8 @@ impl Endpoint {
         socket: SocketAddr,
         alpn: Alpn,
     ) -> Result<Option<Connection>, ConnectError> {
-        let (from, to) = (self.socket.ip(), socket.ip());
+        let from = self.socket.ip();
+        let to = socket.ip();
         let there = self.fabric.direction(from, to);
         let due = there.send(&[]);
         if !self.fabric.is_open(from, to) || self.fabric.at(&socket).is_none() {

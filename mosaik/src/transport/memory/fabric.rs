@@ -317,7 +317,8 @@ impl Fabric {
     /// paused).
     pub(super) fn reaches(&self, from: &End, to: &End) -> (bool, bool) {
         let state = self.state();
-        let (from, to) = (from.socket.ip(), to.socket.ip());
+        let from = from.socket.ip();
+        let to = to.socket.ip();
         let open = !state.is_cut(from, to);
         (open, open && !state.paused.contains(&from))
     }

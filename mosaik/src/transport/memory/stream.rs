@@ -63,7 +63,8 @@ pub(super) type Halves = (SendHalf, RecvHalf);
 
 /// A new stream; the other end gets its halves through `accept` with the first bytes.
 pub(super) fn open(near: &Side, far: &Side, accept: mpsc::Sender<Halves>) -> Halves {
-    let (out, back) = (Arc::new(Pipe::default()), Arc::new(Pipe::default()));
+    let out = Arc::new(Pipe::default());
+    let back = Arc::new(Pipe::default());
     let sender = |pipe: &Arc<Pipe>, side: &Side| SendHalf {
         pipe: pipe.clone(),
         side: side.clone(),
@@ -142,7 +143,8 @@ impl SendHalf {
             return deliver(&accept, halves);
         }
         // Data in flight still arrives if this end closes, but not if the other end closes.
-        let (mut out, mut closed) = (self.side.out.clone(), halves.1.side.closed.clone());
+        let mut out = self.side.out.clone();
+        let mut closed = halves.1.side.closed.clone();
         rt::spawn_detached(async move {
             tokio::select! {
                 biased;
@@ -157,7 +159,8 @@ impl SendHalf {
         let end = self.end();
         self.announce(end);
         let Self { pipe, side, .. } = self;
-        let (mut out, mut back) = (side.out.clone(), side.back.clone());
+        let mut out = side.out.clone();
+        let mut back = side.back.clone();
         let answer = side.direction.latency_back();
         let acknowledged = async {
             passage::arrived(&mut out, end).await;
@@ -219,7 +222,8 @@ impl RecvHalf {
         limit: usize,
     ) -> Result<usize, LinkError> {
         let Self { pipe, side } = self;
-        let (back, closed) = (side.back.clone(), side.closed.clone());
+        let back = side.back.clone();
+        let closed = side.closed.clone();
         // Data that arrived before the connection closed can still be read.
         let here = |due| {
             let arrival = back.borrow().arrival(due);

@@ -115,8 +115,8 @@ impl Route for Pipes {
             )
         });
         rt::spawn_detached(async move {
-            let (mut from_near, mut from_far) =
-                (from_near.take(data), from_far.take(confirmations));
+            let mut from_near = from_near.take(data);
+            let mut from_far = from_far.take(confirmations);
             let forth = async {
                 tokio::io::copy(&mut from_near, &mut to_far).await?;
                 match fault {
@@ -224,8 +224,8 @@ fn bytes_arrive_once_and_in_order_under_any_fault() {
                 while !unsent.is_empty() {
                     let mut chunk =
                         |_| unsent.split_to(unsent.len().min(below(1 << below(13)) as usize));
-                    let (mut chunks, was_tcp) =
-                        ((0..below(4)).map(&mut chunk).collect(), sender.is_tcp());
+                    let mut chunks = (0..below(4)).map(&mut chunk).collect();
+                    let was_tcp = sender.is_tcp();
                     sender.write_chunks(&mut chunks).await.unwrap();
                     rest(&mut sender, Duration::from_millis(below(150))).await;
                     fallbacks += u32::from(was_tcp && !sender.is_tcp());
