@@ -777,7 +777,8 @@ mod tests {
     #[test]
     fn released_encoding_matches_postcard() {
         fn check<T: Serialize>(value: &T, differs: bool) {
-            let (mut bytes, mut released) = (Vec::new(), Vec::new());
+            let mut bytes = Vec::new();
+            let mut released = Vec::new();
             let remarks = write_erased(value, &rules(), &mut bytes).unwrap();
             assert_eq!(remarks.differs, differs);
             write_released(value, &mut released).unwrap();

@@ -171,7 +171,8 @@ mod tests {
     }
 
     fn check<T: Serialize + DeserializeOwned>(value: &T) -> bool {
-        let (mut bytes, rules) = (Vec::new(), Rules::default());
+        let mut bytes = Vec::new();
+        let rules = Rules::default();
         let remarks = write(value, &rules, &mut bytes).unwrap();
         let sent = Sent {
             bytes: &bytes,

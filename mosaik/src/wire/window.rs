@@ -318,7 +318,8 @@ mod tests {
         let mut window = Window::fetching(encoded.len() as u64, &mut fetch);
         assert!(window.end().is_err());
         let mut read = Vec::new();
-        let all = window.sequence(&mut |it| it.value().map(|item: String| read.push(item.len())));
+        let all =
+            window.sequence(&mut |window| window.value().map(|item: String| read.push(item.len())));
         assert_eq!(all.and(window.end()), Ok(()));
         assert_eq!(read, lens);
         peak
