@@ -33,8 +33,8 @@ const ALONE_FOR: Duration = Duration::from_secs(30);
 /// Starts the tasks that run as long as the network.
 pub(super) fn start(node: &Node, connections: mpsc::Receiver<Connection>) {
     let serving = node.clone();
-    (node.mesh()).serve(connections, move |it| {
-        serve::connection(serving.clone(), it)
+    (node.mesh()).serve(connections, move |connection| {
+        serve::connection(serving.clone(), connection)
     });
     let meeting = node.clone();
     node.tasks().spawn(async move {
@@ -76,8 +76,9 @@ async fn announce(node: Node) {
     };
     loop {
         changes.mark_unchanged();
-        let ([produced, ended], consumed) = (node.epochs(), node.consumed());
-        for topic in produced.iter().map(|it| &it.0).chain(&consumed) {
+        let [produced, ended] = node.epochs();
+        let consumed = node.consumed();
+        for topic in produced.iter().map(|(topic, ..)| topic).chain(&consumed) {
             node.mesh().validators.note(&topic.options.tickets);
         }
         let with_jobs = node.topics_with_jobs();
@@ -92,7 +93,9 @@ async fn announce(node: Node) {
             .chain(with_jobs.iter().map(info).map(Offer::OpenJobs))
             .chain(ended)
             .chain(consumed.iter().map(info).map(Offer::Consumes));
-        let offers = produced.iter().map(|(it, ..)| Offer::Produces(info(it)));
+        let offers = produced
+            .iter()
+            .map(|(topic, ..)| Offer::Produces(info(topic)));
         let announced = (node.discovery()).set_offers(offers.chain(others.take(MAX_TOPICS)));
         if matches!(announced, Err(EntryError::ShutDown)) {
             return;
@@ -108,7 +111,8 @@ async fn announce(node: Node) {
 
 /// Notes the turns that other nodes announce, and the nodes that end without leaving.
 async fn note_turns(node: Node) {
-    let (mut events, mut boots) = (node.discovery().events(), BTreeMap::new());
+    let mut events = node.discovery().events();
+    let mut boots = BTreeMap::new();
     let mut next = Some(Event::Missed(0));
     while let Some(event) = next {
         let mut entries = Vec::new();
@@ -130,7 +134,8 @@ async fn note_turns(node: Node) {
             _ => {}
         }
         for entry in entries {
-            let (peer, boot) = (entry.peer(), entry.boot());
+            let peer = entry.peer();
+            let boot = entry.boot();
             if boots.insert(peer, boot).is_some_and(|old| old != boot) {
                 node.note_lost(peer);
             }
@@ -144,7 +149,8 @@ async fn note_turns(node: Node) {
 
 /// Closes each local producer for which the catalog shows a producer with a greater fencing token.
 async fn fence_producers(node: Node) {
-    let (mut catalog, mut changes) = (node.discovery().snapshots(), node.changes());
+    let mut catalog = node.discovery().snapshots();
+    let mut changes = node.changes();
     let mut fenced = Subset::default();
     loop {
         changes.mark_unchanged();
@@ -212,7 +218,11 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
             )
         };
         is_pending |= learn_turns(&node, &receive_queue, lost, noticed);
-        producers.extend(receive_queue.turns().owing(|it| node.mesh().is_live(it)));
+        producers.extend(
+            receive_queue
+                .turns()
+                .owing(|peer| node.mesh().is_live(peer)),
+        );
         // The catalog that shows a new producer also shows whether the saved producers live.
         if (producers.iter()).any(|peer| *peer != node.peer() && receive_queue.is_new(peer)) {
             receive_queue.report_gone(|peer| !node.mesh().is_live(peer));
@@ -285,7 +295,8 @@ async fn report_gone_producers(node: &Node, receive_queue: &ReceiveQueue) {
 
 /// Takes a producer's fencing token from the catalog.
 fn learn_fence(receive_queue: &ReceiveQueue, producer: &Entry, is_pending: &mut bool) {
-    let (topic, known) = (receive_queue.topic(), receive_queue.fence());
+    let topic = receive_queue.topic();
+    let known = receive_queue.fence();
     if let Some(token) = greater_token(topic, producer, known, is_pending) {
         receive_queue.raise_fence(token);
     }

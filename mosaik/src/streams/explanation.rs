@@ -59,9 +59,11 @@ impl StreamsExplanation {
     pub(super) fn new(node: &Node, mut facts: Facts) -> Self {
         let names = node.discovery().names();
         // The feed of a former leader keeps nothing.
-        facts.producers.retain(|it| !it.is_closing || !it.is_feed);
-        let producers = facts.producers.iter().map(|it| &it.waits);
-        let consumers = facts.consumers.iter().map(|it| &it.waits);
+        facts
+            .producers
+            .retain(|producer| !producer.is_closing || !producer.is_feed);
+        let producers = facts.producers.iter().map(|producer| &producer.waits);
+        let consumers = facts.consumers.iter().map(|consumer| &consumer.waits);
         let waits = producers.chain(consumers).flatten();
         let waits = waits.map(|why| names.apply(&why.sentence())).collect();
         Self {
@@ -148,7 +150,9 @@ fn notes(f: &mut fmt::Formatter<'_>, producer: &ProducerFacts) -> fmt::Result {
         )?;
     }
     for share in &producer.shares {
-        let (name, open, abandoned) = (&share.name, share.open, share.abandoned);
+        let name = &share.name;
+        let open = share.open;
+        let abandoned = share.abandoned;
         write!(f, "  share `{name}`: {} worker(s)", share.workers)?;
         if share.is_unattended && share.workers > 0 {
             write!(f, ", all stalled")?;
@@ -160,7 +164,8 @@ fn notes(f: &mut fmt::Formatter<'_>, producer: &ProducerFacts) -> fmt::Result {
             false => writeln!(f, ", {open} open job(s), {abandoned} abandoned")?,
         }
         if let Some(failure) = &share.failure {
-            let (keys, blocked) = (share.failing_keys, share.blocked);
+            let keys = share.failing_keys;
+            let blocked = share.blocked;
             writeln!(
                 f,
                 "    {keys} key(s) fail, with {blocked} job(s) behind them: {failure}"
@@ -191,7 +196,9 @@ fn describe(
             }
             ChannelState::Refused(reason) => format!("refused: {reason}"),
         };
-        let (peer, datums, lag) = (names.label(channel.peer), channel.datums, channel.lag);
+        let peer = names.label(channel.peer);
+        let datums = channel.datums;
+        let lag = channel.lag;
         writeln!(f, "  {peer}: {state}, {datums} datum(s), {lag} {behind}")?;
     }
     Ok(())

@@ -28,10 +28,17 @@ pub(super) struct Facts {
 
 impl Facts {
     pub(super) fn of_node(node: &Node) -> Self {
-        let (mut producers, consumers) = (node.producers(), node.consumers());
-        producers.retain(|it| !(it.is_closing() && it.is_empty() && it.keeps_opening()));
-        let producers = producers.iter().map(|it| ProducerFacts::new(node, it));
-        let consumers = consumers.iter().map(|(it, _)| ConsumerFacts::new(node, it));
+        let mut producers = node.producers();
+        let consumers = node.consumers();
+        producers.retain(|producer| {
+            !(producer.is_closing() && producer.is_empty() && producer.keeps_opening())
+        });
+        let producers = producers
+            .iter()
+            .map(|producer| ProducerFacts::new(node, producer));
+        let consumers = consumers
+            .iter()
+            .map(|(queue, _)| ConsumerFacts::new(node, queue));
         Self {
             producers: producers.collect(),
             consumers: consumers.collect(),
@@ -84,8 +91,10 @@ impl ProducerFacts {
         // These reads take locks of their own, so they come before the producer's lock.
         let waits = node.why_producer_waits(producer);
         let is_online = producer.status().borrow().online;
-        let (is_closing, is_fenced) = (producer.is_closing(), producer.is_fenced());
-        let (topic, state) = (producer.topic(), producer.state());
+        let is_closing = producer.is_closing();
+        let is_fenced = producer.is_fenced();
+        let topic = producer.topic();
+        let state = producer.state();
         Self {
             topic: topic.name.clone(),
             is_feed: topic.options.is_feed,
@@ -130,7 +139,8 @@ pub(super) struct ConsumerFacts {
 
 impl ConsumerFacts {
     fn new(node: &Node, queue: &ReceiveQueue) -> Self {
-        let (topic, totals) = (queue.topic(), &queue.totals);
+        let topic = queue.topic();
+        let totals = &queue.totals;
         Self {
             topic: topic.name.clone(),
             is_feed: topic.options.is_feed,

@@ -88,10 +88,14 @@ impl State {
         let catalog = discovery.catalog();
         let entries: Vec<_> = catalog.iter().collect();
         // A node at the limit may consume topics that it does not announce.
-        let is_partial = (entries.iter()).any(|it| it.consumed_count() >= topic::MAX_TOPICS);
+        let is_partial = (entries.iter()).any(|entry| entry.consumed_count() >= topic::MAX_TOPICS);
         let remote = entries.iter().flat_map(Entry::topics);
-        let remote = remote.filter_map(|(role, it)| (role == Role::Consumer).then_some(&*it.name));
-        let local = self.receive_queues.values().map(|it| &*it.1.name);
+        let remote =
+            remote.filter_map(|(role, topic)| (role == Role::Consumer).then_some(&*topic.name));
+        let local = self
+            .receive_queues
+            .values()
+            .map(|(_, topic, _)| &*topic.name);
         let consumed: BTreeSet<&str> = remote.chain(local).collect();
         (self.former_shares).make_room(|topic| is_partial || consumed.contains(topic))
     }
@@ -123,7 +127,10 @@ impl State {
     }
 
     fn live_queues(&self) -> Vec<Arc<ReceiveQueue>> {
-        self.consumers().into_iter().map(|it| it.0).collect()
+        self.consumers()
+            .into_iter()
+            .map(|(queue, _)| queue)
+            .collect()
     }
 
     fn consumers(&self) -> Vec<(Arc<ReceiveQueue>, Tasks)> {
@@ -200,7 +207,7 @@ impl Node {
         let state = self.state();
         let closed = state.closed_producers.with_jobs();
         closed
-            .filter(|it| it.topic().id == *topic)
+            .filter(|producer| producer.topic().id == *topic)
             .cloned()
             .collect()
     }
@@ -253,11 +260,12 @@ impl Node {
             .map(|(topic_producer, _)| topic_producer);
         if let Filter::Share { name, .. } = filter {
             let mut closed = state.closed_producers.with_jobs();
-            let closed = closed.find(|it| {
-                let fits = || live.is_none() || it.topic().compare(schema).is_ok();
-                it.topic().id == *topic && it.has_jobs(Some(name)) && fits()
+            let closed = closed.find(|producer| {
+                let fits = || live.is_none() || producer.topic().compare(schema).is_ok();
+                producer.topic().id == *topic && producer.has_jobs(Some(name)) && fits()
             });
-            let opening = resume.and_then(|it| state.closed_producers.opening_for(topic, name, it));
+            let opening = resume
+                .and_then(|position| state.closed_producers.opening_for(topic, name, position));
             let found = opening.or(closed).or(live).cloned();
             return found.map_or(ProducerLookup::Nothing, ProducerLookup::Serving);
         }
@@ -307,8 +315,11 @@ impl Node {
 
     /// The opposite of `rejects`, or `None` while a ticket of `peer` is being verified.
     pub(super) fn tolerates(&self, topic: &Topic, peer: &PeerId) -> Option<bool> {
-        let entry = self.mesh().entry(peer).filter(|_| *peer != self.peer());
-        entry.map_or(Some(true), |it| topic.may_consume_from(&it))
+        match self.mesh().entry(peer) {
+            Some(entry) if *peer != self.peer() => topic.may_consume_from(&entry),
+            // A node never rejects itself, and has nothing to judge an unknown peer by.
+            _ => Some(true),
+        }
     }
 
     /// Stops `producer` from expecting the consumers of a peer that has restarted during the turn.
@@ -324,9 +335,16 @@ impl Node {
     /// The topic as the live producer or the last closed turn declares it.
     pub(super) fn last_produced(&self, id: &TopicId) -> Option<Arc<Topic>> {
         let state = self.state();
-        let live = state.topic_producers.get(id).map(|(it, _)| it.topic());
-        let mut ended = state.closed_producers.ended_turns().map(|it| &it.0);
-        live.or_else(|| ended.find(|it| it.id == *id)).cloned()
+        let live = state
+            .topic_producers
+            .get(id)
+            .map(|(producer, _)| producer.topic());
+        let mut ended = state
+            .closed_producers
+            .ended_turns()
+            .map(|(topic, ..)| topic);
+        live.or_else(|| ended.find(|topic| topic.id == *id))
+            .cloned()
     }
 
     /// Prepares a new producer for its late consumers, if that producer is fenced.
@@ -340,10 +358,12 @@ impl Node {
             return;
         };
         let catalog = self.discovery().catalog();
-        let consumers = catalog.iter().filter(|it| it.consumes(id).is_some());
-        producer
-            .state()
-            .begin_turn(consumers.map(|it| (it.peer(), it.boot())).collect());
+        let consumers = catalog.iter().filter(|entry| entry.consumes(id).is_some());
+        producer.state().begin_turn(
+            consumers
+                .map(|entry| (entry.peer(), entry.boot()))
+                .collect(),
+        );
         let (_, epoch, round) = producer.announcement();
         self.note_turn(id, self.peer(), [token, epoch, round]);
     }
@@ -354,7 +374,7 @@ impl Node {
         let live = state
             .topic_producers
             .values()
-            .map(|(it, _)| it.announcement());
+            .map(|(producer, _)| producer.announcement());
         let ended = state.closed_producers.ended_turns().filter(|(topic, ..)| {
             let live = state.topic_producers.get(&topic.id);
             live.is_none_or(|(live, _)| live.topic().fence.is_none())
@@ -371,7 +391,9 @@ impl Node {
     pub(super) fn produced(&self) -> Vec<Arc<Topic>> {
         let state = self.state();
         let topic_producers = state.topic_producers.values();
-        topic_producers.map(|(it, _)| it.topic().clone()).collect()
+        topic_producers
+            .map(|(producer, _)| producer.topic().clone())
+            .collect()
     }
 
     /// The locally consumed topics.
@@ -386,7 +408,10 @@ impl Node {
     /// The topics of the closed producers that have open jobs.
     pub(super) fn topics_with_jobs(&self) -> Vec<Arc<Topic>> {
         let state = self.state();
-        let topics = state.closed_producers.with_jobs().map(|it| it.topic());
+        let topics = state
+            .closed_producers
+            .with_jobs()
+            .map(|producer| producer.topic());
         let topics: BTreeMap<_, _> = topics.map(|topic| (topic.id, topic.clone())).collect();
         topics.into_values().collect()
     }
@@ -472,7 +497,7 @@ impl Node {
         let state = self.state();
         let handles = state.refused_handles.iter();
         handles
-            .filter(|it| it.0.strong_count() > 0)
+            .filter(|(handle, ..)| handle.strong_count() > 0)
             .map(|(_, topic, reason)| (topic.clone(), reason.clone()))
             .collect()
     }
@@ -490,7 +515,7 @@ impl Node {
         }
         let earlier = state.closed_producers.with_jobs();
         let earlier: Vec<_> = earlier
-            .filter(|it| it.topic().id == topic.id)
+            .filter(|producer| producer.topic().id == topic.id)
             .cloned()
             .collect();
         if let Some((current, guard)) = state.topic_producers.get(&topic.id) {
@@ -529,7 +554,10 @@ impl Node {
             None => self.unregistered(topic, None),
         };
         let fence = guard.topic_producer.topic().fence;
-        for earlier in earlier.iter().filter(|it| it.topic().fence < fence) {
+        for earlier in earlier
+            .iter()
+            .filter(|producer| producer.topic().fence < fence)
+        {
             earlier.fence();
         }
         let next = guard.topic_producer.next();
@@ -556,7 +584,7 @@ impl Node {
     fn note_refused_handle(&self, handle: Arc<dyn Any + Send + Sync>, topic: &str, reason: &str) {
         self.note_refusal(self.0.mesh.me, topic, reason, Obstacle::Other);
         let handles = &mut self.state().refused_handles;
-        handles.retain(|it| it.0.strong_count() > 0);
+        handles.retain(|(handle, ..)| handle.strong_count() > 0);
         if handles.len() < MAX_REFUSALS {
             handles.push((Arc::downgrade(&handle), topic.into(), reason.into()));
         }

@@ -54,10 +54,8 @@ impl Node {
             let cause = Sentence::about(&subject, refused.peer, &fault);
             return Some(Missing::new(refused.obstacle, cause));
         }
-        let (have, need) = (
-            topic_producer.status().borrow().subscribers.len(),
-            topic_producer.topic().options.online_when,
-        );
+        let have = topic_producer.status().borrow().subscribers.len();
+        let need = topic_producer.topic().options.online_when;
         if have > 0 {
             let cause = format!("`{name}` has {have} of the {need} consumers that it needs");
             return Some(Missing::new(Obstacle::Absent, cause));
@@ -98,7 +96,10 @@ impl Node {
             return Some(Missing::new(receive_queue.obstacle(peer), cause));
         }
         // The channel of a dead producer stays until the program has read to its end.
-        if channels.iter().any(|it| self.mesh().is_live(&it.peer)) {
+        if channels
+            .iter()
+            .any(|channel| self.mesh().is_live(&channel.peer))
+        {
             let cause = format!("the producers of `{name}` are not connected yet");
             return Some(Missing::new(Obstacle::Route, cause));
         }

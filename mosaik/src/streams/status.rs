@@ -37,7 +37,11 @@ impl Report {
             }
             report.add_producer(producer);
         }
-        for consumer in facts.consumers.into_iter().filter(|it| !it.is_closed) {
+        for consumer in facts
+            .consumers
+            .into_iter()
+            .filter(|consumer| !consumer.is_closed)
+        {
             if consumer.is_feed {
                 report.feeds.insert(consumer.topic.clone());
             }
@@ -48,7 +52,8 @@ impl Report {
 
     /// Adds a producer. Of several producers of one topic, the first gives the counters.
     fn add_producer(&mut self, producer: ProducerFacts) {
-        let (blocker, slowest) = (producer.held_back_by, producer.slowest);
+        let blocker = producer.held_back_by;
+        let slowest = producer.slowest;
         self.note_tcp(&producer.channels);
         let channel = |info: ChannelInfo| Channel {
             peer: info.peer,
@@ -96,7 +101,8 @@ impl Report {
 
     fn add_consumer(&mut self, consumer: ConsumerFacts) {
         self.note_tcp(&consumer.channels);
-        let (topic, share) = (consumer.topic, consumer.share);
+        let topic = consumer.topic;
+        let share = consumer.share;
         let all = self
             .consumers
             .entry((topic.clone(), share.clone()))

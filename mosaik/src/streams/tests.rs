@@ -448,7 +448,8 @@ async fn producer_ignoring_credit_is_bounded_by_window() {
     }));
     let flood = datum(u64::MAX).repeat(4096);
     let hostile = Bare::producing(&fabric, &[], move |mut send, recv| {
-        let (accept, flood) = (accept.clone(), flood.clone());
+        let accept = accept.clone();
+        let flood = flood.clone();
         async move {
             let mut result = send.write_all(&accept).await;
             while result.is_ok() {

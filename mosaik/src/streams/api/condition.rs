@@ -121,7 +121,8 @@ impl Watched for When {
             }
             Kind::Subscribed { at_least, tags } => {
                 let discovery = self.node.discovery();
-                let (me, catalog) = (discovery.me(), discovery.catalog());
+                let me = discovery.me();
+                let catalog = discovery.catalog();
                 let tagged = |subscriber: &&Subscriber| {
                     let entry = if subscriber.peer == me.peer() {
                         Some(me.clone())
@@ -137,7 +138,8 @@ impl Watched for When {
 
     fn changed(&self, wanted: &Kind) -> impl Future<Output = Result<(), watch::Closed>> + Send {
         let needs_catalog = matches!(wanted, Kind::Subscribed { tags, .. } if !tags.is_empty());
-        let (mut status, mut catalog) = (self.status.clone(), self.node.discovery().snapshots());
+        let mut status = self.status.clone();
+        let mut catalog = self.node.discovery().snapshots();
         status.mark_unchanged();
         catalog.mark_unchanged();
         async move {

@@ -471,16 +471,21 @@ impl<T: DeserializeOwned> Consumer<T> {
     /// skipped records are not reported.
     #[inline]
     fn next_in_batch(&mut self) -> Option<T> {
-        let current = self.current.as_mut().filter(|_| self.skipped.is_none())?;
+        if self.skipped.is_some() {
+            return None;
+        }
+        let current = self.current.as_mut()?;
         if current.envelope.fence < self.subscription.receive_queue().fence() {
-            let (producer, token) = (current.peer, current.envelope.fence);
+            let producer = current.peer;
+            let token = current.envelope.fence;
             let dropped = self.current.take()?.discard();
             let queue = self.subscription.receive_queue();
             queue.count_fenced(producer, token, dropped);
             self.skipped = Some(Skipped::Fenced { producer, dropped });
             return None;
         }
-        let (start, len) = (current.next, current.records.len());
+        let start = current.next;
+        let len = current.records.len();
         let part = record::payload_at(&current.records, start);
         let end = part.as_ref().map_or(len, |part| part.end);
         let is_record = part.is_some();

@@ -61,7 +61,7 @@ impl Feed {
     pub(crate) fn appetite(&self) -> Appetite {
         let shares = &mut self.guard.topic_producer().state().shares;
         let share = shares.fed(&self.share);
-        let mut appetite = share.map(|it| it.appetite()).unwrap_or_default();
+        let mut appetite = share.map(|share| share.appetite()).unwrap_or_default();
         if !shares.has_room_in(&self.share) {
             appetite.room = 0;
         }
@@ -102,8 +102,8 @@ impl Feed {
             let results = state
                 .shares
                 .fed(&self.share)
-                .and_then(|it| it.results.as_ref());
-            results.is_some_and(|it| !it.is_empty())
+                .and_then(|share| share.results.as_ref());
+            results.is_some_and(|results| !results.is_empty())
         };
         let changed = producer.until(|| has_results() || self.appetite() != *known);
         _ = rt::timeout(RECHECK, changed).await;
@@ -115,7 +115,7 @@ impl Feed {
         state
             .shares
             .fed(&self.share)
-            .and_then(|it| it.results.replace(Vec::new()))
+            .and_then(|share| share.results.replace(Vec::new()))
             .unwrap_or_default()
     }
 }

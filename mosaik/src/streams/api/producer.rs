@@ -100,7 +100,8 @@ impl<T: Serialize + Send + 'static> Producer<T> {
             Ok(()) => return Ok(()),
             Err(refusal) => failed(refusal)?,
         }
-        let (topic_producer, node) = (self.topic_producer(), self.guard.node());
+        let topic_producer = self.topic_producer();
+        let node = self.guard.node();
         Box::pin(push(topic_producer, node, &self.writing, datum, false)).await
     }
 
@@ -114,7 +115,8 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     #[doc(alias = "tombstone")]
     pub async fn delete_key(&self, last: T) -> Result<(), SendError> {
         tokio::task::consume_budget().await;
-        let (topic_producer, node) = (self.topic_producer(), self.guard.node());
+        let topic_producer = self.topic_producer();
+        let node = self.guard.node();
         if topic_producer.refused().is_none() && topic_producer.topic().options.key.is_none() {
             let why = format!("topic `{}` has no `#[key]` to delete", self.topic());
             return Err(SendError::Encode(why));
@@ -266,7 +268,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         // A wait for one predecessor makes the counts of the others stale.
         loop {
             let predecessors = self.predecessors();
-            if let Some(jobs) = predecessors.iter().map(|it| left(it)).sum() {
+            if let Some(jobs) = predecessors.iter().map(|producer| left(producer)).sum() {
                 return jobs;
             }
             for earlier in &predecessors {
@@ -279,7 +281,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     fn predecessors(&self) -> Vec<Arc<TopicProducer>> {
         let own = self.topic_producer();
         let mut closed = self.guard.node().all_closed_with_jobs(&own.topic().id);
-        closed.retain(|it| !Arc::ptr_eq(it, own));
+        closed.retain(|producer| !Arc::ptr_eq(producer, own));
         closed
     }
 
@@ -305,9 +307,13 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// # Errors
     /// Fails if the share does not exist, or has workers.
     pub fn remove_share(&self, name: &str) -> Result<u64, RemoveShareError> {
-        let (own, predecessors) = (self.topic_producer(), self.predecessors());
-        let earlier_shares = predecessors.iter().flat_map(|it| it.state().shares.infos());
-        let workers = earlier_shares.filter_map(|it| (it.name == name).then_some(it.workers));
+        let own = self.topic_producer();
+        let predecessors = self.predecessors();
+        let earlier_shares = predecessors
+            .iter()
+            .flat_map(|producer| producer.state().shares.infos());
+        let workers =
+            earlier_shares.filter_map(|share| (share.name == name).then_some(share.workers));
         if let workers @ 1.. = workers.sum() {
             return Err(RemoveShareError::HasWorkers(workers));
         }
@@ -423,7 +429,8 @@ async fn push<T: Serialize + 'static>(
     datum: T,
     is_tombstone: bool,
 ) -> Result<(), SendError> {
-    let (mut waiting, mut patience) = (None, Patience::new(node.tasks()));
+    let mut waiting = None;
+    let mut patience = Patience::new(node.tasks());
     loop {
         let changed = topic_producer.changed();
         tokio::pin!(changed);
@@ -494,7 +501,8 @@ impl<T: Serialize + Send + 'static> Sink<T> for Producer<T> {
             Ok(()) => return Ok(()),
             Err(refusal) => failed(refusal)?,
         }
-        let (topic_producer, node) = (self.topic_producer().clone(), self.guard.node().clone());
+        let topic_producer = self.topic_producer().clone();
+        let node = self.guard.node().clone();
         let writing = self.writing.clone();
         let sending = async move { push(&topic_producer, &node, &writing, datum, false).await };
         *self.pending() = Some(Pending::Send(Box::pin(sending)));

@@ -77,12 +77,15 @@ impl Streams {
         let mut topics = self.node.produced();
         topics.extend(self.node.consumed());
         for topic in topics {
+            if topic.name != name {
+                continue;
+            }
             // A publisher of JSON has only borrowed its schema.
             let own = topic
                 .schema
                 .as_ref()
                 .filter(|schema| schema.has_origin() || schema.is_json());
-            let Some(schema) = own.filter(|_| topic.name == name) else {
+            let Some(schema) = own else {
                 continue;
             };
             if let Some(asker) = asker {
@@ -140,14 +143,15 @@ impl Streams {
 
     /// Drains the volatile workers. Each first gets `for_own_jobs` for the open jobs of its own node, which end with the node.
     async fn drain_workers(&self, for_own_jobs: Duration) {
-        let (producers, consumers) = (self.node.producers(), self.node.consumers());
+        let producers = self.node.producers();
+        let consumers = self.node.consumers();
         let workers = consumers
             .iter()
             .filter_map(|(queue, tasks)| Some((queue, tasks, queue.share()?)));
         let drains = workers.map(async |(queue, tasks, name)| {
             let own = producers
                 .iter()
-                .filter(|it| it.topic().id == queue.topic().id);
+                .filter(|producer| producer.topic().id == queue.topic().id);
             let done = join_all(own.map(async |producer| {
                 let next = producer.next();
                 let is_done = || producer.state().shares.is_settled_in(name, next);
@@ -167,8 +171,8 @@ impl Streams {
     /// Waits at most `limit` until the dropped producers with a fencing token have delivered their messages.
     pub(crate) async fn drain_fenced(&self, limit: Duration) {
         let mut producers = self.node.producers();
-        producers.retain(|it| it.is_closing() && it.topic().fence.is_some());
-        let drained = join_all(producers.iter().map(|it| it.drained()));
+        producers.retain(|producer| producer.is_closing() && producer.topic().fence.is_some());
+        let drained = join_all(producers.iter().map(|producer| producer.drained()));
         if rt::timeout(limit, drained).await.is_err() {
             debug!("a slow consumer may drop the last datums of a leader as fenced");
         }

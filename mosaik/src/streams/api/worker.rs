@@ -153,11 +153,11 @@ impl<T: DeserializeOwned> Worker<T> {
 
     /// Returns `None` if the application must not see the event.
     fn convert(&self, event: Event<T>, ticket: Option<Ticket>) -> Option<Event<Job<T>>> {
-        if let Some(ticket) = ticket.as_ref().filter(|it| it.is_repeat()) {
+        if let Some(ticket) = ticket.as_ref().filter(|ticket| ticket.is_repeat()) {
             ticket.acknowledge();
             return None;
         }
-        if let Some(ticket) = ticket.as_ref().filter(|it| it.is_out_of_order()) {
+        if let Some(ticket) = ticket.as_ref().filter(|ticket| ticket.is_out_of_order()) {
             ticket.give_back(Outcome::Unseen);
             return None;
         }
@@ -179,7 +179,9 @@ impl<T: DeserializeOwned> Worker<T> {
                 return None;
             }
             (Event::Fenced { producer, dropped }, ticket) => {
-                ticket.inspect(|ticket| ticket.give_back(Outcome::Fenced));
+                if let Some(ticket) = ticket {
+                    ticket.give_back(Outcome::Fenced);
+                }
                 Event::Fenced { producer, dropped }
             }
             (Event::Lagged { producer, missed }, None) => Event::Lagged { producer, missed },

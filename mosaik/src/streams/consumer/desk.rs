@@ -134,7 +134,10 @@ impl Desk {
 
     pub(crate) fn subscribed(&self, peer: PeerId, receipts: Arc<Receipts>) {
         let mut state = lock(&self.state);
-        let earlier = state.ended.iter().position(|it| it.epoch == receipts.epoch);
+        let earlier = state
+            .ended
+            .iter()
+            .position(|ended| ended.epoch == receipts.epoch);
         if let Some(earlier) = earlier.and_then(|at| state.ended.remove(at)) {
             earlier.hand_over(&receipts);
         }
@@ -180,7 +183,7 @@ impl Desk {
         }
         if !std::mem::replace(&mut state.has_asked, true) {
             let subscriptions = state.subscriptions.values();
-            subscriptions.for_each(|it| it.receipts.add(Receipt::Ready));
+            subscriptions.for_each(|subscription| subscription.receipts.add(Receipt::Ready));
         }
         true
     }
@@ -202,7 +205,7 @@ impl Desk {
         }
         if state
             .subscription_of(ticket)
-            .is_some_and(|it| it.deferral.is_some())
+            .is_some_and(|subscription| subscription.deferral.is_some())
         {
             return false;
         }
@@ -227,9 +230,12 @@ impl Desk {
 
     /// Starts the time-out of a job, and returns the job's number.
     pub(crate) fn take(&self, ticket: Ticket) -> u64 {
-        let (mut state, now) = (lock(&self.state), rt::now());
+        let mut state = lock(&self.state);
+        let now = rt::now();
         state.taken += 1;
-        let (number, taken_at, renewed_at) = (state.taken, now, now);
+        let number = state.taken;
+        let taken_at = now;
+        let renewed_at = now;
         let job = InHand {
             ticket,
             taken_at,
@@ -244,8 +250,11 @@ impl Desk {
     /// Starts the time-out of a job again. Returns `false` if the job has ended.
     pub(crate) fn renew(&self, number: u64) -> bool {
         let mut state = lock(&self.state);
-        let job = state.in_hand.get_mut(&number);
-        job.map(|job| job.renewed_at = rt::now()).is_some()
+        let Some(job) = state.in_hand.get_mut(&number) else {
+            return false;
+        };
+        job.renewed_at = rt::now();
+        true
     }
 
     /// Ends a job with an outcome, or acknowledges it. Returns `false` if the job has ended before.
@@ -319,10 +328,14 @@ impl Desk {
     pub(super) fn paused_producers(&self) -> Vec<PeerId> {
         let state = lock(&self.state);
         let subscriptions = state.subscriptions.iter();
-        let paused = subscriptions.filter(|(_, it)| {
-            let is_blocked =
-                it.deferral.is_some() || state.trial.as_ref().is_some_and(|trial| trial.blocks(it));
-            (state.pause.is_some() || is_blocked) && it.receipts.dialect != Dialect::Legacy
+        let paused = subscriptions.filter(|(_, subscription)| {
+            let is_blocked = subscription.deferral.is_some()
+                || state
+                    .trial
+                    .as_ref()
+                    .is_some_and(|trial| trial.blocks(subscription));
+            (state.pause.is_some() || is_blocked)
+                && subscription.receipts.dialect != Dialect::Legacy
         });
         paused.map(|(peer, _)| *peer).collect()
     }
@@ -374,20 +387,22 @@ impl State {
     fn subscription_of(&mut self, ticket: &Ticket) -> Option<&mut Subscription> {
         self.subscriptions
             .values_mut()
-            .find(|it| Arc::ptr_eq(&it.receipts, &ticket.receipts))
+            .find(|subscription| Arc::ptr_eq(&subscription.receipts, &ticket.receipts))
     }
 
     fn is_deferring(&self) -> bool {
-        self.subscriptions.values().any(|it| it.deferral.is_some())
+        self.subscriptions
+            .values()
+            .any(|subscription| subscription.deferral.is_some())
     }
 
     fn defer_trial(&mut self, now: Instant, terms: &Terms) {
         let patience = TRIAL_PATIENCE * 2_u32.saturating_pow(self.deferrals);
         // The application may need further jobs before it acknowledges those in hand.
         let is_urgent = |job: &InHand| job.renewed_at.elapsed() >= terms.timeout / 4 * 3;
-        let overdue = self.trial.take_if(|it| {
-            it.announced.is_none()
-                && (it.since + patience <= now || self.in_hand.values().any(is_urgent))
+        let overdue = self.trial.take_if(|trial| {
+            trial.announced.is_none()
+                && (trial.since + patience <= now || self.in_hand.values().any(is_urgent))
         });
         let last_job = self.taken;
         if let Some(Trial { suspect, lock, .. }) = overdue
@@ -401,13 +416,13 @@ impl State {
     /// Resumes the subscriptions whose trials have lost their obstacles.
     fn end_deferrals(&mut self) {
         let oldest = self.in_hand.keys().next().copied();
-        let is_over = |it: &mut Deferral| {
-            oldest.is_none_or(|job| job > it.last_job) && it.lock.try_lock().is_ok()
+        let is_over = |deferral: &mut Deferral| {
+            oldest.is_none_or(|job| job > deferral.last_job) && deferral.lock.try_lock().is_ok()
         };
         let ended = self
             .subscriptions
             .values_mut()
-            .filter_map(|it| it.deferral.take_if(is_over));
+            .filter_map(|subscription| subscription.deferral.take_if(is_over));
         if ended.count() > 0 {
             self.kept_free_until = oldest.is_none().then(|| rt::now() + SUSPECT_RETURN);
             self.announce();
@@ -418,7 +433,11 @@ impl State {
     }
 
     fn end_trial(&mut self) {
-        if self.trial.take_if(|it| it.suspect.is_cleared()).is_some() {
+        if self
+            .trial
+            .take_if(|trial| trial.suspect.is_cleared())
+            .is_some()
+        {
             self.announce();
         }
     }

@@ -52,10 +52,13 @@ impl Negotiation {
 
     /// Plans how to read `written`, unless that schema is the last known schema.
     pub(crate) fn learn(&mut self, topic: &Topic, written: Option<&Schema>) {
-        let (Some(own), Some(resolve), Some(written)) = (&topic.schema, topic.resolve, written)
-        else {
-            *self = Self::default();
-            return;
+        let (own, resolve, written) = match (&topic.schema, topic.resolve, written) {
+            (Some(own), Some(resolve), Some(written)) => (own, resolve, written),
+            // There is nothing to plan, and the plan for an earlier schema must not be used.
+            _ => {
+                *self = Self::default();
+                return;
+            }
         };
         // Lengths are compared at each subscription, because the fingerprint does not cover them.
         let written = written.with_aliases().without_lengths();

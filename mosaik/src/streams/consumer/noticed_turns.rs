@@ -49,11 +49,11 @@ impl NoticedTurns {
         let turns = self.topics.entry(topic).or_default();
         if turns
             .iter()
-            .any(|it| it.epoch == epoch && it.round >= round)
+            .any(|turn| turn.epoch == epoch && turn.round >= round)
         {
             return false;
         }
-        turns.retain(|it| it.epoch != epoch);
+        turns.retain(|turn| turn.epoch != epoch);
         if turns.len() == MAX_TURNS {
             turns.remove(0);
         }
@@ -82,12 +82,12 @@ impl NoticedTurns {
     }
 
     pub(crate) fn of(&self, topic: &TopicId) -> Vec<Turn> {
-        let turn = |it: &Noticed| Turn {
-            peer: it.peer,
-            epoch: it.epoch,
-            token: it.token,
-            round: it.round,
-            age: it.at.elapsed(),
+        let turn = |noticed: &Noticed| Turn {
+            peer: noticed.peer,
+            epoch: noticed.epoch,
+            token: noticed.token,
+            round: noticed.round,
+            age: noticed.at.elapsed(),
         };
         self.topics
             .get(topic)

@@ -95,8 +95,9 @@ impl Receipts {
             state.successor = Some(successor.clone());
             std::mem::take(&mut state.done)
         };
-        done.into_iter()
-            .for_each(|seq| successor.acknowledge(seq, None));
+        for seq in done {
+            successor.acknowledge(seq, None);
+        }
     }
 
     /// Acknowledges a job. Without a `ticket`, the delivery has ended before.
@@ -110,7 +111,7 @@ impl Receipts {
             state.done.pop_front();
         }
         state.done.push_back(seq);
-        if let Some(ticket) = ticket.filter(|it| it.revocations == state.revocations) {
+        if let Some(ticket) = ticket.filter(|ticket| ticket.revocations == state.revocations) {
             return self.answer(&mut state, ticket, Receipt::Done(seq));
         }
         state.done_before.insert(seq);
@@ -241,7 +242,8 @@ impl Ticket {
     /// Whether the application has acknowledged an earlier delivery of the job, and that still counts.
     pub(crate) fn is_repeat(&self) -> bool {
         let mut state = lock(&self.receipts.state);
-        let (seq, key) = (self.header.seq, self.order.map(|order| order.key));
+        let seq = self.header.seq;
+        let key = self.order.map(|order| order.key);
         let Some(&last) = state.done_before.last().filter(|last| seq <= **last) else {
             return false;
         };
@@ -262,15 +264,19 @@ impl Ticket {
             return;
         }
         let is_retried = !matches!(outcome, Outcome::Rejected(_) | Outcome::Fenced);
-        let (order, receipts) = (self.order.filter(|_| is_retried), state.count);
-        (state.setbacks).extend(order.map(|order| KeyOrder { receipts, ..order }));
+        // This job will run again, so the later jobs of its key must not overtake it.
+        if is_retried && let Some(order) = self.order {
+            let receipts = state.count;
+            state.setbacks.push_back(KeyOrder { receipts, ..order });
+        }
         let receipt = Receipt::Unfinished(self.header.seq, outcome);
         self.receipts.answer(&mut state, self, receipt);
     }
 
     /// Whether the job is still this worker's. This reads the clock, because no other task may have run since a pause.
     pub(super) fn is_leased(&self) -> bool {
-        let (receipts, state) = (&self.receipts, lock(&self.receipts.state));
+        let receipts = &self.receipts;
+        let state = lock(&self.receipts.state);
         !self.is_void(&state)
             && (receipts.dialect != Dialect::Leased || state.lease.holds(receipts.began.elapsed()))
     }
@@ -287,7 +293,7 @@ impl Ticket {
     /// Whether the producer has the answer to this suspect, or expects none.
     pub(super) fn is_cleared(&self) -> bool {
         let state = lock(&self.receipts.state);
-        let answered = self.suspect.as_ref().and_then(|it| it.get());
+        let answered = self.suspect.as_ref().and_then(|answer| answer.get());
         self.is_void(&state) || answered.is_some_and(|count| state.lease.confirmed >= *count)
     }
 

@@ -334,7 +334,9 @@ impl ReceiveQueue {
     pub(crate) fn count_fenced(&self, peer: PeerId, token: u64, dropped: u64) {
         metrics::fenced(dropped);
         if self.fenced.fetch_add(dropped, Ordering::Relaxed) == 0 {
-            let (topic, peer, known) = (&self.topic.name, peer.short(), self.fence());
+            let topic = &self.topic.name;
+            let peer = peer.short();
+            let known = self.fence();
             warn!(topic, %peer, token, known, "dropping the datums of a producer with a smaller fencing token");
         }
     }
@@ -346,7 +348,8 @@ impl ReceiveQueue {
     /// Queues the report that a producer's history lacks keys, and warns about the first one.
     pub(crate) fn report_incomplete_history(&self, peer: PeerId) {
         if !self.has_logged_history.swap(true, Ordering::Relaxed) {
-            let (topic, peer) = (&self.topic.name, peer.short());
+            let topic = &self.topic.name;
+            let peer = peer.short();
             warn!(topic, %peer, "a consumer may have missed the last value or the deletion of a key; raise `history_bytes`");
         }
         self.deliver(peer, 0, Item::HistoryIncomplete);
@@ -388,11 +391,11 @@ impl ReceiveQueue {
     /// The position after the last datum that has arrived from `peer`.
     pub(crate) fn position_at(&self, peer: &PeerId) -> Option<Position> {
         let state = self.state();
-        let gone = || Some(state.gone.iter().find(|it| it.peer == *peer)?.position);
+        let gone = || Some(state.gone.iter().find(|gone| gone.peer == *peer)?.position);
         state
             .sources
             .get(peer)
-            .and_then(|it| it.position)
+            .and_then(|source| source.position)
             .or_else(gone)
     }
 
@@ -490,7 +493,9 @@ impl ReceiveQueue {
     pub(crate) fn has_jobs(&self) -> bool {
         let state = self.state();
         let mut queued = state.sources.values().flat_map(|source| &source.queue);
-        queued.any(|queued| matches!(&queued.item, Item::Datums(_, it) if it.job.is_some()))
+        queued.any(
+            |queued| matches!(&queued.item, Item::Datums(_, envelope) if envelope.job.is_some()),
+        )
     }
 
     /// Removes the queued jobs of a producer, and hands them back.
@@ -565,7 +570,8 @@ impl ReceiveQueue {
                 state.retire_predecessor();
             }
             let source = state.source(peer);
-            (source.state, source.is_retired) = (ChannelState::Connected, false);
+            source.state = ChannelState::Connected;
+            source.is_retired = false;
             source.position = Some(Position {
                 next: position.next.saturating_sub(missed),
                 ..position
@@ -713,7 +719,8 @@ impl ReceiveQueue {
                 continue;
             };
             if let Some(desk) = &self.desk
-                && let Some(Item::Datums(_, envelope)) = source.queue.front().map(|it| &it.item)
+                && let Some(Item::Datums(_, envelope)) =
+                    source.queue.front().map(|queued| &queued.item)
                 && let Some(job) = &envelope.job
                 && !desk.admits(job, &self.totals.suspect_lock)
             {
@@ -723,7 +730,8 @@ impl ReceiveQueue {
             }
             let item = source.queue.pop_front();
             source.has_turn = !source.queue.is_empty();
-            let (consumed_bytes, ended) = (source.consumed_bytes.clone(), source.ended);
+            let consumed_bytes = source.consumed_bytes.clone();
+            let ended = source.ended;
             if !item
                 .as_ref()
                 .is_some_and(|queued| matches!(queued.item, Item::Datums(..)))
@@ -1044,7 +1052,8 @@ impl Records {
 
     /// Appends `more` if it is small enough, and returns it otherwise.
     fn absorb(&mut self, more: Self) -> Option<Self> {
-        let (len, added) = (self.as_slice().len(), more.as_slice().len());
+        let len = self.as_slice().len();
+        let added = more.as_slice().len();
         if added >= SMALL || len + added > GATHERED {
             return Some(more);
         }

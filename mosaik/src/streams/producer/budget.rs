@@ -93,7 +93,8 @@ mod tests {
                 capacity,
                 ..TopicOptions::DEFAULT
             };
-            let (budget, mut units) = (SendBudget::new(&options), 0);
+            let budget = SendBudget::new(&options);
+            let mut units = 0;
             for sends in 1..=128 {
                 tokio::time::advance(Duration::from_micros(micros)).await;
                 units += budget.units(|| sends * bytes);

@@ -228,7 +228,8 @@ impl Channels {
         is_tombstone: bool,
         encode: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>,
     ) -> Result<(), PushError> {
-        let (mut copy, mut bytes) = (None, 0);
+        let mut copy = None;
+        let mut bytes = 0;
         let seq = self.ring.push(|out| {
             let start = out.len();
             encode(out)?;
@@ -281,9 +282,14 @@ impl Channels {
         }
         self.history.push(datum, |evicted, later| {
             self.replaying.retain(|cursor| {
-                let reader = self.channels.get_mut(cursor).map(|it| &mut it.reader);
-                let reader = reader.filter(|reader| reader.is_replaying());
-                reader.map(|reader| reader.rescue(evicted, later)).is_some()
+                let Some(channel) = self.channels.get_mut(cursor) else {
+                    return false;
+                };
+                let is_replaying = channel.reader.is_replaying();
+                if is_replaying {
+                    channel.reader.rescue(evicted, later);
+                }
+                is_replaying
             });
         });
     }
@@ -300,7 +306,8 @@ impl Channels {
             return false;
         };
         let has_last_values = self.history.is_enabled() && self.topic.options.key.is_some();
-        let (mut bytes, mut has_paged) = (0, false);
+        let mut bytes = 0;
+        let mut has_paged = false;
         while bytes < limit {
             if has_last_values && let Some(unread) = self.ring.unread(cursor) {
                 channel.reader.fill_gap(&self.history, unread);
@@ -339,7 +346,9 @@ impl Channels {
         let Some(Channel { probe, .. }) = self.channels.get_mut(&cursor) else {
             return;
         };
-        let receipts = receipts.into_iter().filter_map(|it| probe.interpret(it));
+        let receipts = receipts
+            .into_iter()
+            .filter_map(|receipt| probe.interpret(receipt));
         self.shares.receive(cursor, receipts);
         if *probe == FenceProbe::Fenced {
             self.set_fencing(cursor);
@@ -359,7 +368,8 @@ impl Channels {
     /// Whether a share of this name exists or can begin. At the limit, an unused share gives way.
     pub(super) fn make_room_for_share(&mut self, name: &str) -> bool {
         self.shares.has_room_for(name)
-            || (self.shares.longest_unused()).is_some_and(|it| self.remove_share(&it).is_ok())
+            || (self.shares.longest_unused())
+                .is_some_and(|unused| self.remove_share(&unused).is_ok())
     }
 
     /// Records that a consumer drops the datums for their fencing token.
@@ -384,10 +394,8 @@ impl Channels {
             .values_mut()
             .filter(|channel| channel.dropped > 0)
         {
-            let (peer, dropped) = (
-                channel.consumer.peer.short(),
-                std::mem::take(&mut channel.dropped),
-            );
+            let peer = channel.consumer.peer.short();
+            let dropped = std::mem::take(&mut channel.dropped);
             warn!(%peer, topic = self.topic.name, dropped, "a slow consumer skips datums");
         }
         if self.dropped_keys() > 0 && !std::mem::replace(&mut self.has_logged_history, true) {
@@ -460,7 +468,8 @@ impl Channels {
         consumed_bytes: Option<Arc<ConsumedBytes>>,
         options: SubscribeOptions<'_>,
     ) -> Attached {
-        let (filter, extras) = (options.filter, options.extras.unwrap_or_default());
+        let filter = options.filter;
+        let extras = options.extras.unwrap_or_default();
         let is_from_zero = self.starts_at_zero(consumer, resume);
         let (keys, depth, resume) = match filter {
             Filter::All => (None, usize::MAX, resume),
@@ -478,7 +487,8 @@ impl Channels {
             Some(next) => reader.resume(&self.history, next, attached.first),
             None => reader.start(&self.history, depth, attached.first, self.dropped_keys()),
         };
-        self.replaying.retain(|it| self.channels.contains_key(it));
+        self.replaying
+            .retain(|cursor| self.channels.contains_key(cursor));
         (self.replaying).extend(reader.is_replaying().then_some(attached.cursor));
         if extras.is_passive {
             self.ring.unpin(attached.cursor);
@@ -493,11 +503,16 @@ impl Channels {
         let seamless = resume.is_some_and(|resume| resume.next == attached.first);
         let channel = Channel {
             consumer,
-            first: earlier.filter(|_| seamless).unwrap_or(attached.first),
+            first: match earlier {
+                Some(first) if seamless => first,
+                _ => attached.first,
+            },
             wake: Arc::default(),
             idle: false,
             last_progress: rt::now(),
-            consumed: consumed_bytes.as_ref().map_or(0, |it| it.consumed()),
+            consumed: consumed_bytes
+                .as_ref()
+                .map_or(0, |counter| counter.consumed()),
             consumed_bytes,
             state: SubscriberState::Connected,
             reader,
@@ -545,7 +560,8 @@ impl Channels {
 
     /// Begins a share with all buffered datums. Returns the sequence number of its first datum.
     fn begin_share_with_ring(&mut self, name: &str) -> u64 {
-        let (oldest, mut jobs) = (self.ring.attach(Some(0)), Vec::new());
+        let oldest = self.ring.attach(Some(0));
+        let mut jobs = Vec::new();
         while let Some(batch) = self.ring.read(oldest.cursor) {
             for (seq, range) in (batch.first..).zip(record::ranges(&batch.records)) {
                 jobs.push((
@@ -564,7 +580,7 @@ impl Channels {
         let (cursor, _) = self
             .channels
             .iter()
-            .find(|(_, it)| it.consumer == consumer)?;
+            .find(|(_, channel)| channel.consumer == consumer)?;
         self.ring.acked(*cursor)
     }
 
@@ -641,7 +657,8 @@ impl Channels {
     /// The buffer that has kept the writers waiting for a while.
     pub(crate) fn held_back_by(&self) -> Option<Blocker> {
         let is_lasting = self.blocked_since()?.elapsed() >= HELD_BACK;
-        self.blocked.filter(|_| is_lasting).map(|(by, _)| by)
+        let (blocker, _) = self.blocked?;
+        is_lasting.then_some(blocker)
     }
 
     /// The consumers that are furthest behind.
@@ -664,7 +681,9 @@ impl Channels {
 
     /// The channels that are not passive.
     fn awaited(&self) -> impl Iterator<Item = (&CursorId, &Channel)> {
-        self.channels.iter().filter(|(_, it)| !it.is_passive)
+        self.channels
+            .iter()
+            .filter(|(_, channel)| !channel.is_passive)
     }
 
     /// The reason, if any, why the channel must close before it has read everything.

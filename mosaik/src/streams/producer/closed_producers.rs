@@ -126,13 +126,13 @@ impl ClosedProducers {
         live: Option<&TopicProducer>,
     ) -> Vec<Epoch> {
         let mut epochs = Vec::new();
-        for length in self.lengths.iter().filter(|it| it.topic == *topic) {
+        for length in self.lengths.iter().filter(|length| length.topic == *topic) {
             epochs.push((length.began, length.listed(share, false)));
         }
         for kept in self
             .topic_producers
             .iter()
-            .filter(|it| it.topic().id == *topic)
+            .filter(|producer| producer.topic().id == *topic)
         {
             let is_kept = kept.keeps_opening() && !kept.is_fenced();
             // In this order, a job that is abandoned meanwhile is counted.
@@ -159,17 +159,19 @@ impl ClosedProducers {
         share: &str,
         resume: Position,
     ) -> Option<&Arc<TopicProducer>> {
-        self.topic_producers.iter().find(|it| {
-            (it.topic().id, it.epoch(), 0) == (*topic, resume.epoch, resume.next)
-                && it.keeps_opening()
-                && !it.is_fenced()
-                && !it.state().shares.missed().contains_key(share)
+        self.topic_producers.iter().find(|producer| {
+            (producer.topic().id, producer.epoch(), 0) == (*topic, resume.epoch, resume.next)
+                && producer.keeps_opening()
+                && !producer.is_fenced()
+                && !producer.state().shares.missed().contains_key(share)
         })
     }
 
     /// The producers with open jobs, oldest first.
     pub(crate) fn with_jobs(&self) -> impl Iterator<Item = &Arc<TopicProducer>> {
-        self.topic_producers.iter().filter(|it| it.has_jobs(None))
+        self.topic_producers
+            .iter()
+            .filter(|producer| producer.has_jobs(None))
     }
 
     /// Takes and reopens a producer with open jobs, if it can stand for a new producer of `topic` with these `shares`.
@@ -184,20 +186,31 @@ impl ClosedProducers {
                 && old.compare_lengths(topic.lengths()).is_ok()
         };
         let mut producers = self.topic_producers.iter();
-        let has_shares = |it: &TopicProducer| it.state().shares.names() == shares;
-        let at = producers.rposition(|it| is_same(it.topic()) && has_shares(it) && it.reopen())?;
+        let has_shares = |producer: &TopicProducer| producer.state().shares.names() == shares;
+        let at = producers.rposition(|producer| {
+            is_same(producer.topic()) && has_shares(producer) && producer.reopen()
+        })?;
         Some(self.topic_producers.remove(at))
     }
 
     /// Drops the producers that no consumer needs, keeping only their sequence lengths.
     pub(crate) fn sweep(&mut self) {
         let excess = self.with_jobs().count().saturating_sub(MAX_WITH_JOBS);
-        for oldest in self.with_jobs().filter(|it| it.is_idle()).take(excess) {
+        for oldest in self
+            .with_jobs()
+            .filter(|producer| producer.is_idle())
+            .take(excess)
+        {
             oldest.abandon_jobs(&AbandonReason::NoWorker);
         }
-        let is_needed = |it: &TopicProducer| !it.is_empty() || it.keeps_opening();
-        let may_evict = |it: &TopicProducer| it.is_idle() && is_needed(it) && !it.has_jobs(None);
-        let kept = self.topic_producers.iter().filter(|it| may_evict(it));
+        let is_needed = |producer: &TopicProducer| !producer.is_empty() || producer.keeps_opening();
+        let may_evict = |producer: &TopicProducer| {
+            producer.is_idle() && is_needed(producer) && !producer.has_jobs(None)
+        };
+        let kept = self
+            .topic_producers
+            .iter()
+            .filter(|producer| may_evict(producer));
         let mut excess = kept.count().saturating_sub(MAX_KEPT);
         let lengths = &mut self.lengths;
         self.topic_producers.retain(|topic_producer| {

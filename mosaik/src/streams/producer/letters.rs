@@ -47,9 +47,11 @@ impl Letters {
             self.queue.len().min(self.full_share.0),
             self.bytes.min(self.full_share.1),
         );
-        let (jobs, bytes) = shares
-            .into_iter()
-            .fold(unread, |sum, it| (sum.0 + it.0, sum.1 + it.1));
+        let (mut jobs, mut bytes) = unread;
+        for (share_jobs, share_bytes) in shares {
+            jobs += share_jobs;
+            bytes += share_bytes;
+        }
         self.limits = (self.limits.0.max(jobs), self.limits.1.max(bytes));
     }
 
@@ -69,7 +71,7 @@ impl Letters {
     }
 
     pub(super) fn log_missed(&mut self, topic: &str) {
-        if let Some(logged) = self.logged.as_mut().filter(|it| **it < self.missed) {
+        if let Some(logged) = self.logged.as_mut().filter(|logged| **logged < self.missed) {
             let jobs = self.missed - std::mem::replace(logged, self.missed);
             warn!(
                 topic,

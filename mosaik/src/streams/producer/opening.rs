@@ -65,7 +65,11 @@ impl Opening {
 
     /// Forgets a node whose incarnation has changed to `boot`. Its consumers are younger than the turn.
     pub(crate) fn forget_restarted(&mut self, peer: &PeerId, boot: u64) {
-        if self.expected.get(peer).is_some_and(|it| it.0 != boot) {
+        if self
+            .expected
+            .get(peer)
+            .is_some_and(|(expected_boot, _)| *expected_boot != boot)
+        {
             self.forget(peer);
         }
     }
@@ -87,7 +91,8 @@ impl Opening {
             || since.elapsed() >= stall.saturating_add(SHORT_BREAK)
         {
             ring.detach(*cursor);
-            (self.kept, self.awaits_shares) = (None, false);
+            self.kept = None;
+            self.awaits_shares = false;
         }
     }
 }

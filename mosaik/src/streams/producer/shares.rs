@@ -378,7 +378,8 @@ impl Shares {
 
     /// Handles silent members and shares without members.
     pub(crate) fn sweep(&mut self) {
-        let (topic, stall) = (&self.topic.name, self.topic.options.stall);
+        let topic = &self.topic.name;
+        let stall = self.topic.options.stall;
         for (share, one) in &mut self.shares {
             if one.share.has_active_members() {
                 one.last_active = rt::now();

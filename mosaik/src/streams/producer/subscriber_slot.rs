@@ -82,7 +82,7 @@ impl SubscriberSlot {
         if pieces.len() > before || limit == 0 {
             return Next::Go;
         }
-        if let Some((code, reason)) = state.closing.filter(|_| !has_jobs) {
+        if !has_jobs && let Some((code, reason)) = state.closing {
             return Next::End(code, reason);
         }
         state.mark_idle(self.cursor);

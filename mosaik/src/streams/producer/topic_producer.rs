@@ -326,12 +326,13 @@ impl TopicProducer {
             // A closed producer serves only resuming consumers, and workers for its open jobs or first datums.
             let is_owed = match options.filter {
                 Filter::Share { name, .. } => {
-                    let asks_for_opening = resume.is_some_and(|it| it.next == 0);
+                    let asks_for_opening = resume.is_some_and(|position| position.next == 0);
                     state.shares.has_work_for(name) || asks_for_opening && state.keeps_opening()
                 }
                 _ => resume.is_some(),
             };
-            if let Some(closing) = state.closing.filter(|_| !is_owed) {
+            // A closing producer still admits a consumer to which it may owe messages or jobs.
+            if !is_owed && let Some(closing) = state.closing {
                 return Err(closing);
             }
             if !state.has_slot_for(consumer, self.topic.options.max_consumers) {
@@ -602,7 +603,8 @@ mod tests {
         (0..3).for_each(|datum| push(&producer, datum).unwrap());
         // Returns the number of datums, and the size of the gap.
         let visit = |consumer| {
-            let (slot, mut pieces) = (producer.attach(consumer, None, None).unwrap(), vec![]);
+            let slot = producer.attach(consumer, None, None).unwrap();
+            let mut pieces = vec![];
             slot.read(u64::MAX, &mut pieces);
             slot.leave();
             pieces
@@ -635,7 +637,8 @@ mod tests {
 
     /// Answers as a worker of version 0.1.1 does. Returns the number of jobs that it cannot decode.
     fn work_as_legacy(slot: &SubscriberSlot, is_fenced: bool) -> usize {
-        let (mut pieces, mut undecodable) = (vec![], 0);
+        let mut pieces = vec![];
+        let mut undecodable = 0;
         slot.read(u64::MAX, &mut pieces);
         for pair in pieces.windows(2) {
             if let [
@@ -806,7 +809,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stall_timer_runs_only_while_writer_waits() {
         let topic_producer = small();
-        let _seat = topic_producer.attach(of(1, 1), None, None).unwrap();
+        let _slot = topic_producer.attach(of(1, 1), None, None).unwrap();
         fill(&topic_producer);
         // A send is cancelled, followed by a long idle period.
         let waiting = topic_producer.wait();
@@ -942,11 +945,10 @@ mod tests {
         );
         assert_eq!(give_up().await, 2, "the last was sent to nobody");
 
-        let (lost, other) = (
-            topic_producer.attach(of(1, 1), None, None),
-            topic_producer.attach(of(2, 1), None, None),
-        );
-        let (lost, other) = (lost.unwrap(), other.unwrap());
+        let lost = topic_producer.attach(of(1, 1), None, None);
+        let other = topic_producer.attach(of(2, 1), None, None);
+        let lost = lost.unwrap();
+        let other = other.unwrap();
         send(3);
         assert_eq!(read(&other).0, 3);
         other.ack(topic_producer.next() - 1, 0);

@@ -166,7 +166,8 @@ impl Receiving {
     pub(crate) fn next_ack(&mut self) -> Ack {
         self.last_ack = self.ack();
         self.acked_bytes = self.received_bytes;
-        (self.has_skipped, self.is_requested) = (false, false);
+        self.has_skipped = false;
+        self.is_requested = false;
         self.last_ack
     }
 

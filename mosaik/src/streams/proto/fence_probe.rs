@@ -50,7 +50,8 @@ impl FenceProbe {
                 failures: 0,
                 is_abandoned: false,
             });
-            let (count, records) = (1, record::of_payload(&PAYLOAD));
+            let count = 1;
+            let records = record::of_payload(&PAYLOAD);
             pieces.splice(
                 at..at,
                 [Piece::Control(header), Piece::Datums { count, records }],

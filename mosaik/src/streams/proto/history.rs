@@ -101,7 +101,8 @@ impl History {
 
     /// Adds a datum. Calls `evicted` with each datum that gives way, and with the later datums of its key.
     pub(crate) fn push(&mut self, datum: Past, mut evicted: impl FnMut(&Past, &VecDeque<u64>)) {
-        let (seq, key) = (datum.seq, datum.key);
+        let seq = datum.seq;
+        let key = datum.key;
         let depth = if datum.is_tombstone { 1 } else { self.depth };
         self.bytes += datum.record.len() + OVERHEAD;
         self.tombstones.extend(datum.is_tombstone.then_some(seq));
@@ -156,7 +157,8 @@ impl History {
 
     /// Like `page`, but looks only at the given keys.
     pub(crate) fn page_of(&self, keys: &BTreeSet<Key>, from: u64, view: View) -> (Vec<Past>, u64) {
-        let (mut seqs, mut end) = (BTreeSet::new(), view.end);
+        let mut seqs = BTreeSet::new();
+        let mut end = view.end;
         for of_key in keys.iter().filter_map(|key| self.by_key.get(key)) {
             let first_shown = before(of_key, view.end).saturating_sub(view.depth);
             for seq in of_key.range(first_shown.max(before(of_key, from))..) {
@@ -180,7 +182,8 @@ mod tests {
     use super::*;
 
     fn push(history: &mut History, seq: u64, key: &str, is_tombstone: bool) {
-        let (key, record) = (Key::of(key), Bytes::new());
+        let key = Key::of(key);
+        let record = Bytes::new();
         let datum = Past {
             seq,
             key,

@@ -57,14 +57,17 @@ impl Promise {
 
     pub(crate) fn renew(&mut self, Renewal { stamp, lag }: Renewal, now: Duration) {
         let term = TERM.saturating_add(lag.saturating_mul(2)).min(MAX_TERM);
-        (self.stamp, self.stamp_arrived) = (stamp, now);
-        (self.until, self.owes_grant) = (self.until.max(now + term), true);
+        self.stamp = stamp;
+        self.stamp_arrived = now;
+        self.until = self.until.max(now + term);
+        self.owes_grant = true;
     }
 
     /// Lets an idle worker start a job without a round trip.
     pub(crate) fn offer(&mut self, now: Duration) {
         if self.until < now + TERM * 2 / 3 {
-            (self.until, self.owes_grant) = (now + TERM, true);
+            self.until = now + TERM;
+            self.owes_grant = true;
         }
     }
 
@@ -108,7 +111,10 @@ impl Lease {
         let term = grant.term - grant.term / DRIFT_DIVISOR;
         self.until = self.until.max(grant.stamp.saturating_add(term));
         self.confirmed = grant.receipts;
-        let awaited = self.awaited_since.filter(|_| grant.stamp < self.last_stamp);
-        self.awaited_since = awaited.map(|since| since.max(grant.stamp));
+        self.awaited_since = match self.awaited_since {
+            // This grant answers an older renewal, so the worker still waits for the latest one.
+            Some(since) if grant.stamp < self.last_stamp => Some(since.max(grant.stamp)),
+            _ => None,
+        };
     }
 }

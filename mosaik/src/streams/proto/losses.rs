@@ -25,7 +25,8 @@ impl Losses {
     /// Records the ranges that a departed consumer had received and was still missing.
     pub(crate) fn on_gone(&mut self, received: Range<u64>, missing: Range<u64>) {
         let undecided = |range: Range<u64>| range.start.max(self.undecided)..range.end;
-        let (received, missing) = (undecided(received), undecided(missing));
+        let received = undecided(received);
+        let missing = undecided(missing);
         self.received.insert(received);
         self.missing.insert(missing);
     }

@@ -160,9 +160,9 @@ impl Reader {
             return;
         };
         // A gap counts the datums of all keys, so a continued replay must see the other keys too.
-        let (mut page, end) = match self.keys.as_ref().filter(|_| !replay.is_continued) {
-            Some(keys) => history.page_of(keys, self.next, replay.view),
-            None => history.page(self.next, replay.view),
+        let (mut page, end) = match &self.keys {
+            Some(keys) if !replay.is_continued => history.page_of(keys, self.next, replay.view),
+            _ => history.page(self.next, replay.view),
         };
         let end = (replay.rescued.keys().nth(PAGE)).map_or(end, |seq| end.min(*seq));
         page.retain(|datum| datum.seq < end);

@@ -100,7 +100,8 @@ impl Control {
         let mut record = Vec::with_capacity(USUAL_CONTROL);
         record.extend_from_slice(&[0; HEADER_LEN]);
         wire::encode_onto(self, &mut record)?;
-        let (len, limit) = (record.len() - HEADER_LEN, MAX_CONTROL);
+        let len = record.len() - HEADER_LEN;
+        let limit = MAX_CONTROL;
         if len > limit {
             return Err(EncodeError::TooLarge { len, limit });
         }

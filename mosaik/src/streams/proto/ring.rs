@@ -198,7 +198,8 @@ impl Ring {
         for (id, cursor) in &mut self.cursors {
             if cursor.pinned && cursor.acked < to {
                 moved.push((*id, to.saturating_sub(cursor.sent)));
-                (cursor.acked, cursor.sent) = (to, cursor.sent.max(to));
+                cursor.acked = to;
+                cursor.sent = cursor.sent.max(to);
             }
         }
         if to > self.tail_first {

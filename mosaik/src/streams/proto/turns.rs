@@ -114,7 +114,8 @@ impl Turns {
             self.learn(*turn, Duration::ZERO);
         }
         for known in self.known.values_mut() {
-            (known.progress, known.is_older) = (Progress::Settled, true);
+            known.progress = Progress::Settled;
+            known.is_older = true;
         }
     }
 
@@ -122,8 +123,11 @@ impl Turns {
     pub(crate) fn learn(&mut self, turn: Turn, now: Duration) {
         if self.known.len() >= MAX_KNOWN
             && !self.known.contains_key(&turn.epoch)
-            && let Some((learned, oldest)) =
-                self.known.iter().map(|(id, it)| (it.learned, *id)).min()
+            && let Some((learned, oldest)) = self
+                .known
+                .iter()
+                .map(|(id, turn)| (turn.learned, *id))
+                .min()
         {
             self.known.remove(&oldest);
             self.since = learned;
@@ -143,7 +147,8 @@ impl Turns {
         if turn.round > known.round {
             known.round = turn.round;
             if known.progress != Progress::Reading {
-                (known.progress, known.is_reported) = (Progress::Owed, false);
+                known.progress = Progress::Owed;
+                known.is_reported = false;
             }
         }
         let is_older = turn.age > now.saturating_sub(self.since);
@@ -160,10 +165,14 @@ impl Turns {
     pub(crate) fn learn_listing(&mut self, peer: PeerId, listing: &Listing, now: Duration) -> u64 {
         let mut greatest = 0;
         for listed in &listing.epochs {
-            let (Some(token), Some(&(age, _))) = (listed.token, listed.starts.last()) else {
+            let Some(token) = listed.token else {
                 continue;
             };
-            let (epoch, round) = (listed.id, listed.round);
+            let Some(&(age, _)) = listed.starts.last() else {
+                continue;
+            };
+            let epoch = listed.id;
+            let round = listed.round;
             self.learn(
                 Turn {
                     peer,
@@ -176,7 +185,7 @@ impl Turns {
             );
             self.known
                 .entry(epoch)
-                .and_modify(|it| it.listed_round = round);
+                .and_modify(|turn| turn.listed_round = round);
             if self.progress(epoch) == Some(Progress::Shelved) {
                 self.set(epoch, Progress::Owed);
             }
@@ -195,18 +204,21 @@ impl Turns {
         let unchecked = || {
             self.known
                 .values()
-                .filter(|it| it.token > self.checked && it.token <= greatest)
+                .filter(|turn| turn.token > self.checked && turn.token <= greatest)
         };
-        let older = unchecked().filter(|it| it.is_older).map(|it| it.token);
+        let older = unchecked()
+            .filter(|turn| turn.is_older)
+            .map(|turn| turn.token);
         let mut base = older.max().unwrap_or(self.checked);
         let tokens: VecSet<u64> = unchecked()
-            .map(|it| it.token)
-            .filter(|it| *it > base)
+            .map(|turn| turn.token)
+            .filter(|token| *token > base)
             .collect();
         if base == 0
             && let Some(first @ 2..=MAX_COUNTED_TOKEN) = tokens.iter().copied().min()
         {
-            (base, self.doubted) = (first - 1, Some(now));
+            base = first - 1;
+            self.doubted = Some(now);
         }
         self.checked = self.checked.max(greatest);
         (tokens.len() as u64) < greatest.saturating_sub(base)
@@ -217,14 +229,14 @@ impl Turns {
         let turns = self
             .known
             .values()
-            .filter(|it| it.peer == peer && it.token > 0);
-        let Some(last) = turns.max_by_key(|it| (it.token, it.learned)) else {
+            .filter(|turn| turn.peer == peer && turn.token > 0);
+        let Some(last) = turns.max_by_key(|turn| (turn.token, turn.learned)) else {
             self.lost = Some(peer);
             return false;
         };
-        let rules_out = |it: &Known| {
-            (it.token > last.token && it.token <= self.checked)
-                && (it.is_older || it.learned + LOSS_DELAY < now)
+        let rules_out = |turn: &Known| {
+            (turn.token > last.token && turn.token <= self.checked)
+                && (turn.is_older || turn.learned + LOSS_DELAY < now)
         };
         last.progress == Progress::Settled
             && !last.is_reported
@@ -239,19 +251,21 @@ impl Turns {
 
     /// Stops the reports about a turn of a peer that the consumer rejects. A subscription undoes this.
     pub(crate) fn mute(&mut self, epoch: u64) {
-        self.known.entry(epoch).and_modify(|it| {
-            it.is_reported |= matches!(it.progress, Progress::Owed | Progress::Settled)
+        self.known.entry(epoch).and_modify(|turn| {
+            turn.is_reported |= matches!(turn.progress, Progress::Owed | Progress::Settled)
         });
     }
 
     pub(crate) fn counted(&self, epoch: u64) -> u64 {
-        self.known.get(&epoch).map_or(0, |it| it.counted)
+        self.known.get(&epoch).map_or(0, |turn| turn.counted)
     }
 
     /// Records that the datums before `next` need no further event. Returns the number of newly counted datums.
     pub(crate) fn count(&mut self, epoch: u64, next: u64) -> u64 {
         let added = next.saturating_sub(self.counted(epoch));
-        self.known.entry(epoch).and_modify(|it| it.counted += added);
+        self.known
+            .entry(epoch)
+            .and_modify(|turn| turn.counted += added);
         added
     }
 
@@ -264,9 +278,9 @@ impl Turns {
         let owed = self
             .known
             .values()
-            .filter(|it| it.progress == Progress::Owed);
-        owed.filter(|it| !it.is_reported || is_live(&it.peer))
-            .map(|it| it.peer)
+            .filter(|turn| turn.progress == Progress::Owed);
+        owed.filter(|turn| !turn.is_reported || is_live(&turn.peer))
+            .map(|turn| turn.peer)
             .collect()
     }
 
@@ -275,7 +289,7 @@ impl Turns {
         let open = self
             .known
             .iter()
-            .filter(|(_, it)| it.peer == peer && it.is_open());
+            .filter(|(_, turn)| turn.peer == peer && turn.is_open());
         open.map(|(epoch, _)| *epoch).collect()
     }
 
@@ -328,7 +342,7 @@ impl Turns {
 
     /// Gives up on an open turn that its node does not know. Returns whether to report that turn.
     pub(crate) fn give_up(&mut self, epoch: u64) -> bool {
-        let Some(known) = self.known.get_mut(&epoch).filter(|it| it.is_open()) else {
+        let Some(known) = self.known.get_mut(&epoch).filter(|turn| turn.is_open()) else {
             return false;
         };
         known.progress = match known.progress {
@@ -344,12 +358,12 @@ impl Turns {
         token: u64,
         selects: impl Fn(PeerId) -> bool,
     ) -> Vec<PeerId> {
-        self.take(&|it| it.is_open() && it.token < token && selects(it.peer))
+        self.take(&|turn| turn.is_open() && turn.token < token && selects(turn.peer))
     }
 
     /// Returns a departed peer once for each turn that the consumer has never reached.
     pub(crate) fn take_unreached(&mut self, peer: PeerId) -> Vec<PeerId> {
-        self.take(&|it| it.progress == Progress::Owed && it.peer == peer)
+        self.take(&|turn| turn.progress == Progress::Owed && turn.peer == peer)
     }
 
     fn take(&mut self, is_due: &dyn Fn(&Known) -> bool) -> Vec<PeerId> {
@@ -363,13 +377,13 @@ impl Turns {
     }
 
     fn progress(&self, epoch: u64) -> Option<Progress> {
-        self.known.get(&epoch).map(|it| it.progress)
+        self.known.get(&epoch).map(|turn| turn.progress)
     }
 
     fn set(&mut self, epoch: u64, progress: Progress) {
         self.known
             .entry(epoch)
-            .and_modify(|it| it.progress = progress);
+            .and_modify(|turn| turn.progress = progress);
     }
 }
 

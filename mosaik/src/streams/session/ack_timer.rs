@@ -43,7 +43,8 @@ impl AckTimer {
         };
         let set = self.next.as_ref().map(|(set, _)| *set);
         if at.min(set.unwrap_or(at)) <= now {
-            (self.last, self.next) = (Some(now), None);
+            self.last = Some(now);
+            self.next = None;
             return true;
         }
         if set.is_none_or(|set| at < set) {

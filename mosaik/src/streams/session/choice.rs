@@ -38,8 +38,8 @@ impl Choice {
             let skipped = turns.take_skipped(token, queue.age()).then_some(peer);
             queue.report_unknown_gaps(turns.take_forerunner(queue.age()).or(skipped).as_slice());
         }
-        let epochs = listing.as_ref().map_or(&[][..], |it| &it.epochs);
-        let find = |id| epochs.iter().find(|it| it.id == id);
+        let epochs = listing.as_ref().map_or(&[][..], |listing| &listing.epochs);
+        let find = |id| epochs.iter().find(|epoch| epoch.id == id);
         for &epoch in open {
             if find(epoch).is_none() && turns.give_up(epoch) {
                 queue.report_unknown_gaps(&[peer]);
@@ -65,14 +65,16 @@ impl Choice {
             Some(_) => Self::default(),
             None => Self::first_owed(queue, &mut turns, peer, epochs),
         };
-        let is_free = |it: &&Epoch| {
-            it.has_jobs || it.token.is_none() || it.length.is_none() && !turns.is_owed(it.id)
+        let is_free = |epoch: &&Epoch| {
+            epoch.has_jobs
+                || epoch.token.is_none()
+                || epoch.length.is_none() && !turns.is_owed(epoch.id)
         };
         let free = epochs.iter().filter(is_free);
-        let asked = choice.position.map(|it| it.epoch).or(resumed);
+        let asked = choice.position.map(|position| position.epoch).or(resumed);
         choice.joinable = Some(
             free.chain(asked.and_then(find))
-                .map(|it| (it.id, it.round))
+                .map(|epoch| (epoch.id, epoch.round))
                 .collect(),
         );
         choice
@@ -90,7 +92,9 @@ impl Choice {
                 let younger = epoch.starts.iter().find(|(age, _)| *age <= queue.age());
                 turns.count(
                     epoch.id,
-                    younger.or(epoch.starts.last()).map_or(0, |it| it.1),
+                    younger
+                        .or(epoch.starts.last())
+                        .map_or(0, |(_, first)| *first),
                 );
                 next = turns.counted(epoch.id);
             }

@@ -81,7 +81,8 @@ impl<'a> Intake<'a> {
 
     /// Returns the number of datums by which the position advances.
     pub(crate) fn take(&mut self, piece: Piece) -> u64 {
-        let (queue, peer) = (self.queue, self.peer);
+        let queue = self.queue;
+        let peer = self.peer;
         match piece {
             Piece::Datums { count, records } => {
                 self.has_datums = true;

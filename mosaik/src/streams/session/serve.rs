@@ -82,7 +82,7 @@ impl Checks {
         let (_, epoch, round) = producer.announcement();
         self.joinable
             .as_ref()
-            .is_some_and(|it| !it.contains(&(epoch, round)))
+            .is_some_and(|joinable| !joinable.contains(&(epoch, round)))
     }
 
     fn acceptance(&self, topic_producer: &TopicProducer, first: u64) -> ProducerMessage {
@@ -102,7 +102,8 @@ impl Checks {
 pub(crate) async fn connection(node: Node, connection: Connection) {
     let acceptor = Acceptor::new(&connection, MAX_REQUESTS);
     while let Some((halves, permit)) = acceptor.next().await {
-        let (serving, connection) = (node.clone(), connection.clone());
+        let serving = node.clone();
+        let connection = connection.clone();
         node.tasks().spawn(async move {
             let link = Link::resume(halves, MAX_MESSAGE);
             if let Err(error) = stream(&serving, &connection, link, permit).await {
@@ -191,7 +192,8 @@ async fn list(
     let Some(topic) = node.last_produced(&topic) else {
         return refuse(link, CloseCode::NotFound, NOT_PRODUCED).await;
     };
-    let (tickets, predicates) = (&topic.options.tickets, &topic.options.producer_requires);
+    let tickets = &topic.options.tickets;
+    let predicates = &topic.options.producer_requires;
     if let Err(denied) = node.mesh().admit(connection, tickets, predicates).await {
         note_refusal(node, connection.peer(), &topic.name, &denied);
         return refuse(link, denied.0, &denied.1).await;
@@ -254,7 +256,8 @@ async fn admit(
     let compared = topic.compare(schema.as_ref());
     let admitted = match compared.and_then(|()| topic.compare_lengths(lengths.as_ref())) {
         Ok(()) => {
-            let (tickets, predicates) = (&topic.options.tickets, &topic.options.producer_requires);
+            let tickets = &topic.options.tickets;
+            let predicates = &topic.options.producer_requires;
             node.mesh().admit(connection, tickets, predicates).await
         }
         Err(difference) => Err((CloseCode::SchemaMismatch, difference)),
@@ -280,9 +283,11 @@ async fn subscribed(
     request: Subscribe,
     checks: Checks,
 ) -> Result<(), LinkError> {
-    let (peer, consumer, resume) = (connection.peer(), request.consumer, request.resume);
+    let peer = connection.peer();
+    let consumer = request.consumer;
+    let resume = request.resume;
     let topic_producer = match find(node, &request) {
-        ProducerLookup::Serving(it) if checks.excludes(&it) => {
+        ProducerLookup::Serving(topic_producer) if checks.excludes(&topic_producer) => {
             return answer(link, &ProducerMessage::Outdated).await;
         }
         ProducerLookup::Serving(topic_producer) => topic_producer,
@@ -389,7 +394,8 @@ async fn write(
         let limit = locked().credit().min(WRITE_SIZE);
         match slot.read(limit, &mut pieces) {
             Next::Go if !pieces.is_empty() => {
-                let (mut datums, mut bytes) = (0, 0);
+                let mut datums = 0;
+                let mut bytes = 0;
                 for piece in pieces.drain(..) {
                     chunks.push(match piece {
                         Piece::Datums { count, records } => {

@@ -119,7 +119,8 @@ impl AttemptEnd {
 impl Session {
     /// Subscribes, and resubscribes with back-off, until the producer or the consumer is gone.
     pub(crate) async fn run(self, claim: Claim) {
-        let (mesh, mut backoff) = (self.node.mesh(), BACKOFF);
+        let mesh = self.node.mesh();
+        let mut backoff = BACKOFF;
         let mut last_logged = None;
         let mut negotiation = Negotiation::default();
         loop {
@@ -186,7 +187,8 @@ impl Session {
     }
 
     fn is_wanted(&self) -> bool {
-        let (node, peer) = (&self.node, &self.peer);
+        let node = &self.node;
+        let peer = &self.peer;
         node.offers(peer, &self.receive_queue)
             || (node.mesh().is_live(peer) && self.receive_queue.may_have_missed_from(*peer))
             || self.is_owed_turn()
@@ -202,14 +204,17 @@ impl Session {
 
     /// Records whether the producer may have more datums, and reports the turns that are out of reach.
     fn record_end(&self, ended: &AttemptEnd) {
-        let (queue, peer) = (&self.receive_queue, self.peer);
+        let queue = &self.receive_queue;
+        let peer = self.peer;
         if ended.is_complete() {
             queue.mark_complete(peer);
         }
         let mut turns = queue.turns();
         turns.left(peer, ended.is_complete());
         if matches!(ended, AttemptEnd::Broken(_) | AttemptEnd::Unreachable(_)) && !ended.is_cut() {
-            queue.report_unknown_gaps(&turns.take_superseded(queue.fence(), |it| it == peer));
+            queue.report_unknown_gaps(
+                &turns.take_superseded(queue.fence(), |producer| producer == peer),
+            );
         }
         if !self.node.mesh().is_live(&peer) {
             queue.report_unknown_gaps(&turns.take_unreached(peer));
@@ -223,7 +228,8 @@ impl Session {
         next: ChannelState,
         last_logged: &mut Option<ChannelState>,
     ) {
-        let (peer, topic) = (self.peer.short(), &self.receive_queue.topic().name);
+        let peer = self.peer.short();
+        let topic = &self.receive_queue.topic().name;
         match ended {
             AttemptEnd::Dropped | AttemptEnd::Outdated => {}
             // A producer that has just closed is normal and needs no warning.
@@ -260,7 +266,8 @@ impl Session {
             },
         };
         let topic = self.receive_queue.topic();
-        let (tickets, predicates) = (&topic.options.tickets, &topic.options.consumer_requires);
+        let tickets = &topic.options.tickets;
+        let predicates = &topic.options.consumer_requires;
         let admission = match mesh.admit(&connection, tickets, predicates).await {
             Ok(admission) => admission,
             Err((code, reason)) => {
@@ -307,7 +314,8 @@ impl Session {
 
     /// Chooses where to start, with a listing if the peer has had a turn.
     async fn choose(&self, connection: &Connection) -> Result<Choice, AttemptEnd> {
-        let (queue, topic) = (&self.receive_queue, self.receive_queue.topic());
+        let queue = &self.receive_queue;
+        let topic = self.receive_queue.topic();
         let open = queue.turns().open_at(self.peer);
         let entry = self.node.mesh().entry(&self.peer);
         // The peer may have left the catalog during the dial. Without its entry, a turn would pass unnoticed.
@@ -322,7 +330,8 @@ impl Session {
             }
             return Ok(choice);
         }
-        let (topic, share) = (topic.id, queue.share().map(Into::into));
+        let topic = topic.id;
+        let share = queue.share().map(Into::into);
         match exchange(connection, ConsumerMessage::List { topic, share })
             .await?
             .1
@@ -330,7 +339,7 @@ impl Session {
             Some(ProducerMessage::Listing(mut listing)) => {
                 listing
                     .noticed
-                    .retain(|it| !self.node.rejects(queue.topic(), &it.peer));
+                    .retain(|turn| !self.node.rejects(queue.topic(), &turn.peer));
                 Ok(Choice::new(queue, self.peer, &open, Some(listing)))
             }
             answer => Err(refusal(answer)),
@@ -375,7 +384,7 @@ impl Session {
         let mut listing = (self.node).listing(&queue.topic().id, &self.peer, queue.share());
         listing
             .noticed
-            .retain(|it| !self.node.rejects(queue.topic(), &it.peer));
+            .retain(|turn| !self.node.rejects(queue.topic(), &turn.peer));
         *choice = Choice::new(queue, self.peer, &open, Some(listing));
         let start = self.begin(choice);
         let schema = queue.topic().local_schema();
@@ -392,7 +401,8 @@ impl Session {
         if choice.is_outdated_by(topic_producer.epoch(), queue) {
             return AttemptEnd::Outdated;
         }
-        let (own, produced) = (self.receive_queue.topic(), topic_producer.topic());
+        let own = self.receive_queue.topic();
+        let produced = topic_producer.topic();
         negotiation.learn(own, produced.schema.as_ref());
         let compared = produced.compare(negotiation.written().or(schema.as_ref()));
         if let Err(difference) = compared.and_then(|()| produced.compare_lengths(own.lengths())) {
@@ -473,9 +483,10 @@ impl Session {
 
     /// The position from which a gap is counted. A worker has no gaps, because its share keeps the jobs.
     fn counted_from(&self, start: &Start) -> Option<Position> {
-        start
-            .position
-            .filter(|_| !matches!(self.receive_queue.filter(), Filter::Share { .. }))
+        match self.receive_queue.filter() {
+            Filter::Share { .. } => None,
+            _ => start.position,
+        }
     }
 
     fn joined(&self, epoch: u64, first: u64, start: &Start) {
@@ -624,7 +635,8 @@ impl Session {
         self.receive_queue
             .set_negotiation(self.peer, negotiation.clone());
         self.joined(accept.epoch, accept.first, &start);
-        let (first, consumed) = (accept.first, start.consumed_bytes.consumed());
+        let first = accept.first;
+        let consumed = start.consumed_bytes.consumed();
         let flow = Receiving::new(first, start.held, consumed, window, accept.ack_every);
         Ok(ActiveSubscription {
             session: self,

@@ -20,7 +20,11 @@ pub(crate) struct Appetite {
 impl<M: Copy + Ord> Share<M> {
     pub(crate) fn appetite(&self) -> Appetite {
         let mut appetite = Appetite::default();
-        for member in self.members.values().filter(|it| it.lost_until.is_none()) {
+        for member in self
+            .members
+            .values()
+            .filter(|member| member.lost_until.is_none())
+        {
             appetite.workers.push(member.profile.id);
             appetite.has_held_jobs |= !member.held.is_empty();
             if member.can_take(false) {

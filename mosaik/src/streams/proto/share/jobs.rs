@@ -285,8 +285,11 @@ impl<M: Copy + Ord> Share<M> {
     /// Removes a member when its lease ends. A worker that leaves in good order has given its lease up.
     pub(crate) fn leave(&mut self, id: M, now: Duration) {
         if let Some(member) = self.members.get_mut(&id) {
-            let promise = member.promise.as_ref().filter(|_| !member.held.is_empty());
-            member.lost_until = Some(promise.map_or(now, |it| it.until.max(self.excused_until)));
+            member.lost_until = Some(match &member.promise {
+                // The worker may start the jobs that it holds until its lease ends.
+                Some(promise) if !member.held.is_empty() => promise.until.max(self.excused_until),
+                _ => now,
+            });
             member.pause = Some(Pause::Hung);
         }
         self.doubt_jobs(id);
@@ -295,10 +298,11 @@ impl<M: Copy + Ord> Share<M> {
 
     /// Removes the lost members whose time is over, and those of a worker that has `returned`.
     pub(super) fn remove_lost(&mut self, returned: Option<u64>, now: Duration) {
-        let is_over = |it: &Member| {
-            (it.lost_until).is_some_and(|until| until <= now || returned == Some(it.profile.id))
+        let is_over = |member: &Member| {
+            (member.lost_until)
+                .is_some_and(|until| until <= now || returned == Some(member.profile.id))
         };
-        while let Some((&id, _)) = self.members.iter().find(|(_, it)| is_over(it)) {
+        while let Some((&id, _)) = self.members.iter().find(|(_, member)| is_over(member)) {
             self.revoke(id, AbandonReason::WorkerDied, now);
             let queue = self.members.remove(&id).map(|member| member.queue);
             self.unrouted.extend(queue.into_iter().flatten());
@@ -324,7 +328,10 @@ impl<M: Copy + Ord> Share<M> {
         }
         match receipt {
             Receipt::Ready | Receipt::Paused(_) if member.is_barred => {}
-            Receipt::Ready => (member.pause, member.has_asked) = (None, true),
+            Receipt::Ready => {
+                member.pause = None;
+                member.has_asked = true;
+            }
             Receipt::Paused(pause) => member.pause = Some(pause),
             Receipt::Alive => {}
             Receipt::Checkpoint => member.pacing.on_checkpoint(now),
@@ -355,7 +362,8 @@ impl<M: Copy + Ord> Share<M> {
             Receipt::Revoked => member.is_barred = false,
             Receipt::Leaving => {
                 member.pause.get_or_insert(Pause::Busy);
-                (member.promise, member.is_barred) = (None, true);
+                member.promise = None;
+                member.is_barred = true;
             }
         }
     }
@@ -396,10 +404,12 @@ impl<M: Copy + Ord> Share<M> {
             let holder = lane.holder.and_then(|(id, _)| self.members.get(&id));
             let mut open = holder
                 .into_iter()
-                .flat_map(|it| &it.held)
+                .flat_map(|holder| &holder.held)
                 .chain(lane.waiting.first());
             let will_run = |job: &Job<M>| job.key == key && !job.is_done;
-            if lane.repeats_before > 0 || open.any(|it| *it < seq && will_run(&self.jobs[it])) {
+            if lane.repeats_before > 0
+                || open.any(|other_seq| *other_seq < seq && will_run(&self.jobs[other_seq]))
+            {
                 lane.repeats_before = last + 1;
                 return;
             }
@@ -412,8 +422,10 @@ impl<M: Copy + Ord> Share<M> {
 
     fn take_back(&mut self, id: M, seq: u64, outcome: Outcome, now: Duration) {
         let job = self.jobs.get_mut(&seq);
-        let held = job.filter(|job| job.place == Place::Held(id));
-        let (Some(job), Some(member)) = (held, self.members.get_mut(&id)) else {
+        let Some(job) = job.filter(|job| job.place == Place::Held(id)) else {
+            return;
+        };
+        let Some(member) = self.members.get_mut(&id) else {
             return;
         };
         let profile = member.profile;
@@ -454,7 +466,10 @@ impl<M: Copy + Ord> Share<M> {
         if now < self.excused_until {
             return 0;
         }
-        let late = self.members.iter().filter(|(_, it)| it.is_late(now));
+        let late = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.is_late(now));
         let late: Vec<M> = late.map(|(id, _)| *id).collect();
         for id in &late {
             self.doubt_jobs(*id);
@@ -484,7 +499,8 @@ impl<M: Copy + Ord> Share<M> {
         member.is_barred = member.profile.has_leases;
         member.outbox.clear();
         member.notices = vec![Control::Revoked];
-        let (profile, held) = (member.profile, member.held.clone());
+        let profile = member.profile;
+        let held = member.held.clone();
         // A legacy member has no time-out of its own.
         let is_overdue = profile.is_legacy && reason == AbandonReason::TimedOut;
         let is_to_blame = held.len() == 1 && (member.runs_suspect || is_overdue);
@@ -546,11 +562,11 @@ impl<M: Copy + Ord> Share<M> {
         let held = holder.into_iter().flat_map(|member| &member.held);
         let waiting = lane.into_iter().flat_map(|lane| &lane.waiting);
         let others = held
-            .filter(|it| **it != seq)
+            .filter(|other_seq| **other_seq != seq)
             .chain(waiting)
-            .map(|it| &self.jobs[it]);
-        let open = others.filter(|it| it.key == job.key).chain([job]);
-        let lengths = open.map(|it| it.record.len());
+            .map(|other_seq| &self.jobs[other_seq]);
+        let open = others.filter(|other| other.key == job.key).chain([job]);
+        let lengths = open.map(|job| job.record.len());
         self.reserve.fail(
             Owner::of(seq, job.key),
             (seq, job.record.len()),
@@ -574,28 +590,31 @@ impl<M: Copy + Ord> Share<M> {
 
     /// Gives up on a job. If workers have tried the job, one member is notified.
     pub(super) fn abandon(&mut self, seq: u64, reason: AbandonReason) {
-        let mut open = self.remove(seq);
-        if let Some(Job {
-            record,
-            failures,
-            is_done,
-            ..
-        }) = open.take_if(|_| self.results.is_some()).map(|job| *job)
-        {
-            let abandoned = JobResult::Abandoned(Abandoned {
-                record,
-                failures,
-                reason,
-            });
-            return self.report(seq, if is_done { JobResult::Done } else { abandoned });
-        }
-        let Some(job) = open.filter(|job| job.lost_reports.is_none() && !job.is_done) else {
+        let Some(job) = self.remove(seq) else {
             return;
         };
+        // If the jobs are stored elsewhere, so are the dead letters.
+        if self.results.is_some() {
+            let result = if job.is_done {
+                JobResult::Done
+            } else {
+                JobResult::Abandoned(Abandoned {
+                    record: job.record,
+                    failures: job.failures,
+                    reason,
+                })
+            };
+            return self.report(seq, result);
+        }
+        // The notice of an abandoned job is not abandoned a second time, and a finished job is not lost.
+        if job.lost_reports.is_some() || job.is_done {
+            return;
+        }
         if reason.is_of_worker() {
             self.push(seq, None, job.record.clone());
             (self.jobs.entry(seq)).and_modify(|report| {
-                (report.failures, report.lost_reports) = (job.failures, Some(0));
+                report.failures = job.failures;
+                report.lost_reports = Some(0);
             });
         }
         self.abandoned.push(Abandoned {
@@ -607,10 +626,11 @@ impl<M: Copy + Ord> Share<M> {
 
     /// Gives up on the oldest job without notifying a member. Returns `false` if there is no job.
     pub(crate) fn abandon_oldest(&mut self, reason: &AbandonReason) -> bool {
-        let oldest = self.jobs.keys().next().copied();
-        oldest
-            .inspect(|seq| self.abandon(*seq, reason.clone()))
-            .is_some()
+        let Some(&oldest) = self.jobs.keys().next() else {
+            return false;
+        };
+        self.abandon(oldest, reason.clone());
+        true
     }
 
     fn remove(&mut self, seq: u64) -> Option<Box<Job<M>>> {
@@ -654,6 +674,7 @@ impl<M: Copy + Ord> Share<M> {
         });
         let overtaken = lane.waiting.first().copied().filter(|first| seq < *first);
         lane.waiting.insert(seq);
+        // Only the oldest waiting job of a key may be routed.
         if let Some(overtaken) = overtaken {
             self.unrouted.remove(&overtaken);
             self.unplace(overtaken);
@@ -669,10 +690,16 @@ impl<M: Copy + Ord> Share<M> {
         match std::mem::replace(&mut job.place, Place::Nowhere) {
             Place::Nowhere => {}
             Place::Pool => drop(self.pool.remove(&seq)),
-            Place::Queued(id) => drop(self.members.get_mut(&id).map(|it| it.queue.remove(&seq))),
+            Place::Queued(id) => {
+                if let Some(member) = self.members.get_mut(&id) {
+                    member.queue.remove(&seq);
+                }
+            }
             Place::Parked(until) => {
                 self.parked.remove(&seq);
-                until.map(|until| self.timers.remove(&(until, seq)));
+                if let Some(until) = until {
+                    self.timers.remove(&(until, seq));
+                }
             }
             Place::Held(id) => {
                 if let Some(member) = self.members.get_mut(&id)
@@ -681,8 +708,11 @@ impl<M: Copy + Ord> Share<M> {
                     member.held.remove(at);
                 }
                 if let Some(lane) = job.key.and_then(|key| self.lanes.get_mut(&key)) {
-                    let rest = lane.holder.map(|(id, count)| (id, count - 1));
-                    lane.holder = rest.filter(|(_, count)| *count > 0);
+                    lane.holder = match lane.holder {
+                        Some((holder, count)) if count > 1 => Some((holder, count - 1)),
+                        // That was the key's last held job, so the key may move.
+                        _ => None,
+                    };
                     lane.is_halted &= lane.holder.is_some();
                 }
             }
@@ -703,14 +733,22 @@ impl<M: Copy + Ord> Share<M> {
 
     /// The number of jobs that a member holds, or `None` if it is no member.
     pub(crate) fn held_by(&self, id: M) -> Option<u64> {
-        let member = self.members.get(&id).filter(|it| it.lost_until.is_none());
+        let member = self
+            .members
+            .get(&id)
+            .filter(|member| member.lost_until.is_none());
         member.map(|member| member.held.len() as u64)
     }
 
     /// The number of members, and the number of those that fail most jobs.
     pub(crate) fn member_counts(&self) -> (usize, usize) {
-        let connected = self.members.values().filter(|it| it.lost_until.is_none());
-        let sick = connected.clone().filter(|it| it.eligibility.is_sick);
+        let connected = self
+            .members
+            .values()
+            .filter(|member| member.lost_until.is_none());
+        let sick = connected
+            .clone()
+            .filter(|member| member.eligibility.is_sick);
         (connected.count(), sick.count())
     }
 

@@ -141,7 +141,10 @@ impl Member {
     }
 
     pub(super) fn has_records(&self) -> bool {
-        let owes_grant = self.promise.as_ref().is_some_and(|it| it.owes_grant);
+        let owes_grant = self
+            .promise
+            .as_ref()
+            .is_some_and(|promise| promise.owes_grant);
         self.lost_until.is_none()
             && (owes_grant || !self.notices.is_empty() || !self.outbox.is_empty())
     }
@@ -152,7 +155,7 @@ impl Member {
         let grant = self
             .promise
             .as_mut()
-            .and_then(|it| it.take_grant(self.receipts));
+            .and_then(|promise| promise.take_grant(self.receipts));
         let notices = self.notices.drain(..).chain(grant.map(Control::Lease));
         let mut pieces = Vec::from_iter(notices.map(Piece::Control));
         while limit > 0
@@ -212,7 +215,10 @@ impl Member {
             false => timeout.saturating_add(SILENCE_GRACE),
         };
         let is_at_work = !self.held.is_empty() || self.pause == Some(Pause::Busy);
-        let is_leased = self.promise.as_ref().is_some_and(|it| now < it.until);
+        let is_leased = self
+            .promise
+            .as_ref()
+            .is_some_and(|promise| now < promise.until);
         is_at_work
             && !is_leased
             && self.lost_until.is_none()

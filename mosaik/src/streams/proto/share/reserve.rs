@@ -123,7 +123,7 @@ impl Reserve {
                 None => Some((seq, len)),
             };
             account.failure = Some(Failure {
-                since: account.failure.map_or(now, |it| it.since),
+                since: account.failure.map_or(now, |failure| failure.since),
                 is_repeated: account.failure.is_some(),
                 is_retried: false,
                 cause,
@@ -132,14 +132,17 @@ impl Reserve {
     }
 
     pub(super) fn recover(&mut self, owner: Owner) {
-        self.update(owner, |it| (it.failure, it.first) = (None, None));
+        self.update(owner, |account| {
+            account.failure = None;
+            account.first = None;
+        });
     }
 
     pub(super) fn note_delivery(&mut self, owner: Owner) {
         if let Some(failure) = self
             .accounts
             .get_mut(&owner)
-            .and_then(|it| it.failure.as_mut())
+            .and_then(|account| account.failure.as_mut())
         {
             failure.is_retried = true;
         }
@@ -156,15 +159,21 @@ impl Reserve {
     }
 
     pub(super) fn add(&mut self, owner: Owner, len: usize) {
-        self.update(owner, |it| it.open = (it.open.0 + 1, it.open.1 + len));
+        self.update(owner, |account| {
+            account.open = plus(account.open, (1, len));
+        });
     }
 
     pub(super) fn remove(&mut self, owner: Owner, len: usize) {
-        self.update(owner, |it| {
-            it.open = minus(it.open, (1, len));
-            if it.failure.is_none() {
-                it.is_odd = !it.is_odd;
-                it.claimed = minus(it.claimed, (usize::from(it.is_odd), len.div_ceil(2)));
+        self.update(owner, |account| {
+            account.open = minus(account.open, (1, len));
+            if account.failure.is_none() {
+                // A recovered key frees its room at half speed: every second job, and half the bytes.
+                account.is_odd = !account.is_odd;
+                account.claimed = minus(
+                    account.claimed,
+                    (usize::from(account.is_odd), len.div_ceil(2)),
+                );
             }
         });
     }
@@ -178,7 +187,8 @@ impl Reserve {
             self.unadmitted.remove(&entry);
         }
         change(account);
-        let (open, kept) = (account.open, account.claimed);
+        let open = account.open;
+        let kept = account.claimed;
         account.claimed = match account.failure {
             Some(_) => minus(open, account.first.map_or((0, 0), |(_, len)| (1, len))),
             None => (open.0.min(kept.0), open.1.min(kept.1)),
@@ -197,16 +207,22 @@ impl Reserve {
     }
 
     pub(super) fn keeps_failing(&self, owner: Owner) -> bool {
-        let failure = self.accounts.get(&owner).and_then(|it| it.failure);
-        failure.is_some_and(|it| it.is_repeated)
+        let failure = self
+            .accounts
+            .get(&owner)
+            .and_then(|account| account.failure);
+        failure.is_some_and(|failure| failure.is_repeated)
     }
 
     /// Whether the owner's jobs time out while later jobs succeed.
     pub(super) fn hangs(&self, owner: Owner) -> bool {
-        let admitted = self.accounts.get(&owner).filter(|it| it.first.is_none());
+        let admitted = self
+            .accounts
+            .get(&owner)
+            .filter(|account| account.first.is_none());
         admitted
-            .and_then(|it| it.failure)
-            .is_some_and(|it| it.cause == Cause::TimedOut)
+            .and_then(|account| account.failure)
+            .is_some_and(|failure| failure.cause == Cause::TimedOut)
     }
 
     /// The memory that all claims need, in bytes.
@@ -230,18 +246,27 @@ impl Reserve {
 
     /// Describes the failing keys, for a reserve of `limit` bytes.
     pub(crate) fn failing(&self, now: Duration, limit: usize) -> Failing {
-        let lasting = self
-            .accounts
-            .values()
-            .filter(|it| it.failure.is_some_and(|it| it.is_lasting(now)));
-        let open = lasting.clone().map(|it| it.open).fold((0, 0), plus);
-        let claimed = lasting.clone().map(|it| it.claimed).fold((0, 0), plus);
+        let lasting = self.accounts.values().filter(|account| {
+            account
+                .failure
+                .is_some_and(|failure| failure.is_lasting(now))
+        });
+        let open = lasting
+            .clone()
+            .map(|account| account.open)
+            .fold((0, 0), plus);
+        let claimed = lasting
+            .clone()
+            .map(|account| account.claimed)
+            .fold((0, 0), plus);
         let keys = lasting.clone().count() as u64;
-        let largest = lasting.max_by_key(|it| it.open.0);
+        let largest = lasting.max_by_key(|account| account.open.0);
         Failing {
             keys,
             blocked: open.0 as u64 - keys,
-            cause: largest.and_then(|it| it.failure).map(|it| it.cause.text()),
+            cause: largest
+                .and_then(|account| account.failure)
+                .map(|failure| failure.cause.text()),
             outside: minus(open, self.part_within(claimed, limit)),
         }
     }

@@ -36,7 +36,10 @@ impl<M: Copy + Ord> Share<M> {
                 break;
             }
         }
-        let waiting = self.members.iter().filter(|(_, it)| it.has_records());
+        let waiting = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.has_records());
         waiting.for_each(|(id, _)| wake(*id));
     }
 
@@ -45,7 +48,7 @@ impl<M: Copy + Ord> Share<M> {
         let rests = self
             .members
             .values()
-            .map(|it| it.lost_until.unwrap_or(it.rests_until));
+            .map(|member| member.lost_until.unwrap_or(member.rests_until));
         let retry = self.timers.first().map(|(at, _)| *at);
         let search = self.awaits_search.then_some(self.next_search);
         rests
@@ -72,13 +75,15 @@ impl<M: Copy + Ord> Share<M> {
     fn route(&mut self, seq: u64, now: Duration) {
         self.unplace(seq);
         let job = &self.jobs[&seq];
-        let failing = job
-            .key
-            .filter(|key| self.reserve.keeps_failing(Owner::Key(*key)));
-        let probed = failing
-            .and_then(|key| self.lanes.get(&key))
-            .filter(|lane| lane.holder.is_some());
-        let due = probed.map_or(job.due, |lane| lane.probed_until.max(job.due));
+        let mut due = job.due;
+        // While a worker tries a key that keeps failing, further jobs of that key would only come back.
+        if let Some(key) = job.key
+            && self.reserve.keeps_failing(Owner::Key(key))
+            && let Some(lane) = self.lanes.get(&key)
+            && lane.holder.is_some()
+        {
+            due = due.max(lane.probed_until);
+        }
         let place = if due > now {
             Place::Parked(Some(due))
         } else if job.key.is_none() && !job.excludes_members() {
@@ -86,18 +91,29 @@ impl<M: Copy + Ord> Share<M> {
         } else if let Some(id) = self.choose(seq, job, now) {
             Place::Queued(id)
         } else if !self.is_unreadable(job) {
-            Place::Parked(Some(job.patient_until).filter(|until| *until > now))
+            // Once the job stops waiting for the best members, another member may qualify.
+            Place::Parked((job.patient_until > now).then_some(job.patient_until))
         } else if job.readable_by > now {
+            // A worker that can decode the job may still join.
             Place::Parked(Some(job.readable_by))
         } else {
             return self.abandon(seq, AbandonReason::Unreadable);
         };
         match place {
             Place::Pool => drop(self.pool.insert(seq)),
-            Place::Queued(id) => drop(self.members.get_mut(&id).map(|it| it.queue.insert(seq))),
+            Place::Queued(id) => {
+                if let Some(member) = self.members.get_mut(&id) {
+                    member.queue.insert(seq);
+                }
+            }
             Place::Parked(until) => {
-                self.parked.extend((due <= now).then_some(seq));
-                self.timers.extend(until.map(|until| (until, seq)));
+                // A change among the members helps only a job that is already due.
+                if due <= now {
+                    self.parked.insert(seq);
+                }
+                if let Some(until) = until {
+                    self.timers.insert((until, seq));
+                }
             }
             Place::Nowhere | Place::Held(_) => {}
         }
@@ -107,8 +123,11 @@ impl<M: Copy + Ord> Share<M> {
     /// Whether the share has members, and each has failed to decode the job.
     pub(super) fn is_unreadable(&self, job: &Job<M>) -> bool {
         let members = self.members.values();
-        let mut present = members.filter(|it| it.eligibility.is_present).peekable();
-        present.peek().is_some() && present.all(|it| job.unreadable_by.contains(&it.profile.id))
+        let mut present = members
+            .filter(|member| member.eligibility.is_present)
+            .peekable();
+        present.peek().is_some()
+            && present.all(|member| job.unreadable_by.contains(&member.profile.id))
     }
 
     /// Returns the member for a job, or `None` if the job must wait.
@@ -120,10 +139,13 @@ impl<M: Copy + Ord> Share<M> {
         let id = self.owner(seq, job, lane, now)?;
         // Further jobs of a hanging key would take up the member's prefetch.
         let hangs = self.reserve.hangs(Owner::of(seq, job.key));
-        let is_held_back =
-            |holder| holder != id || hangs || lane.is_some_and(|lane| lane.is_halted);
-        let holder = lane.and_then(|lane| lane.holder);
-        (!holder.is_some_and(|(holder, _)| is_held_back(holder))).then_some(id)
+        if let Some(lane) = lane
+            && let Some((holder, _)) = lane.holder
+            && (holder != id || hangs || lane.is_halted)
+        {
+            return None;
+        }
+        Some(id)
     }
 
     /// The member that gets a job once no other member holds its key.
@@ -167,13 +189,16 @@ impl<M: Copy + Ord> Share<M> {
 
     /// Finds a member that can take a job. The jobs that wait for one member come before the pool.
     fn next_delivery(&self) -> Option<(M, u64)> {
-        let with_room = self.members.iter().filter(|(_, it)| it.can_take(false));
+        let with_room = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.can_take(false));
         let own = with_room.clone().find_map(|(id, member)| {
             let seq = *member.queue.first()?;
             (member.can_take(self.jobs[&seq].is_suspect())).then_some((*id, seq))
         });
         own.or_else(|| {
-            let free = with_room.filter(|(_, it)| it.queue.is_empty());
+            let free = with_room.filter(|(_, member)| member.queue.is_empty());
             let (id, _) = free.min_by_key(|(_, member)| (member.held.len(), member.turn))?;
             Some((*id, *self.pool.first()?))
         })
@@ -181,10 +206,15 @@ impl<M: Copy + Ord> Share<M> {
 
     fn deliver(&mut self, id: M, seq: u64, now: Duration) {
         self.unplace(seq);
-        let (Some(job), Some(member)) = (self.jobs.get_mut(&seq), self.members.get_mut(&id)) else {
+        let Some(job) = self.jobs.get_mut(&seq) else {
             return;
         };
-        (job.place, job.delivered, job.is_recalled) = (Place::Held(id), now, false);
+        let Some(member) = self.members.get_mut(&id) else {
+            return;
+        };
+        job.place = Place::Held(id);
+        job.delivered = now;
+        job.is_recalled = false;
         self.reserve.note_delivery(Owner::of(seq, job.key));
         let mut marks = Marks {
             is_suspect: job.is_suspect(),
@@ -215,7 +245,8 @@ impl<M: Copy + Ord> Share<M> {
             }
         }
         self.turn += 1;
-        (member.turn, member.holds_suspect) = (self.turn, job.is_suspect());
+        member.turn = self.turn;
+        member.holds_suspect = job.is_suspect();
         member.runs_suspect = job.is_suspect() && !member.profile.has_leases;
         member.held.push_back(seq);
         let header = JobHeader {

@@ -20,14 +20,22 @@ impl<M: Copy + Ord> Share<M> {
         if now < self.next_search {
             return false;
         }
-        let idle = self.members.values().filter(|it| it.is_idle()).count();
+        let idle = self
+            .members
+            .values()
+            .filter(|member| member.is_idle())
+            .count();
         self.awaits_search = false;
         if idle == 0 {
             return false;
         }
         self.next_search = now + SEARCH_EVERY;
-        let holders = self.members.iter().filter(|(_, it)| it.can_hand_back());
-        let holders = BTreeSet::from_iter(holders.map(|(id, it)| (Reverse(it.held.len()), *id)));
+        let holders = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.can_hand_back());
+        let holders =
+            BTreeSet::from_iter(holders.map(|(id, member)| (Reverse(member.held.len()), *id)));
         let fair = holders.iter().map(|(held, _)| held.0).sum::<usize>() / (holders.len() + idle);
         let mut wanted = idle * fair.max(1);
         for (_, id) in holders {
@@ -41,7 +49,8 @@ impl<M: Copy + Ord> Share<M> {
 
     /// Chooses the jobs that belong to an idle member, and up to `wanted` others beyond the `fair` number.
     fn surplus(&mut self, id: M, fair: usize, wanted: &mut usize, now: Duration) -> BTreeSet<u64> {
-        let (mut surplus, mut keys) = (BTreeSet::new(), BTreeSet::new());
+        let mut surplus = BTreeSet::new();
+        let mut keys = BTreeSet::new();
         let held = &self.members[&id].held;
         for (at, seq) in held.iter().enumerate().rev() {
             let job = &self.jobs[seq];
@@ -68,7 +77,8 @@ impl<M: Copy + Ord> Share<M> {
             }
         }
         // A key moves with all its jobs.
-        let has_moving_key = |seq: &&u64| self.jobs[*seq].key.is_some_and(|it| keys.contains(&it));
+        let has_moving_key =
+            |seq: &&u64| self.jobs[*seq].key.is_some_and(|key| keys.contains(&key));
         surplus.extend(held.iter().filter(has_moving_key));
         surplus
     }
@@ -79,7 +89,8 @@ impl<M: Copy + Ord> Share<M> {
         };
         for seq in &jobs {
             (self.jobs.entry(*seq)).and_modify(|job| {
-                (job.is_recalled, job.recalled_from) = (true, Some(id));
+                job.is_recalled = true;
+                job.recalled_from = Some(id);
             });
         }
         let mut unsent = Vec::new();
@@ -93,7 +104,10 @@ impl<M: Copy + Ord> Share<M> {
         }
         // Equally busy members get the jobs first.
         self.turn += 1;
-        (member.turn, self.awaits_search) = (self.turn, true);
-        unsent.into_iter().for_each(|seq| self.retry(seq));
+        member.turn = self.turn;
+        self.awaits_search = true;
+        for seq in unsent {
+            self.retry(seq);
+        }
     }
 }

@@ -91,7 +91,8 @@ fn own_key(seq: u64) -> Option<Key> {
 #[test]
 fn only_job_that_kills_members_is_abandoned() {
     for key in [None, Some(Key::EMPTY)] {
-        let (mut bench, mut member) = (Bench::new(0..1, 0..10, |_| key), 0);
+        let mut bench = Bench::new(0..1, 0..10, |_| key);
+        let mut member = 0;
         let mut done = Vec::new();
         while bench.is_open() {
             bench.wait();
@@ -124,7 +125,8 @@ fn one_death_slows_no_member() {
 
 #[test]
 fn default_tries_outlast_half_a_minute() {
-    let (mut bench, mut times) = (Bench::new(0..1, 0..1, |_| None), Vec::new());
+    let mut bench = Bench::new(0..1, 0..1, |_| None);
+    let mut times = Vec::new();
     while bench.is_open() {
         for seq in bench.jobs(0) {
             times.push(bench.now.as_millis());
@@ -192,7 +194,8 @@ fn keys_spread_evenly_and_only_move_to_a_new_member() {
         assert!(bench.share.lanes.is_empty());
         owned
     };
-    let (two, three) = (owned(2), owned(3));
+    let two = owned(2);
+    let three = owned(3);
     assert!(three.iter().all(|keys| (900..1100).contains(&keys.len())));
     assert!(two.iter().zip(&three).all(|(old, new)| new.is_subset(old)));
 }
@@ -200,7 +203,8 @@ fn keys_spread_evenly_and_only_move_to_a_new_member() {
 #[test]
 fn sick_member_gets_few_jobs_until_it_recovers() {
     for key in [own_key, |_| None] {
-        let (mut bench, mut counts) = (Bench::new(0..2, 0..2000, key), [0, 0]);
+        let mut bench = Bench::new(0..2, 0..2000, key);
+        let mut counts = [0, 0];
         while bench.is_open() {
             let is_repaired = bench.now > Duration::from_secs(2);
             for seq in bench.jobs(0) {
@@ -321,7 +325,7 @@ fn recovered_key_keeps_its_room_in_the_reserve() {
     bench.send(0, Receipt::Failed(0));
     (1..10).for_each(|seq| bench.share.push(seq, Some(Key::EMPTY), Bytes::new()));
     assert_eq!(
-        [0, 1024, 4096].map(|it| bench.share.size_beside(it).0),
+        [0, 1024, 4096].map(|reserve| bench.share.size_beside(reserve).0),
         [10, 6, 1]
     );
     assert_eq!(bench.share.reserve.failing(TERMS.timeout, 0).blocked, 9);
