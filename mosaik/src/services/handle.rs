@@ -72,7 +72,7 @@ impl Services {
     ) -> Serving {
         let builder = self.server_builder(name);
         builder
-            .call(Method::DEFAULT, move |_, it| handler(it))
+            .call(Method::DEFAULT, move |_, request| handler(request))
             .serve()
     }
 
@@ -111,7 +111,7 @@ impl Services {
         let asked = self.0.asked();
         let clients = clients
             .into_iter()
-            .map(|it| ServiceExplanation::of_client(it, &asked, &names));
+            .map(|client| ServiceExplanation::of_client(client, &asked, &names));
         servers.chain(clients).collect()
     }
 
@@ -396,9 +396,11 @@ impl ServerBuilder {
             .map(|(options, types, function)| Handler::new(options, &types, function).map(counted));
         let handlers: Result<Vec<_>, _> = handlers.collect();
         let checked = method::check_name(&settings.name).and_then(|()| match &handlers {
-            Ok(handlers) => {
-                method::check_methods(handlers.iter().map(|it| it.declaration.options.name))
-            }
+            Ok(handlers) => method::check_methods(
+                handlers
+                    .iter()
+                    .map(|handler| handler.declaration.options.name),
+            ),
             Err(reason) => Err(reason.clone()),
         });
         let config = Config {

@@ -70,7 +70,11 @@ pub(super) struct Sample {
 impl Sample {
     pub(super) fn of<T>(ending: &Result<T, Failure>) -> Self {
         let mut sample = Self::from(verdict(ending));
-        sample.symptom = match ending.as_ref().err().map(|it| (it.cause, it.outcome)) {
+        sample.symptom = match ending
+            .as_ref()
+            .err()
+            .map(|failure| (failure.cause, failure.outcome))
+        {
             // A request above the server's limit is the caller's mistake.
             Some((Cause::TooLarge, Outcome::DidNotRun)) => None,
             Some((Cause::TooLarge | Cause::Unencodable, _)) => Some(Symptom::Unsendable),
@@ -118,9 +122,10 @@ impl History {
             sample = counted.into();
         }
         let age = now.duration_since(self.origin);
-        let (number, mut state) = (age.as_secs() / SLOT_SECS, lock(&self.state));
-        if state.slots.back().is_none_or(|it| it.number < number) {
-            state.slots.retain(|it| it.number + SLOTS > number);
+        let number = age.as_secs() / SLOT_SECS;
+        let mut state = lock(&self.state);
+        if state.slots.back().is_none_or(|slot| slot.number < number) {
+            state.slots.retain(|slot| slot.number + SLOTS > number);
             state.slots.push_back(Slot {
                 number,
                 ..Slot::default()
@@ -133,7 +138,8 @@ impl History {
         if let Some(symptom) = sample.symptom {
             state.episodes.fail(symptom, age);
         } else if sample.verdict == Verdict::Ok {
-            (state.last_answer, state.next_probe) = (Some(now), None);
+            state.last_answer = Some(now);
+            state.next_probe = None;
             state.episodes.answer(age);
         }
     }
@@ -144,7 +150,7 @@ impl History {
         if let Some(slot) = state
             .slots
             .iter_mut()
-            .rfind(|it| it.counts.of(Verdict::Ok) > 0)
+            .rfind(|slot| slot.counts.of(Verdict::Ok) > 0)
         {
             slot.counts.correct(Verdict::Ok, Verdict::Failed);
             slot.failed += 1;
@@ -169,7 +175,7 @@ impl History {
     /// Reports the arguments that a plan skips, for as long as the plan exists.
     pub(super) fn note_unknown(&self, plan: &Arc<Plan>) {
         let skipping = &mut lock(&self.state).skipping;
-        skipping.retain(|it| it.strong_count() > 0);
+        skipping.retain(|plan| plan.strong_count() > 0);
         skipping.push(Arc::downgrade(plan));
     }
 
@@ -182,7 +188,8 @@ impl History {
     ///
     /// If all attempts were cancelled, nothing would tell a hung server from a distant server.
     pub(super) fn wants_probe(&self, deadline: Instant) -> bool {
-        let (now, mut state) = (rt::now(), lock(&self.state));
+        let now = rt::now();
+        let mut state = lock(&self.state);
         let is_due = *state.next_probe.get_or_insert(now + SETTLING) <= now;
         if is_due {
             state.next_probe = Some(deadline);
@@ -195,14 +202,15 @@ impl History {
     }
 
     pub(super) fn facts(&self, server: PeerId) -> MethodFacts {
-        let (age, mut counts) = (self.origin.elapsed(), Counts::default());
+        let age = self.origin.elapsed();
+        let mut counts = Counts::default();
         let state = lock(&self.state);
         let slots = state
             .slots
             .iter()
-            .filter(|it| it.number + SLOTS > age.as_secs() / SLOT_SECS);
-        let failed = slots.clone().map(|it| it.failed).sum();
-        slots.for_each(|it| counts.add(&it.counts));
+            .filter(|slot| slot.number + SLOTS > age.as_secs() / SLOT_SECS);
+        let failed = slots.clone().map(|slot| slot.failed).sum();
+        slots.for_each(|slot| counts.add(&slot.counts));
         let mut unknown = VecSet::new();
         for plan in state.skipping.iter().filter_map(Weak::upgrade) {
             let room = MAX_UNKNOWN - unknown.len();
@@ -241,8 +249,8 @@ impl Histories {
         methods: impl Iterator<Item = MethodOptions>,
     ) -> Vec<Arc<History>> {
         let instance = instance(mesh, service, server);
-        let known = self.0.get(service).and_then(|it| it.get(&server));
-        if known.is_none_or(|it| it.instance != instance) {
+        let known = self.0.get(service).and_then(|servers| servers.get(&server));
+        if known.is_none_or(|offered| offered.instance != instance) {
             self.prune(mesh);
         }
         let offered = self
@@ -252,11 +260,11 @@ impl Histories {
             .entry(server)
             .or_default();
         offered.instance = instance;
-        let history = |it: MethodOptions| {
+        let history = |options: MethodOptions| {
             offered
                 .methods
-                .entry(it.name)
-                .or_insert_with(|| History::new(it))
+                .entry(options.name)
+                .or_insert_with(|| History::new(options))
                 .clone()
         };
         methods.map(history).collect()
@@ -269,7 +277,12 @@ impl Histories {
         for (service, servers) in &self.0 {
             let facts = all.entry(service.clone()).or_default();
             for (server, offered) in servers {
-                facts.extend(offered.methods.values().map(|it| it.facts(*server)));
+                facts.extend(
+                    offered
+                        .methods
+                        .values()
+                        .map(|history| history.facts(*server)),
+                );
             }
         }
         all
@@ -280,7 +293,10 @@ impl Histories {
             servers.retain(|server, offered| {
                 let instance = instance(mesh, service, *server);
                 // A session can outlast a gap in the catalog, and can reach a successor before the catalog shows it.
-                let has_session = offered.methods.values().any(|it| Arc::strong_count(it) > 1);
+                let has_session = offered
+                    .methods
+                    .values()
+                    .any(|history| Arc::strong_count(history) > 1);
                 let is_same = instance.is_some() && instance == offered.instance;
                 offered.instance = instance;
                 has_session || is_same

@@ -145,7 +145,10 @@ impl CallInfo {
 
     /// The last [attached](Self::attach) value of this type.
     pub fn attached<T: Send + Sync + 'static>(&self) -> Option<&T> {
-        self.attached.iter().rev().find_map(|it| it.downcast_ref())
+        self.attached
+            .iter()
+            .rev()
+            .find_map(|attachment| attachment.downcast_ref())
     }
 
     pub(super) fn attachments(&self) -> Vec<Weak<Attachment>> {

@@ -19,17 +19,17 @@ pub(super) struct Chain {
 impl Chain {
     /// The chain that ends with a handler.
     pub(super) fn new(hops: u32, deadline: Option<Instant>) -> Self {
-        let deadline = deadline.filter(|_| hops > FREE_HOPS);
+        let deadline = if hops > FREE_HOPS { deadline } else { None };
         Self { hops, deadline }
     }
 
     /// The chain of a call that starts now. It is empty outside of handlers.
     pub(super) fn current() -> Self {
-        CHAIN.try_with(|it| *it).unwrap_or_default()
+        CHAIN.try_with(|chain| *chain).unwrap_or_default()
     }
 
     pub(super) fn longer(self, other: Self) -> Self {
-        std::cmp::max_by_key(self, other, |it| it.hops)
+        std::cmp::max_by_key(self, other, |chain| chain.hops)
     }
 
     /// Runs `poll`, whose calls continue this chain.

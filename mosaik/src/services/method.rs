@@ -322,7 +322,7 @@ impl Declaration {
             .map(Lengths::decode)
             .transpose();
         let written =
-            Schema::decode(&signature.schema).and_then(|it| Ok(it.with_lengths(lengths?)));
+            Schema::decode(&signature.schema).and_then(|schema| Ok(schema.with_lengths(lengths?)));
         written.map_err(|error| error.to_string())
     }
 
@@ -342,8 +342,8 @@ impl Declaration {
                 ..Reading::default()
             }),
             Some(difference) if self.reads.is_stated() || written.is_stated() => Err(difference),
-            Some(_) => (self.types.resolve)(&self.reads, &written).map(|it| Reading {
-                plan: Some(it.into()),
+            Some(_) => (self.types.resolve)(&self.reads, &written).map(|plan| Reading {
+                plan: Some(plan.into()),
                 denies_unknown: false,
                 is_json,
             }),
@@ -401,7 +401,7 @@ impl Reading {
     pub(super) fn skipping_plan(&self) -> Option<&Arc<Plan>> {
         self.plan
             .as_ref()
-            .filter(|it| it.unknown_fields().next().is_some())
+            .filter(|plan| plan.unknown_fields().next().is_some())
     }
 
     /// Applies a server's rule for unknown arguments.
@@ -419,7 +419,8 @@ impl Reading {
     ) -> Result<Incoming, Failure> {
         let by_name = types.decode_by_name;
         let by_position = types.decode_by_position;
-        let (is_large, reading) = (bytes.len() > LARGE, self.clone());
+        let is_large = bytes.len() > LARGE;
+        let reading = self.clone();
         let decode = move || match reading.plan {
             _ if reading.is_json => leaf::read_datum_with(&bytes, by_name),
             Some(plan) if reading.denies_unknown => plan

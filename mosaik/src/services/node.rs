@@ -72,7 +72,7 @@ struct State {
 
 impl State {
     fn has(&self, server: &Arc<Server>) -> bool {
-        (self.offered.get(&server.config.name)).is_some_and(|it| Arc::ptr_eq(it, server))
+        (self.offered.get(&server.config.name)).is_some_and(|offered| Arc::ptr_eq(offered, server))
     }
 }
 
@@ -93,7 +93,7 @@ impl Accepted {
     /// Passes a bulk lane and the client's revision to the session that waits for them.
     fn join(&self, session: u64, bulk: Halves, revision: Revision) -> Result<(), LinkError> {
         let waiting = lock(&self.halfway).remove(&session);
-        let passed = waiting.and_then(|it| it.send((bulk, revision)).ok());
+        let passed = waiting.and_then(|sender| sender.send((bulk, revision)).ok());
         passed.ok_or(LinkError::TIMED_OUT)
     }
 }
@@ -117,8 +117,9 @@ impl Node {
             watching: Once::new(),
         });
         let serving = node.clone();
-        node.mesh
-            .serve(connections, move |it| serving.clone().accept(it));
+        node.mesh.serve(connections, move |connection| {
+            serving.clone().accept(connection)
+        });
         node
     }
 
@@ -126,7 +127,7 @@ impl Node {
     pub(super) fn add_server(&self, server: &Arc<Server>, checked: Result<(), String>) {
         (self.mesh.validators).note(&server.config.requirements.tickets);
         let mut state = lock(&self.state);
-        state.servers.retain(|it| it.strong_count() > 0);
+        state.servers.retain(|server| server.strong_count() > 0);
         state.servers.push(Arc::downgrade(server));
         let name = &server.config.name;
         let announced = checked.and_then(|()| match state.offered.len() {
@@ -157,13 +158,14 @@ impl Node {
                 .spawn(self.mesh.clone().close_dead_incarnations())
         });
         let mut state = lock(&self.state);
-        state.clients.retain(|it| it.strong_count() > 0);
+        state.clients.retain(|client| client.strong_count() > 0);
         state.clients.push(client);
     }
 
     /// Withdraws the offer of a server.
     pub(super) fn withdraw(&self, server: &Arc<Server>) {
-        let (mut state, name) = (lock(&self.state), &server.config.name);
+        let mut state = lock(&self.state);
+        let name = &server.config.name;
         if state.has(server) {
             state.offered.remove(name);
             self.mesh.discovery.withdraw_service(name);
@@ -172,7 +174,8 @@ impl Node {
 
     /// Withdraws or renews the offer of a server that has not closed. A paused server keeps its name.
     pub(super) fn set_paused(&self, server: &Arc<Server>, is_paused: bool) {
-        let (state, name) = (lock(&self.state), &server.config.name);
+        let state = lock(&self.state);
+        let name = &server.config.name;
         if !state.has(server) || server.pauses.is_paused() == is_paused {
             return;
         }
@@ -183,7 +186,9 @@ impl Node {
             return;
         }
         server.pauses.toggle();
-        server.status.send_modify(|it| it.is_paused = is_paused);
+        server
+            .status
+            .send_modify(|status| status.is_paused = is_paused);
     }
 
     /// Closes all servers for good, in two stages. Each stage gives a server its grace period, but at most `limit`.
@@ -198,8 +203,10 @@ impl Node {
             server.refuse_peers(SHUT_DOWN);
         }
         let grace = |server: &Server| server.config.grace.min(limit);
-        let spent = join_all(servers.iter().map(|it| it.finish(grace(it)))).await;
-        servers.iter().for_each(|it| it.refuse_calls(SHUT_DOWN));
+        let spent = join_all(servers.iter().map(|server| server.finish(grace(server)))).await;
+        servers
+            .iter()
+            .for_each(|server| server.refuse_calls(SHUT_DOWN));
         let mut drains = Vec::new();
         for (server, spent) in servers.iter().zip(spent) {
             // A handler that has outlasted one grace period gets no second.
@@ -215,10 +222,10 @@ impl Node {
         join_all(
             servers
                 .iter()
-                .map(|it| it.finish_calls(it.config.grace.min(limit))),
+                .map(|server| server.finish_calls(server.config.grace.min(limit))),
         )
         .await;
-        if !servers.iter().any(|it| it.awaits_streams()) {
+        if !servers.iter().any(|server| server.awaits_streams()) {
             std::future::pending().await
         }
     }
@@ -234,13 +241,15 @@ impl Node {
 
     /// Frees the calls that were still queued when the network cancelled its tasks.
     pub(super) fn clear(&self) {
-        self.servers().iter().for_each(|it| it.clear());
+        self.servers().iter().for_each(|server| server.clear());
     }
 
     pub(super) fn facts(&self) -> (Vec<ServerFacts>, Vec<ClientFacts>) {
-        let servers = self.servers().iter().map(|it| it.facts()).collect();
+        let servers = self.servers().iter().map(|server| server.facts()).collect();
         let clients = lock(&self.state).clients.clone();
-        let clients = clients.iter().filter_map(|it| Some(it.upgrade()?.facts()));
+        let clients = clients
+            .iter()
+            .filter_map(|client| Some(client.upgrade()?.facts()));
         (servers, clients.collect())
     }
 
@@ -256,7 +265,8 @@ impl Node {
     ) -> Result<(Pipe, Vec<Result<Signature, String>>), String> {
         let (server, _opening) = self.offered(hello)?;
         let bindings = Bindings::new(&server, hello);
-        let (methods, [near, far]) = (bindings.signatures(), Pipe::local(&self.mesh.tasks));
+        let methods = bindings.signatures();
+        let [near, far] = Pipe::local(&self.mesh.tasks);
         session::spawn(&server, self.mesh.me, bindings, far, None);
         Ok((near, methods))
     }
@@ -275,7 +285,7 @@ impl Node {
     /// Finds the server for a session. A closing server waits for the token, because the client may already
     /// send calls.
     fn offered(&self, hello: &Hello) -> Result<(Arc<Server>, TaskTrackerToken), String> {
-        method::check_methods(hello.methods.iter().map(|it| it.name.as_str()))?;
+        method::check_methods(hello.methods.iter().map(|method| method.name.as_str()))?;
         let state = lock(&self.state);
         let server = state
             .offered
@@ -297,7 +307,8 @@ impl Node {
         let mut number = Revision::OWN.first_session();
         while let Some((halves, permit)) = acceptor.next().await {
             number += 1;
-            let (node, accepted) = (self.clone(), accepted.clone());
+            let node = self.clone();
+            let accepted = accepted.clone();
             self.mesh.tasks.spawn(async move {
                 let mut link = Link::<Welcome, Opening>::resume(halves, MAX_FRAME);
                 let opening = within(OPEN_TIMEOUT, link.rx.answer()).await;
@@ -384,7 +395,8 @@ impl Node {
             Ok(admitted) => admitted,
             Err(refusal) => return within(OPEN_TIMEOUT, link.tx.reply(&refusal)).await,
         };
-        let (bindings, (sender, bulk)) = (Bindings::new(&server, &hello), oneshot::channel());
+        let bindings = Bindings::new(&server, &hello);
+        let (sender, bulk) = oneshot::channel();
         lock(&accepted.halfway).insert(session, sender);
         let welcome = Welcome::Accepted {
             session,
@@ -424,5 +436,7 @@ impl Node {
 
 fn described(server: &Server) -> Vec<(Signature, Signature)> {
     let handlers = server.config.handlers.iter();
-    handlers.map(|it| it.declaration.both_sides()).collect()
+    handlers
+        .map(|handler| handler.declaration.both_sides())
+        .collect()
 }

@@ -57,7 +57,7 @@ impl Offers {
     }
 
     async fn watch(self: Arc<Self>) {
-        let Some(mut changes) = self.source.get().map(|it| it.changes.clone()) else {
+        let Some(mut changes) = self.source.get().map(|source| source.changes.clone()) else {
             return;
         };
         while rt::timeout(INTERVAL, changes.changed()).await.ok() != Some(Err(watch::Closed)) {
@@ -69,7 +69,7 @@ impl Offers {
     }
 
     fn check(&self, announced: &mut bool) {
-        let is_ready = self.source.get().is_none_or(|it| (it.is_ready)());
+        let is_ready = self.source.get().is_none_or(|source| (source.is_ready)());
         if std::mem::replace(announced, is_ready) != is_ready {
             self.mesh.discovery.set_ready(is_ready);
         }

@@ -72,19 +72,25 @@ impl Outbox {
     /// Waits while either lane holds too many messages that cannot be recalled.
     async fn until_writable(&self) {
         for lane in [&self.main, &self.bulk] {
-            lane.until(|it| it.small_len() <= 2 * MAX_BACKLOG).await;
+            lane.until(|frames| frames.small_len() <= 2 * MAX_BACKLOG)
+                .await;
         }
     }
 
     /// Takes room for an express item, if the window has some.
     pub(super) fn reserve_express(&self, cost: u64) -> bool {
-        self.change_express(|it| Some(it + cost).filter(|it| *it <= EXPRESS_WINDOW))
+        self.change_express(|used| {
+            let total = used + cost;
+            (total <= EXPRESS_WINDOW).then_some(total)
+        })
     }
 
     pub(super) fn release_express(&self, cost: u64) -> Result<(), Malformed> {
-        self.change_express(|it| it.checked_sub(cost))
-            .then_some(())
-            .ok_or(Malformed)
+        if !self.change_express(|used| used.checked_sub(cost)) {
+            // The peer has confirmed more than we have sent.
+            return Err(Malformed);
+        }
+        Ok(())
     }
 
     fn change_express(&self, change: impl Fn(u64) -> Option<u64>) -> bool {
@@ -211,7 +217,9 @@ impl Pipe {
         Self {
             outbox: Outbox::new(revision),
             connection: Some(Arc::new(connection.clone())),
-            ends: streams.map(|it| End::Remote(Box::new(carried(it)))).into(),
+            ends: streams
+                .map(|stream| End::Remote(Box::new(carried(stream))))
+                .into(),
             tasks: tasks.child(),
         }
     }
@@ -246,7 +254,7 @@ impl Pipe {
             self.tasks
                 .spawn(task.map(move |Err(why)| drop(ended.try_send(why))));
         };
-        let lanes: [fn(&Outbox) -> &Lane; 2] = [|it| &it.main, |it| &it.bulk];
+        let lanes: [fn(&Outbox) -> &Lane; 2] = [|outbox| &outbox.main, |outbox| &outbox.bulk];
         for (end, lane) in std::mem::take(&mut self.ends).into_iter().zip(lanes) {
             let recipient = recipient.clone();
             match end {
@@ -305,11 +313,9 @@ async fn read<R: Recipient>(
     lane: fn(&Outbox) -> &Lane,
     recipient: Arc<R>,
 ) -> Result<Infallible, Broken> {
-    let (mut frames, mut buffer, mut read_size) = (
-        FrameReader::limited(recipient.limit()),
-        BytesMut::new(),
-        READ_SIZES.0,
-    );
+    let mut frames = FrameReader::limited(recipient.limit());
+    let mut buffer = BytesMut::new();
+    let mut read_size = READ_SIZES.0;
     // Only the bulk lane has large messages, so small calls save a reading of the clock.
     let began = std::ptr::eq(lane(&outbox), &outbox.bulk).then(rt::now);
     loop {
@@ -339,8 +345,9 @@ async fn read_local<R: Recipient>(
     lane: fn(&Outbox) -> &Lane,
     recipient: Arc<R>,
 ) -> Result<Infallible, Broken> {
-    let (mut frames, mut buffer, mut chunks) =
-        (FrameReader::default(), BytesMut::new(), Vec::new());
+    let mut frames = FrameReader::default();
+    let mut buffer = BytesMut::new();
+    let mut chunks = Vec::new();
     loop {
         tokio::select! {
             biased;
@@ -349,7 +356,7 @@ async fn read_local<R: Recipient>(
         }
         chunks
             .drain(..)
-            .for_each(|it| buffer.extend_from_slice(&it));
+            .for_each(|chunk| buffer.extend_from_slice(&chunk));
         deliver(&mut frames, &mut buffer, &recipient).await?;
     }
 }

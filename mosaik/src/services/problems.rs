@@ -49,16 +49,16 @@ pub(super) fn of_server(server: &ServerFacts) -> Vec<Problem> {
 /// The methods of one server that have the same trouble share a problem.
 pub(super) fn of_methods(service: &str, methods: &[MethodFacts]) -> Vec<Problem> {
     let mut found = VecMap::<_, Vec<_>>::new();
-    for it in methods {
-        let hung = it.hung.map(|(extent, _)| (extent, Trouble::Hung));
-        let failing = it
+    for facts in methods {
+        let hung = facts.hung.map(|(extent, _)| (extent, Trouble::Hung));
+        let failing = facts
             .failing
             .map(|(extent, symptom)| (extent, Trouble::Failing(symptom)));
         for (extent, trouble) in hung.into_iter().chain(failing) {
             found
-                .entry((it.server, extent, trouble))
+                .entry((facts.server, extent, trouble))
                 .or_default()
-                .push(it.method);
+                .push(facts.method);
         }
     }
     let subject = Subject::new(Kind::Service, service);
@@ -73,12 +73,18 @@ pub(super) fn of_methods(service: &str, methods: &[MethodFacts]) -> Vec<Problem>
             }
         }
     });
-    let unknown = methods.iter().filter_map(|it| of_unknown(&subject, it));
+    let unknown = methods
+        .iter()
+        .filter_map(|method| of_unknown(&subject, method));
     problems.chain(unknown).collect()
 }
 
 fn of_unknown(service: &Subject, facts: &MethodFacts) -> Option<Problem> {
-    let names: Vec<_> = facts.unknown.iter().map(|it| format!("`{it}`")).collect();
+    let names: Vec<_> = facts
+        .unknown
+        .iter()
+        .map(|field| format!("`{field}`"))
+        .collect();
     (!names.is_empty()).then(|| {
         let calls = format!("calls of `{}` have arguments that server ", facts.method);
         let fault = format!(" does not know: {}", names.join(", "));
@@ -137,7 +143,7 @@ fn listed(methods: &[&str]) -> String {
     let mut names: Vec<_> = methods
         .iter()
         .take(MAX_NAMED)
-        .map(|it| format!("`{it}`"))
+        .map(|method| format!("`{method}`"))
         .collect();
     names
         .extend((methods.len() > MAX_NAMED).then(|| format!("{} more", methods.len() - MAX_NAMED)));

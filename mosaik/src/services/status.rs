@@ -43,17 +43,18 @@ pub(super) fn client_statuses(
     asked: &VecMap<String, Vec<MethodFacts>>,
 ) -> Vec<Client> {
     let mut merged = VecMap::<_, Client>::new();
-    for client in clients.into_iter().filter(|it| !it.has_ended) {
+    for client in clients.into_iter().filter(|client| !client.has_ended) {
         let all = merged.entry(client.service).or_default();
         let routes = client.routes.iter();
-        let ready = routes.filter(|(_, it)| matches!(it, RouteFacts::Ready { .. }));
+        let ready = routes.filter(|(_, route)| matches!(route, RouteFacts::Ready { .. }));
         all.servers.extend(ready.map(|(peer, _)| *peer));
         // A program that creates a client for each call would otherwise always seem to wait.
-        let waits = client.waits.filter(|_| !client.is_starting);
-        all.waits = all.waits.take().or(waits);
+        if !client.is_starting && all.waits.is_none() {
+            all.waits = client.waits;
+        }
     }
     for (service, methods) in calls {
-        if merged.contains_key(&service) || methods.iter().any(|it| it.latency.count() > 0) {
+        if merged.contains_key(&service) || methods.iter().any(|calls| calls.latency.count() > 0) {
             merged.entry(service).or_default().methods = methods;
         }
     }
@@ -68,24 +69,35 @@ pub(super) fn client_statuses(
 
 /// The methods with problems come first.
 fn recent(methods: &[MethodFacts]) -> Vec<Recent> {
-    let item = |it: &MethodFacts| {
-        let extents = [it.failing.map(|it| it.0), it.hung.map(|it| it.0)];
+    let item = |facts: &MethodFacts| {
+        let extents = [
+            facts.failing.map(|(extent, _)| extent),
+            facts.hung.map(|(extent, _)| extent),
+        ];
         Recent {
-            server: it.server,
-            calls: it.counts.read(it.method),
-            hung: it.hung.map_or(0, |it| it.1),
-            has_last_failed: it.has_last_failed,
-            severity: extents.into_iter().flatten().min().map(|it| match it {
-                Extent::All => Severity::Fault,
-                Extent::Part => Severity::Risk,
-            }),
+            server: facts.server,
+            calls: facts.counts.read(facts.method),
+            hung: facts.hung.map_or(0, |(_, calls)| calls),
+            has_last_failed: facts.has_last_failed,
+            severity: extents
+                .into_iter()
+                .flatten()
+                .min()
+                .map(|extent| match extent {
+                    Extent::All => Severity::Fault,
+                    Extent::Part => Severity::Risk,
+                }),
         }
     };
     let (mut listed, sound): (Vec<_>, Vec<_>) = methods
         .iter()
         .map(item)
-        .partition(|it| it.severity.is_some() || it.has_last_failed);
-    listed.extend(sound.into_iter().filter(|it| it.calls.latency.count() > 0));
+        .partition(|recent| recent.severity.is_some() || recent.has_last_failed);
+    listed.extend(
+        sound
+            .into_iter()
+            .filter(|recent| recent.calls.latency.count() > 0),
+    );
     listed.truncate(MAX_RECENT);
     listed
 }

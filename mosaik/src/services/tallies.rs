@@ -38,19 +38,31 @@ impl Tallies {
 
     /// The calls of each service.
     pub(super) fn read(&self) -> VecMap<String, Vec<Calls>> {
-        let calls = |it: &Service| it.methods.iter().map(|(name, it)| it.read(name)).collect();
+        let calls = |service: &Service| {
+            service
+                .methods
+                .iter()
+                .map(|(name, tally)| tally.read(name))
+                .collect()
+        };
         let services = self.services.iter();
         services
-            .map(|(name, it)| (name.clone(), calls(it)))
+            .map(|(name, service)| (name.clone(), calls(service)))
             .collect()
     }
 
     /// Removes the least recently used service without a handle.
     fn evict(&mut self) {
-        let is_idle = |it: &&Service| it.methods.values().all(|it| Arc::strong_count(it) == 1);
+        let is_idle = |service: &&Service| {
+            service
+                .methods
+                .values()
+                .all(|tally| Arc::strong_count(tally) == 1)
+        };
         let idle = self.services.values().filter(is_idle);
-        if let Some(oldest) = idle.map(|it| it.last_lookup).min() {
-            self.services.retain(|_, it| it.last_lookup != oldest);
+        if let Some(oldest) = idle.map(|service| service.last_lookup).min() {
+            self.services
+                .retain(|_, service| service.last_lookup != oldest);
         }
     }
 }

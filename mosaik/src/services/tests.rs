@@ -59,11 +59,12 @@ fn garbage_from_client_ends_only_its_session() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(2);
-        let (a, b) = (node(&world, &hosts[0]).await, node(&world, &hosts[1]).await);
+        let a = node(&world, &hosts[0]).await;
+        let b = node(&world, &hosts[1]).await;
         let server = a
             .services()
             .server_builder("test")
-            .call(ECHO, async |_, it| it);
+            .call(ECHO, async |_, request| request);
         let _serving = server.stream(COUNT, |_, from| stream::iter(from..)).serve();
         let client = b.services().client_builder("test").stream(COUNT).build();
         let mut numbers = client.stream(COUNT, 0);
@@ -106,7 +107,8 @@ fn garbage_from_server_fails_only_its_calls() {
         let world = World::new(1);
         world.run(async {
             let hosts = world.make_hosts(2);
-            let (a, b) = (node(&world, &hosts[0]).await, node(&world, &hosts[1]).await);
+            let a = node(&world, &hosts[0]).await;
+            let b = node(&world, &hosts[1]).await;
             // The items of a stream show the outbox of its session.
             let (sender, mut outboxes) = tokio::sync::mpsc::channel(1);
             let server = a
@@ -121,7 +123,7 @@ fn garbage_from_server_fails_only_its_calls() {
                 server.serve(),
                 b.services()
                     .server_builder("test")
-                    .call(ECHO, async |_, it| it)
+                    .call(ECHO, async |_, request| request)
                     .serve(),
             ];
             let client = b

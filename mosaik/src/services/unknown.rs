@@ -33,10 +33,8 @@ impl Unknown {
         if own.signature.schema == expected.schema {
             return Ok(None);
         }
-        let (read, written) = (
-            Declaration::written(expected)?,
-            Declaration::written(&own.signature)?,
-        );
+        let read = Declaration::written(expected)?;
+        let written = Declaration::written(&own.signature)?;
         if read.difference(&written).is_none() {
             return Ok(None);
         }

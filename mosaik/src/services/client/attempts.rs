@@ -70,7 +70,7 @@ impl Deadline {
     pub(super) fn after(timeout: Duration) -> Self {
         let began = rt::now();
         let own = began + timeout.min(MAX_TIMEOUT);
-        let at = rt::inherited_deadline().map_or(own, |it| it.min(own));
+        let at = rt::inherited_deadline().map_or(own, |inherited| inherited.min(own));
         Self { began, at }
     }
 
@@ -129,13 +129,11 @@ impl Answered {
 impl Request {
     /// Makes the call, which uses up the payload.
     pub(super) async fn run(&mut self) -> Result<Answered, CallError> {
-        let (
-            routes,
-            Deadline {
-                began,
-                at: deadline,
-            },
-        ) = (&*self.lease.0, self.deadline);
+        let routes = &*self.lease.0;
+        let Deadline {
+            began,
+            at: deadline,
+        } = self.deadline;
         let span = routes.span(self.trace.as_ref(), self.method);
         self.trace = span.context().or(self.trace.take());
         routes.note_call();
@@ -165,10 +163,13 @@ impl Request {
             .options
             .counted(verdict(&raced));
         metrics::call_ended(timing.end(verdict));
-        let server = raced
-            .as_ref()
-            .map_or(attempts.tried.last(), |it| Some(&it.0.session));
-        if let Some(server) = server.filter(|_| span.is_recorded()) {
+        let server = match &raced {
+            Ok((attempt, _)) => Some(&attempt.session),
+            Err(_) => attempts.tried.last(),
+        };
+        if let Some(server) = server
+            && span.is_recorded()
+        {
             span.set("mosaik.server", server.peer.short());
         }
         let (attempt, first) = raced.map_err(|mut failure| {
@@ -177,7 +178,7 @@ impl Request {
             error(
                 routes,
                 self.method,
-                attempts.tried.last().map(|it| it.peer),
+                attempts.tried.last().map(|session| session.peer),
                 failure,
             )
         })?;
@@ -192,7 +193,8 @@ impl Request {
 }
 
 fn error(routes: &Routes, method: usize, peer: Option<PeerId>, failure: Failure) -> CallError {
-    let (service, method) = (&routes.config.name, routes.methods()[method].options.name);
+    let service = &routes.config.name;
+    let method = routes.methods()[method].options.name;
     CallError::new(&format!("{service}.{method}"), peer, failure)
 }
 
@@ -227,12 +229,13 @@ impl Attempts<'_> {
                     continue;
                 }
             }
-            let (delay, running) = (self.hedge_delay(), &self.running);
+            let delay = self.hedge_delay();
+            let running = &self.running;
             let ended = poll_fn(|cx| {
                 let mut polled = running
                     .iter()
                     .enumerate()
-                    .map(|(at, it)| it.poll_next(cx).map(|it| (at, it)));
+                    .map(|(at, attempt)| attempt.poll_next(cx).map(|next| (at, next)));
                 polled.find(Poll::is_ready).unwrap_or(Poll::Pending)
             });
             let hedge = async {
@@ -326,7 +329,7 @@ impl Attempts<'_> {
 
     /// Whether the last server has declined the call. The call then waits for no new server.
     fn was_passed_on(&self) -> bool {
-        (self.last.as_ref()).is_some_and(|it| repeat::after(it, false) == Next::Pass)
+        (self.last.as_ref()).is_some_and(|failure| repeat::after(failure, false) == Next::Pass)
     }
 
     fn send(&mut self, session: Arc<Session>) -> Result<(), Failure> {
@@ -379,7 +382,10 @@ impl Attempts<'_> {
     /// The delay until the next hedge, if the call may have one.
     fn hedge_delay(&self) -> Option<Duration> {
         let delay = self.routes.methods()[self.request.method].options.hedge?;
-        let is_safe = self.running.iter().all(|it| it.agreed.is_idempotent);
+        let is_safe = self
+            .running
+            .iter()
+            .all(|attempt| attempt.agreed.is_idempotent);
         (is_safe && !self.is_refused && self.counted < MAX_ATTEMPTS).then_some(delay)
     }
 
@@ -397,7 +403,7 @@ impl Attempts<'_> {
     ///
     /// A ready server that is busy or slow passes no call to a node that is not ready.
     fn other_server(&self) -> Option<Arc<Session>> {
-        let needs_ready = self.tried.last().is_some_and(|it| is_ready(it));
+        let needs_ready = self.tried.last().is_some_and(|session| is_ready(session));
         match (self.request.target, self.routes.choose(self.wish())) {
             (Target::Any, Choice::Session(session)) if is_ready(&session) || !needs_ready => {
                 Some(session)
@@ -418,7 +424,7 @@ impl Attempts<'_> {
 
     /// Cancels the running attempts, and returns the failure of the call.
     fn time_out(&mut self) -> Failure {
-        let outcome = self.running.drain(..).map(|it| it.cancel()).max();
+        let outcome = self.running.drain(..).map(|attempt| attempt.cancel()).max();
         if outcome.is_none() && self.deadline > self.request.deadline.began {
             return self.no_server();
         }

@@ -34,7 +34,8 @@ const SEEMS_DEAD: &str = "the server has reset its sockets, and does not answer"
 /// Lists the servers that are known now, and follows the catalog from then on.
 pub(super) fn start(routes: &Arc<Routes>) {
     let discovery = &routes.node.mesh.discovery;
-    let (mut catalog, mut edits) = (discovery.snapshots(), discovery.edits());
+    let mut catalog = discovery.snapshots();
+    let mut edits = discovery.edits();
     let mut supervisor = Supervisor {
         routes: routes.clone(),
         peers: PeerTasks::default(),
@@ -63,15 +64,19 @@ struct Supervisor {
 
 impl Supervisor {
     fn claim_servers(&mut self) {
-        let (routes, discovery) = (&self.routes, &self.routes.node.mesh.discovery);
+        let routes = &self.routes;
+        let discovery = &self.routes.node.mesh.discovery;
         let serves = |entry: &Entry| entry.server(&routes.config.name).is_some();
         let others = self.servers.of(&discovery.catalog(), serves);
-        let servers = others.iter().chain(Some(discovery.me()).filter(serves));
+        let me = discovery.me();
+        let servers = others.iter().chain(serves(&me).then_some(me));
         let claims: Vec<_> = servers
-            .filter_map(|it| self.peers.claim(it.peer()))
+            .filter_map(|entry| self.peers.claim(entry.peer()))
             .collect();
         if !claims.is_empty() {
-            routes.update(|it| it.extend(claims.iter().map(|it| (it.peer, Route::Connecting))));
+            routes.update(|by_peer| {
+                by_peer.extend(claims.iter().map(|claim| (claim.peer, Route::Connecting)))
+            });
         }
         for claim in claims {
             routes.tasks.spawn(keep_session(routes.clone(), claim));
@@ -88,21 +93,24 @@ impl Drop for Supervisor {
 
 /// Opens one session after another, while the peer offers the service.
 async fn keep_session(routes: Arc<Routes>, claim: Claim) {
-    let (mesh, peer) = (&routes.node.mesh, claim.peer);
-    let set = |route| routes.update(|it| drop(it.insert(peer, route)));
+    let mesh = &routes.node.mesh;
+    let peer = claim.peer;
+    let set = |route| routes.update(|by_peer| drop(by_peer.insert(peer, route)));
     let offer = || history::instance(mesh, &routes.config.name, peer);
     // The route goes under the lock of the claims, so it cannot take the route of the next claim with it.
     let is_offered = || {
         let is_offered = offer().is_some();
         if !is_offered {
-            routes.update(|it| drop(it.remove(&peer)));
+            routes.update(|by_peer| drop(by_peer.remove(&peer)));
         }
         is_offered
     };
-    let (mut backoff, mut instance) = (BACKOFF, offer());
+    let mut backoff = BACKOFF;
+    let mut instance = offer();
     while claim.keep_if(is_offered) {
         if offer() != instance {
-            (backoff, instance) = (BACKOFF, offer());
+            backoff = BACKOFF;
+            instance = offer();
             set(Route::Connecting);
         }
         let began = rt::now();
@@ -140,7 +148,7 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
         methods: routes
             .methods()
             .iter()
-            .map(|it| it.signature.clone())
+            .map(|method| method.signature.clone())
             .collect(),
     };
     let opened = match peer == routes.node.mesh.me {
@@ -164,7 +172,8 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
     let methods = methods
         .map(|(own, other)| agree(own, &other?, &described))
         .collect();
-    let (node, options) = (&routes.node, routes.methods().iter().map(|it| it.options));
+    let node = &routes.node;
+    let options = routes.methods().iter().map(|method| method.options);
     let histories = lock(&node.histories).get(&node.mesh, &routes.config.name, peer, options);
     let session = Arc::new(Session::new(
         peer,
@@ -174,7 +183,8 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
         (opened.connection.as_ref().and_then(Connection::rtt)).unwrap_or_default(),
     ));
     report_unknown(routes, &session);
-    let (running, mesh) = (RunningSession(session.clone()), routes.node.mesh.clone());
+    let running = RunningSession(session.clone());
+    let mesh = routes.node.mesh.clone();
     routes.tasks.spawn(async move {
         let session = &running.0;
         let watched = async {
@@ -270,7 +280,9 @@ fn agree(
     other: &Signature,
     described: &[(Signature, Signature)],
 ) -> Result<Agreed, String> {
-    let expected = described.iter().find(|it| it.0.name == other.name);
+    let expected = described
+        .iter()
+        .find(|(signature, _)| signature.name == other.name);
     let (expected, _) = expected.ok_or("the server lacks this method")?;
     let reading = own.reading(other);
     Ok(Agreed {
@@ -284,7 +296,11 @@ fn agree(
 
 fn report_unknown(routes: &Routes, session: &Session) {
     for (agreed, history) in session.methods.iter().zip(&session.histories) {
-        if let Some(unknown) = agreed.as_ref().ok().and_then(|it| it.unknown.as_ref()) {
+        if let Some(unknown) = agreed
+            .as_ref()
+            .ok()
+            .and_then(|agreed| agreed.unknown.as_ref())
+        {
             history.note_unknown(&unknown.plan);
             (routes.node.warnings).log(
                 &routes.config.name,

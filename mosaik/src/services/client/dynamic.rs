@@ -79,7 +79,7 @@ impl DynamicMethod {
         let declaration = Declaration::fetched(self.signature.clone(), self.returns.clone());
         let config = Config {
             name: self.service.clone(),
-            methods: declaration.map(|it| vec![it]),
+            methods: declaration.map(|method| vec![method]),
             timeout,
             fail_fast: false,
             requirements: Requirements::NONE,
@@ -121,7 +121,9 @@ impl DynamicMethod {
         Around::enter(&mut request).await?;
         let mut answered = request.run().await?;
         let continues = self.signature.is_stream && answered.first.is_some();
-        answered.first.take_if(|it| awaits_opening && it.is_empty());
+        answered
+            .first
+            .take_if(|payload| awaits_opening && payload.is_empty());
         Ok(DynamicAnswers {
             continues,
             answered,

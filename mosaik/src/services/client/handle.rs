@@ -145,7 +145,8 @@ impl Client {
             .collect::<Result<Vec<_>, _>>()
             .and_then(|methods| {
                 method::check_name(&settings.name)?;
-                method::check_methods(methods.iter().map(|it| it.options.name)).map(|()| methods)
+                method::check_methods(methods.iter().map(|method| method.options.name))
+                    .map(|()| methods)
             });
         let config = Config {
             name: settings.name,
@@ -270,7 +271,9 @@ impl Client {
         let timeout = self.timeout.or(declaration.options.timeout);
         let chain = self.chain.longer(Chain::current());
         let mut deadline = Deadline::after(timeout.unwrap_or(config.timeout));
-        deadline.at = chain.deadline.map_or(deadline.at, |it| it.min(deadline.at));
+        deadline.at = chain
+            .deadline
+            .map_or(deadline.at, |inherited| inherited.min(deadline.at));
         let trace = TraceContext::current();
         let encoded =
             rt::timeout_at(deadline.at, declaration.encode(request, Outcome::DidNotRun)).await;
@@ -309,8 +312,10 @@ impl Client {
             .as_ref()
             .map_err(String::as_str)?;
         let mut methods = methods.iter().enumerate();
-        let found = methods.find(|(_, it)| {
-            it.options.name == name && it.types.id == types && it.signature.is_stream == is_stream
+        let found = methods.find(|(_, method)| {
+            method.options.name == name
+                && method.types.id == types
+                && method.signature.is_stream == is_stream
         });
         found.ok_or("the client's builder has no method with this name, these types and this kind")
     }
@@ -460,7 +465,8 @@ impl<M> Client<M> {
     /// The peer of `at`, or else the servers that the client does not exclude. A refused client has no routes, but its
     /// calls must fail visibly.
     fn known_servers(&self) -> Vec<PeerId> {
-        let (routes, discovery) = (&self.lease.0, &self.lease.0.node.mesh.discovery);
+        let routes = &self.lease.0;
+        let discovery = &self.lease.0.node.mesh.discovery;
         if let Target::Peer(peer) = self.target {
             return vec![peer];
         }
@@ -468,13 +474,13 @@ impl<M> Client<M> {
             let catalog = discovery.catalog();
             let entries = catalog.iter().chain([discovery.me()]);
             return entries
-                .filter_map(|it| it.server(&routes.config.name).map(|_| it.peer()))
+                .filter_map(|entry| entry.server(&routes.config.name).map(|_| entry.peer()))
                 .collect();
         }
         let by_peer = routes.by_peer.borrow();
         let included = by_peer
             .iter()
-            .filter(|(_, it)| !matches!(it, Route::Excluded(_)));
+            .filter(|(_, route)| !matches!(route, Route::Excluded(_)));
         included.map(|(peer, _)| *peer).collect()
     }
 }

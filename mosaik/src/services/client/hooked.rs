@@ -54,7 +54,8 @@ impl Around {
     }
 
     async fn run_hooks(&mut self, request: &mut Request) -> Result<(), Failure> {
-        let (routes, deadline) = (&request.lease.0, request.deadline);
+        let routes = &request.lease.0;
+        let deadline = request.deadline;
         let peer = match request.target {
             Target::Peer(peer) => Some(peer),
             _ => None,
@@ -90,14 +91,13 @@ fn check_metadata(request: &Request) -> Result<(), Failure> {
 
 /// Counts a call that has failed before its first attempt.
 fn unsent(request: &Request, failure: Failure) -> CallError {
-    let (routes, method, verdict) = (
-        &request.lease.0,
-        request.method,
-        tallies::of_failure(&failure),
-    );
+    let routes = &request.lease.0;
+    let method = request.method;
+    let verdict = tallies::of_failure(&failure);
     let span = routes.span(request.trace.as_ref(), method);
     span.set_outcome(verdict.name(), true);
     routes.tallies[method].record(verdict, request.deadline.began.elapsed());
-    let (service, method) = (&routes.config.name, routes.methods()[method].options.name);
+    let service = &routes.config.name;
+    let method = routes.methods()[method].options.name;
     CallError::new(&format!("{service}.{method}"), None, failure)
 }

@@ -45,7 +45,7 @@ type Opened = Result<ErasedAnswers, Incoming>;
 
 pub(super) fn call(request: impl Encoding) -> ErasedCall {
     // With `and_then`, the two steps use the same memory.
-    Box::pin(request.and_then(|mut it| async move { answer(&mut it).await }))
+    Box::pin(request.and_then(|mut request| async move { answer(&mut request).await }))
 }
 
 pub(super) fn answers(request: impl Encoding) -> ErasedAnswers {
@@ -66,7 +66,7 @@ pub(super) fn fallible_stream(request: impl Encoding, is_err: fn(&Incoming) -> b
         let mut request = request.await?;
         request.extras.awaits_opening = true;
         let mut call = Started::open(request).await?;
-        let mut first = match call.answered.first.take_if(|it| it.is_empty()) {
+        let mut first = match call.answered.first.take_if(|payload| payload.is_empty()) {
             Some(_) => None,
             None => call.next().await?,
         };
@@ -110,7 +110,10 @@ async fn ask_one(request: Result<Request, CallError>, peer: PeerId) -> Option<Re
         request.lease.0.by_peer.borrow().get(&peer),
         Some(Route::Excluded(_))
     );
-    let was_asked = result.as_ref().err().is_none_or(|it| it.peer().is_some());
+    let was_asked = result
+        .as_ref()
+        .err()
+        .is_none_or(|error| error.peer().is_some());
     (was_asked || !is_excluded).then_some((peer, result))
 }
 
@@ -120,9 +123,9 @@ async fn answer(request: &mut Request) -> Result<Incoming, CallError> {
     // The session accepts the end of a stream only for a stream, so the answer is there.
     let bytes = call.answered.first.take().unwrap_or_default();
     let answer = call.answered.decode(bytes).await;
-    answer
-        .map_err(|it| call.around.failed(it))
-        .inspect(|_| call.complete())
+    let answer = answer.map_err(|error| call.around.failed(error))?;
+    call.complete();
+    Ok(answer)
 }
 
 /// A call whose answer or first item has arrived.
@@ -133,7 +136,7 @@ struct Started {
 
 impl Started {
     fn new(answered: Result<Answered, CallError>, mut around: Around) -> Result<Self, CallError> {
-        let answered = answered.map_err(|it| around.failed(it))?;
+        let answered = answered.map_err(|error| around.failed(error))?;
         around.answered_by(answered.attempt.session.peer);
         Ok(Self { answered, around })
     }
@@ -153,7 +156,7 @@ impl Started {
             return Ok(None);
         };
         let item = self.answered.decode(bytes).await;
-        item.map(Some).map_err(|it| self.around.failed(it))
+        item.map(Some).map_err(|error| self.around.failed(error))
     }
 
     fn fail(&mut self, failure: Failure) -> CallError {

@@ -105,7 +105,8 @@ pub(super) struct Routes {
 
 impl Routes {
     pub(super) fn new(config: Config, node: Arc<Node>) -> Self {
-        let tally = |it: &Declaration| lock(&node.called).get(&config.name, &it.signature.name);
+        let tally =
+            |method: &Declaration| lock(&node.called).get(&config.name, &method.signature.name);
         Self {
             tallies: config.methods.iter().flatten().map(tally).collect(),
             config,
@@ -134,7 +135,7 @@ impl Routes {
             let servers = |method| {
                 routes
                     .values()
-                    .filter(|it| it.obstacle(method).is_none())
+                    .filter(|route| route.obstacle(method).is_none())
                     .count()
             };
             let peers = (0..self.methods().len()).map(servers).min().unwrap_or(0);
@@ -177,13 +178,13 @@ impl Routes {
         let routes = self.by_peer.borrow();
         let route = match wish.target {
             Target::Any => return self.choose_any(&routes, wish),
-            Target::Peer(peer) => routes.get(&peer).filter(|it| it.may_serve(wish)),
+            Target::Peer(peer) => routes.get(&peer).filter(|route| route.may_serve(wish)),
             // Rendezvous hashing, whatever the method. A server that is still connecting keeps its keys, so all
             // clients agree. A call by key continues only if its earlier sessions have closed.
             Target::Key(key) => (routes.iter())
                 .filter(|(_, route)| route.is_untried(wish))
                 .max_by_key(|(peer, _)| rank(key, peer))
-                .map(|it| it.1),
+                .map(|(_, route)| route),
         };
         match route {
             Some(Route::Ready(session)) if fits(session, wish) => Choice::Session(session.clone()),
@@ -197,16 +198,17 @@ impl Routes {
     fn choose_any(&self, routes: &VecMap<PeerId, Route>, wish: Wish<'_>) -> Choice {
         let sessions = routes
             .values()
-            .filter(|it| it.may_serve(wish))
+            .filter(|route| route.may_serve(wish))
             .filter_map(Route::session);
-        if let Some(session) =
-            self.better_of_two(sessions.clone().filter(|it| is_ready(it)), wish.method)
-        {
+        if let Some(session) = self.better_of_two(
+            sessions.clone().filter(|session| is_ready(session)),
+            wish.method,
+        ) {
             return Choice::Session(session.clone());
         }
         let mut connecting = routes
             .iter()
-            .filter(|(_, it)| matches!(it, Route::Connecting));
+            .filter(|(_, route)| matches!(route, Route::Connecting));
         if connecting
             .clone()
             .any(|(peer, _)| self.announced_readiness(peer) == Some(true))
@@ -233,12 +235,10 @@ impl Routes {
         let random = wire::mix(0, self.random.fetch_add(1, Ordering::Relaxed));
         let first = (random >> 32) as usize % count;
         let second = (first + 1 + random as u32 as usize % (count - 1)) % count;
-        let (first, second, now) = (
-            sessions.clone().nth(first)?,
-            sessions.nth(second)?,
-            rt::now(),
-        );
-        let ratings = [first, second].map(|it| it.rating(method, now));
+        let first = sessions.clone().nth(first)?;
+        let second = sessions.nth(second)?;
+        let now = rt::now();
+        let ratings = [first, second].map(|session| session.rating(method, now));
         Some(if ratings[1].beats(ratings[0], random >> 24) {
             second
         } else {
@@ -248,7 +248,8 @@ impl Routes {
 
     /// Starts the client's span of a call.
     pub(super) fn span(&self, parent: Option<&TraceContext>, method: usize) -> RpcSpan {
-        let (service, method) = (&self.config.name, self.methods()[method].options.name);
+        let service = &self.config.name;
+        let method = self.methods()[method].options.name;
         let span = RpcSpan::client(parent, service, method);
         span.set("mosaik.service", service);
         span.set("mosaik.method", method);
@@ -289,15 +290,17 @@ impl Routes {
     }
 
     fn why_not_offered(&self) -> Missing {
-        let (name, discovery) = (&self.config.name, &self.node.mesh.discovery);
+        let name = &self.config.name;
+        let discovery = &self.node.mesh.discovery;
         let other = |fits: &dyn Fn(&str) -> bool| {
-            discovery.find(|it| {
-                it.services()
-                    .find(|it| it != name && fits(it))
+            discovery.find(|entry| {
+                entry
+                    .services()
+                    .find(|offered| offered != name && fits(offered))
                     .map(String::from)
             })
         };
-        let similar = other(&|it| is_similar(it, name));
+        let similar = other(&|offered| is_similar(offered, name));
         if similar.is_none()
             && let Some(why) = discovery.alone()
         {
@@ -325,9 +328,13 @@ impl Routes {
                 format!("the client of `{name}` is refused: {reason}"),
             ));
         }
-        let mut methods = self.methods().iter().map(|it| it.options.name).enumerate();
+        let mut methods = self
+            .methods()
+            .iter()
+            .map(|method| method.options.name)
+            .enumerate();
         let (at, method) =
-            methods.find(|(at, _)| routes.values().all(|it| it.obstacle(*at).is_some()))?;
+            methods.find(|(at, _)| routes.values().all(|route| route.obstacle(*at).is_some()))?;
         let why = self.why_none(at, Target::Any);
         let subject = Sentence::from(format!("`{name}.{method}` has no server: "));
         let mut missing = Missing::new(why.obstacle, subject.then(why.sentence()));
@@ -343,7 +350,9 @@ impl Calling for Routes {
         ClientFacts {
             service: self.config.name.clone(),
             is_starting: self.began.elapsed() < OPEN_TIMEOUT
-                && routes.values().any(|it| matches!(it, Route::Connecting)),
+                && routes
+                    .values()
+                    .any(|route| matches!(route, Route::Connecting)),
             waits: self.waits(&routes),
             json_methods: self
                 .methods()
@@ -370,7 +379,7 @@ impl Route {
                 RouteFacts::NotAsked(why.clone())
             }
             Self::Ready(session) => {
-                let names = methods.iter().map(|it| it.options.name).enumerate();
+                let names = methods.iter().map(|method| method.options.name).enumerate();
                 let unfit =
                     names.filter_map(|(at, name)| Some((name, self.obstacle(at)?.1.into())));
                 RouteFacts::Ready {
@@ -399,13 +408,13 @@ impl Route {
     }
 
     fn may_serve(&self, wish: Wish<'_>) -> bool {
-        self.is_untried(wish) && self.session().is_none_or(|it| fits(it, wish))
+        self.is_untried(wish) && self.session().is_none_or(|session| fits(session, wish))
     }
 
     /// Whether the route has or is opening a session that the call has not used.
     fn is_untried(&self, wish: Wish<'_>) -> bool {
         match self {
-            Self::Ready(session) => !wish.tried.iter().any(|it| Arc::ptr_eq(it, session)),
+            Self::Ready(session) => !wish.tried.iter().any(|tried| Arc::ptr_eq(tried, session)),
             route => matches!(route, Self::Connecting),
         }
     }
@@ -413,7 +422,7 @@ impl Route {
 
 fn fits(session: &Session, wish: Wish<'_>) -> bool {
     let agreed = session.methods[wish.method].as_ref();
-    agreed.is_ok_and(|it| it.is_idempotent || !wish.needs_idempotent)
+    agreed.is_ok_and(|agreed| agreed.is_idempotent || !wish.needs_idempotent)
 }
 
 /// Whether the server's node is ready. Changes only under the write lock of the routes.

@@ -155,11 +155,9 @@ impl Session {
             self.histories[method].record_outdated(self.peer);
             return Err(Failure::not_run(Cause::Unavailable, TOO_OLD));
         }
-        let (is_large, lane, now) = (
-            payload.len() > LARGE,
-            self.outbox.lane_for(payload.len()),
-            rt::now(),
-        );
+        let is_large = payload.len() > LARGE;
+        let lane = self.outbox.lane_for(payload.len());
+        let now = rt::now();
         // A large request leaves the queue when its call is dropped, so only small requests need a limit.
         if !is_large && lane.backlog() > MAX_BACKLOG {
             return Err(Failure::not_run(
@@ -171,7 +169,8 @@ impl Session {
         if let Some(reason) = &state.closing {
             return Err(Failure::not_run(Cause::Closing, reason));
         }
-        let (id, sent_at) = (state.next_id, now.duration_since(self.began));
+        let id = state.next_id;
+        let sent_at = now.duration_since(self.began);
         let inbox = Inbox {
             method,
             deadline: deadline.duration_since(self.began),
@@ -220,16 +219,20 @@ impl Session {
     pub(super) fn suspect(&self, reason: String) {
         self.fail(Cause::Disconnected, reason, |inbox| {
             let agreed = self.methods[inbox.method].as_ref();
-            inbox.sent_at.is_some() && agreed.is_ok_and(|it| it.is_idempotent)
+            inbox.sent_at.is_some() && agreed.is_ok_and(|agreed| agreed.is_idempotent)
         });
-        self.histories.iter().for_each(|it| it.forget_failures());
+        self.histories
+            .iter()
+            .for_each(|history| history.forget_failures());
     }
 
     /// Closes the session, and fails all its calls.
     pub(super) fn end(&self, cause: Cause, reason: String) {
         self.fail(cause, reason, |_| true);
         if cause == Cause::Disconnected {
-            self.histories.iter().for_each(|it| it.forget_failures());
+            self.histories
+                .iter()
+                .for_each(|history| history.forget_failures());
         }
     }
 
@@ -260,7 +263,7 @@ impl Session {
         let open = state
             .inboxes
             .iter()
-            .filter(|(_, it)| it.ending.is_none() && matches(it));
+            .filter(|(_, inbox)| inbox.ending.is_none() && matches(inbox));
         for id in open.map(|(id, _)| *id).collect::<BTreeSet<_>>() {
             let failure = Failure::new(self.cancel(id, &state.inboxes[&id]), cause, &reason);
             self.deliver(&mut state, id, |inbox| inbox.ending = Some(Err(failure)));
@@ -284,7 +287,11 @@ impl Session {
 
     /// Changes the inbox of an attempt that has not ended, and wakes that attempt.
     fn deliver(&self, state: &mut State, id: u64, change: impl FnOnce(&mut Inbox)) {
-        let Some(inbox) = state.inboxes.get_mut(&id).filter(|it| it.ending.is_none()) else {
+        let Some(inbox) = state
+            .inboxes
+            .get_mut(&id)
+            .filter(|inbox| inbox.ending.is_none())
+        else {
             return;
         };
         change(inbox);
@@ -299,12 +306,15 @@ impl Session {
                 now.saturating_sub(sent_at),
             );
         }
-        let (waker, has_ended) = (inbox.waker.take(), inbox.ending.is_some());
+        let waker = inbox.waker.take();
+        let has_ended = inbox.ending.is_some();
         if has_ended {
             let request_len = inbox.request_len;
             self.count_ending(state, request_len);
         }
-        waker.into_iter().for_each(Waker::wake);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 
     /// Counts the first message of an attempt in the load of its method.
@@ -367,7 +377,9 @@ impl Recipient for Session {
         let (id, part) = match header {
             ToClient::Closing { reason } => {
                 self.close(reason);
-                self.histories.iter().for_each(|it| it.forget_failures());
+                self.histories
+                    .iter()
+                    .for_each(|history| history.forget_failures());
                 return Ok(());
             }
             ToClient::Numbered { id, index, part } => {
@@ -405,7 +417,7 @@ impl Session {
             due = state
                 .inboxes
                 .get_mut(&id)
-                .and_then(|it| it.order.as_mut()?.pop());
+                .and_then(|inbox| inbox.order.as_mut()?.pop());
         }
         Ok(())
     }
@@ -429,10 +441,14 @@ impl Session {
             }
         };
         let is_invalid = |inbox: &Inbox| {
-            is_stream.is_some_and(|it| it != inbox.is_stream)
+            is_stream.is_some_and(|is_stream| is_stream != inbox.is_stream)
                 || ending.is_none() && inbox.uncredited >= STREAM_WINDOW
         };
-        if state.inboxes.get(&id).is_some_and(|it| is_invalid(it)) {
+        if state
+            .inboxes
+            .get(&id)
+            .is_some_and(|inbox| is_invalid(inbox))
+        {
             return Err(Malformed);
         }
         self.deliver(state, id, |inbox| match ending {
@@ -459,7 +475,8 @@ pub(super) struct Attempt {
 impl Attempt {
     /// The answer, the next item, or `None` at the end of a stream.
     pub(super) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Failure>> {
-        let (mut state, id) = (lock(&self.session.state), self.id);
+        let mut state = lock(&self.session.state);
+        let id = self.id;
         let Some(inbox) = state.inboxes.get_mut(&id) else {
             return Poll::Ready(Ok(None));
         };
@@ -487,7 +504,8 @@ impl Attempt {
 
     /// Cancels the request, and returns whether its handler has run.
     pub(super) fn cancel(&self) -> Outcome {
-        let (session, mut state) = (&self.session, lock(&self.session.state));
+        let session = &self.session;
+        let mut state = lock(&self.session.state);
         let Some(inbox) = state.inboxes.remove(&self.id) else {
             return Outcome::MayHaveRun;
         };
@@ -543,7 +561,8 @@ mod tests {
             is_result: false,
             unknown: None,
         };
-        let (peer, outbox) = (PeerId::from_bytes([1; 32]), Outbox::new(Revision::FIRST));
+        let peer = PeerId::from_bytes([1; 32]);
+        let outbox = Outbox::new(Revision::FIRST);
         let histories = vec![History::new(own.options)];
         let session = Arc::new(Session::new(
             peer,

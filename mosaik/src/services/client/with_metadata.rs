@@ -48,7 +48,7 @@ impl<M> WithMetadata for Client<M> {
     fn __carrying(&self, metadata: &Metadata, caller: Option<&Caller>) -> Self {
         let mut client = self.clone();
         client.extras.metadata.merge(metadata);
-        client.chain = caller.map_or(self.chain, |it| self.chain.longer(it.chain()));
+        client.chain = caller.map_or(self.chain, |caller| self.chain.longer(caller.chain()));
         client
     }
 }

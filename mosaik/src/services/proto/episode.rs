@@ -11,8 +11,10 @@ const REPEATED: u32 = 3;
 pub(crate) const SETTLING: Duration = Duration::from_secs(5);
 /// How long a failed call casts doubt on its server if no further call comes.
 const LAST_FAILURE: Duration = Duration::from_secs(3600);
-/// The least and the greatest time for which failures count without a further failure.
-const HOLD: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(25 * 3600));
+/// The least time for which failures count without a further failure.
+const MIN_HOLD: Duration = Duration::from_secs(30);
+/// The greatest such time, which applies to a method that is rarely called.
+const MAX_HOLD: Duration = Duration::from_secs(25 * 3600);
 /// Failures among answers are tolerated if fewer than one in this many calls fail. Panics are never tolerated.
 const ONE_IN: u64 = 20;
 /// Panics that are at most this far apart belong to one episode, however many answers lie between them.
@@ -57,8 +59,9 @@ pub(crate) struct Episodes {
 
 impl Episodes {
     pub(crate) fn fail(&mut self, symptom: Symptom, now: Duration) {
-        let fail = |it: &mut Option<Episode>| {
-            it.get_or_insert(Episode::new(symptom, now))
+        let fail = |episode: &mut Option<Episode>| {
+            episode
+                .get_or_insert(Episode::new(symptom, now))
                 .fail(symptom, now)
         };
         match symptom {
@@ -71,14 +74,17 @@ impl Episodes {
     }
 
     pub(crate) fn answer(&mut self, now: Duration) {
-        self.failures.take_if(|it| it.answer(now, HOLD.0));
-        self.panics.take_if(|it| it.answer(now, PANIC_MEMORY));
-        self.undecodable.take_if(|it| it.answer(now, HOLD.0));
+        self.failures
+            .take_if(|episode| episode.answer(now, MIN_HOLD));
+        self.panics
+            .take_if(|episode| episode.answer(now, PANIC_MEMORY));
+        self.undecodable
+            .take_if(|episode| episode.answer(now, MIN_HOLD));
     }
 
     pub(crate) fn has_last_failed(&self, now: Duration) -> bool {
         self.failures
-            .is_some_and(|it| it.failures > 0 && it.pause(now) < LAST_FAILURE)
+            .is_some_and(|episode| episode.failures > 0 && episode.pause(now) < LAST_FAILURE)
     }
 
     /// The most urgent finding. `failed` and `answered` count the calls of the last minute.
@@ -91,7 +97,8 @@ impl Episodes {
         let open = [self.failures, self.panics, self.undecodable]
             .into_iter()
             .flatten();
-        open.filter_map(|it| it.judge(now, failed, answered)).min()
+        open.filter_map(|episode| episode.judge(now, failed, answered))
+            .min()
     }
 }
 
@@ -128,22 +135,26 @@ impl Episode {
 
     fn fail(&mut self, symptom: Symptom, now: Duration) {
         if self.failures == 0 {
-            (self.runs, self.run_began) = (self.runs.saturating_add(1), now);
+            self.runs = self.runs.saturating_add(1);
+            self.run_began = now;
         }
         self.longest_pause = self.longest_pause.max(self.pause(now));
-        (self.symptom, self.last_failure) = (symptom, now.max(self.last_failure));
-        (self.failures, self.answers) = (self.failures.saturating_add(1), 0);
+        self.symptom = symptom;
+        self.last_failure = now.max(self.last_failure);
+        self.failures = self.failures.saturating_add(1);
+        self.answers = 0;
     }
 
     /// Counts an answer. Returns whether the episode is over, which takes `quiet` without a failure.
     fn answer(&mut self, now: Duration, quiet: Duration) -> bool {
-        (self.failures, self.answers) = (0, self.answers + 1);
+        self.failures = 0;
+        self.answers += 1;
         self.answers >= ONE_IN && self.pause(now) >= quiet
     }
 
     fn judge(&self, now: Duration, failed: u64, answered: u64) -> Option<(Extent, Symptom)> {
         // The next failure of a rare call is not due yet, so the silence proves nothing.
-        if self.pause(now) > (self.longest_pause * 3).clamp(HOLD.0, HOLD.1) {
+        if self.pause(now) > (self.longest_pause * 3).clamp(MIN_HOLD, MAX_HOLD) {
             return None;
         }
         let is_frequent = failed.max(1) * ONE_IN >= failed + answered;
@@ -158,7 +169,8 @@ impl Episode {
             Symptom::Busy | Symptom::Unavailable => run,
             _ => now.saturating_sub(self.run_began),
         };
-        if (self.failures >= REPEATED && lasted >= SETTLING) || (self.failures > 1 && run >= HOLD.0)
+        if (self.failures >= REPEATED && lasted >= SETTLING)
+            || (self.failures > 1 && run >= MIN_HOLD)
         {
             let extent = if self.pause(now) < STALE {
                 Extent::All
@@ -188,7 +200,7 @@ mod tests {
     fn judge(failures: &[(u64, Symptom)], is_busy: bool, end: u64) -> Option<(Extent, Symptom)> {
         let mut episodes = Episodes::default();
         for now in (0..end).map(Duration::from_secs) {
-            match failures.iter().find(|it| it.0 == now.as_secs()) {
+            match failures.iter().find(|(second, _)| *second == now.as_secs()) {
                 Some((_, symptom)) => episodes.fail(*symptom, now),
                 None if is_busy => episodes.answer(now),
                 None => {}

@@ -99,7 +99,8 @@ mod tests {
     fn repeated_parts_and_floods_are_malformed() {
         for (indices, len) in [([0, 1, 0], 0), ([2, 3, 2], 0), ([1, 2, 3], MAX_MESSAGE)] {
             let mut order = Reorder::default();
-            let pushed = indices.map(|it| order.push(it, Part::Item, vec![0; len].into()).is_ok());
+            let pushed =
+                indices.map(|index| order.push(index, Part::Item, vec![0; len].into()).is_ok());
             assert_eq!(pushed, [true, true, false]);
         }
     }

@@ -86,25 +86,28 @@ impl FrameQueue {
 
     /// Whether a part of a large message of the call is still queued.
     pub(crate) fn holds(&self, id: u64) -> bool {
-        self.large().any(|it| it.id == id)
+        self.large().any(|message| message.id == id)
     }
 
     /// Removes the call's large message. Returns `false` if the receiver may get that message nonetheless.
     pub(crate) fn recall(&mut self, id: u64) -> bool {
-        let is_it = |it: &Large| it.id == id;
+        let is_of_call = |message: &Large| message.id == id;
         let recalled = match self
             .slots
             .iter()
-            .position(|it| it.as_ref().is_some_and(is_it))
+            .position(|slot| slot.as_ref().is_some_and(is_of_call))
         {
             Some(slot) => {
+                // The peer may have the first pieces already, and must discard them.
                 self.tail.extend(prefix(0, RECALLED | slot as u8));
                 self.small_len += PREFIX;
                 self.slots[slot].take()
             }
-            None => (self.waiting.iter().position(is_it)).and_then(|at| self.waiting.remove(at)),
+            None => {
+                (self.waiting.iter().position(is_of_call)).and_then(|at| self.waiting.remove(at))
+            }
         };
-        self.large_len -= recalled.as_ref().map_or(0, |it| it.payload.len());
+        self.large_len -= recalled.as_ref().map_or(0, |message| message.payload.len());
         recalled.is_some()
     }
 
@@ -218,7 +221,7 @@ impl FrameReader {
     pub(crate) fn is_assembling(&self) -> bool {
         self.slots
             .iter()
-            .any(|it| it.is_cut || !it.bytes.is_empty())
+            .any(|slot| slot.is_cut || !slot.bytes.is_empty())
     }
 
     /// Returns the message that the frame completes.
@@ -244,7 +247,7 @@ impl FrameReader {
         match kind & 0xf0 {
             MORE if self
                 .limit
-                .is_some_and(|it| slot.bytes.len() > it + MAX_HEADER) =>
+                .is_some_and(|limit| slot.bytes.len() > limit + MAX_HEADER) =>
             {
                 slot.is_cut = true;
                 Ok(Some(mem::take(&mut slot.bytes).into()))
@@ -279,7 +282,8 @@ mod tests {
 
         /// Carries one write, in reads that ignore the boundaries of frames.
         fn step(&mut self) {
-            let (mut chunks, mut buffer) = (Vec::new(), BytesMut::new());
+            let mut chunks = Vec::new();
+            let mut buffer = BytesMut::new();
             self.queue.take(&mut chunks);
             for read in chunks.concat().chunks(4099) {
                 buffer.extend_from_slice(read);

@@ -83,7 +83,9 @@ impl<J> Gate<J> {
             .get(&demand.caller)
             .copied()
             .unwrap_or_default();
-        let (limits, total) = (self.limits, self.total);
+        let limits = self.limits;
+        let total = self.total;
+        // Each check counts the caller's own usage twice, so a caller leaves as much free as it holds.
         if (total.bytes + demand.bytes) + (own.bytes + demand.bytes) > limits.bytes {
             return Err("the requests in the server have reached `max_bytes`");
         }
@@ -109,7 +111,11 @@ impl<J> Gate<J> {
             self.running += usize::from(!demand.is_stream);
             return Ok(Some(job));
         }
-        match self.queues.iter_mut().find(|it| it.0 == demand.caller) {
+        match self
+            .queues
+            .iter_mut()
+            .find(|(caller, _)| *caller == demand.caller)
+        {
             Some((_, queue)) => queue.push_back(job),
             None => self.queues.push_back((demand.caller, [job].into())),
         }
@@ -127,8 +133,13 @@ impl<J> Gate<J> {
             return None;
         }
         if let Some(took) = ran_for {
-            let average = Some(self.run_time).filter(|it| !it.is_zero());
-            self.run_time = (average.unwrap_or(took) * 15 + took) / 16;
+            // Zero means that there is no sample yet, so the first one sets the average.
+            let average = if self.run_time.is_zero() {
+                took
+            } else {
+                self.run_time
+            };
+            self.run_time = (average * 15 + took) / 16;
         }
         let Some((caller, mut queue)) = self.queues.pop_front() else {
             self.running -= 1;
@@ -150,10 +161,10 @@ impl<J> Gate<J> {
         caller: PeerId,
         bytes: impl Fn(&J) -> usize,
     ) -> VecDeque<J> {
-        let at = self.queues.iter().position(|it| it.0 == caller);
+        let at = self.queues.iter().position(|(owner, _)| *owner == caller);
         let jobs = at
             .and_then(|at| self.queues.remove(at))
-            .map(|it| it.1)
+            .map(|(_, jobs)| jobs)
             .unwrap_or_default();
         let bytes: usize = jobs.iter().map(bytes).sum();
         self.update(caller, |usage| {
@@ -228,17 +239,20 @@ mod tests {
     #[test]
     fn callers_take_turns_and_leave_nothing_behind() {
         let mut gate = gate();
-        let started =
-            [1, 1, 1, 1, 2, 2].map(|it| gate.admit(demand(it, 1, false), LONG, it).unwrap());
-        let order =
-            std::iter::successors(started[0], |it| gate.finish(demand(*it, 1, false), None));
+        let started = [1, 1, 1, 1, 2, 2]
+            .map(|caller| gate.admit(demand(caller, 1, false), LONG, caller).unwrap());
+        let order = std::iter::successors(started[0], |caller| {
+            gate.finish(demand(*caller, 1, false), None)
+        });
         assert_eq!(order.collect::<Vec<_>>(), [1, 1, 2, 1, 2, 1]);
         assert!(gate.counts() == [0; 3] && gate.callers.is_empty());
     }
 
     #[test]
     fn hopeless_call_is_refused_while_queue_lasts() {
-        let (mut gate, call, second) = (gate(), demand(1, 0, false), Duration::from_secs(1));
+        let mut gate = gate();
+        let call = demand(1, 0, false);
+        let second = Duration::from_secs(1);
         assert_eq!(
             [0, 1].map(|job| gate.admit(call, LONG, job)),
             [Ok(Some(0)), Ok(None)]

@@ -88,14 +88,17 @@ impl Load {
 
     pub(crate) fn sent(&mut self, now: Duration) {
         if self.in_flight == 0 {
-            (self.latency, self.updated) = (self.latency_at(now), now);
+            self.latency = self.latency_at(now);
+            self.updated = now;
         }
         self.in_flight += 1;
     }
 
     pub(crate) fn answered(&mut self, now: Duration, took: Duration) {
-        let (sample, weight) = (took.as_secs_f64(), self.weight(now));
-        (self.usual, self.has_failed) = (sample, false);
+        let sample = took.as_secs_f64();
+        let weight = self.weight(now);
+        self.usual = sample;
+        self.has_failed = false;
         self.share += (1.0 - self.share) * ANSWER_WEIGHT;
         self.end(
             now,
@@ -128,7 +131,8 @@ impl Load {
     }
 
     fn end(&mut self, now: Duration, latency: f64) {
-        (self.latency, self.updated) = (latency, now);
+        self.latency = latency;
+        self.updated = now;
         self.in_flight -= 1;
     }
 
@@ -153,7 +157,8 @@ mod tests {
 
     #[test]
     fn failed_server_costs_more_until_it_has_been_idle() {
-        let (healthy, mut failing) = (Load::new(MS).cost(Duration::ZERO), Load::new(MS));
+        let healthy = Load::new(MS).cost(Duration::ZERO);
+        let mut failing = Load::new(MS);
         failing.sent(MS);
         failing.failed(MS);
         assert!(failing.cost(MS * 2) > 50.0 * healthy);
@@ -162,7 +167,8 @@ mod tests {
 
     #[test]
     fn erring_server_yields_only_to_responsive_server() {
-        let (mut erring, mut other) = (Load::new(MS), Load::new(MS));
+        let mut erring = Load::new(MS);
+        let mut other = Load::new(MS);
         other.sent(Duration::ZERO);
         other.answered(MS * 20, MS * 20);
         other.sent(MS * 20);
@@ -171,8 +177,8 @@ mod tests {
             erring.erred(MS * 20, Duration::ZERO);
         }
         let wins = [30, 500].map(|now| {
-            let [erring, other] = [erring, other].map(|it| it.rating(MS * now));
-            (0..100).filter(|it| erring.beats(other, *it)).count()
+            let [erring, other] = [erring, other].map(|load| load.rating(MS * now));
+            (0..100).filter(|draw| erring.beats(other, *draw)).count()
         });
         assert_eq!(wins, [25, 100]);
     }

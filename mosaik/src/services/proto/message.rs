@@ -155,7 +155,9 @@ impl CallHeader {
         if server.is_extended() && (self.stamp.is_some() || self.extras != Extras::default()) {
             return ToServer::ExtendedCall(self);
         }
-        let (id, method, timeout_micros) = (self.id, self.method, self.timeout_micros);
+        let id = self.id;
+        let method = self.method;
+        let timeout_micros = self.timeout_micros;
         match self.trace {
             None => ToServer::Call {
                 id,

@@ -31,7 +31,8 @@ impl Metadata {
 
     /// The value of a key.
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.iter().find(|it| it.0 == key).map(|it| it.1)
+        let (_, value) = self.iter().find(|(name, _)| *name == key)?;
+        Some(value)
     }
 
     /// Sets or replaces the value of a key.
@@ -44,7 +45,7 @@ impl Metadata {
 
     /// Removes a key, if it is present.
     pub fn remove(&mut self, key: &str) {
-        *self = self.iter().filter(|it| it.0 != key).collect();
+        *self = self.iter().filter(|(name, _)| *name != key).collect();
     }
 
     /// The keys and their values, in the order of the keys.
@@ -75,7 +76,8 @@ impl Metadata {
     }
 
     fn encode(entries: &mut dyn Iterator<Item = (&str, &str)>) -> Self {
-        let (mut ordered, mut bytes) = (VecMap::new(), Vec::new());
+        let mut ordered = VecMap::new();
+        let mut bytes = Vec::new();
         for (key, value) in entries {
             ordered.insert(key, value);
         }
@@ -91,13 +93,19 @@ impl Metadata {
 impl<K: AsRef<str>, V: AsRef<str>> FromIterator<(K, V)> for Metadata {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let entries: Vec<_> = entries.into_iter().collect();
-        Self::encode(&mut entries.iter().map(|it| (it.0.as_ref(), it.1.as_ref())))
+        Self::encode(
+            &mut entries
+                .iter()
+                .map(|(key, value)| (key.as_ref(), value.as_ref())),
+        )
     }
 }
 
 impl fmt::Debug for Metadata {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.iter().map(|it| it.0)).finish()
+        f.debug_set()
+            .entries(self.iter().map(|(key, _)| key))
+            .finish()
     }
 }
 
@@ -117,7 +125,7 @@ pub(super) fn serialize<S: Serializer>(metadata: &Metadata, to: S) -> Result<S::
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D::Error> {
     let bytes = <&[u8]>::deserialize(from)?;
     let metadata = (bytes.len() <= MAX_METADATA).then(|| Metadata::encode(&mut entries(bytes)));
-    let metadata = metadata.filter(|it| it.bytes() == bytes);
+    let metadata = metadata.filter(|metadata| metadata.bytes() == bytes);
     metadata.ok_or_else(|| D::Error::custom("the metadata is malformed"))
 }
 

@@ -103,7 +103,7 @@ mod tests {
         for (outcome, cause, expected) in table {
             let failure = Failure::new(outcome, cause, "");
             assert_eq!(
-                [false, true].map(|it| after(&failure, it)),
+                [false, true].map(|is_idempotent| after(&failure, is_idempotent)),
                 expected,
                 "{failure:?}"
             );

@@ -34,14 +34,19 @@ impl Transit {
         stamp: Option<Stamp>,
         arrived: impl FnOnce() -> Duration,
     ) -> Duration {
-        if stamp.is_some_and(|it| it.is_first) {
+        if stamp.is_some_and(|stamp| stamp.is_first) {
             self.fastest = None;
         }
-        let call = stamp.map(|it| (i128::from(it.micros), arrived().as_micros() as i128));
-        let delay = call.zip(self.fastest).map_or(0, |(call, fastest)| {
-            let between = call.1 - fastest.1;
-            between - (call.0 - fastest.0) - between.abs() / DRIFT
-        });
+        let call = stamp.map(|stamp| (i128::from(stamp.micros), arrived().as_micros() as i128));
+        let delay = match (call, self.fastest) {
+            (Some((sent, received)), Some((fastest_sent, fastest_received))) => {
+                // Each difference is taken on one clock, so the offset between the clocks cancels out.
+                let between_arrivals = received - fastest_received;
+                let between_sends = sent - fastest_sent;
+                between_arrivals - between_sends - between_arrivals.abs() / DRIFT
+            }
+            _ => 0,
+        };
         if delay <= 0 {
             self.fastest = call;
         }

@@ -128,7 +128,7 @@ impl Caller {
         self.0
             .adopted
             .get()
-            .map_or(&self.0.extras.metadata, |it| &it.metadata)
+            .map_or(&self.0.extras.metadata, |adopted| &adopted.metadata)
     }
 
     /// The last value of this type that a hook has [attached](CallInfo::attach). The call keeps it until its end.
@@ -137,7 +137,7 @@ impl Caller {
         attached
             .iter()
             .rev()
-            .find_map(|it| it.upgrade()?.downcast().ok())
+            .find_map(|attachment| attachment.upgrade()?.downcast().ok())
     }
 
     /// The length of the chain of calls that ends with this call: 1 if no handler has made the call.
@@ -198,7 +198,8 @@ impl Caller {
     }
 
     pub(super) fn adopt(&self, call: &CallInfo) {
-        let (metadata, attached) = (call.metadata().clone(), call.attachments());
+        let metadata = call.metadata().clone();
+        let attached = call.attachments();
         self.0
             .adopted
             .get_or_init(|| Box::new(Adopted { metadata, attached }));
@@ -250,10 +251,11 @@ impl Caller {
 
     /// Whether the call was dropped before its deadline.
     pub(super) fn has_left_early(&self) -> bool {
-        self.0
-            .left
-            .get()
-            .is_some_and(|left| self.0.deadline.is_none_or(|it| *left + JITTER < it))
+        self.0.left.get().is_some_and(|left| {
+            self.0
+                .deadline
+                .is_none_or(|deadline| *left + JITTER < deadline)
+        })
     }
 
     /// Whether the call was dropped, and its deadline is still ahead.

@@ -100,7 +100,9 @@ impl Sender {
         opening: Option<Bytes>,
         stream: impl Stream<Item = T>,
     ) -> Result<(), Failure> {
-        let (mut stream, id, lane) = (pin!(stream), self.id, &self.outbox.bulk);
+        let mut stream = pin!(stream);
+        let id = self.id;
+        let lane = &self.outbox.bulk;
         let mut pace = Pace::default();
         let mut next = match opening {
             None => self.encode(stream.next().await).await?,
@@ -114,7 +116,7 @@ impl Sender {
             self.caller.spend(item_cost(len)).await;
             if len > LARGE {
                 // The next message would overtake this item.
-                lane.until(|it| !it.holds(id)).await;
+                lane.until(|frames| !frames.holds(id)).await;
             }
             tokio::task::consume_budget().await;
             // In `block_in_place` the budget is unlimited, so `send_all` may get no turn.
@@ -127,7 +129,9 @@ impl Sender {
     }
 
     async fn push(&self, payload: Bytes, pace: &mut Pace) {
-        let (id, outbox, cost) = (self.id, &self.outbox, item_cost(payload.len()));
+        let id = self.id;
+        let outbox = &self.outbox;
+        let cost = item_cost(payload.len());
         let is_extended = outbox.revision.is_extended();
         let is_light = is_extended && pace.admits(cost, self.began.elapsed());
         let (lane, part) = if is_light && outbox.reserve_express(cost) {
@@ -136,7 +140,7 @@ impl Sender {
             // The items of a dropped stream stay queued, so credit alone does not limit the lane.
             outbox
                 .bulk
-                .until(|it| it.small_len() as u64 <= STREAM_WINDOW)
+                .until(|frames| frames.small_len() as u64 <= STREAM_WINDOW)
                 .await;
             (&outbox.bulk, Part::Item)
         };

@@ -63,7 +63,8 @@ impl Bindings {
     pub(crate) fn new(server: &Server, hello: &Hello) -> Self {
         let bind = |wanted: &Signature| {
             let mut handlers = server.config.handlers.iter();
-            let handler = handlers.find(|it| it.declaration.signature.name == wanted.name);
+            let handler =
+                handlers.find(|handler| handler.declaration.signature.name == wanted.name);
             let handler = handler.ok_or("the server lacks this method")?.clone();
             let reading = handler.declaration.reading(wanted);
             let reading =
@@ -86,16 +87,16 @@ impl Bindings {
             .0
             .iter()
             .flatten()
-            .filter_map(|it| it.reading.skipping_plan());
-        plans.flat_map(|it| it.unknown_fields())
+            .filter_map(|binding| binding.reading.skipping_plan());
+        plans.flat_map(|plan| plan.unknown_fields())
     }
 
     /// The methods of a `Welcome`.
     pub(crate) fn signatures(&self) -> Vec<Result<Signature, String>> {
-        let signature = |it: &Binding| it.handler.declaration.signature.clone();
+        let signature = |binding: &Binding| binding.handler.declaration.signature.clone();
         let bindings = self.0.iter().map(Result::as_ref);
         bindings
-            .map(|it| it.map(signature).map_err(Clone::clone))
+            .map(|binding| binding.map(signature).map_err(Clone::clone))
             .collect()
     }
 }
@@ -109,7 +110,7 @@ pub(crate) fn spawn(
     pipe: Pipe,
     expelled: Option<BoxFuture<'static, String>>,
 ) {
-    server.status.send_modify(|it| it.peers += 1);
+    server.status.send_modify(|status| status.peers += 1);
     let open = OpenSession(Arc::new(Session {
         server: server.clone(),
         peer,
@@ -147,11 +148,23 @@ async fn close_when_due(session: &Session, expelled: Option<BoxFuture<'static, S
     let server = &session.server;
     let closed = async {
         // The server's channels never close before the server.
-        drop(server.status.subscribe().wait_for(|it| !it.is_online).await);
+        drop(
+            server
+                .status
+                .subscribe()
+                .wait_for(|status| !status.is_online)
+                .await,
+        );
         if session.is_local {
             // Later calls get a new notice. Otherwise a subscriber that starts again would spin.
             std::mem::take(&mut lock(&session.calls).notice).cancel();
-            drop(server.serves_own_node.subscribe().wait_for(|it| !it).await);
+            drop(
+                server
+                    .serves_own_node
+                    .subscribe()
+                    .wait_for(|serves| !serves)
+                    .await,
+            );
         }
         session.close(CLOSING.into());
         server.streams_end.cancelled().await;
@@ -162,7 +175,10 @@ async fn close_when_due(session: &Session, expelled: Option<BoxFuture<'static, S
         Some(reason) = OptionFuture::from(expelled) => session.close(reason),
     }
     let calls = lock(&session.calls);
-    let streams = calls.open.values().filter(|it| it.deadline().is_none());
+    let streams = calls
+        .open
+        .values()
+        .filter(|caller| caller.deadline().is_none());
     streams.for_each(Caller::cut);
 }
 
@@ -176,8 +192,9 @@ impl Drop for OpenSession {
         calls.notice.cancel();
         let open = std::mem::take(&mut calls.open);
         drop(calls);
-        open.into_values().for_each(|it| self.0.server.abandon(it));
-        self.0.server.status.send_modify(|it| it.peers -= 1);
+        open.into_values()
+            .for_each(|caller| self.0.server.abandon(caller));
+        self.0.server.status.send_modify(|status| status.peers -= 1);
     }
 }
 
@@ -212,13 +229,15 @@ impl Session {
         payload: Bytes,
         transfer: Duration,
     ) -> Result<(), Malformed> {
-        let (id, method, config) = (header.id, header.method as usize, &self.server.config);
+        let id = header.id;
+        let method = header.method as usize;
+        let config = &self.server.config;
         let Some(Ok(binding)) = self.bindings.0.get(method) else {
             return Err(Malformed);
         };
         let is_stream = binding.handler.declaration.signature.is_stream;
         let arrived = rt::now();
-        let span = header.trace.as_ref().map(|it| self.span(it, binding));
+        let span = header.trace.as_ref().map(|trace| self.span(trace, binding));
         let span = span.unwrap_or_default();
         let (caller, closing) = self.open(header, binding, arrived, transfer)?;
         let before_closing = self.server.before_closing(is_stream);
@@ -238,7 +257,9 @@ impl Session {
             refuse(failure);
             return Ok(());
         }
-        let timeout = caller.deadline().map_or(Duration::MAX, |it| it - arrived);
+        let timeout = caller
+            .deadline()
+            .map_or(Duration::MAX, |deadline| deadline - arrived);
         let job = Job {
             handler: binding.handler.clone(),
             demand: Demand {
@@ -316,10 +337,8 @@ impl Session {
     }
 
     fn span(&self, parent: &TraceContext, binding: &Binding) -> RpcSpan {
-        let (service, method) = (
-            &self.server.config.name,
-            &binding.handler.declaration.signature.name,
-        );
+        let service = &self.server.config.name;
+        let method = &binding.handler.declaration.signature.name;
         let span = RpcSpan::server(parent, service, method);
         span.set("mosaik.service", service);
         span.set("mosaik.method", method);
@@ -376,14 +395,16 @@ impl Recipient for Session {
             ToServer::Arrived { cost } => self.outbox.release_express(cost)?,
             ToServer::Cancel { id } => {
                 let open = lock(&self.calls).open.remove(&id);
-                open.into_iter().for_each(|it| self.server.abandon(it));
+                if let Some(caller) = open {
+                    self.server.abandon(caller);
+                }
                 self.outbox.bulk.recall(id);
             }
             ToServer::Credit { id, cost } => {
-                lock(&self.calls)
-                    .open
-                    .get(&id)
-                    .inspect(|it| it.credit(cost));
+                // The stream may have ended while the credit was on its way.
+                if let Some(caller) = lock(&self.calls).open.get(&id) {
+                    caller.credit(cost);
+                }
             }
         }
         Ok(())
@@ -398,7 +419,8 @@ impl ReplyTo for Session {
             self.outbox.bulk.recall(id);
             return;
         };
-        let (expects_more, closing) = (!calls.open.is_empty(), calls.closing.clone());
+        let expects_more = !calls.open.is_empty();
+        let closing = calls.closing.clone();
         drop(calls);
         let part = match ending {
             Ok(Some(payload)) => {
@@ -412,7 +434,9 @@ impl ReplyTo for Session {
             }
             Ok(None) => Part::End,
             Err(mut failure) => {
-                if let Some(reason) = closing.filter(|_| failure.cause == Cause::Closing) {
+                if failure.cause == Cause::Closing
+                    && let Some(reason) = closing
+                {
                     failure.detail = reason;
                 }
                 Part::Failed(failure.for_client(self.outbox.revision))

@@ -143,7 +143,11 @@ impl Server {
             &self.calls_before_closing
         };
         // The token comes first, so a closing server either waits for a peer's call or refuses it.
-        Some(tracker.token()).filter(|_| !tracker.is_closed())
+        let token = tracker.token();
+        if tracker.is_closed() {
+            return None;
+        }
+        Some(token)
     }
 
     /// Starts or queues a call.
@@ -156,7 +160,9 @@ impl Server {
         timeout: Duration,
     ) -> Result<(), &'static str> {
         let admitted = lock(&self.gate).admit(job.demand, timeout, job)?;
-        admitted.into_iter().for_each(|job| self.start(job));
+        if let Some(job) = admitted {
+            self.start(job);
+        }
         Ok(())
     }
 
@@ -166,7 +172,9 @@ impl Server {
             if !server.loading.is_done() {
                 Box::pin(server.await_replicas(&job.request.caller)).await;
             }
-            let (id, caller, began) = (job.request.id, job.request.caller.clone(), rt::now());
+            let id = job.request.id;
+            let caller = job.request.caller.clone();
+            let began = rt::now();
             caller.enter(Stage::Running);
             let is_wanted = !caller.is_cancelled();
             let Config { name, rules, .. } = &server.config;
@@ -196,7 +204,9 @@ impl Server {
             let next = lock(&server.gate).finish(job.demand, is_wanted.then(|| ended - began));
             job.reply_to.reply(id, job.method, ending);
             drop(job.awaited);
-            next.into_iter().for_each(|job| server.start(job));
+            if let Some(next) = next {
+                server.start(next);
+            }
         });
     }
 
@@ -214,7 +224,7 @@ impl Server {
         caller.cancel();
         let mut abandoned = lock(&self.abandoned);
         if abandoned.len() == abandoned.capacity() {
-            abandoned.retain(|it| !it.is_in(Stage::Ended));
+            abandoned.retain(|caller| !caller.is_in(Stage::Ended));
             // The spare room makes the next sweep wait for equally many calls.
             let len = abandoned.len();
             abandoned.reserve(len);
@@ -252,18 +262,24 @@ impl Server {
     }
 
     fn method_facts(&self) -> Vec<MethodFacts> {
-        let (mut hung, now) = (lock(&self.abandoned).clone(), rt::now());
-        hung.retain(|it| {
-            it.is_in(Stage::Running) && it.expected_end().is_some_and(|it| it + HUNG <= now)
+        let mut hung = lock(&self.abandoned).clone();
+        let now = rt::now();
+        hung.retain(|caller| {
+            caller.is_in(Stage::Running)
+                && caller.expected_end().is_some_and(|end| end + HUNG <= now)
         });
-        let streams = hung.iter().filter(|it| it.deadline().is_none()).count();
+        let streams = hung
+            .iter()
+            .filter(|caller| caller.deadline().is_none())
+            .count();
         let facts = |handler: &Arc<Handler>| {
-            let (options, history) = (handler.declaration.options, &handler.history);
+            let options = handler.declaration.options;
+            let history = &handler.history;
             let is_full = match handler.declaration.signature.is_stream {
                 true => streams >= self.config.limits.streams,
                 false => hung.len() - streams >= self.config.limits.concurrent,
             };
-            let own = hung.iter().filter(|it| it.method() == options.name);
+            let own = hung.iter().filter(|caller| caller.method() == options.name);
             let extent = match own.clone().filter_map(Caller::expected_end).max() {
                 None => None,
                 Some(_) if is_full => Some(Extent::All),
@@ -272,7 +288,7 @@ impl Server {
                 Some(_) => Some(Extent::All),
             };
             MethodFacts {
-                hung: extent.map(|it| (it, own.count())),
+                hung: extent.map(|extent| (extent, own.count())),
                 ..history.facts(self.config.peer)
             }
         };
@@ -308,7 +324,7 @@ impl Server {
         self.calls_before_closing.close();
         self.streams_before_closing.close();
         lock(&self.closed).get_or_insert_with(|| reason.into());
-        self.status.send_modify(|it| it.is_online = false);
+        self.status.send_modify(|status| status.is_online = false);
     }
 
     /// Waits for the calls that began before the closing, for at most `grace`. Returns whether they have ended.
@@ -323,7 +339,8 @@ impl Server {
     pub(crate) async fn finish(&self, grace: Duration) -> Option<Duration> {
         let began = rt::now();
         let is_finished = self.finish_calls(grace).await;
-        let (left, since) = (grace.saturating_sub(began.elapsed()), rt::now());
+        let left = grace.saturating_sub(began.elapsed());
+        let since = rt::now();
         // The streams end after both results.
         drop(rt::timeout(left, self.streams_before_closing.wait()).await);
         self.end_streams();
@@ -386,7 +403,7 @@ fn sample(caller: &Caller, ending: &Ending, now: Instant) -> Option<Sample> {
         (Verdict::Panicked | Verdict::Failed, _) => Sample::of(ending),
         _ if ending
             .as_ref()
-            .is_err_and(|it| it.cause == Cause::Unavailable) =>
+            .is_err_and(|failure| failure.cause == Cause::Unavailable) =>
         {
             Sample::of(ending)
         }
