@@ -48,8 +48,9 @@ pub(crate) async fn is_topic(groups: &Groups, group: &str) -> Option<bool> {
     if !group.starts_with(GROUP_PREFIX) {
         return Some(false);
     }
-    let (catalog, id) = (groups.peer_table().catalog(), GroupId::from_name(group));
-    for entry in catalog.iter().filter(|it| it.group(id).is_some()) {
+    let catalog = groups.peer_table().catalog();
+    let id = GroupId::from_name(group);
+    for entry in catalog.iter().filter(|entry| entry.group(id).is_some()) {
         if let Ok(schema) = groups.written_types(id, entry.peer()).await {
             return Some(schema.signatures.contains_key(&number(Order::NAME)));
         }
@@ -134,7 +135,8 @@ impl Courier {
                 {
                     return Ok(());
                 }
-                let (id, ended) = (rt::random_u64(), CancellationToken::new());
+                let id = rt::random_u64();
+                let ended = CancellationToken::new();
                 self.pin = Some((id, ended.clone().drop_guard()));
                 Tasks::new(Span::current()).spawn(keepers.track_future(keep(
                     self.access.clone(),

@@ -84,11 +84,13 @@ impl Application for Log {
     fn interface() -> Interface {
         let mut interface = Interface::of::<Self>(SchemaSource::Traced(Schema::trace::<Self>));
         interface.keeps_files = true;
-        COMMANDS.iter().for_each(|it| (it.declare)(&mut interface));
+        COMMANDS
+            .iter()
+            .for_each(|command| (command.declare)(&mut interface));
         interface.guard(
             Order::NAME,
             |_| Right::Operator,
-            |it| Unknown::arguments::<Order>(it).ok()?.0.action(),
+            |arguments| Unknown::arguments::<Order>(arguments).ok()?.0.action(),
         );
         // Only the leader itself sends this command, which can drop datums.
         interface.guard(Upkeep::NAME, |_| Right::Operator, |_| None);
@@ -100,7 +102,7 @@ impl Application for Log {
         let (number, arguments) = Unknown::number(bytes)?;
         let command = COMMANDS
             .iter()
-            .find(|it| it.number == number)
+            .find(|command| command.number == number)
             .ok_or(Unknown::method(number))?;
         (command.decode)(arguments)
     }

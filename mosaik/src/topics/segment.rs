@@ -38,11 +38,12 @@ impl SegmentId {
 
     pub(crate) fn of_file_name(name: &str) -> Option<Self> {
         let (first, end) = name.strip_suffix(EXTENSION)?.split_once('-')?;
-        Some(Self {
+        let id = Self {
             first: first.parse().ok()?,
             end: end.parse().ok()?,
-        })
-        .filter(|it| it.file_name() == name)
+        };
+        // Parsing also accepts other spellings of a number, which we would never have written.
+        (id.file_name() == name).then_some(id)
     }
 }
 
@@ -59,7 +60,7 @@ pub(crate) struct Header {
 }
 
 pub(super) fn encode(layouts: Vec<Layout>, blocks: &[Block]) -> Result<Vec<u8>, postcard::Error> {
-    let after = blocks.first().map(|it| it.after).unwrap_or_default();
+    let after = blocks.first().map(|block| block.after).unwrap_or_default();
     let mut header = Header {
         layouts,
         after,
@@ -71,16 +72,14 @@ pub(super) fn encode(layouts: Vec<Layout>, blocks: &[Block]) -> Result<Vec<u8>, 
         match header
             .pages
             .last_mut()
-            .filter(|it| u64::from(it.1) < PAGE_BYTES)
+            .filter(|(_, len)| u64::from(*len) < PAGE_BYTES)
         {
             Some(page) => *page = (block.end(), page.1 + len),
             None => header.pages.push((block.end(), len)),
         }
         if let Some(origin) = &block.origin {
-            let (start, end) = (
-                origin.after,
-                origin.after.saturating_add(block.count.into()),
-            );
+            let start = origin.after;
+            let end = origin.after.saturating_add(block.count.into());
             let known = header.links.entry(origin.link).or_insert(start..end);
             *known = start.min(known.start)..end.max(known.end);
         }
@@ -93,7 +92,7 @@ pub(super) fn encode(layouts: Vec<Layout>, blocks: &[Block]) -> Result<Vec<u8>, 
     ]
     .concat();
     file.extend(shortened(blake3::hash(&file)));
-    file.reserve_exact(header.pages.iter().map(|it| it.1 as usize).sum());
+    file.reserve_exact(header.pages.iter().map(|(_, len)| *len as usize).sum());
     blocks
         .iter()
         .try_fold(file, |file, block| postcard::to_io(block, file))
@@ -146,14 +145,19 @@ impl<'a> Parser<'a> {
             wire::decode(&hashed[PREFIX_LEN..]).map_err(|_| damaged("its header is malformed"))?;
         let ends = (
             header.after.offset.checked_add(1),
-            header.pages.last().map(|it| it.0),
+            header.pages.last().map(|(end, _)| *end),
         );
         check(
             ends == (Some(id.first), Some(id.end)),
             "it holds another segment",
         )?;
         check(
-            body + header.pages.iter().map(|it| u64::from(it.1)).sum::<u64>() == len,
+            body + header
+                .pages
+                .iter()
+                .map(|(_, len)| u64::from(*len))
+                .sum::<u64>()
+                == len,
             "its length is wrong",
         )?;
         Ok(Self {
@@ -165,18 +169,24 @@ impl<'a> Parser<'a> {
 
     /// Reads the block with the datum after `offset`, and the rest of its page.
     pub(super) fn blocks_after(&self, offset: u64) -> io::Result<Vec<Block>> {
-        let index = self.header.pages.iter().position(|it| it.0.offset > offset);
+        let index = self
+            .header
+            .pages
+            .iter()
+            .position(|(end, _)| end.offset > offset);
         let mut blocks = index.map_or(Ok(Vec::new()), |index| self.page(index))?;
-        blocks.retain(|it| it.end().offset > offset);
+        blocks.retain(|block| block.end().offset > offset);
         Ok(blocks)
     }
 
     fn page(&self, index: usize) -> io::Result<Vec<Block>> {
-        let (earlier, (end, len)) = (&self.header.pages[..index], self.header.pages[index]);
-        let start = self.body + earlier.iter().map(|it| it.1 as usize).sum::<usize>();
+        let earlier = &self.header.pages[..index];
+        let (end, len) = self.header.pages[index];
+        let start = self.body + earlier.iter().map(|(_, len)| *len as usize).sum::<usize>();
         let bytes = (self.read)(start..start + len as usize)?;
-        let (mut rest, mut blocks) = (&bytes[..], Vec::new());
-        let mut after = earlier.last().map_or(self.header.after, |it| it.0);
+        let mut rest = &bytes[..];
+        let mut blocks = Vec::new();
+        let mut after = earlier.last().map_or(self.header.after, |(end, _)| *end);
         while !rest.is_empty() {
             let block: Block;
             (block, rest) =
@@ -193,7 +203,7 @@ impl<'a> Parser<'a> {
 }
 
 fn check(holds: bool, why: &str) -> io::Result<()> {
-    holds.then_some(()).ok_or_else(|| damaged(why))
+    if holds { Ok(()) } else { Err(damaged(why)) }
 }
 
 fn damaged(why: &str) -> io::Error {

@@ -43,12 +43,12 @@ pub(crate) struct ShareSummary {
 impl Summary {
     /// Leaves the members to the caller.
     pub(crate) fn of(log: &Log) -> Self {
-        let shares = log.shares.iter().map(|(name, it)| ShareSummary {
+        let shares = log.shares.iter().map(|(name, share)| ShareSummary {
             name: name.clone(),
-            open: it.open(log.end.offset),
-            dead_letters: it.letters.len().saturating_sub(it.queued.len()),
-            missed: it.missed,
-            is_paused: it.is_paused(),
+            open: share.open(log.end.offset),
+            dead_letters: share.letters.len().saturating_sub(share.queued.len()),
+            missed: share.missed,
+            is_paused: share.is_paused(),
         });
         Self {
             limits: log.limits,
@@ -62,7 +62,7 @@ impl Summary {
             consumers: log
                 .consumers
                 .iter()
-                .map(|(name, it)| (name.clone(), it.position))
+                .map(|(name, consumer)| (name.clone(), consumer.position))
                 .collect(),
             shares: shares.collect(),
             members: Vec::new(),
@@ -79,11 +79,13 @@ pub(crate) struct LetterPage {
 
 impl LetterPage {
     pub(crate) fn of(log: &Log, share: &str, from: u64) -> Option<Self> {
-        let (share, mut letters, mut bytes) = (log.shares.get(share)?, Vec::new(), 0);
+        let share = log.shares.get(share)?;
+        let mut letters = Vec::new();
+        let mut bytes = 0;
         for (_, letter) in share
             .letters
             .range(from..)
-            .filter(|it| !share.queued.contains(it.0))
+            .filter(|(offset, _)| !share.queued.contains(offset))
         {
             letters.push(letter.clone());
             bytes += letter.job.payload.len();
@@ -92,7 +94,7 @@ impl LetterPage {
             }
         }
         Some(Self {
-            layouts: log.layouts_where(|id| letters.iter().any(|it| it.job.layout == id)),
+            layouts: log.layouts_where(|id| letters.iter().any(|letter| letter.job.layout == id)),
             letters,
         })
     }

@@ -20,7 +20,7 @@ impl TopicWhen {
         let group = self.group.clone();
         let mut has_place = self.has_place.clone();
         async move {
-            if has_place.wait_for(|it| *it).await.is_err() {
+            if has_place.wait_for(|has_place| *has_place).await.is_err() {
                 pending::<()>().await;
             }
             group.online().await;
@@ -34,7 +34,7 @@ impl TopicWhen {
         async move {
             tokio::select! {
                 biased;
-                _ = has_place.wait_for(|it| !it) => {}
+                _ = has_place.wait_for(|has_place| !has_place) => {}
                 () = group.offline() => {}
             }
         }

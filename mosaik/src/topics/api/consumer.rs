@@ -271,10 +271,11 @@ impl<T: DeserializeOwned + 'static> DurableConsumer<T> {
     fn take_datum(&mut self) -> Result<Option<(T, TopicPosition)>, ReadError> {
         self.codec.learn(&std::mem::take(&mut self.cursor.layouts));
         let (run, payload) = self.cursor.peek().ok_or(ReadError::Closed)?;
-        let (position, time) = (run.first, run.time);
+        let position = run.first;
+        let time = run.time;
         let payload = payload.ok_or_else(|| "its record is malformed".into());
         let datum: T = payload
-            .and_then(|it| self.codec.decode(run.layout, it))
+            .and_then(|payload| self.codec.decode(run.layout, payload))
             .map_err(|why| {
                 self.unreadable = Some(Mutex::new(rt::sleep(ERROR_PAUSE).boxed()));
                 let error = ReadError::Unreadable { position, why };
@@ -284,7 +285,7 @@ impl<T: DeserializeOwned + 'static> DurableConsumer<T> {
         let is_other = |keys: &BTreeSet<Key>| {
             self.codec
                 .key_of(&datum)
-                .is_some_and(|it| !keys.contains(&it))
+                .is_some_and(|key| !keys.contains(&key))
         };
         if self.keys.as_ref().is_some_and(is_other) {
             self.cursor.pass();
@@ -334,11 +335,11 @@ impl<T> DurableConsumer<T> {
 
     /// Gives up the messages that the last error has named as dropped, lost or unreadable. Returns `false` after any other result.
     pub fn skip_gap(&mut self) -> bool {
-        self.unreadable
-            .take()
-            .map(|_| self.cursor.advance())
-            .is_some()
-            || self.cursor.skip_gap()
+        if self.unreadable.take().is_some() {
+            self.cursor.advance();
+            return true;
+        }
+        self.cursor.skip_gap()
     }
 
     /// The last message that the consumer has returned or passed. `None` until `recv` has found the start.
@@ -388,8 +389,10 @@ impl<T: DeserializeOwned + 'static> Stream for DurableConsumer<T> {
     type Item = Result<(T, TopicPosition), ReadError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.poll_recv(cx)
-            .map(|it| Some(it).filter(|it| !matches!(it, Err(ReadError::Closed))))
+        self.poll_recv(cx).map(|received| match received {
+            Err(ReadError::Closed) => None,
+            received => Some(received),
+        })
     }
 }
 

@@ -70,13 +70,13 @@ fn start(keeper: Arc<Keeper>, limits: Limits) {
             () = chores::find_files(&keeper) => {}
         }
         let all: [fn(&Keeper) -> BoxFuture<'_, ()>; 7] = [
-            |it| chores::write_sealed(it).boxed(),
-            |it| chores::sweep(it).boxed(),
-            |it| chores::scrub(it).boxed(),
-            |it| spill::run(it).boxed(),
-            |it| declared::keep_recording(it).boxed(),
-            |it| repair::run(it).boxed(),
-            |it| repair::inform_group(it).boxed(),
+            |keeper| chores::write_sealed(keeper).boxed(),
+            |keeper| chores::sweep(keeper).boxed(),
+            |keeper| chores::scrub(keeper).boxed(),
+            |keeper| spill::run(keeper).boxed(),
+            |keeper| declared::keep_recording(keeper).boxed(),
+            |keeper| repair::run(keeper).boxed(),
+            |keeper| repair::inform_group(keeper).boxed(),
         ];
         for chore in all {
             let keeper = keeper.clone();

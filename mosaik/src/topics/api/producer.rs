@@ -137,12 +137,13 @@ impl<T: Serialize + 'static> DurableProducer<T> {
     /// # Ok(()) }
     /// ```
     pub async fn send_all(&self, datums: impl Stream<Item = T>) -> Result<(), AppendError> {
-        let (mut datums, mut open) = (pin!(datums), VecDeque::<Queued>::new());
+        let mut datums = pin!(datums);
+        let mut open = VecDeque::<Queued>::new();
         let ended = loop {
             tokio::select! {
                 biased;
-                datum = datums.next(), if open.len() < PIPELINE => match datum.map(|it| self.push(it, None, open.back())) {
-                    Some(Ok(queued)) if open.back().is_some_and(|it| it.shares_batch(&queued)) => {}
+                datum = datums.next(), if open.len() < PIPELINE => match datum.map(|datum| self.push(datum, None, open.back())) {
+                    Some(Ok(queued)) if open.back().is_some_and(|previous| previous.shares_batch(&queued)) => {}
                     Some(Ok(queued)) => open.push_back(queued),
                     Some(Err(error)) => break Err(error),
                     None => break Ok(()),

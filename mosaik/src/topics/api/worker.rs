@@ -395,11 +395,11 @@ impl Claimant {
         loop {
             let unfed = async {
                 // The attendant owns the sender, so the channel stays open.
-                while rt::timeout(RECLAIM, has_place.wait_for(|it| *it))
+                while rt::timeout(RECLAIM, has_place.wait_for(|has_place| *has_place))
                     .await
                     .is_ok()
                 {
-                    drop(has_place.wait_for(|it| !it).await);
+                    drop(has_place.wait_for(|has_place| !has_place).await);
                 }
             };
             let lacks_layout = tokio::select! {

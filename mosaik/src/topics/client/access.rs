@@ -50,24 +50,22 @@ impl Access {
 
     /// The charter that this node follows, while it has a route to a leader.
     pub(crate) fn charter(&self) -> Option<[u8; 16]> {
-        self.caller.charter().map(|it| *it.as_bytes())
+        self.caller.charter().map(|charter| *charter.as_bytes())
     }
 
     /// Returns a predicate that holds for the last known members, so that no rival group feeds or fences a share.
     pub(crate) fn is_member(&self) -> impl Fn(&Entry) -> bool + Send + Sync + use<> {
-        let (shared, known) = (
-            Arc::downgrade(&self.caller.shared),
-            Mutex::new(BTreeSet::new()),
-        );
+        let shared = Arc::downgrade(&self.caller.shared);
+        let known = Mutex::new(BTreeSet::new());
         move |entry| {
             let current = shared
                 .upgrade()
-                .and_then(|it| Some(it.status().borrow().membership.as_ref()?.members()));
+                .and_then(|shared| Some(shared.status().borrow().membership.as_ref()?.members()));
             let mut known = rt::lock(&known);
             if let Some(current) = current {
                 *known = current;
             }
-            known.iter().any(|it| it.peer == entry.peer())
+            known.iter().any(|member| member.peer == entry.peer())
         }
     }
 
@@ -104,7 +102,7 @@ impl Access {
             .borrow()
             .as_ref()
             .map(drop)
-            .map_err(|it| ReadError::of_group(it.error()))
+            .map_err(|ended| ReadError::of_group(ended.error()))
     }
 
     /// The nodes that may have files of the topic: this node, then the members in random order, then the rest.
@@ -121,7 +119,7 @@ impl Access {
         let joined = self.reach.groups.joined_options(shared.name());
         let own = joined.map(|_| shared.peer());
         own.into_iter()
-            .chain(ranked.into_iter().map(|it| it.2))
+            .chain(ranked.into_iter().map(|(_, _, peer)| peer))
             .collect()
     }
 

@@ -114,13 +114,14 @@ impl Batcher {
                 "256 MiB of this producer's datums are waiting".into(),
             ));
         }
-        if follows.is_some_and(|it| it.failures != queue.failures) {
+        if follows.is_some_and(|previous| previous.failures != queue.failures) {
             return Err(AppendError::Unavailable(
                 "an earlier datum of this producer has failed".into(),
             ));
         }
-        let has_room =
-            |it: &mut Batch| it.records.len() + len <= self.batch_bytes && it.once.len() < MAX_KEYS;
+        let has_room = |batch: &mut Batch| {
+            batch.records.len() + len <= self.batch_bytes && batch.once.len() < MAX_KEYS
+        };
         let mut batch = queue
             .batches
             .pop_back_if(has_room)
@@ -195,7 +196,8 @@ impl Batcher {
             error => error,
         };
         let mut queue = lock(&self.queue);
-        (queue.bytes, queue.failures) = (0, queue.failures + 1);
+        queue.bytes = 0;
+        queue.failures += 1;
         for batch in queue.batches.drain(..) {
             // The batch has a receiver of its own.
             drop(batch.done.send(Err(error.clone())));

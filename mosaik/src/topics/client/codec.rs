@@ -48,11 +48,10 @@ impl Codec {
         let schema = declaration
             .schema_of::<T>("a durable topic")
             .map_err(refused)?;
-        let (encoder, key) = (
-            DatumEncoder::of_datum::<T>(Some(&schema)).map_err(refused)?,
-            &declaration.options.key,
-        );
-        let (layout, mut plans) = (Layout::new(&schema, key.is_some())?, VecMap::new());
+        let encoder = DatumEncoder::of_datum::<T>(Some(&schema)).map_err(refused)?;
+        let key = &declaration.options.key;
+        let layout = Layout::new(&schema, key.is_some())?;
+        let mut plans = VecMap::new();
         plans.insert(layout.id(), Ok(None));
         Ok(Self {
             layout,

@@ -131,8 +131,9 @@ impl Cursor {
         } else {
             page.after
         });
-        (self.runs, self.through, self.end) =
-            (page.runs.into(), Some(page.through), page.end.max(self.end));
+        self.runs = page.runs.into();
+        self.through = Some(page.through);
+        self.end = page.end.max(self.end);
         self.layouts.extend(page.layouts);
         if self.runs.is_empty() {
             self.commit_passed(page.through);
@@ -168,7 +169,12 @@ impl Cursor {
             .map_or(run.records.len(), |(_, bytes)| bytes.len());
         run.records.advance(len);
         run.first.offset += 1;
-        if self.runs.pop_front_if(|it| it.records.is_empty()).is_some() && self.runs.is_empty() {
+        if self
+            .runs
+            .pop_front_if(|run| run.records.is_empty())
+            .is_some()
+            && self.runs.is_empty()
+        {
             position = self.through.unwrap_or(position);
         }
         self.move_to(position);
@@ -193,14 +199,17 @@ impl Cursor {
         let taken = self.taken;
         self.advance();
         self.taken = taken;
-        if let Some(through) = self.position.filter(|_| self.runs.is_empty()) {
+        if self.runs.is_empty()
+            && let Some(through) = self.position
+        {
             self.commit_passed(through);
         }
     }
 
     /// Continues after the gap of the last error. Returns `false` if that error was of another kind.
     pub(crate) fn skip_gap(&mut self) -> bool {
-        let Some((mut reader, Some(through))) = lock(&self.stopped).take_if(|it| it.1.is_some())
+        let Some((mut reader, Some(through))) =
+            lock(&self.stopped).take_if(|(_, gap_end)| gap_end.is_some())
         else {
             return false;
         };
@@ -215,15 +224,18 @@ impl Cursor {
         &self,
         position: TopicPosition,
     ) -> BoxFuture<'static, Result<(), CommitError>> {
-        let is_reached = |it: TopicPosition| {
-            position == it || (position.offset < it.offset && position.instance == it.instance)
+        let is_reached = |reached: TopicPosition| {
+            position == reached
+                || (position.offset < reached.offset && position.instance == reached.instance)
         };
         let is_received = self.position.is_some_and(is_reached);
         let holder = self.holder.clone();
         let committed = self.committed.clone();
         Box::pin(async move {
             let holder = holder.ok_or(CommitError::Unnamed)?;
-            is_received.then_some(()).ok_or(CommitError::NotReceived)?;
+            if !is_received {
+                return Err(CommitError::NotReceived);
+            }
             holder.commit(position).await?;
             committed.fetch_max(position.offset, Relaxed);
             Ok(())
@@ -253,7 +265,8 @@ impl Cursor {
     fn fetch(&mut self, mut reader: Box<Reader>, has_failed: bool) {
         let (mut done, fetching) = oneshot::channel();
         self.fetching = Some(fetching);
-        let (holder, has_place) = (self.holder.clone(), self.has_place.clone());
+        let holder = self.holder.clone();
+        let has_place = self.has_place.clone();
         self.access.caller.shared.tasks().spawn(async move {
             if has_failed {
                 reader.access.caller.back_off(ERROR_PAUSE).await;
@@ -273,7 +286,8 @@ impl Cursor {
                         | ReadError::OtherHistory
                         | ReadError::Closed)
                 );
-            has_place.send_if_modified(|it| std::mem::replace(it, is_placed) != is_placed);
+            has_place
+                .send_if_modified(|has_place| std::mem::replace(has_place, is_placed) != is_placed);
             // The consumer may have been dropped.
             drop(done.send((reader, page)));
         });
@@ -285,7 +299,7 @@ async fn next_page(reader: &mut Reader, holder: Option<Arc<Holder>>) -> Result<P
         .read
         .keys
         .as_ref()
-        .is_some_and(|it| it.len() > MAX_KEYS)
+        .is_some_and(|keys| keys.len() > MAX_KEYS)
     {
         return Err(ReadError::Refused(format!(
             "a consumer can select at most {MAX_KEYS} keys"

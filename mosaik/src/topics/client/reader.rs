@@ -51,7 +51,8 @@ impl Reader {
     /// Returns the next page, which may be empty. Waits while the topic is offline. The first page comes without a wait for datums.
     pub(crate) async fn next(&mut self) -> Result<Page, ReadError> {
         let page = self.fetch().await?;
-        (self.read.start, self.read.waits) = (Start::After(page.through), true);
+        self.read.start = Start::After(page.through);
+        self.read.waits = true;
         self.read
             .layouts
             .extend(page.layouts.iter().map(Layout::id));
@@ -103,7 +104,9 @@ impl Reader {
     }
 
     async fn fetch(&mut self) -> Result<Page, ReadError> {
-        let (mut retry, began, mut has_warned) = (RETRY, rt::now(), false);
+        let mut retry = RETRY;
+        let began = rt::now();
+        let mut has_warned = false;
         let mut declined_at = None;
         loop {
             self.access.check_open()?;

@@ -46,7 +46,9 @@ impl Writer {
 
     /// Returns only once the batch is no longer in flight, so that no later batch can overtake it.
     pub(crate) async fn append(&self, mut batch: Append) -> Result<Appended, AppendError> {
-        let (mut retry, mut declined_at, mut is_probing) = (RETRY, None, false);
+        let mut retry = RETRY;
+        let mut declined_at = None;
+        let mut is_probing = false;
         let probe = Append::default();
         batch.layout = self.layout;
         if self.was_full.swap(false, Relaxed) {
@@ -87,7 +89,9 @@ impl Writer {
             self.caller
                 .shared
                 .obstacle()
-                .map_or("the topic is offline".into(), |it| it.to_string())
+                .map_or("the topic is offline".into(), |obstacle| {
+                    obstacle.to_string()
+                })
         };
         (is_offline && self.is_overdue.load(Relaxed)).then(obstacle)
     }

@@ -43,13 +43,14 @@ const CHUNK: usize = 2048;
 const LETTER_COST: usize = 512;
 
 pub(crate) async fn run(keeper: &Keeper, lead: &Lead<Log>) -> anyhow::Result<()> {
-    let (mut fed, mut feeders) = (Vec::<String>::new(), FuturesUnordered::new());
+    let mut fed = Vec::<String>::new();
+    let mut feeders = FuturesUnordered::new();
     loop {
         let unfed = |log: &Log| {
             log.shares
                 .iter()
                 .find(|(name, _)| !fed.contains(name))
-                .map(|(name, it)| (name.clone(), it.id))
+                .map(|(name, share)| (name.clone(), share.id))
         };
         tokio::select! {
             biased;
@@ -58,7 +59,7 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Lead<Log>) -> anyhow::Result<()>
                     rt::sleep(DEPOSING).await;
                 }
                 let name: String = ended?;
-                fed.retain(|it| *it != name);
+                fed.retain(|other| *other != name);
             }
             (name, id) = keeper.until(unfed), if !Lead::control(lead).is_stopping() => {
                 fed.push(name.clone());
@@ -95,7 +96,9 @@ impl Feeder<'_> {
     }
 
     fn share<'l>(&self, log: &'l Log) -> Option<&'l Share> {
-        log.shares.get(&self.name).filter(|it| it.id == self.id)
+        log.shares
+            .get(&self.name)
+            .filter(|share| share.id == self.id)
     }
 
     async fn look<T>(&self, mut look: impl FnMut(&Share) -> T) -> T {

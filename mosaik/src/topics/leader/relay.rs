@@ -40,7 +40,7 @@ impl Relay {
             group.look(|log| {
                 log.shares
                     .get(&share)
-                    .is_some_and(|it| it.workers.contains(&peer.peer()))
+                    .is_some_and(|share| share.workers.contains(&peer.peer()))
             })
         };
         options
@@ -89,8 +89,8 @@ impl Relay {
             // Jobs that wait behind their keys leave the appetite as it is.
             let has_more = answer
                 .as_ref()
-                .is_some_and(|it| it.has_more || !it.jobs.is_empty());
-            for (job, failures) in answer.into_iter().flat_map(|it| it.jobs) {
+                .is_some_and(|answer| answer.has_more || !answer.jobs.is_empty());
+            for (job, failures) in answer.into_iter().flat_map(|answer| answer.jobs) {
                 let pushed = self.feed.push(job.key, &wire::encode(&job)?, failures);
                 self.open
                     .insert(pushed.map_err(anyhow::Error::msg)?, Try::of(&job, failures));

@@ -41,7 +41,7 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
     loop {
         let (sealed, stall) = keeper.until(work).await;
         let membership = lead.shared.status().borrow().membership.clone();
-        let upkeep = match membership.filter(|it| it.committed) {
+        let upkeep = match membership.filter(|membership| membership.committed) {
             _ if sealed.is_empty() => Some(Upkeep::Stall(None)),
             Some(membership) => Some(round(keeper, membership, &sealed).await),
             // An uncommitted membership may give way to other voters at the same log index.
@@ -109,7 +109,9 @@ impl Poll {
     }
 
     fn answer(&self, member: &MemberId) -> Option<&Synced> {
-        self.answers.iter().find(|it| it.member == Some(*member))
+        self.answers
+            .iter()
+            .find(|answer| answer.member == Some(*member))
     }
 
     fn is_quorum(&self, counts: impl Fn(&Synced) -> bool) -> bool {
@@ -118,17 +120,16 @@ impl Poll {
     }
 
     fn has_all_live(&self, missing: &[(PeerId, String)]) -> bool {
-        self.membership
-            .members()
-            .iter()
-            .all(|it| self.answer(it).is_some() || missing.iter().any(|(peer, _)| *peer == it.peer))
+        self.membership.members().iter().all(|member| {
+            self.answer(member).is_some() || missing.iter().any(|(peer, _)| *peer == member.peer)
+        })
     }
 
     /// The number of segments that a majority of each set of voters has.
     fn of_majority(&self) -> usize {
-        let counts = self.answers.iter().map(|it| it.count);
+        let counts = self.answers.iter().map(|answer| answer.count);
         counts
-            .filter(|count| self.is_quorum(|it| it.count >= *count))
+            .filter(|count| self.is_quorum(|answer| answer.count >= *count))
             .max()
             .unwrap_or(0)
     }
@@ -138,9 +139,9 @@ impl Poll {
         let awaited = self
             .answers
             .iter()
-            .filter(|it| !is_pressed && it.trouble.is_none());
+            .filter(|answer| !is_pressed && answer.trouble.is_none());
         awaited
-            .map(|it| it.count)
+            .map(|answer| answer.count)
             .fold(self.of_majority(), usize::min)
     }
 
@@ -149,11 +150,11 @@ impl Poll {
         let troubled = self
             .answers
             .iter()
-            .filter_map(|it| Some((it.member?, it.trouble.as_ref()?)));
+            .filter_map(|answer| Some((answer.member?, answer.trouble.as_ref()?)));
         let (member, why) = troubled
             .filter(|(member, _)| self.membership.votes(member))
             .min()?;
-        let is_stalled = !self.is_quorum(|it| it.trouble.is_none() || it.count > 0);
+        let is_stalled = !self.is_quorum(|answer| answer.trouble.is_none() || answer.count > 0);
         is_stalled.then(|| {
             format!(
                 "no majority can write segments; on {}, {why}",

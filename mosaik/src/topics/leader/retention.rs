@@ -24,7 +24,7 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Caller, program: Limits) -> anyh
         .await;
     // A new topic takes no datum before it has limits, so its queues miss no job.
     let refused = create_queues(keeper, lead, &keeper.queue_options.names).await?;
-    if declared.is_none_or(|it| it.raised(it, program) != it) {
+    if declared.is_none_or(|limits| limits.raised(limits, program) != limits) {
         insist(lead, &Upkeep::Declare(program)).await?;
     }
     try_join(

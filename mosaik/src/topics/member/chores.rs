@@ -16,11 +16,14 @@ use crate::{
     },
 };
 
-/// The shortest and the longest time between two comparisons of the files with the manifest.
-pub(super) const SURVEY: (Duration, Duration) =
-    (Duration::from_millis(200), Duration::from_secs(10));
-/// The least time between the rereading of two files, and between two passes over all files.
-const SCRUB: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
+/// The shortest time between two comparisons of the files with the manifest.
+pub(super) const MIN_SURVEY_PAUSE: Duration = Duration::from_millis(200);
+/// The longest time between two such comparisons.
+pub(super) const MAX_SURVEY_PAUSE: Duration = Duration::from_secs(10);
+/// The least time between the rereading of two files.
+const SCRUB_FILE_PAUSE: Duration = Duration::from_secs(5);
+/// The least time between the starts of two passes over all files.
+const SCRUB_PASS_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Lists the files at a start. No file is read, so a start takes the same time at any size.
 pub(crate) async fn find_files(keeper: &Keeper) {
@@ -36,7 +39,7 @@ pub(crate) async fn find_files(keeper: &Keeper) {
 
 pub(crate) async fn write_sealed(keeper: &Keeper) {
     let next = |log: &Log| {
-        let id = log.sealed().find(|it| !keeper.holds(it))?;
+        let id = log.sealed().find(|id| !keeper.holds(id))?;
         let excerpt = log.tail.excerpt(id.first - 1, id.end.offset, u64::MAX);
         Some((id, log.layouts.clone(), excerpt))
     };
@@ -63,9 +66,9 @@ pub(crate) async fn sweep(keeper: &Keeper) {
         if let Err(error) = sweep_once(keeper).await {
             warn!(topic = keeper.access.topic(), %error, "dropped segments cannot be deleted now");
         }
-        rt::sleep(SURVEY.0).await;
+        rt::sleep(MIN_SURVEY_PAUSE).await;
         _ = rt::timeout(
-            SURVEY.1,
+            MAX_SURVEY_PAUSE,
             keeper.until(|log| (facts(log) != seen).then_some(())),
         )
         .await;
@@ -88,13 +91,15 @@ async fn sweep_once(keeper: &Keeper) -> anyhow::Result<()> {
         .look(|log| {
             found
                 .iter()
-                .filter(|it| !it.id.is_some_and(|id| log.knows(id)))
+                .filter(|file| !file.id.is_some_and(|id| log.knows(id)))
                 .count()
         })
         .await;
-    keeper.note(|it| it.foreign = foreign);
+    keeper.note(|holdings| holdings.foreign = foreign);
     let may_go = |log: &Log, file: &Found| file.id.is_some_and(|id| log.may_delete(id));
-    keeper.look(|log| found.retain(|it| may_go(log, it))).await;
+    keeper
+        .look(|log| found.retain(|file| may_go(log, file)))
+        .await;
     if found.is_empty() {
         return Ok(());
     }
@@ -102,12 +107,12 @@ async fn sweep_once(keeper: &Keeper) -> anyhow::Result<()> {
     let _deleting = keeper.deleting.lock().await;
     keeper
         .group
-        .read(|log| found.retain(|it| may_go(log, it)))
+        .read(|log| found.retain(|file| may_go(log, file)))
         .await?;
     keeper.held.send_modify(|held| {
         found
             .iter()
-            .filter_map(|it| it.id)
+            .filter_map(|file| file.id)
             .for_each(|id| _ = held.remove(&id))
     });
     let remove = |file: &Found| fs::remove_if_present(&file.path);
@@ -117,28 +122,29 @@ async fn sweep_once(keeper: &Keeper) -> anyhow::Result<()> {
 pub(crate) async fn scrub(keeper: &Keeper) {
     loop {
         let list = |log: &Log| {
-            Some(log.released_segments().map(|it| it.id).collect::<Vec<_>>())
-                .filter(|it| !it.is_empty())
+            let ids: Vec<_> = log.released_segments().map(|segment| segment.id).collect();
+            (!ids.is_empty()).then_some(ids)
         };
-        let (mut ids, began) = (keeper.until(list).await, rt::now());
+        let mut ids = keeper.until(list).await;
+        let began = rt::now();
         // Frequent restarts must not keep the last files from being read.
         let first = rt::random_u64() as usize % ids.len();
         ids.rotate_left(first);
         for id in ids {
             if keeper.holds(&id) {
-                rt::sleep(SCRUB.0).await;
+                rt::sleep(SCRUB_FILE_PAUSE).await;
                 // After a failure the file counts as missing, which is logged and repaired.
                 drop(rt::retry(|| keeper.read_file(id, move |files| files.load(id))).await);
             }
         }
-        rt::sleep_until(began + SCRUB.1).await;
+        rt::sleep_until(began + SCRUB_PASS_INTERVAL).await;
     }
 }
 
 fn sound(found: &[Found]) -> BTreeSet<SegmentId> {
     found
         .iter()
-        .filter(|it| !it.is_damaged)
-        .filter_map(|it| it.id)
+        .filter(|file| !file.is_damaged)
+        .filter_map(|file| file.id)
         .collect()
 }

@@ -48,7 +48,7 @@ impl Files {
     pub(super) fn prepare(&self) -> io::Result<Vec<Found>> {
         let _changing = lock(&self.changing);
         fs::create_dir_all(&self.dir)?;
-        for path in fs::list(&self.dir)?.iter().filter(|it| is_partial(it)) {
+        for path in fs::list(&self.dir)?.iter().filter(|path| is_partial(path)) {
             fs::remove(path)?;
         }
         fs::sync_dir(&self.dir)?;
@@ -57,14 +57,17 @@ impl Files {
 
     pub(super) fn list(&self) -> io::Result<Vec<Found>> {
         let paths = if_present(fs::list(&self.dir))?.unwrap_or_default();
-        let found = paths.into_iter().filter(|it| !is_partial(it)).map(|path| {
-            let damaged = id_beneath(&path, DAMAGED);
-            Found {
-                id: damaged.or(id_of(&path)),
-                is_damaged: damaged.is_some(),
-                path,
-            }
-        });
+        let found = paths
+            .into_iter()
+            .filter(|path| !is_partial(path))
+            .map(|path| {
+                let damaged = id_beneath(&path, DAMAGED);
+                Found {
+                    id: damaged.or(id_of(&path)),
+                    is_damaged: damaged.is_some(),
+                    path,
+                }
+            });
         Ok(found.collect())
     }
 
@@ -83,7 +86,8 @@ impl Files {
     }
 
     pub(super) fn write(&self, id: SegmentId, bytes: &[u8]) -> io::Result<()> {
-        let (_changing, path) = (lock(&self.changing), self.path(id));
+        let _changing = lock(&self.changing);
+        let path = self.path(id);
         let stored = match if_present(fs::store(&self.dir, &path, bytes)) {
             Ok(None) => {
                 fs::create_dir_all(&self.dir).and_then(|()| fs::store(&self.dir, &path, bytes))
@@ -132,7 +136,8 @@ impl Files {
         id: SegmentId,
         read: impl Fn(&fs::File) -> io::Result<T>,
     ) -> io::Result<Option<T>> {
-        let (path, mut changing) = (self.path(id), None);
+        let path = self.path(id);
+        let mut changing = None;
         loop {
             match fs::File::open_read_only(&path).and_then(|file| read(&file)) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -176,6 +181,6 @@ pub(super) fn id_of(path: &Path) -> Option<SegmentId> {
 /// The segment of a file whose name has a further extension.
 fn id_beneath(path: &Path, extension: &str) -> Option<SegmentId> {
     path.extension()
-        .filter(|it| *it == extension)
+        .filter(|actual| *actual == extension)
         .and_then(|_| id_of(&path.with_extension("")))
 }

@@ -81,7 +81,7 @@ impl Keeper {
     pub(crate) async fn until<T>(&self, mut find: impl FnMut(&Log) -> Option<T>) -> T {
         let progress = self.group.joined().shared.progress();
         loop {
-            let next = progress.get().map_or(0, |it| it + 1);
+            let next = progress.get().map_or(0, |applied| applied + 1);
             if let Some(found) = self.group.local(&mut find).flatten() {
                 return found;
             }
@@ -112,7 +112,8 @@ impl Keeper {
         id: SegmentId,
         read: impl FnOnce(&Files) -> io::Result<Option<T>> + Send + 'static,
     ) -> io::Result<Option<T>> {
-        let (_permit, was_held) = (self.reads.acquire().await, self.holds(&id));
+        let _permit = self.reads.acquire().await;
+        let was_held = self.holds(&id);
         let result = self.on_disk(read).await;
         match &result {
             Ok(None) if was_held => self.lose(id, "the file is damaged or gone"),
@@ -130,7 +131,7 @@ impl Keeper {
                 why,
                 "a segment must be replaced"
             );
-            self.note(|it| it.damaged += 1);
+            self.note(|holdings| holdings.damaged += 1);
             self.has_lost.notify_one();
         }
     }
@@ -187,8 +188,9 @@ impl Keeper {
         if error.is_some_and(rt::is_transient) {
             return;
         }
-        let (topic, trouble) = (self.access.topic(), error.map(io::Error::to_string));
-        match (self.note(|it| it.trouble = trouble), error) {
+        let topic = self.access.topic();
+        let trouble = error.map(io::Error::to_string);
+        match (self.note(|holdings| holdings.trouble = trouble), error) {
             (false, _) => {}
             (true, Some(error)) => warn!(topic, %error, "this member cannot write segments"),
             (true, None) => info!(topic, "this member writes segments again"),

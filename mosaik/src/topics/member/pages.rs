@@ -69,7 +69,9 @@ pub(super) fn check_online(keeper: &Keeper) -> Result<(), Failure> {
     if !keeper.group.is_online() {
         let obstacle = keeper.group.joined().shared.obstacle();
         return Err(Failure::Unavailable(
-            obstacle.map_or("the member is not online".into(), |it| it.to_string()),
+            obstacle.map_or("the member is not online".into(), |obstacle| {
+                obstacle.to_string()
+            }),
         ));
     }
     Ok(())
@@ -86,7 +88,7 @@ async fn page(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
     for block in &blocks {
         select(block, offset, read.keys.as_ref(), &mut runs);
     }
-    let is_new = |id| !read.layouts.contains(&id) && runs.iter().any(|it| it.layout == id);
+    let is_new = |id| !read.layouts.contains(&id) && runs.iter().any(|run| run.layout == id);
     let (end, layouts) = keeper
         .look(|log| (log.end.offset, log.layouts_where(is_new)))
         .await;
@@ -100,17 +102,14 @@ async fn page(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
 }
 
 fn check_holder(log: &Log, read: &Read) -> Result<(), ReadError> {
-    let holds = |(name, holder): &(String, u64)| {
-        log.consumers
-            .get(name)
-            .and_then(|it| it.holder)
-            .is_some_and(|it| it.0 == *holder)
+    let Some((name, holder)) = &read.holder else {
+        // A reader without a name cannot be replaced.
+        return Ok(());
     };
-    read.holder
-        .as_ref()
-        .is_none_or(holds)
-        .then_some(())
-        .ok_or(ReadError::Replaced)
+    match log.consumers.get(name).and_then(|consumer| consumer.holder) {
+        Some((current, _)) if current == *holder => Ok(()),
+        _ => Err(ReadError::Replaced),
+    }
 }
 
 /// Adds the block's datums after `offset` that have one of the keys. A datum without a stored key is left to the consumer.
@@ -123,9 +122,11 @@ fn select(block: &Block, offset: u64, keys: Option<&BTreeSet<Key>>, runs: &mut V
             records,
         })
     };
-    let (mut open, mut at) = (None, 0);
+    let mut open = None;
+    let mut at = 0;
     for (own, (record, bytes)) in (block.after.offset + 1..).zip(Record::all(&block.records)) {
-        if own > offset && keys.is_none_or(|keys| record.key.is_none_or(|it| keys.contains(&it))) {
+        if own > offset && keys.is_none_or(|keys| record.key.is_none_or(|key| keys.contains(&key)))
+        {
             open.get_or_insert((block.position(own), at));
             if keys.is_none() {
                 break;

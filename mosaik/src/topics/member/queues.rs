@@ -176,7 +176,13 @@ impl Queue {
 
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Dispatcher) -> T) -> T {
         let mut dispatcher = lock(&self.dispatcher);
-        let awaited = |it: &Dispatcher| (it.has_batch(), it.wants_jobs(), it.stored_batches);
+        let awaited = |dispatcher: &Dispatcher| {
+            (
+                dispatcher.has_batch(),
+                dispatcher.wants_jobs(),
+                dispatcher.stored_batches,
+            )
+        };
         let before = awaited(&dispatcher);
         dispatcher.set_time(self.began.elapsed());
         let result = change(&mut dispatcher);
@@ -306,7 +312,10 @@ impl Queue {
         let mut buried = buried_heads;
         let obstacle = loop {
             let finished = self.until(&self.changed, |dispatcher| {
-                !followers.iter().rev().any(|it| dispatcher.knows(*it))
+                !followers
+                    .iter()
+                    .rev()
+                    .any(|offset| dispatcher.knows(*offset))
             });
             let is_finished = rt::timeout(BURIAL_LULL, finished).await.is_ok();
             let before = buried;
@@ -330,7 +339,10 @@ impl Queue {
     fn count_buried(&self, followers: &BTreeSet<u64>) -> u64 {
         let reason = AbandonReason::Unreadable.to_string();
         let count = self.look(|share| {
-            let letters = share.letters.iter().filter(|(_, it)| it.reason == reason);
+            let letters = share
+                .letters
+                .iter()
+                .filter(|(_, letter)| letter.reason == reason);
             letters
                 .filter(|(offset, _)| followers.contains(*offset) && !share.is_open(**offset))
                 .count()
@@ -347,7 +359,9 @@ impl Queue {
         if dispatcher.report().workers == 0 {
             return Some("no worker runs that could try the later jobs");
         }
-        let is_blocked = followers.iter().any(|it| dispatcher.is_unreadable(*it));
+        let is_blocked = followers
+            .iter()
+            .any(|offset| dispatcher.is_unreadable(*offset));
         is_blocked.then_some("the workers have changed")
     }
 
@@ -356,7 +370,7 @@ impl Queue {
         let unreadable = lock(&self.dispatcher).unreadable();
         if let Some(offset) = offsets
             .iter()
-            .find(|it| unreadable.binary_search(it).is_err())
+            .find(|offset| unreadable.binary_search(offset).is_err())
         {
             return Err(format!(
                 "the workers of the share `{name}` have not found job {offset} unreadable"

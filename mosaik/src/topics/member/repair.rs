@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tracing::debug;
 
 use super::{
-    chores::SURVEY,
+    chores::{MAX_SURVEY_PAUSE, MIN_SURVEY_PAUSE},
     keeper::{Keeper, RECHECK},
 };
 use crate::{
@@ -32,7 +32,7 @@ pub(crate) async fn run(keeper: &Keeper) {
             missing = compare(keeper).await;
         }
         rt::sleep(if missing.is_empty() {
-            SURVEY.0
+            MIN_SURVEY_PAUSE
         } else {
             RECHECK
         })
@@ -42,7 +42,7 @@ pub(crate) async fn run(keeper: &Keeper) {
                 biased;
                 () = keeper.has_lost.notified() => {}
                 () = keeper.until(|log| (range(log) != seen).then_some(())) => {}
-                () = rt::sleep(if missing.is_empty() { SURVEY.1 } else { RECHECK }) => {}
+                () = rt::sleep(if missing.is_empty() { MAX_SURVEY_PAUSE } else { RECHECK }) => {}
             }
         }
     }
@@ -51,23 +51,29 @@ pub(crate) async fn run(keeper: &Keeper) {
 /// Lets the group know whether this member is complete.
 pub(crate) async fn inform_group(keeper: &Keeper) {
     let shared = &keeper.group.joined().shared;
-    let (mut status, mut holdings) = (shared.status().subscribe(), keeper.holdings.subscribe());
-    while status.wait_for(|it| it.online).await.is_ok() {
+    let mut status = shared.status().subscribe();
+    let mut holdings = keeper.holdings.subscribe();
+    while status.wait_for(|status| status.online).await.is_ok() {
         compare(keeper).await;
         loop {
             let missing = {
-                let it = holdings.borrow_and_update();
-                if it.is_complete { 0 } else { it.missing.max(1) }
+                let current = holdings.borrow_and_update();
+                if current.is_complete {
+                    0
+                } else {
+                    // The files may not have been counted yet, and zero would claim that none is missing.
+                    current.missing.max(1)
+                }
             };
-            shared.wish(|it| it.missing_files = Some(missing));
+            shared.wish(|wishes| wishes.missing_files = Some(missing));
             tokio::select! {
                 biased;
-                _ = status.wait_for(|it| !it.online) => break,
+                _ = status.wait_for(|status| !status.online) => break,
                 _ = holdings.changed() => {}
             }
         }
         // The others may release segments while this member is offline.
-        shared.wish(|it| it.missing_files = None);
+        shared.wish(|wishes| wishes.missing_files = None);
     }
 }
 
@@ -77,15 +83,16 @@ async fn compare(keeper: &Keeper) -> BTreeSet<SegmentId> {
         let held = keeper.held.borrow();
         let missing: BTreeSet<_> = log
             .released_segments()
-            .map(|it| it.id)
-            .filter(|it| !held.contains(it))
+            .map(|segment| segment.id)
+            .filter(|id| !held.contains(id))
             .collect();
-        (missing, log.sealed().all(|it| held.contains(&it)))
+        (missing, log.sealed().all(|id| held.contains(&id)))
     };
     let (missing, has_sealed) = keeper.look(lacking).await;
-    keeper.note(|it| {
-        it.nowhere.retain(|id| missing.contains(id));
-        (it.missing, it.is_complete) = (missing.len(), missing.len() == it.nowhere.len());
+    keeper.note(|holdings| {
+        holdings.nowhere.retain(|id| missing.contains(id));
+        holdings.missing = missing.len();
+        holdings.is_complete = missing.len() == holdings.nowhere.len();
     });
     if missing.is_empty() && has_sealed {
         keeper.set_trouble(None);
@@ -99,8 +106,8 @@ async fn fetch_all(keeper: &Keeper, missing: BTreeSet<SegmentId>) {
         .access
         .hosts()
         .into_iter()
-        .filter(|it| *it != me)
-        .map(|it| (it, None))
+        .filter(|peer| *peer != me)
+        .map(|peer| (peer, None))
         .collect();
     let listed = sources.len();
     // The oldest segments may be dropped before their turn comes.
@@ -119,14 +126,14 @@ async fn fetch_all(keeper: &Keeper, missing: BTreeSet<SegmentId>) {
                 && !members.is_empty()
                 && members
                     .iter()
-                    .all(|it| it.peer == me || lacking.contains(&it.peer))
+                    .all(|member| member.peer == me || lacking.contains(&member.peer))
         };
-        keeper.holdings.send_if_modified(|it| match &lacking {
-            Some(lacking) if is_nowhere(lacking) => it.nowhere.insert(id),
-            Some(_) => it.nowhere.remove(&id),
+        keeper.holdings.send_if_modified(|holdings| match &lacking {
+            Some(lacking) if is_nowhere(lacking) => holdings.nowhere.insert(id),
+            Some(_) => holdings.nowhere.remove(&id),
             None => {
-                it.nowhere.remove(&id);
-                it.missing = it.missing.saturating_sub(1);
+                holdings.nowhere.remove(&id);
+                holdings.missing = holdings.missing.saturating_sub(1);
                 true
             }
         });

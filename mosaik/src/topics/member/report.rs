@@ -41,11 +41,11 @@ pub(super) fn status(keeper: &Keeper) -> Option<TopicStatus> {
 fn describe(log: &Log, keeper: &Keeper) -> TopicStatus {
     let program = keeper.program;
     let limits = log.declared.map_or(program, |_| log.limits);
-    let unneeded = log.slowest().map_or(u64::MAX, |it| it.0);
+    let unneeded = log.slowest().map_or(u64::MAX, |(offset, ..)| offset);
     let needed_bytes = sizes(log)
         .take_while(|(last, _)| *last > unneeded)
         .last()
-        .map_or(0, |it| it.1);
+        .map_or(0, |(_, bytes)| bytes);
     let lower = [
         ("retain", program.retain_millis < limits.retain_millis),
         ("retain_bytes", program.retain_bytes < limits.retain_bytes),
@@ -62,8 +62,8 @@ fn describe(log: &Log, keeper: &Keeper) -> TopicStatus {
         drops_oldest: !limits.keeps_unread,
         declared_lower: lower
             .iter()
-            .filter(|it| it.1)
-            .map(|it| it.0.into())
+            .filter(|(_, is_lower)| *is_lower)
+            .map(|&(name, _)| name.into())
             .collect(),
         segments: log.segments.len() as u64,
         is_full: limits.keeps_unread
@@ -99,15 +99,18 @@ fn absent_queues(log: &Log, keeper: &Keeper) -> Vec<(String, QueueAbsence)> {
 
 /// The open blocks and the segments, the latest first. Each comes as its last offset, and the bytes from its start to the topic's end.
 fn sizes(log: &Log) -> impl Iterator<Item = (u64, u64)> {
-    let sealed = log.segments.back().map_or(0, |it| it.id.end.offset);
+    let sealed = log
+        .segments
+        .back()
+        .map_or(0, |segment| segment.id.end.offset);
     let blocks = log.tail.sizes().into_iter();
     let segments = log
         .segments
         .iter()
         .rev()
-        .map(|it| (it.id.end.offset, it.bytes));
+        .map(|segment| (segment.id.end.offset, segment.bytes));
     blocks
-        .take_while(move |it| it.0 > sealed)
+        .take_while(move |(last, _)| *last > sealed)
         .chain(segments)
         .scan(0, |sum, (last, bytes)| {
             *sum += bytes;
@@ -116,10 +119,11 @@ fn sizes(log: &Log) -> impl Iterator<Item = (u64, u64)> {
 }
 
 fn readers(log: &Log, keeper: &Keeper) -> Vec<TopicReader> {
-    let (limits, end) = (log.limits, log.end.offset);
+    let limits = log.limits;
+    let end = log.end.offset;
     let far = sizes(log)
-        .find(|it| it.1 > limits.retain_bytes / 2)
-        .map_or(0, |it| it.0);
+        .find(|(_, bytes)| *bytes > limits.retain_bytes / 2)
+        .map_or(0, |(last, _)| last);
     let old = log
         .clock
         .older_than(limits.retain_millis / if limits.keeps_unread { 1 } else { 2 });
@@ -140,7 +144,7 @@ fn readers(log: &Log, keeper: &Keeper) -> Vec<TopicReader> {
     let mut consumers: Vec<_> = log
         .consumers
         .iter()
-        .map(|(name, it)| (it.position.offset, name))
+        .map(|(name, consumer)| (consumer.position.offset, name))
         .collect();
     consumers.order();
     // The slowest consumer stays listed, since it may fill the topic.
@@ -159,18 +163,22 @@ fn readers(log: &Log, keeper: &Keeper) -> Vec<TopicReader> {
             stall: stall(name),
             ..reader(name, offset)
         });
-    let shares = log.shares.iter().map(|(name, it)| TopicReader {
+    let shares = log.shares.iter().map(|(name, share)| TopicReader {
         is_share: true,
-        backlog: it.open(end),
-        missed: it.missed,
-        has_missed_lately: it.missed > it.missed_at.0
-            || (it.missed > 0 && rt::unix_millis().abs_diff(it.missed_at.1) < LATELY),
-        dead_letters: it.letters.len().saturating_sub(it.queued.len()) as u64,
-        is_paused: it.is_paused(),
-        ..with_queue(reader(name, it.finished_from(0)), keeper, it.is_paused())
+        backlog: share.open(end),
+        missed: share.missed,
+        has_missed_lately: share.missed > share.missed_at.0
+            || (share.missed > 0 && rt::unix_millis().abs_diff(share.missed_at.1) < LATELY),
+        dead_letters: share.letters.len().saturating_sub(share.queued.len()) as u64,
+        is_paused: share.is_paused(),
+        ..with_queue(
+            reader(name, share.finished_from(0)),
+            keeper,
+            share.is_paused(),
+        )
     });
     let mut readers: Vec<_> = consumers.chain(shares).collect();
-    readers.order_by_key(|it| it.offset);
+    readers.order_by_key(|reader| reader.offset);
     readers
 }
 

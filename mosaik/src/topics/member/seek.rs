@@ -26,7 +26,7 @@ pub(super) async fn offset_of(keeper: &Keeper, start: &Start) -> Result<u64, Fai
     Ok(match start {
         Start::Oldest => oldest.offset,
         Start::Latest => end.offset,
-        Start::After(it) if it.offset > 0 && it.instance != end.instance => {
+        Start::After(position) if position.offset > 0 && position.instance != end.instance => {
             return Err(ReadError::OtherHistory.into());
         }
         Start::After(TopicPosition { offset, .. }) | Start::AfterOffset(offset) => *offset,
@@ -51,7 +51,10 @@ pub(super) async fn blocks_after(
             .map_err(Failure::unavailable)?,
         Place::File(id) => parse(keeper, id, move |file| file.blocks_after(offset)).await?,
     };
-    Ok((blocks.first().map_or(end, |it| it.position(offset)), blocks))
+    Ok((
+        blocks.first().map_or(end, |block| block.position(offset)),
+        blocks,
+    ))
 }
 
 /// Whether the offsets up to a position are known to stand for no other datums.
@@ -72,13 +75,19 @@ enum Place {
 }
 
 fn locate(log: &Log, offset: u64) -> Result<Place, ReadError> {
-    match log
-        .segments_after(offset)
-        .next()
-        .filter(|_| offset < log.released().offset)
-    {
-        _ if offset > log.end.offset => Err(ReadError::OtherHistory),
-        _ if offset < log.start.offset => Err(ReadError::Dropped { through: log.start }),
+    if offset > log.end.offset {
+        return Err(ReadError::OtherHistory);
+    }
+    if offset < log.start.offset {
+        return Err(ReadError::Dropped { through: log.start });
+    }
+    // Until a segment is released, its messages are still in the tail.
+    let released = if offset < log.released().offset {
+        log.segments_after(offset).next()
+    } else {
+        None
+    };
+    match released {
         Some(segment) if segment.is_lost => Err(ReadError::Lost {
             through: segment.id.end,
         }),
@@ -120,7 +129,7 @@ async fn scan(
         if let found @ Some(_) = blocks.iter().find_map(find) {
             return Ok(found);
         }
-        after = blocks.last().map_or(end, |it| it.end().offset);
+        after = blocks.last().map_or(end, |block| block.end().offset);
     }
     Ok(None)
 }
@@ -129,7 +138,11 @@ async fn since(keeper: &Keeper, time: u64) -> Result<u64, Failure> {
     let range = |log: &Log| {
         let older = log
             .segments
-            .range(..log.segments.partition_point(|it| it.end_time < time))
+            .range(
+                ..log
+                    .segments
+                    .partition_point(|segment| segment.end_time < time),
+            )
             .next_back();
         // If a dropped datum is that young, the reader learns of the gap.
         let start = if log.start_time >= time {
@@ -137,11 +150,14 @@ async fn since(keeper: &Keeper, time: u64) -> Result<u64, Failure> {
         } else {
             log.start.offset
         };
-        (older.map_or(start, |it| it.id.end.offset), log.end.offset)
+        (
+            older.map_or(start, |segment| segment.id.end.offset),
+            log.end.offset,
+        )
     };
     let (after, end) = keeper.look(range).await;
-    Ok(scan(keeper, after, end, &|it| {
-        (it.time >= time).then_some(it.after.offset)
+    Ok(scan(keeper, after, end, &|block| {
+        (block.time >= time).then_some(block.after.offset)
     })
     .await?
     .unwrap_or(end))
@@ -155,7 +171,7 @@ async fn after_mark(keeper: &Keeper, sender: &str, mark: &OutboxMark) -> Result<
             group == sender && (mark.number == 0 || *outbox == mark.outbox)
         });
         (
-            own.map(|(link, it)| (Origin::link_of(link), it.position.plain()))
+            own.map(|(link, progress)| (Origin::link_of(link), progress.position.plain()))
                 .collect::<Vec<_>>(),
             log.end.offset,
         )
@@ -187,15 +203,16 @@ async fn after_mark(keeper: &Keeper, sender: &str, mark: &OutboxMark) -> Result<
 /// Whether the link's last delivery came from the only charter that the sender's members announce.
 async fn has_current_sender(keeper: &Keeper, sender: &str, link: u64) -> bool {
     let delivered = keeper
-        .look(|log| log.senders.get(&link).map(|it| it.to_be_bytes()))
+        .look(|log| log.senders.get(&link).map(|charter| charter.to_be_bytes()))
         .await;
     let discovery = &keeper.access.reach.groups.peer_table().mesh().discovery;
-    let (catalog, sender) = (discovery.catalog(), GroupId::from_name(sender));
+    let catalog = discovery.catalog();
+    let sender = GroupId::from_name(sender);
     let mut announced = catalog
         .iter()
         .chain([discovery.me()])
-        .filter_map(|it| it.group(sender)?.charter);
-    announced.all(|it| delivered == Some(it))
+        .filter_map(|entry| entry.group(sender)?.charter);
+    announced.all(|charter| delivered == Some(charter))
 }
 
 /// Searches from the newest datums backwards, because most marks are fresh.
@@ -205,14 +222,16 @@ async fn successor(
     &OutboxMark { number, stamp, .. }: &OutboxMark,
 ) -> Result<u64, Failure> {
     let index = |block: &Block| {
-        let origin = block.origin.as_ref().filter(|it| it.link == link)?;
+        let origin = block.origin.as_ref().filter(|origin| origin.link == link)?;
         let index = number.checked_sub(origin.after)?;
         Some((index, *origin.stamps.get(usize::try_from(index).ok()?)?))
     };
     let find = |block: &Block| {
-        index(block)
-            .filter(|it| it.1 == stamp)
-            .map(|it| block.after.offset + it.0)
+        let (at, stored_stamp) = index(block)?;
+        if stored_stamp != stamp {
+            return None;
+        }
+        Some(block.after.offset + at)
     };
     let in_tail = |log: &Log| {
         log.tail.find_in_memory(find).ok_or_else(|| {
@@ -227,7 +246,7 @@ async fn successor(
             (
                 log.released_segments()
                     .rev()
-                    .map(|it| it.id)
+                    .map(|segment| segment.id)
                     .collect::<Vec<_>>(),
                 gap.filter(|_| !has_number),
                 log.released().offset..log.tail.spilled_through(),
@@ -255,7 +274,7 @@ async fn successor(
                 .header
                 .links
                 .get(&link)
-                .is_some_and(|it| it.contains(&number)))
+                .is_some_and(|numbers| numbers.contains(&number)))
         })
         .await?
         {

@@ -77,7 +77,7 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
         Request::Fetch(id) => {
             let file = keeper.read_file(id, move |files| files.load(id)).await;
             encode(
-                file.map(|it| it.map(Bytes::from))
+                file.map(|content| content.map(Bytes::from))
                     .map_err(Failure::unavailable),
             )
         }
@@ -92,14 +92,17 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
         Request::Summary => encode(current(keeper, Summary::of).await.map(|summary| {
             let members = keeper.group.members();
             Summary {
-                members: members.iter().map(|it| (it.peer, it.voter)).collect(),
+                members: members
+                    .iter()
+                    .map(|member| (member.peer, member.voter))
+                    .collect(),
                 ..summary
             }
         })),
         Request::Segments => {
             let list = |log: &Log| {
                 log.released_segments()
-                    .map(|it| (it.id, keeper.holds(&it.id)))
+                    .map(|segment| (segment.id, keeper.holds(&segment.id)))
                     .collect()
             };
             encode::<BTreeMap<_, _>>(current(keeper, list).await)
@@ -175,16 +178,17 @@ fn encode<T: Serialize>(answer: Result<T, Failure>) -> Result<Vec<u8>, EncodeErr
 }
 
 async fn synced(keeper: &Keeper, ids: &[SegmentId]) -> Synced {
-    let (mut held, mut holdings) = (keeper.held.subscribe(), keeper.holdings.subscribe());
+    let mut held = keeper.held.subscribe();
+    let mut holdings = keeper.holdings.subscribe();
     tokio::select! {
         biased;
-        _ = held.wait_for(|held| ids.first().is_none_or(|it| held.contains(it))) => {}
-        _ = holdings.wait_for(|it| it.trouble.is_some()) => {}
+        _ = held.wait_for(|held| ids.first().is_none_or(|id| held.contains(id))) => {}
+        _ = holdings.wait_for(|holdings| holdings.trouble.is_some()) => {}
         () = rt::sleep(LONG_POLL) => {}
     }
     let member = keeper.group.joined().shared.status().borrow().me;
     // The leader erases datums on this answer. A file is held only after it and its directory are synced.
-    let count = ids.iter().take_while(|it| keeper.holds(it)).count();
+    let count = ids.iter().take_while(|id| keeper.holds(id)).count();
     Synced {
         member,
         count,

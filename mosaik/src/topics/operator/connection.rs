@@ -46,7 +46,7 @@ impl Connection {
 
     /// Without keys, the cursor reads all datums.
     pub(crate) fn cursor(&self, place: Place, keys: &[String], name: Option<String>) -> Cursor {
-        let keys = (!keys.is_empty()).then(|| keys.iter().map(|it| Key::of(it)).collect());
+        let keys = (!keys.is_empty()).then(|| keys.iter().map(|key| Key::of(key)).collect());
         let holder = name.map(|name| Holder::new(&self.0, name, false));
         Cursor::open(self.0.clone(), place.start(), keys, holder)
     }
@@ -70,7 +70,8 @@ impl Connection {
                 .into_iter()
                 .map(|peer| self.ask(peer, request))
                 .collect();
-            let (mut refusal, mut obstacle) = (None, None);
+            let mut refusal = None;
+            let mut obstacle = None;
             while let Some(answer) = answers.next().await {
                 match answer {
                     Ok(answer) => return Ok(answer),
@@ -105,7 +106,7 @@ impl Connection {
         ask: impl Fn(PeerId) -> F,
     ) -> Result<Vec<MemberView<T>>, OperatorError> {
         let members = self.summary().await?.members;
-        let asked: Vec<_> = members.iter().map(|it| ask(it.0)).collect();
+        let asked: Vec<_> = members.iter().map(|(peer, _)| ask(*peer)).collect();
         let answers = join_all(asked).await.into_iter().zip(members);
         Ok(answers
             .map(|(answer, (peer, is_voter))| MemberView {

@@ -18,7 +18,8 @@ use crate::{
 type Segments = BTreeMap<SegmentId, bool>;
 
 pub(super) async fn verify(topic: &Connection, peer: PeerId) -> Result<FileCheck, Failure> {
-    let (mut sound, mut bad) = (0, Vec::new());
+    let mut sound = 0;
+    let mut bad = Vec::new();
     for id in topic
         .ask::<Segments>(peer, &Request::Segments)
         .await?
@@ -31,7 +32,7 @@ pub(super) async fn verify(topic: &Connection, peer: PeerId) -> Result<FileCheck
     }
     // Retention may have deleted files meanwhile.
     let retained: Segments = topic.ask(peer, &Request::Segments).await?;
-    bad.retain(|it| retained.contains_key(it));
+    bad.retain(|id| retained.contains_key(id));
     Ok(FileCheck {
         sound,
         bad: offsets(&bad),
@@ -45,7 +46,7 @@ pub(super) async fn nowhere(topic: &Connection) -> Result<BTreeSet<SegmentId>, O
         .await?
         .members
         .into_iter()
-        .map(|it| it.0)
+        .map(|(peer, _)| peer)
         .collect();
     let silent = |peer: PeerId, why: Failure| {
         let group = topic.0.caller.shared.name();
@@ -61,11 +62,14 @@ pub(super) async fn nowhere(topic: &Connection) -> Result<BTreeSet<SegmentId>, O
             .ask(peer, &Request::Segments)
             .await
             .map_err(|why| silent(peer, why))?;
-        own.retain(|id, is_held| !*is_held && lacking.as_ref().is_none_or(|it| it.contains(id)));
+        own.retain(|id, is_held| {
+            !*is_held && lacking.as_ref().is_none_or(|lacking| lacking.contains(id))
+        });
         lacking = Some(own.into_keys().collect());
     }
     // A file may have been put back, and a former member may still have its copy.
-    let (mut lacking, mut peers) = (lacking.unwrap_or_default(), members);
+    let mut lacking = lacking.unwrap_or_default();
+    let mut peers = members;
     peers.extend(topic.0.hosts());
     for peer in peers {
         for id in lacking.clone() {

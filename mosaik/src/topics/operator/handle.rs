@@ -183,12 +183,12 @@ impl Operator {
                 page.letters
                     .into_iter()
                     .take(limit - letters.len())
-                    .map(|it| DeadLetter {
-                        offset: it.job.offset,
-                        failures: it.failures,
-                        reason: it.reason,
-                        time_ms: it.time,
-                        value: schemas.decode(it.job.layout, &it.job.payload),
+                    .map(|letter| DeadLetter {
+                        offset: letter.job.offset,
+                        failures: letter.failures,
+                        reason: letter.reason,
+                        time_ms: letter.time,
+                        value: schemas.decode(letter.job.layout, &letter.job.payload),
                     }),
             );
         }

@@ -46,7 +46,11 @@ impl RawProducer {
         let mut checked = None;
         if let Some(declared) = &declared {
             // During a deployment, the member that answers may declare another type.
-            let is_declared = |it: &Layout| it.decode().is_ok_and(|it| !it.differs_from(declared));
+            let is_declared = |layout: &Layout| {
+                layout
+                    .decode()
+                    .is_ok_and(|schema| !schema.differs_from(declared))
+            };
             checked = checked_layout(&topic, None).await?.filter(is_declared);
         }
         let declared = declared.filter(|_| checked.is_some());

@@ -203,12 +203,12 @@ impl TopicView {
                 position,
                 lag: end.offset.saturating_sub(position.offset),
             });
-        let shares = summary.shares.into_iter().map(|it| ShareView {
-            name: it.name,
-            open: it.open,
-            dead_letters: it.dead_letters,
-            missed: it.missed,
-            is_paused: it.is_paused,
+        let shares = summary.shares.into_iter().map(|share| ShareView {
+            name: share.name,
+            open: share.open,
+            dead_letters: share.dead_letters,
+            missed: share.missed,
+            is_paused: share.is_paused,
         });
         let schemas = summary.layouts.iter().map(|(layout, last)| SchemaView {
             last_offset: *last,
@@ -253,14 +253,14 @@ impl TopicLimits {
 }
 
 impl MemberFiles {
-    pub(super) fn new(it: Holdings) -> Self {
+    pub(super) fn new(holdings: Holdings) -> Self {
         Self {
-            is_complete: it.is_complete,
-            missing: it.missing,
-            nowhere: offsets(&it.nowhere),
-            damaged: it.damaged,
-            foreign: it.foreign,
-            trouble: it.trouble,
+            is_complete: holdings.is_complete,
+            missing: holdings.missing,
+            nowhere: offsets(&holdings.nowhere),
+            damaged: holdings.damaged,
+            foreign: holdings.foreign,
+            trouble: holdings.trouble,
         }
     }
 }
@@ -280,7 +280,7 @@ impl Place {
 pub(super) fn offsets<'a>(
     ids: impl IntoIterator<Item = &'a SegmentId>,
 ) -> Vec<RangeInclusive<u64>> {
-    ids.into_iter().map(|it| it.first..=it.end.offset).collect()
+    ids.into_iter().map(|id| id.first..=id.end.offset).collect()
 }
 
 fn as_text<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {

@@ -143,6 +143,7 @@ impl Backlog {
                 is_halted: false,
             });
             hold.jobs += 1;
+            // Two workers may greet a new leader with jobs of one key. The key then waits for both.
             hold.is_halted |= hold.worker != worker;
             self.offer_head(lane, now);
         }

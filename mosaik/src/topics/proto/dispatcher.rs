@@ -171,6 +171,7 @@ impl Dispatcher {
         let offset = stored.offset;
         let failures = share.failures.get(&offset).copied().unwrap_or(0);
         let job = self.backlog.know(Try::of(stored, failures));
+        // A job that was unknown until now has this origin too. Any other job is listed already.
         if job.origin == Origin::Greeting {
             job.origin = origin;
             job.due = job.due.max(self.dues.remove(&offset).unwrap_or(0));
@@ -181,7 +182,10 @@ impl Dispatcher {
     /// Handles a report. Returns the number of the batch that its answer must wait for.
     pub(crate) fn receive(&mut self, share: &Share, report: Report) -> u64 {
         let id = report.worker;
-        let is_new = report.greeting.as_ref().is_some_and(|it| it.is_new);
+        let is_new = report
+            .greeting
+            .as_ref()
+            .is_some_and(|greeting| greeting.is_new);
         if is_new && id != RELAY && !self.seats.contains_key(&id) {
             self.seats.insert(id, Seat::default());
             self.batch().joined.push(id);
@@ -189,6 +193,7 @@ impl Dispatcher {
         let Some(seat) = self.seats.get_mut(&id) else {
             return 0;
         };
+        // A removed worker has lost its jobs, and a report without a newer stamp is late or repeated.
         if seat.presence == Presence::Gone || report.stamp <= seat.stamp {
             return 0;
         }
@@ -244,6 +249,7 @@ impl Dispatcher {
                 self.batch().failed.push((job.offset, job.failures));
             }
         }
+        // A greeting lists all jobs that the worker still has, so the others can go to anybody.
         for offset in &self.seats[&id].held - &running {
             self.take_back(id, offset);
         }
@@ -363,8 +369,12 @@ impl Dispatcher {
         if let Some(lane) = lane_of(&offset)
             && let Some(seat) = self.seats.get_mut(&id)
         {
-            offsets.extend(seat.unsent.iter().filter(|it| lane_of(it) == Some(lane)));
-            seat.unsent.retain(|it| lane_of(it) != Some(lane));
+            offsets.extend(
+                seat.unsent
+                    .iter()
+                    .filter(|offset| lane_of(offset) == Some(lane)),
+            );
+            seat.unsent.retain(|offset| lane_of(offset) != Some(lane));
             self.backlog.halt(lane);
         }
         for offset in offsets {
@@ -408,6 +418,7 @@ impl Dispatcher {
                 .extend(queue.iter().map(|(_, offset)| offset));
         }
         if !was_present && seat.is_present() {
+            // This worker may be able to decode what the others could not.
             self.backlog
                 .pool
                 .extend(std::mem::take(&mut self.unreadable));
@@ -425,6 +436,7 @@ impl Dispatcher {
         for offset in seat.held.clone() {
             self.backlog.update(offset, |job| {
                 job.deaths = job.deaths.saturating_add(1);
+                // Only a job on trial is blamed for the death, and uses up a try.
                 if tried == Some(offset) {
                     job.deaths = SUSPICIOUS;
                     job.failures = job.failures.saturating_add(1);
@@ -489,8 +501,10 @@ impl Dispatcher {
 
     /// The jobs whose payloads a worker's next answer needs.
     pub(crate) fn unsent(&self, id: u64) -> Vec<u64> {
-        let seat = self.seats.get(&id).filter(|seat| seat.has_delivery());
-        seat.map_or_else(Vec::new, |seat| seat.unsent.iter().copied().collect())
+        match self.seats.get(&id) {
+            Some(seat) if seat.has_delivery() => seat.unsent.iter().copied().collect(),
+            _ => Vec::new(),
+        }
     }
 
     /// Answers the report with this stamp. Of the `loaded` jobs, some may have been taken back meanwhile.
@@ -544,7 +558,10 @@ impl Dispatcher {
                 return;
             };
             let pool = &mut self.backlog.pool;
-            if let Some(&offset) = pool.first().filter(|it| (false, **it) < next_of(seat)) {
+            // A job from the pool goes before younger queued jobs, and before all jobs of busy keys.
+            if let Some(&offset) = pool.first()
+                && (false, offset) < next_of(seat)
+            {
                 pool.pop_first();
                 self.route(offset, has_sound_worker, true);
             } else if let Some((_, offset)) = seat.queue.pop_first() {
@@ -560,6 +577,7 @@ impl Dispatcher {
         let Some(job) = self.backlog.ready(offset, now) else {
             return;
         };
+        // Too many dead letters pause a queue. Requeued letters still run, because they can end the pause.
         if self.is_paused && job.origin != Origin::Letter {
             return;
         }
@@ -610,6 +628,7 @@ impl Dispatcher {
                 since: now,
                 has_begun: false,
             });
+            // Store the failure in advance, because the job may kill this leader together with the worker.
             self.batch().failed.push((offset, job.failures + 1));
         }
     }
@@ -799,12 +818,18 @@ impl Dispatcher {
 
     /// Takes over the changes that operators and retention have made.
     fn follow(&mut self, share: &Share) {
-        for letter in share.queued.iter().filter_map(|it| share.letters.get(it)) {
+        for letter in share
+            .queued
+            .iter()
+            .filter_map(|offset| share.letters.get(offset))
+        {
             self.list(share, &letter.job, Origin::Letter);
         }
         let has_resumed = self.is_paused && !share.is_paused();
         self.is_paused = share.is_paused();
-        if std::mem::replace(&mut self.missed, share.missed) == share.missed && !has_resumed {
+        let has_missed_jobs = self.missed != share.missed;
+        self.missed = share.missed;
+        if !has_missed_jobs && !has_resumed {
             return;
         }
         let jobs = self.backlog.jobs.iter();
@@ -819,6 +844,7 @@ impl Dispatcher {
     }
 
     fn check_workers(&mut self) {
+        // While the leader itself stood still, no call could arrive, so that time is not the workers' silence.
         let pause = (self.now - self.last_sweep).saturating_sub(PAUSED);
         for seat in self.seats.values_mut() {
             seat.last_call = self.now.min(seat.last_call + pause);

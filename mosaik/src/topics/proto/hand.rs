@@ -108,14 +108,18 @@ impl Hand {
         if self.lease_age(now) >= LEASE - DRIFT {
             self.end(number, Outcome::Unseen);
         }
-        let job = self.running.get_mut(&number);
-        job.map(|(_, since)| *since = now).is_some()
+        let Some((_, since)) = self.running.get_mut(&number) else {
+            return false;
+        };
+        *since = now;
+        true
     }
 
     pub(crate) fn acknowledge(&mut self, number: u64, offset: u64) {
         if let Some((job, _)) = self.running.remove(&number) {
             self.unreported.push((job, End::Done));
         } else if number > self.foreign {
+            // The try has ended already, for example by a time-out. The result can still spare a repetition.
             let job = Try {
                 offset,
                 lane: None,
@@ -235,6 +239,7 @@ impl Hand {
                 running: self.running.values().map(|(job, _)| *job).collect(),
             }
         });
+        // The leader ignores a report whose stamp has not grown, even if our clock has stood still.
         self.stamp = now.max(self.stamp + Duration::from_nanos(1));
         self.reported = self.demand();
         self.has_more = false;

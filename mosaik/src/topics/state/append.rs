@@ -48,7 +48,10 @@ pub(crate) struct Appended {
 
 impl Appended {
     pub(crate) fn position(&self, index: u32) -> TopicPosition {
-        match self.repeats.binary_search_by_key(&index, |it| it.0) {
+        match self
+            .repeats
+            .binary_search_by_key(&index, |(repeated, _)| *repeated)
+        {
             Ok(at) => self.repeats[at].1,
             Err(before) => TopicPosition {
                 offset: self.first.offset + u64::from(index) - before as u64,
@@ -94,7 +97,8 @@ impl Command for Append {
 
 impl Append {
     fn store(&self, log: &mut Log, ctx: &Ctx) -> Result<Appended, Declined> {
-        let (mut fresh, mut repeated) = (BTreeMap::new(), Vec::new());
+        let mut fresh = BTreeMap::new();
+        let mut repeated = Vec::new();
         for (&index, &key) in &self.once {
             if log.once.get(&key).is_some() || fresh.contains_key(&key) {
                 repeated.push(index);
@@ -144,12 +148,15 @@ impl Append {
 
     /// Makes a block of the records whose index is not `repeated`.
     fn block(&self, log: &Log, ctx: &Ctx, repeated: &[u32]) -> Result<Block, Declined> {
-        let (mut count, mut len, mut kept) = (0, 0, Vec::new());
+        let mut count = 0;
+        let mut len = 0;
+        let mut kept = Vec::new();
         for (_, bytes) in Record::all(&self.records) {
             if !repeated.is_empty() && repeated.binary_search(&count).is_err() {
                 kept.extend_from_slice(bytes);
             }
-            (count, len) = (count + 1, len + bytes.len());
+            count += 1;
+            len += bytes.len();
         }
         let has_stamps = self
             .delivery
@@ -190,16 +197,16 @@ impl Append {
         let has_letter = |id| {
             log.shares
                 .values()
-                .flat_map(|it| it.letters.values())
-                .any(|it| it.job.layout == id)
+                .flat_map(|share| share.letters.values())
+                .any(|letter| letter.job.layout == id)
         };
         let used = log
             .layouts
             .iter()
             .filter(|(id, (_, last))| *last > log.start.offset || has_letter(**id));
         let used: Vec<u64> = used.map(|(id, _)| *id).collect();
-        let is_sound = |it: &&(Layout, Vec<u64>)| {
-            it.0.id() == self.layout && used.iter().all(|id| it.1.contains(id))
+        let is_sound = |(layout, readable): &&(Layout, Vec<u64>)| {
+            layout.id() == self.layout && used.iter().all(|id| readable.contains(id))
         };
         let Some((layout, readable)) = self.registration.as_ref().filter(is_sound) else {
             let known = log
@@ -212,7 +219,7 @@ impl Append {
             let kept = log.layouts_where(|id| ids.contains(&id));
             kept.iter()
                 .chain([layout])
-                .map(|it| it.schema.len())
+                .map(|layout| layout.schema.len())
                 .sum::<usize>()
                 <= MAX_LAYOUT_BYTES
         };

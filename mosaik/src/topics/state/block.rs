@@ -39,11 +39,15 @@ impl Block {
         let mut hasher = blake3::Hasher::new();
         // The records come first, because aligned input is hashed faster.
         hasher.update(&self.records).update(&self.after.hash);
-        let origin = self
-            .origin
-            .iter()
-            .flat_map(|it| it.stamps.iter().copied().chain([it.link, it.after]));
-        let (after, len) = (self.after, self.records.len() as u64);
+        let origin = self.origin.iter().flat_map(|origin| {
+            origin
+                .stamps
+                .iter()
+                .copied()
+                .chain([origin.link, origin.after])
+        });
+        let after = self.after;
+        let len = self.records.len() as u64;
         for field in origin.chain([
             after.instance,
             after.offset,
@@ -75,7 +79,10 @@ impl Block {
 
     /// The bytes that count towards the limits.
     pub(crate) fn size(&self) -> u64 {
-        let stamps = self.origin.as_ref().map_or(0, |it| it.stamps.len() * 10);
+        let stamps = self
+            .origin
+            .as_ref()
+            .map_or(0, |origin| origin.stamps.len() * 10);
         (self.records.len() + stamps) as u64 + BLOCK_COST
     }
 }

@@ -88,8 +88,8 @@ impl Command for Claim {
                     position,
                     holder: None,
                 });
-                (named.holder, claimed.position) =
-                    (Some((holder, ctx.charter_id())), named.position);
+                named.holder = Some((holder, ctx.charter_id()));
+                claimed.position = named.position;
             }
             Role::Worker { tries } => {
                 let share = log
@@ -97,7 +97,7 @@ impl Command for Claim {
                     .entry(name)
                     .or_insert_with(|| Share::new(ctx.index(), position.offset));
                 share.miss(1, log.start.offset);
-                for lost in log.segments.iter().filter(|it| it.is_lost) {
+                for lost in log.segments.iter().filter(|segment| segment.is_lost) {
                     share.miss(lost.id.first, lost.id.end.offset);
                 }
                 share.tries = tries.max(1);
@@ -110,8 +110,7 @@ impl Command for Claim {
 }
 
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
-    if !(1..=MAX_NAME).contains(&name.len())
-        || name.contains(|it: char| it.is_control() || it == '#')
+    if !(1..=MAX_NAME).contains(&name.len()) || name.contains(|c: char| c.is_control() || c == '#')
     {
         return Err(format!(
             "the name of a consumer or a share has 1 to {MAX_NAME} bytes, without `#` or control characters"
@@ -138,7 +137,7 @@ impl Command for Commit {
         let named = log
             .consumers
             .get_mut(&self.name)
-            .filter(|it| it.holder == holder && self.position.offset <= log.end.offset);
+            .filter(|consumer| consumer.holder == holder && self.position.offset <= log.end.offset);
         let Some(named) = named else {
             return false;
         };

@@ -110,7 +110,9 @@ impl Log {
 
     /// Voids the facts that belong to the time of an export.
     pub(crate) fn after_import(&mut self) {
-        self.consumers.values_mut().for_each(|it| it.holder = None);
+        self.consumers
+            .values_mut()
+            .for_each(|consumer| consumer.holder = None);
         self.pins.clear();
         self.stall = None;
     }
@@ -124,7 +126,7 @@ impl Log {
     pub(crate) fn released_segments(&self) -> impl DoubleEndedIterator<Item = &Segment> {
         self.segments
             .range(..self.count_through(self.released().offset))
-            .filter(|it| !it.is_lost)
+            .filter(|segment| !segment.is_lost)
     }
 
     /// The segments whose loss an operator has accepted.
@@ -140,7 +142,8 @@ impl Log {
 
     /// The segments that are still in the tail.
     pub(crate) fn sealed(&self) -> impl Iterator<Item = SegmentId> {
-        self.segments_after(self.released().offset).map(|it| it.id)
+        self.segments_after(self.released().offset)
+            .map(|segment| segment.id)
     }
 
     /// Whether the segment is in the manifest, or before its start.
@@ -161,7 +164,7 @@ impl Log {
 
     fn count_through(&self, offset: u64) -> usize {
         self.segments
-            .partition_point(|it| it.id.end.offset <= offset)
+            .partition_point(|segment| segment.id.end.offset <= offset)
     }
 
     pub(crate) fn layouts_where(&self, is_wanted: impl Fn(u64) -> bool) -> Vec<Layout> {
@@ -191,12 +194,12 @@ impl Log {
         let consumers = self
             .consumers
             .iter()
-            .map(|(name, it)| (it.position.offset, "consumer", &**name));
+            .map(|(name, consumer)| (consumer.position.offset, "consumer", &**name));
         consumers
             .chain(
                 self.shares
                     .iter()
-                    .map(|(name, it)| (it.finished_from(0), "share", &**name)),
+                    .map(|(name, share)| (share.finished_from(0), "share", &**name)),
             )
             .min()
     }
@@ -205,7 +208,8 @@ impl Log {
         for bytes in [&mut self.bytes, &mut self.tail_bytes, &mut self.open_bytes] {
             *bytes += block.size();
         }
-        (self.end, self.end_time) = (block.end(), block.time);
+        self.end = block.end();
+        self.end_time = block.time;
         self.layouts
             .entry(block.layout)
             .and_modify(|(_, last)| *last = self.end.offset);
@@ -214,7 +218,7 @@ impl Log {
             let first = self
                 .segments
                 .back()
-                .map_or(self.start, |it| it.id.end)
+                .map_or(self.start, |segment| segment.id.end)
                 .offset
                 + 1;
             self.segments.push_back(Segment {
@@ -240,7 +244,7 @@ impl Log {
             let oldest = self
                 .segments
                 .front()
-                .map(|it| (it.id.end, it.end_time, it.bytes));
+                .map(|segment| (segment.id.end, segment.end_time, segment.bytes));
             let Some((end, time, bytes)) = oldest.or_else(|| {
                 self.tail
                     .oldest()
@@ -251,10 +255,10 @@ impl Log {
             // One block always fits.
             let is_alone = room == 0 && end == self.end;
             let fits = is_alone || self.bytes + room <= self.limits.retain_bytes;
-            let find = || {
-                self.slowest()
-                    .filter(|_| self.limits.keeps_unread)
-                    .map_or(u64::MAX, |it| it.0)
+            let find = || match self.slowest() {
+                Some((offset, ..)) if self.limits.keeps_unread => offset,
+                // No reader holds any message back.
+                _ => u64::MAX,
             };
             if (fits && end.offset > expired) || end.offset > *unneeded.get_or_insert_with(find) {
                 return fits;
@@ -265,11 +269,12 @@ impl Log {
                 self.open_bytes -= bytes;
             }
             self.bytes -= bytes;
-            (self.start, self.start_time) = (end, time);
+            self.start = end;
+            self.start_time = time;
             self.cut_tail(end.offset);
             self.shares
                 .values_mut()
-                .for_each(|it| it.miss(1, end.offset));
+                .for_each(|share| share.miss(1, end.offset));
         }
     }
 }

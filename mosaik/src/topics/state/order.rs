@@ -91,10 +91,13 @@ impl Command for Order {
                     .consumers
                     .get_mut(&name)
                     .ok_or_else(|| unknown("consumer", &name))?;
-                (named.position, named.holder) = (position, None);
+                named.position = position;
+                named.holder = None;
             }
             Self::Requeue(name, offsets) => {
-                return each_letter(log, &name, offsets, |share, it| _ = share.queued.insert(it));
+                return each_letter(log, &name, offsets, |share, offset| {
+                    _ = share.queued.insert(offset)
+                });
             }
             Self::Discard(name, offsets) => {
                 return each_letter(log, &name, offsets, Share::remove_letter);
@@ -104,13 +107,13 @@ impl Command for Order {
                 let segment = log
                     .segments
                     .iter_mut()
-                    .find(|it| it.id == id && is_released);
+                    .find(|segment| segment.id == id && is_released);
                 segment
                     .ok_or("the topic needs no file of that segment")?
                     .is_lost = true;
                 log.shares
                     .values_mut()
-                    .for_each(|it| it.miss(id.first, id.end.offset));
+                    .for_each(|share| share.miss(id.first, id.end.offset));
             }
             Self::Pin(id) if log.pins.len() >= MAX_PINS && !log.pins.contains_key(&id) => {
                 return Err(format!("{MAX_PINS} backups of the topic are running"));
@@ -143,7 +146,7 @@ fn each_letter(
         |offset: &u64| share.letters.contains_key(offset) && !share.queued.contains(offset);
     let offsets =
         offsets.unwrap_or_else(|| share.letters.keys().copied().filter(is_dead).collect());
-    if let Some(offset) = offsets.iter().find(|it| !is_dead(it)) {
+    if let Some(offset) = offsets.iter().find(|offset| !is_dead(offset)) {
         return Err(format!(
             "the share `{name}` has no dead letter with offset {offset}"
         ));

@@ -67,7 +67,7 @@ impl Share {
     }
 
     pub(super) fn add_worker(&mut self, peer: PeerId) {
-        self.workers.retain(|it| *it != peer);
+        self.workers.retain(|worker| *worker != peer);
         self.workers.push_front(peer);
         self.workers.truncate(MAX_WORKERS);
     }
@@ -103,7 +103,12 @@ impl Share {
 
     pub(super) fn acknowledge(&mut self, first: u64, last: u64) {
         self.finish(first, last);
-        while let Some(&offset) = self.queued.range(first..).next().filter(|it| **it <= last) {
+        while let Some(&offset) = self
+            .queued
+            .range(first..)
+            .next()
+            .filter(|offset| **offset <= last)
+        {
             self.remove_letter(offset);
         }
     }
@@ -128,7 +133,7 @@ impl Share {
         self.letter_bytes -= self
             .letters
             .remove(&offset)
-            .map_or(0, |it| it.job.payload.len() as u64);
+            .map_or(0, |letter| letter.job.payload.len() as u64);
     }
 
     /// Gives up the open jobs whose datums are gone.
@@ -149,7 +154,9 @@ impl Share {
             && to + 1 >= first
         {
             self.finished.remove(&from);
-            (first, last, known) = (first.min(from), last.max(to), known + to - from + 1);
+            first = first.min(from);
+            last = last.max(to);
+            known += to - from + 1;
         }
         self.finished.insert(first, last);
         last - first + 1 - known

@@ -36,11 +36,12 @@ fn declared(limits: Limits) -> Log {
 }
 
 fn batch(count: u8) -> Append {
-    let (layout, mut records) = (Layout::default(), Vec::new());
-    (0..count).for_each(|it| {
+    let layout = Layout::default();
+    let mut records = Vec::new();
+    (0..count).for_each(|index| {
         Record {
             key: None,
-            payload: &[it; 1000],
+            payload: &[index; 1000],
         }
         .write(&mut records)
     });
@@ -141,7 +142,8 @@ fn full_topic_waits_for_the_latest_holder_of_a_name() {
             "the consumer `a` still needs offset 1".into()
         ))
     );
-    let (start, end) = (log.start, log.end);
+    let start = log.start;
+    let end = log.end;
     assert!(!commit(&mut log, 1, end));
     assert!(commit(&mut log, 2, end) && commit(&mut log, 2, start));
     append_and_release(&mut log).unwrap();
@@ -184,10 +186,11 @@ fn datums_expire_only_by_ticks_and_never_early() {
 
 #[test]
 fn programs_raise_limits_and_operators_lower_them() {
-    let (mut log, of) = (declared(LIMITS), |retain_millis| Limits {
+    let mut log = declared(LIMITS);
+    let of = |retain_millis| Limits {
         retain_millis,
         ..LIMITS
-    });
+    };
     apply(&mut log, Upkeep::Declare(of(5)));
     apply(
         &mut log,
@@ -207,12 +210,13 @@ fn programs_raise_limits_and_operators_lower_them() {
 fn repeated_keys_get_the_first_position() {
     let mut log = declared(LIMITS);
     let keyed = |keys: [u8; 4]| Append {
-        once: (0..).zip(keys.map(|it| [it; 16])).collect(),
+        once: (0..).zip(keys.map(|key| [key; 16])).collect(),
         ..batch(5)
     };
     let first = apply(&mut log, keyed([1, 1, 2, 3])).unwrap();
     let second = apply(&mut log, keyed([4, 2, 5, 4])).unwrap();
-    let offsets = |appended: &Appended| [0, 1, 2, 3, 4].map(|it| appended.position(it).offset);
+    let offsets =
+        |appended: &Appended| [0, 1, 2, 3, 4].map(|index| appended.position(index).offset);
     assert_eq!(
         [offsets(&first), offsets(&second)],
         [[1, 1, 2, 3, 4], [5, 2, 6, 5, 7]]
@@ -224,8 +228,8 @@ fn repeated_keys_get_the_first_position() {
     let blocks = log.tail.load().unwrap();
     let stored = blocks
         .iter()
-        .flat_map(|it| Record::all(&it.records))
-        .map(|(it, _)| it.payload[0]);
+        .flat_map(|block| Record::all(&block.records))
+        .map(|(record, _)| record.payload[0]);
     assert_eq!(stored.collect::<Vec<_>>(), [0, 2, 3, 4, 0, 2, 4]);
 }
 
@@ -233,7 +237,8 @@ fn repeated_keys_get_the_first_position() {
 fn each_flipped_or_missing_byte_of_a_file_is_found() {
     let mut log = declared(LIMITS);
     (0..2).for_each(|_| drop(apply(&mut log, batch(2)).unwrap()));
-    let (id, blocks) = (log.segments[0].id, log.tail.load().unwrap());
+    let id = log.segments[0].id;
+    let blocks = log.tail.load().unwrap();
     let file = segment::encode(vec![Layout::default()], &blocks).unwrap();
     segment::verify(id, &file).unwrap();
     assert_eq!(id.end.to_string().parse(), Ok(id.end));
@@ -429,14 +434,15 @@ proptest! {
 
     #[test]
     fn runs_of_finished_jobs_match_a_set(runs in prop::collection::vec((1..40_u64, 0..4_u64), 0..20)) {
-        let (mut share, mut set) = (Share::new(1, 0), BTreeSet::new());
+        let mut share = Share::new(1, 0);
+        let mut set = BTreeSet::new();
         for (first, more) in runs {
             share.miss(first, first + more);
             set.extend(first..=first + more);
         }
         prop_assert_eq!((share.missed, share.open(50)), (set.len() as u64, 50 - set.len() as u64));
         for offset in 0..50 {
-            prop_assert_eq!(Some(share.finished_from(offset)), (offset..99).find(|it| !set.contains(&(it + 1))));
+            prop_assert_eq!(Some(share.finished_from(offset)), (offset..99).find(|last| !set.contains(&(last + 1))));
         }
     }
 }

@@ -60,7 +60,7 @@ impl Command for Upkeep {
                 for share in log
                     .shares
                     .values_mut()
-                    .filter(|it| it.missed > it.missed_at.0)
+                    .filter(|share| share.missed > share.missed_at.0)
                 {
                     share.missed_at = (share.missed, ctx.now_millis());
                 }
@@ -69,7 +69,7 @@ impl Command for Upkeep {
                 through,
                 membership,
             } => {
-                if membership != ctx.membership_index() || !log.sealed().any(|it| it == through) {
+                if membership != ctx.membership_index() || !log.sealed().any(|id| id == through) {
                     return false;
                 }
                 // A majority of these very voters has synced these very datums: see `leader/release.rs`.
@@ -78,7 +78,7 @@ impl Command for Upkeep {
             }
             Self::Stall(why) => log.stall = why,
             Self::Settle(name, id, results) => {
-                let Some(share) = log.shares.get_mut(&name).filter(|it| it.id == id) else {
+                let Some(share) = log.shares.get_mut(&name).filter(|share| share.id == id) else {
                     return false;
                 };
                 for (offset, failures) in results.failed {
@@ -87,7 +87,9 @@ impl Command for Upkeep {
                 for (first, last) in results.done {
                     share.acknowledge(first, last.min(log.end.offset));
                 }
-                results.dead.into_iter().for_each(|it| share.bury(it));
+                for letter in results.dead {
+                    share.bury(letter);
+                }
                 share.takeovers = results.takeovers.unwrap_or(share.takeovers);
             }
         }
