@@ -26,7 +26,8 @@ const PAGE_MESSAGES: usize = 1000;
 
 /// Returns whether the order took effect.
 pub(super) fn apply(fields: &Fields, state: &mut dyn Any, ctx: &Ctx, order: Order) -> bool {
-    let (settings, inbox) = (ctx.settings(), fields.inbox.as_ref());
+    let settings = ctx.settings();
+    let inbox = fields.inbox.as_ref();
     match order {
         Order::Outbox(name, what) => {
             let (name, key) = split_lane(&name);
@@ -42,7 +43,8 @@ pub(super) fn apply(fields: &Fields, state: &mut dyn Any, ctx: &Ctx, order: Orde
                 }
                 return has_any;
             }
-            if matches!(what, Change::Remove(_)) && outbox.is_some_and(|it| it.otherwise.is_some())
+            if matches!(what, Change::Remove(_))
+                && outbox.is_some_and(|outbox| outbox.otherwise.is_some())
             {
                 warn!(
                     outbox = name,
@@ -50,15 +52,15 @@ pub(super) fn apply(fields: &Fields, state: &mut dyn Any, ctx: &Ctx, order: Orde
                 );
             }
             let Some(key) = key else {
-                let queue = outbox.and_then(|it| it.field.open(state, settings));
+                let queue = outbox.and_then(|outbox| outbox.field.open(state, settings));
                 return queue.is_some_and(|queue| change(queue, ctx, what));
             };
-            let lanes = outbox.and_then(|it| it.lanes.as_ref()?.open(state, settings));
-            lanes.is_some_and(|it| it.change(key, Box::new(|lane| change(lane, ctx, what))))
+            let lanes = outbox.and_then(|outbox| outbox.lanes.as_ref()?.open(state, settings));
+            lanes.is_some_and(|lanes| lanes.change(key, Box::new(|lane| change(lane, ctx, what))))
         }
         Order::Holds(holding) => {
             let mut has_all = true;
-            for outbox in fields.outboxes.iter().filter(|it| it.is_link()) {
+            for outbox in fields.outboxes.iter().filter(|outbox| outbox.is_link()) {
                 outbox.each_head(state, settings, |head| {
                     has_all &= hold(head, holding, ctx.index())
                 });
@@ -66,12 +68,15 @@ pub(super) fn apply(fields: &Fields, state: &mut dyn Any, ctx: &Ctx, order: Orde
             has_all
         }
         Order::Relocate { link, from, to } => {
-            let inbox = inbox.and_then(|it| it.open(state, settings));
-            inbox.is_some_and(|it| it.relocate(link, from, to))
+            let inbox = inbox.and_then(|field| field.open(state, settings));
+            inbox.is_some_and(|inbox| inbox.relocate(link, from, to))
         }
         Order::Refuse(groups) => {
-            let inbox = inbox.and_then(|it| it.open(state, settings));
-            inbox.map(|it| it.refusal = groups).is_some()
+            let Some(inbox) = inbox.and_then(|field| field.open(state, settings)) else {
+                return false;
+            };
+            inbox.refusal = groups;
+            true
         }
     }
 }
@@ -82,9 +87,11 @@ pub(super) fn is_stray(fields: &Fields, state: &dyn Any, order: &Order) -> bool 
         Order::Outbox(name, Change::Remove(positions)) => {
             fields.has_stray(state, name, &mut positions.iter().copied())
         }
-        Order::Outbox(name, Change::Keep(outputs, _)) => {
-            fields.has_stray(state, name, &mut outputs.iter().map(|it| it.position))
-        }
+        Order::Outbox(name, Change::Keep(outputs, _)) => fields.has_stray(
+            state,
+            name,
+            &mut outputs.iter().map(|output| output.position),
+        ),
         _ => false,
     }
 }
@@ -107,11 +114,18 @@ fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
         // A link orders this once a majority of the receiver's voters have applied the position.
         // Its stamp covers all earlier messages, so a position of another history drops nothing.
         Change::Drop(position) => {
-            let Some(count) = ledger.applied(position).filter(|_| !ledger.head.is_held()) else {
+            // The receiver's backup may lack these messages, so the sender's backup must have them.
+            if ledger.head.is_held() {
+                return false;
+            }
+            let Some(count) = ledger.applied(position) else {
                 return false;
             };
-            (ledger.head.dropped, ledger.head.first_inherited) = (position, None);
-            (0..count).for_each(|_| queue.remove(0));
+            ledger.head.dropped = position;
+            ledger.head.first_inherited = None;
+            for _ in 0..count {
+                queue.remove(0);
+            }
         }
         // The leader orders this after the effects have succeeded, and an operator to give messages up.
         // A position has a stamp, so a late or repeated order removes no other message.
@@ -132,9 +146,9 @@ fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
                 if ledger.find(position).is_none() {
                     continue;
                 }
-                ledger.kept.retain(|it| it.position != position);
+                ledger.kept.retain(|kept| kept.position != position);
                 ledger.kept.push(output);
-                if let Some(block) = block.take_if(|it| it.number == position.number) {
+                if let Some(block) = block.take_if(|block| block.number == position.number) {
                     ledger.head.block.get_or_insert(block);
                 }
             }
@@ -168,7 +182,7 @@ pub(super) fn list(fields: &Fields, state: &dyn Any) -> Listing {
         inbox: fields
             .inbox
             .iter()
-            .flat_map(|it| it.of(state).links.clone())
+            .flat_map(|field| field.of(state).links.clone())
             .collect(),
     }
 }
@@ -181,7 +195,9 @@ pub(super) fn read(fields: &Fields, state: &dyn Any, read: &Read) -> Page {
         // After a restore, a receiver may know a lane that has not begun here.
         return outbox.lanes.as_ref().map(|_| (head, Vec::new()));
     };
-    let (ledger, mut messages, mut bytes) = (queue.ledger(), Vec::new(), 0);
+    let ledger = queue.ledger();
+    let mut messages = Vec::new();
+    let mut bytes = 0;
     let indices = ledger.count_before(read.from)..ledger.marks.len();
     for at in indices.take(PAGE_MESSAGES.min(read.most as usize)) {
         let mut json = match read.wants_values.then(|| queue.size_of(at)) {
@@ -205,15 +221,19 @@ pub(super) fn read(fields: &Fields, state: &dyn Any, read: &Read) -> Page {
 
 /// The head of an outbox or of a lane, with the names that operators see.
 fn shown(outbox: &OutboxField, state: &dyn Any, key: Option<&str>) -> Head {
-    let (name, trunk) = (outbox.name(state), &outbox.field.of(state).ledger().head);
+    let name = outbox.name(state);
+    let trunk = &outbox.field.of(state).ledger().head;
     let queue = outbox.queue(state, key);
-    let mut head = queue.map_or_else(|| trunk.of_new_lane(), |it| it.ledger().head.clone());
+    let mut head = queue.map_or_else(|| trunk.of_new_lane(), |queue| queue.ledger().head.clone());
     head.name = key.map_or_else(|| name.into(), |key| lane_name(name, key));
     match key {
         Some(key) if head.receiver.is_empty() && !trunk.receiver.is_empty() => {
             head.receiver = group_name(&trunk.receiver, key)
         }
-        None if outbox.lanes.is_some() => (head.receiver, head.former) = (TO_KEYS.into(), None),
+        None if outbox.lanes.is_some() => {
+            head.receiver = TO_KEYS.into();
+            head.former = None;
+        }
         _ => {}
     }
     head

@@ -119,7 +119,9 @@ impl OutboxField {
         &self,
         state: &'a dyn Any,
     ) -> impl Iterator<Item = (&'a str, &'a dyn Queue)> {
-        self.lanes.iter().flat_map(move |it| it.of(state).busy())
+        self.lanes
+            .iter()
+            .flat_map(move |lanes| lanes.of(state).busy())
     }
 
     /// The outbox itself, and each lane with its key.
@@ -127,8 +129,12 @@ impl OutboxField {
         &self,
         state: &'a dyn Any,
     ) -> impl Iterator<Item = (Option<&'a str>, &'a dyn Queue)> {
-        let lanes = self.lanes.iter().flat_map(move |it| it.of(state).all());
-        std::iter::once((None, self.field.of(state))).chain(lanes.map(|(key, it)| (Some(key), it)))
+        let lanes = self
+            .lanes
+            .iter()
+            .flat_map(move |lanes| lanes.of(state).all());
+        std::iter::once((None, self.field.of(state)))
+            .chain(lanes.map(|(key, lane)| (Some(key), lane)))
     }
 
     /// Changes the heads of an open outbox and of its lanes.
@@ -231,8 +237,13 @@ pub(super) struct Otherwise {
 impl Fields {
     /// The outbox with this stored name.
     pub(super) fn named(&self, state: &dyn Any, name: &str) -> Option<&OutboxField> {
-        let mut all = self.outboxes.iter().filter(|_| !name.is_empty());
-        all.find(|it| it.field.of(state).ledger().head.name == name)
+        // An unused outbox has no stored name yet, and must not match.
+        if name.is_empty() {
+            return None;
+        }
+        self.outboxes
+            .iter()
+            .find(|outbox| outbox.field.of(state).ledger().head.name == name)
     }
 
     /// Whether an effect was completed for a message that the named outbox has never had. Another build has then
@@ -248,12 +259,16 @@ impl Fields {
         };
         let ledger = outbox.field.of(state).ledger();
         // A link needs no such check, because its receiver takes only the message that follows its position.
-        !outbox.is_link() && Iterator::any(&mut completed, |it| ledger.is_stray(it))
+        !outbox.is_link() && Iterator::any(&mut completed, |position| ledger.is_stray(position))
     }
 
     /// Like `named`, and also finds an outbox that has sent nothing by its declared name.
     pub(super) fn named_or_unused(&self, state: &dyn Any, name: &str) -> Option<&OutboxField> {
-        let unused = || self.outboxes.iter().find(|it| it.name(state) == name);
+        let unused = || {
+            self.outboxes
+                .iter()
+                .find(|outbox| outbox.name(state) == name)
+        };
         self.named(state, name).or_else(unused)
     }
 
@@ -273,7 +288,8 @@ impl Fields {
     pub(super) fn is_full(&self, state: &dyn Any) -> bool {
         let mut bytes = 0;
         self.outboxes.iter().any(|outbox| {
-            let (mut count, lanes) = (0, outbox.busy_lanes(state).map(|(_, it)| it));
+            let mut count = 0;
+            let lanes = outbox.busy_lanes(state).map(|(_, lane)| lane);
             for queue in lanes.chain([outbox.field.of(state)]) {
                 bytes += queue.bytes();
                 count += queue.ledger().marks.len();

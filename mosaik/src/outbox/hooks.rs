@@ -115,7 +115,9 @@ impl Layer for Hooks {
         for setting in outboxes.chain(inbox).chain(tables).chain(methods) {
             interface.setting(setting);
         }
-        self.commands.values().for_each(|it| it.declare(interface));
+        self.commands
+            .values()
+            .for_each(|command| command.declare(interface));
         interface.query::<(LinkId,), Receipt>(RECEIPT);
         interface.query::<(LinkId,), Receipt>(GLANCE);
         interface.query::<(LinkId, Position), bool>(REACHED);
@@ -141,7 +143,8 @@ impl Layer for Hooks {
         query: &[u8],
         reply: &mut Reply,
     ) -> Option<Result<(), AskError>> {
-        let (fields, (asked, arguments)) = (&self.fields, Unknown::number(query).ok()?);
+        let fields = &self.fields;
+        let (asked, arguments) = Unknown::number(query).ok()?;
         let answered = if asked == const { number(RECEIPT) } || asked == const { number(GLANCE) } {
             let inbox = fields.inbox.as_ref()?.of(state);
             Unknown::all_arguments(arguments).map(|link| reply.put(&inbox.report(&link)))
@@ -161,7 +164,7 @@ impl Layer for Hooks {
             })
         } else if asked == const { number(READ) } {
             Unknown::all_arguments(arguments)
-                .map(|it| reply.put(&control::read(fields, state, &it)))
+                .map(|request| reply.put(&control::read(fields, state, &request)))
         } else {
             return None;
         };
@@ -180,7 +183,7 @@ impl Layer for Hooks {
 
     fn end(&self, state: &mut dyn Any, ctx: &Ctx) {
         self.fields.each(state, |label, field| {
-            let is_same = field.binding().label(ctx).is_some_and(|it| it.setting == label.setting);
+            let is_same = field.binding().label(ctx).is_some_and(|bound| bound.setting == label.setting);
             assert!(
                 is_same || label.in_effect(ctx).is_none(),
                 "a command must not replace the field `{}`, which would lose or repeat messages or commands",
@@ -208,7 +211,7 @@ impl Layer for Hooks {
             .fields
             .inbox
             .as_ref()
-            .and_then(|it| it.open(state, Some(settings)))
+            .and_then(|field| field.open(state, Some(settings)))
         {
             inbox.is_imported = true;
         }
@@ -233,8 +236,11 @@ impl Layer for Hooks {
     fn contents(&self, state: &dyn Any) -> Vec<Content> {
         let mut contents = Vec::new();
         let outboxes = self.fields.outboxes.iter();
-        for (outbox, (_, queue)) in outboxes.flat_map(|it| repeat(it).zip(it.queues(state))) {
-            let (field, ledger) = (outbox.field.label.name, queue.ledger());
+        for (outbox, (_, queue)) in
+            outboxes.flat_map(|outbox| repeat(outbox).zip(outbox.queues(state)))
+        {
+            let field = outbox.field.label.name;
+            let ledger = queue.ledger();
             let facts = format!(
                 "{} {:?} {}",
                 ledger.marks.len(),
@@ -310,9 +316,9 @@ impl Hooks {
             .fields
             .tables
             .iter()
-            .map(|it| (it, it.window(Some(settings), now)));
+            .map(|table| (table, table.window(Some(settings), now)));
         let mut rooms: Vec<_> = windows
-            .map(|(it, window)| window.map_or(u64::MAX, |window| it.of(state).room(window)))
+            .map(|(table, window)| window.map_or(u64::MAX, |window| table.of(state).room(window)))
             .collect();
         if !is_full && rooms.iter().all(|room| *room >= u64::from(count)) {
             return None;
@@ -322,8 +328,8 @@ impl Hooks {
         loop {
             let (number, arguments) = Unknown::number(rest).ok()?;
             let command = self.commands.get(&number);
-            match command.map_or(Demand::Messages, |it| {
-                it.demand(&self.fields, state, settings, arguments, now)
+            match command.map_or(Demand::Messages, |command| {
+                command.demand(&self.fields, state, settings, arguments, now)
             }) {
                 Demand::Nothing => {}
                 _ if is_full => return Some(()),

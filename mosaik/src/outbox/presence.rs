@@ -23,6 +23,6 @@ pub(super) fn is_absent(groups: &Groups, group: &str) -> bool {
     discovery
         .me()
         .group(id)
-        .is_none_or(|it| it.charter.is_none())
+        .is_none_or(|announced| announced.charter.is_none())
         && !discovery.catalog().has_holder(id)
 }

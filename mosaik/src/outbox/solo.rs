@@ -60,7 +60,7 @@ impl SoloOutbox {
             sender.look(|state| {
                 let queues = field
                     .queues(state)
-                    .filter(|(_, it)| !it.ledger().marks.is_empty());
+                    .filter(|(_, queue)| !queue.ledger().marks.is_empty());
                 busy.extend(queues.map(|(key, _)| Self {
                     sender: sender.clone(),
                     field,
@@ -73,9 +73,10 @@ impl SoloOutbox {
 
     /// Finds an outbox by the name of its field.
     pub(crate) fn named(sender: Arc<SoloGroup>, name: &str) -> Result<Self, String> {
-        let ((name, key), all) = (split_lane(name), fields(&sender));
-        let Some(field) = all.iter().find(|it| it.field.label.name == name) else {
-            let known = Vec::from_iter(all.iter().map(|it| it.field.label.name));
+        let (name, key) = split_lane(name);
+        let all = fields(&sender);
+        let Some(field) = all.iter().find(|outbox| outbox.field.label.name == name) else {
+            let known = Vec::from_iter(all.iter().map(|outbox| outbox.field.label.name));
             return Err(format!(
                 "`{}` has no outbox `{name}`; it has {known:?}",
                 sender.group.name()
@@ -99,7 +100,7 @@ impl SoloOutbox {
     }
 
     pub(crate) fn backlog(&self) -> usize {
-        self.read(|it| it.ledger().marks.len())
+        self.read(|queue| queue.ledger().marks.len())
     }
 
     pub(crate) fn is_link(&self) -> bool {
@@ -108,9 +109,9 @@ impl SoloOutbox {
 
     /// Returns `None` if the messages have another type.
     pub(crate) fn messages<T: Clone + 'static>(&self) -> Option<Vec<T>> {
-        self.read(|it| {
+        self.read(|queue| {
             Some(
-                (it as &dyn Any)
+                (queue as &dyn Any)
                     .downcast_ref::<Outbox<T>>()?
                     .iter()
                     .cloned()
@@ -131,7 +132,8 @@ impl SoloOutbox {
         let datum = match receiver.address {
             Address::Topic(name, encode) => Some((
                 name(),
-                self.read(|it| encode(it, 0)).map_err(|it| it.to_string())?,
+                self.read(|queue| encode(queue, 0))
+                    .map_err(|error| error.to_string())?,
             )),
             Address::Group(name) => {
                 let to = self
@@ -279,9 +281,11 @@ impl SoloOutbox {
 
     /// Finishes the oldest message as if its effect had returned `output`.
     pub(crate) fn complete<O: Value>(&self, output: &O) -> Result<(), String> {
-        let (effect, position, schema) = (self.effect()?, self.oldest()?, output_schema::<O>());
-        let value =
-            append(self.sender.group.rules(), Vec::new(), output).map_err(|it| it.to_string())?;
+        let effect = self.effect()?;
+        let position = self.oldest()?;
+        let schema = output_schema::<O>();
+        let value = append(self.sender.group.rules(), Vec::new(), output)
+            .map_err(|error| error.to_string())?;
         let output = match &effect.then {
             Some(then) => (then.revive)(&Kept {
                 position,
@@ -300,15 +304,16 @@ impl SoloOutbox {
     fn send(&self, receiver: &Receiver, to: Caller, position: Position) -> Result<(), String> {
         let envelope = Envelope {
             link: (self.sender.group.name().into(), self.stored_name()),
-            after: self.read(|it| it.ledger().head.dropped),
+            after: self.read(|queue| queue.ledger().head.dropped),
             first: position,
             last: position,
             block: None,
         };
-        let receipt = applied(self.read(|it| (receiver.deliver)(to.clone(), &envelope, it, 0..1)))?;
+        let receipt =
+            applied(self.read(|queue| (receiver.deliver)(to.clone(), &envelope, queue, 0..1)))?;
         match receipt.progress.position {
             reached if reached == position => Ok(()),
-            other => Err(self.read(|it| it.ledger().head.misfit(other))),
+            other => Err(self.read(|queue| queue.ledger().head.misfit(other))),
         }
     }
 
@@ -318,7 +323,7 @@ impl SoloOutbox {
             return self.change(Change::Remove(vec![position]));
         };
         let arguments = then_arguments(&self.stored_name(), &[(position, output)])
-            .map_err(|it| it.to_string())?;
+            .map_err(|error| error.to_string())?;
         removed(applied(
             self.sender.group.call_encoded(then.command, &arguments),
         )?)
@@ -337,7 +342,7 @@ impl SoloOutbox {
     }
 
     fn oldest(&self) -> Result<Position, String> {
-        let oldest = self.read(|it| it.ledger().marks.front().copied());
+        let oldest = self.read(|queue| queue.ledger().marks.front().copied());
         Ok(oldest.ok_or("it holds no message")?.position)
     }
 
@@ -370,9 +375,9 @@ impl PartialEq for SoloOutbox {
 fn fields(group: &SoloGroup) -> &'static [OutboxField] {
     let hooks = group
         .layer
-        .and_then(|it| (it as &dyn Any).downcast_ref::<Hooks>());
+        .and_then(|layer| (layer as &dyn Any).downcast_ref::<Hooks>());
     hooks
-        .map(|it| it.fields.outboxes.as_slice())
+        .map(|hooks| hooks.fields.outboxes.as_slice())
         .unwrap_or_default()
 }
 
@@ -382,5 +387,9 @@ fn applied<T, E: ToString>(command: impl Future<Output = Result<T, E>>) -> Resul
 }
 
 fn removed(is_removed: bool) -> Result<(), String> {
-    is_removed.then_some(()).ok_or_else(|| TAKEN.into())
+    if is_removed {
+        Ok(())
+    } else {
+        Err(TAKEN.into())
+    }
 }

@@ -22,7 +22,9 @@ pub(crate) async fn undelivered(caller: &Caller) -> Result<(Undelivered, Vec<u8>
     let listing = match client.ask::<_, Listing>(number(LIST), &()).await {
         Ok(listing) => listing,
         // A state without any of the fields lacks the query.
-        Err(GroupError::Unsupported(it)) if it.schema.is_none() => return Ok(Default::default()),
+        Err(GroupError::Unsupported(unsupported)) if unsupported.schema.is_none() => {
+            return Ok(Default::default());
+        }
         Err(error) => return Err(error),
     };
     let messages = Undelivered {

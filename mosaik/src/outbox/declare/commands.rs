@@ -124,7 +124,7 @@ impl<M: 'static, T: Value> Command for Deliver<M, T> {
             let inbox = fields.inbox.as_ref().expect(DECLARED);
             if inbox
                 .open(state, ctx.settings())
-                .is_some_and(|it| it.accept(&envelope))
+                .is_some_and(|inbox| inbox.accept(&envelope))
             {
                 for (number, message) in (envelope.first.number..).zip(messages) {
                     naming_panics(number, || (self.run)(cast_mut(state), ctx, message));
@@ -154,8 +154,9 @@ impl<M: 'static, T: Value, O: Value, Form: 'static> Command for Finish<M, T, O, 
         let run: LayerCommand = Box::new(move |state, ctx, reply| {
             let mut positions = outputs.iter().map(|(position, _)| *position);
             reply.has_stray_completion |= fields.has_stray(state, &name, &mut positions);
-            let field = fields.named(state, &name).map(|it| &it.field);
-            let Some(field) = field.filter(|it| it.of(state).ledger().head.block.is_none()) else {
+            let field = fields.named(state, &name).map(|outbox| &outbox.field);
+            let Some(field) = field.filter(|field| field.of(state).ledger().head.block.is_none())
+            else {
                 return reply.put(&false);
             };
             for (position, output) in outputs {

@@ -74,7 +74,7 @@ impl<M: 'static, F: 'static> Access<M, F> {
             get,
             get_mut,
         } = self;
-        let names = stored.iter().map(|it| (*it).into()).collect();
+        let names = stored.iter().map(|name| (*name).into()).collect();
         let setting = Setting {
             kind: kind.into(),
             names,
@@ -154,10 +154,15 @@ impl<M: 'static> Declaration<M> {
             field: trunk.erased::<dyn Queue>(
                 "outbox",
                 Vec::new(),
-                |it| &it.trunk,
-                |it| &mut it.trunk,
+                |lanes| &lanes.trunk,
+                |lanes| &mut lanes.trunk,
             ),
-            lanes: Some(field.erased::<dyn Lanes>("outbox", Vec::new(), |it| it, |it| it)),
+            lanes: Some(field.erased::<dyn Lanes>(
+                "outbox",
+                Vec::new(),
+                |lanes| lanes,
+                |lanes| lanes,
+            )),
             limit: MAX_IN_LANES,
             target: Target::Group(receiver::<R, T, COMMAND>()),
             otherwise: None,
@@ -211,7 +216,7 @@ impl<M: 'static> Declaration<M> {
 
     /// Adds `#[inbox]`.
     pub fn inbox(&mut self, field: Access<M, Inbox>) {
-        self.fields.inbox = Some(field.erased("inbox", Vec::new(), |it| it, |it| it));
+        self.fields.inbox = Some(field.erased("inbox", Vec::new(), |inbox| inbox, |inbox| inbox));
     }
 
     /// Adds `#[remember(…)]`.
@@ -224,8 +229,8 @@ impl<M: 'static> Declaration<M> {
         self.fields.tables.push(field.erased::<dyn Table>(
             "remember",
             vec![millis, keys],
-            |it| it,
-            |it| it,
+            |table| table,
+            |table| table,
         ));
     }
 
@@ -287,7 +292,7 @@ impl<M: 'static> Declaration<M> {
             .fields
             .tables
             .iter()
-            .position(|it| number(it.label.name) == field);
+            .position(|table| number(table.label.name) == field);
         let table = table.expect("the state has each table that it remembers");
         let names = self.fields.tables[table].setting.names.iter();
         let names = names
@@ -317,7 +322,7 @@ impl<M: 'static> Declaration<M> {
             Target::Group(_) => "outbox",
             Target::Effect(_) => "effect",
         };
-        let field = field.erased::<dyn Queue>(kind, Vec::new(), |it| it, |it| it);
+        let field = field.erased::<dyn Queue>(kind, Vec::new(), |queue| queue, |queue| queue);
         self.fields.outboxes.push(OutboxField {
             field,
             lanes: None,

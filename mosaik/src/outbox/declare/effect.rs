@@ -136,13 +136,14 @@ impl<T: Value + Clone, O: Value> Run<T, O> {
             timeout: Duration::from_millis(pace.timeout),
             retries: pace.retries,
             start: Box::new(move |queue, indices, resources, own| {
-                let (marks, outbox) = (&queue.ledger().marks, cast::<Outbox<T>>(queue));
+                let marks = &queue.ledger().marks;
+                let outbox = cast::<Outbox<T>>(queue);
                 let copy = |&at: &usize| (marks[at].position.stamp.into(), outbox.get(at).clone());
                 let running = start(indices.iter().map(copy).collect(), resources);
                 let encode = move |output: O| {
                     readable::<O>(
                         append(own.rules(), Vec::new(), &output)
-                            .map_err(|it| format!("its output {it}"))?,
+                            .map_err(|error| format!("its output {error}"))?,
                     )
                 };
                 Box::pin(async move { running.await?.into_iter().map(encode).collect() })
@@ -172,9 +173,11 @@ fn readable<O: DeserializeOwned>(bytes: Vec<u8>) -> Result<Vec<u8>, String> {
 /// Empty for a type that cannot be traced, which only a group with a stated schema can have.
 pub(crate) fn schema<O: Serialize + DeserializeOwned>() -> Vec<u8> {
     let (schema, rules) = Schema::trace_written::<O>(false);
-    let full = schema.ok().map(|it| FullSchema::of::<O>(&it, &rules));
-    full.map_or_else(Vec::new, |it| {
-        wire::encode(&it).expect("postcard can encode every schema")
+    let full = schema
+        .ok()
+        .map(|schema| FullSchema::of::<O>(&schema, &rules));
+    full.map_or_else(Vec::new, |full| {
+        wire::encode(&full).expect("postcard can encode every schema")
     })
 }
 
@@ -182,7 +185,7 @@ fn converted(kept: &Kept, schema: &[u8]) -> Result<Vec<u8>, String> {
     if kept.schema == schema {
         return Ok(kept.value.clone());
     }
-    let [old, new] =
-        [&kept.schema[..], schema].map(|it| wire::decode(it).map_err(|error| error.to_string()));
+    let [old, new] = [&kept.schema[..], schema]
+        .map(|encoded| wire::decode(encoded).map_err(|error| error.to_string()));
     Transcoder::new(&old?, &new?)?.convert(&kept.value, Dropped::Ignored)
 }

@@ -155,8 +155,10 @@ where
         arguments: &[u8],
         now: u64,
     ) -> Demand {
-        let window = self.window(fields, Some(settings), now);
-        let (Some(window), Ok((arguments, _))) = (window, Unknown::arguments(arguments)) else {
+        let Some(window) = self.window(fields, Some(settings), now) else {
+            return Demand::Messages;
+        };
+        let Ok((arguments, _)) = Unknown::arguments(arguments) else {
             return Demand::Messages;
         };
         let table = cast::<Seen<K, R::Entry>>(fields.tables[self.table].of(state));

@@ -32,7 +32,7 @@ pub(crate) struct FieldKinds {
 impl FieldKinds {
     pub(crate) fn of(schema: &GroupSchema) -> Self {
         let settings = schema.settings();
-        let has = |kind: &str| settings.iter().any(|it| it.kind == kind);
+        let has = |kind: &str| settings.iter().any(|setting| setting.kind == kind);
         Self {
             sends: has("outbox"),
             runs: has("effect"),

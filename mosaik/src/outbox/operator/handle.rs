@@ -86,14 +86,14 @@ impl Operator {
     /// Once an outbox to a keyed group has lanes, they appear in its place, with names such as `orders/7`. Each method takes such a name.
     pub async fn list(&self, group: &str) -> Result<Vec<OutboxView>> {
         let mut all = self.connect(group).await?.list().await?.outboxes;
-        let lanes = all.iter().map(|it| split_lane(&it.head.name));
+        let lanes = all.iter().map(|listed| split_lane(&listed.head.name));
         let trunks =
             VecSet::from_iter(lanes.filter_map(|(name, key)| key.map(|_| name.to_owned())));
-        all.retain(|it| !trunks.contains(&it.head.name));
-        let views = stream::iter(all).map(|it| self.examine(group, it));
+        all.retain(|listed| !trunks.contains(&listed.head.name));
+        let views = stream::iter(all).map(|listed| self.examine(group, listed));
         views
             .buffered(MAX_ASKED)
-            .map_ok(|it| it.0)
+            .map_ok(|(view, _)| view)
             .try_collect()
             .await
     }
@@ -178,10 +178,13 @@ impl Operator {
                 Err(unfit(&view, "waits, so resume it"))
             }
             None => Err(unfit(&view, &format!("holds no message {number}"))),
-            Some(it) if view.is_effect => {
+            Some(position) if view.is_effect => {
                 self.check_otherwise(group, outbox).await?;
-                self.order(group, Order::Outbox(view.name, Change::Remove(vec![it])))
-                    .await
+                self.order(
+                    group,
+                    Order::Outbox(view.name, Change::Remove(vec![position])),
+                )
+                .await
             }
             Some(_) if number == next && self.lacks_key(&view) => {
                 self.skip_through(group, outbox, number).await
@@ -225,9 +228,11 @@ impl Operator {
         self.check_otherwise(group, lane).await?;
         loop {
             let (_, page) = self.read(group, marks(lane, 0, u32::MAX)).await?;
-            let positions = page.iter().map(|(it, _)| it.position);
-            let positions = Vec::from_iter(positions.filter(|it| it.number <= last));
-            let is_done = positions.last().is_none_or(|it| it.number == last);
+            let positions = page.iter().map(|(mark, _)| mark.position);
+            let positions = Vec::from_iter(positions.filter(|position| position.number <= last));
+            let is_done = positions
+                .last()
+                .is_none_or(|position| position.number == last);
             self.order(group, Order::Outbox(lane.into(), Change::Remove(positions)))
                 .await?;
             if is_done {
@@ -243,7 +248,8 @@ impl Operator {
             return Err(unfit(&view, "does not wait"));
         }
         let (head, to) = self.position(group, outbox, first.wrapping_sub(1)).await?;
-        let [least, most] = [head.dropped, head.last].map(|it| it.number.saturating_add(1));
+        let [least, most] =
+            [head.dropped, head.last].map(|position| position.number.saturating_add(1));
         // The message before `first` may have been skipped without the receiver.
         let to = to.or((least..=most).contains(&first).then_some(head.dropped));
         let to = to.ok_or_else(|| {
@@ -253,7 +259,9 @@ impl Operator {
             )
         })?;
         self.relocate(group, &view, at, to).await?;
-        if let Some(receiver) = view.to.clone().filter(|_| head.former.is_some()) {
+        if head.former.is_some()
+            && let Some(receiver) = view.to.clone()
+        {
             self.accept_forgotten_gaps(group, outbox, &receiver).await?;
             let confirmation = Change::Confirm(receiver);
             self.order(group, Order::Outbox(view.name.clone(), confirmation))
@@ -281,7 +289,10 @@ impl Operator {
 
     pub(crate) async fn is_restoring(&self, group: &str) -> Result<bool> {
         let listing = self.connect(group).await?.list().await?;
-        Ok(listing.outboxes.iter().any(|it| it.head.is_restoring))
+        Ok(listing
+            .outboxes
+            .iter()
+            .any(|listed| listed.head.is_restoring))
     }
 
     pub(super) async fn connect(&self, group: &str) -> Result<Arc<Connection>> {
@@ -425,11 +436,11 @@ impl Operator {
     async fn find(&self, group: &str, outbox: &str) -> Result<(OutboxView, Position)> {
         if split_lane(outbox).1.is_some() {
             let (head, page) = self.read(group, marks(outbox, 0, 1)).await?;
-            let oldest = page.first().map(|(it, _)| *it);
-            let backlog = oldest.map_or(0, |it| {
+            let oldest = page.first().map(|(mark, _)| *mark);
+            let backlog = oldest.map_or(0, |mark| {
                 head.last
                     .number
-                    .saturating_sub(it.position.number.saturating_sub(1))
+                    .saturating_sub(mark.position.number.saturating_sub(1))
             });
             let listed = Listed {
                 head,
@@ -442,8 +453,8 @@ impl Operator {
         let all = self.connect(group).await?.list().await?.outboxes;
         let listed = all
             .into_iter()
-            .filter(|it| it.head.name == outbox)
-            .max_by_key(|it| it.head.last.number);
+            .filter(|listed| listed.head.name == outbox)
+            .max_by_key(|listed| listed.head.last.number);
         self.examine(group, listed.ok_or_else(|| absent(group, outbox))?)
             .await
     }
@@ -456,15 +467,16 @@ impl Operator {
         {
             head.receiver.clone_from(to);
         }
+        let has_one_receiver =
+            listed.is_link && !head.receiver.is_empty() && head.receiver != TO_KEYS;
         let mut view = OutboxView {
             is_effect: !listed.is_link,
-            to: Some(head.receiver.clone())
-                .filter(|it| listed.is_link && !it.is_empty() && it != TO_KEYS),
+            to: has_one_receiver.then(|| head.receiver.clone()),
             sent: head.last.number,
             backlog: listed.backlog,
             oldest: listed
                 .oldest
-                .map(|it| UNIX_EPOCH + Duration::from_millis(it.sent)),
+                .map(|mark| UNIX_EPOCH + Duration::from_millis(mark.sent)),
             applied: None,
             is_key_absent: false,
             has_other_history: false,
@@ -535,9 +547,9 @@ impl Operator {
         let (head, page) = self.read(group, marks(outbox, number, 1)).await?;
         let found = page
             .iter()
-            .map(|(it, _)| it.position)
+            .map(|(mark, _)| mark.position)
             .chain([head.dropped])
-            .find(|it| it.number == number);
+            .find(|position| position.number == number);
         Ok((head, found))
     }
 
@@ -633,8 +645,9 @@ fn waiting(head: &Head, receiver: Position) -> Condition {
         head.first_inherited.unwrap_or(head.inherited),
         head.inherited,
     ]
-    .map(|it| {
-        it.min(receiver.number)
+    .map(|inherited| {
+        inherited
+            .min(receiver.number)
             .max(head.dropped.number)
             .saturating_add(1)
     });

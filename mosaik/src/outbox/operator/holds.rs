@@ -40,12 +40,14 @@ impl Operator {
     ///
     /// States that are exported until [`Holds::release`] fit together. After their import, call [`end_restore`](Self::end_restore).
     pub async fn hold(&self, groups: &[impl AsRef<str>]) -> Result<Holds, OperatorError> {
-        let connecting = Vec::from_iter(groups.iter().map(|it| self.connect(it.as_ref())));
+        let connecting = Vec::from_iter(groups.iter().map(|group| self.connect(group.as_ref())));
         let me = self.settings.groups.peer_table().mesh().discovery.me();
-        let (mut keepers, mut answers) = (Vec::new(), Vec::new());
+        let mut keepers = Vec::new();
+        let mut answers = Vec::new();
         for connection in try_join_all(connecting).await? {
             if connection.fields.sends {
-                let ((reply, taken), (end, ended)) = (oneshot::channel(), oneshot::channel());
+                let (reply, taken) = oneshot::channel();
+                let (end, ended) = oneshot::channel();
                 keepers.push((connection.group.clone(), end));
                 answers.push(answer(connection.group.clone(), taken));
                 let renews = !me.is_command() || self.has_older_member(&connection.group);
@@ -107,9 +109,13 @@ async fn keep(
     let group = &connection.group;
     let order = |holding| connection.order(Order::Holds(holding));
     let crowded = OperatorError::Unfit(format!("too many backups hold the outboxes of `{group}`"));
-    let result = order(Holding::Take(id)).await;
+    let result = match order(Holding::Take(id)).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(crowded),
+        Err(error) => Err(error),
+    };
     // The caller may have been cancelled.
-    drop(taken.send(result.and_then(|it| it.then_some(()).ok_or(crowded))));
+    drop(taken.send(result));
     let reply = loop {
         let renewal = async {
             rt::sleep(RENEWAL).await;
@@ -124,7 +130,10 @@ async fn keep(
     };
     let lost = OperatorError::HoldLost(group.clone());
     match (reply, order(Holding::Release(id)).await) {
-        (Ok(reply), result) => drop(reply.send(result.and_then(|it| it.then_some(()).ok_or(lost)))),
+        (Ok(reply), Ok(true)) => drop(reply.send(Ok(()))),
+        // The hold has lapsed before its release, so messages may have moved during the backup.
+        (Ok(reply), Ok(false)) => drop(reply.send(Err(lost))),
+        (Ok(reply), Err(error)) => drop(reply.send(Err(error))),
         (Err(_), Err(error)) => warn!(%error, "a hold is not released, and lapses by itself"),
         (Err(_), Ok(_)) => {}
     }

@@ -105,23 +105,28 @@ impl Ends {
             let links = ends.listing.inbox.iter();
             links
                 .filter(|((from, _), _)| senders.contains(&from.as_str()))
-                .map(|(id, it)| (id, it.position))
+                .map(|(id, progress)| (id, progress.position))
         });
         own.eq(other)
     }
 
     /// Whether an outbox has not stored its receiver yet.
     pub(crate) fn lacks_receiver(&self) -> bool {
-        self.heads().any(|it| it.receiver.is_empty())
+        self.heads().any(|head| head.receiver.is_empty())
     }
 
     /// Takes the missing receivers from the leader's status.
     pub(crate) fn address(&mut self, reported: &[OutboxStatus]) {
-        for head in self.listing.outboxes.iter_mut().map(|it| &mut it.head) {
+        for head in self
+            .listing
+            .outboxes
+            .iter_mut()
+            .map(|listed| &mut listed.head)
+        {
             if head.receiver.is_empty() {
                 let (name, key) = split_lane(&head.name);
-                let status = reported.iter().find(|it| it.name == name);
-                if let Some(to) = status.and_then(|it| it.to.as_ref()) {
+                let status = reported.iter().find(|status| status.name == name);
+                if let Some(to) = status.and_then(|status| status.to.as_ref()) {
                     head.receiver = key.map_or_else(|| to.clone(), |key| group_name(to, key));
                 }
             }
@@ -130,7 +135,8 @@ impl Ends {
 
     fn backlog(&self, outbox: &str) -> Option<u64> {
         let mut all = self.listing.outboxes.iter();
-        all.find(|it| it.head.name == outbox).map(|it| it.backlog)
+        all.find(|listed| listed.head.name == outbox)
+            .map(|listed| listed.backlog)
     }
 
     fn applied(&self, from: &str, outbox: &str) -> Option<Position> {
@@ -139,18 +145,21 @@ impl Ends {
             .inbox
             .iter()
             .find(|(id, _)| id.0 == from && id.1 == outbox);
-        found.map(|(_, it)| compared_position(&it.reported()))
+        found.map(|(_, progress)| compared_position(&progress.reported()))
     }
 
     /// Leaves out an unused field that has the name of a renamed outbox.
     fn heads(&self) -> impl Iterator<Item = &Head> {
         let all = self.listing.outboxes.iter();
-        let links = all.clone().filter(|it| it.is_link).map(|it| &it.head);
+        let links = all
+            .clone()
+            .filter(|listed| listed.is_link)
+            .map(|listed| &listed.head);
         links.filter(move |own| {
             own.last.number > 0
-                || !all
-                    .clone()
-                    .any(|it| it.head.name == own.name && it.head.last.number > own.last.number)
+                || !all.clone().any(|other| {
+                    other.head.name == own.name && other.head.last.number > own.last.number
+                })
         })
     }
 }
@@ -177,12 +186,12 @@ impl Operator {
             .flat_map(|(from, ends)| ends.heads().map(|head| self.link(from, head, groups)));
         let mut links = try_join_all(sent).await?;
         // The positions of a deleted key stay in the other states, and concern no restore.
-        links.retain(|it| {
-            let backlog = || groups.get(it.from.as_str())?.backlog(&it.outbox);
-            let (_, key) = split_lane(&it.outbox);
-            it.receiver.is_some()
+        links.retain(|link| {
+            let backlog = || groups.get(link.from.as_str())?.backlog(&link.outbox);
+            let (_, key) = split_lane(&link.outbox);
+            link.receiver.is_some()
                 || key.is_none()
-                || !it.to.as_ref().is_some_and(|to| is_gone(to))
+                || !link.to.as_ref().is_some_and(|to| is_gone(to))
                 || backlog() != Some(0)
         });
         for (to, ends) in groups {
@@ -191,8 +200,8 @@ impl Operator {
                 let sender = match (groups.get(from.as_str()), split_lane(outbox)) {
                     (None, _) if !is_gone(from) => None,
                     // The sender has gone back to a time before this lane.
-                    (Some(it), (trunk, Some(_)))
-                        if it.backlog(trunk).is_some() && it.backlog(outbox).is_none() =>
+                    (Some(sender), (trunk, Some(_)))
+                        if sender.backlog(trunk).is_some() && sender.backlog(outbox).is_none() =>
                     {
                         let own = match self.starts_at(from, outbox, at).await? {
                             true => at,
@@ -255,7 +264,7 @@ impl Operator {
             sender: Some(Sent {
                 dropped: head.dropped.number,
                 last: head.last.number,
-                stamp: own.map(|it| applied(it).stamp),
+                stamp: own.map(|position| applied(position).stamp),
             }),
             receiver: at.map(applied),
         })
@@ -279,8 +288,9 @@ impl Operator {
         link: &SavedLink,
         all: &[SavedLink],
     ) -> Result<(), OperatorError> {
-        let Some(start) = link.clean_start().filter(|_| link.fits()) else {
-            return Ok(());
+        let start = match link.clean_start() {
+            Some(start) if link.fits() => start,
+            _ => return Ok(()),
         };
         // An outbox then fits all earlier starts too. A lane that has waited for an operator must still wait.
         let unfit = all
@@ -311,8 +321,9 @@ impl Operator {
     /// waiting link for a fitting link. So the link of such a backup waits.
     pub(crate) async fn name_start(&self, link: &SavedLink) -> Result<(), OperatorError> {
         let is_unnamed = link.position() == Some(Position::UNNAMED_START) && link.fits();
-        let Some(to) = link.to.as_ref().filter(|_| is_unnamed) else {
-            return Ok(());
+        let to = match &link.to {
+            Some(to) if is_unnamed => to,
+            _ => return Ok(()),
         };
         // The program may have dropped an end since the backup. The query also makes the leader apply the import.
         let receiver = self.connect(to).await?;
@@ -341,7 +352,8 @@ impl Operator {
         to: &str,
     ) -> Result<bool, OperatorError> {
         let of_no_link: Receipt = self.connect(to).await?.ask(RECEIPT, &("", "")).await?;
-        let (is_imported, ends) = (!of_no_link.is_blank, self.ends(to).await?);
+        let is_imported = !of_no_link.is_blank;
+        let ends = self.ends(to).await?;
         if !is_imported && ends.listing.inbox.is_empty() {
             return Ok(true);
         }
@@ -351,9 +363,9 @@ impl Operator {
         let saved = link
             .receiver
             .as_ref()
-            .map_or(head.dropped.number, |it| it.number);
+            .map_or(head.dropped.number, |position| position.number);
         // An import may be from any earlier restore. Only a hold shows that its restore is still in progress.
-        let is_restored = ends.heads().any(|it| it.is_restoring) && at.number == saved;
+        let is_restored = ends.heads().any(|head| head.is_restoring) && at.number == saved;
         // A link that does not fit waits, and drops nothing. A link that fits would drop new messages too.
         Ok(own == Some(at) && !is_restored)
     }

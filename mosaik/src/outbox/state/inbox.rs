@@ -75,24 +75,23 @@ impl Inbox {
             link.origins.insert(0, envelope.first.stamp);
             link.origins.truncate(MAX_ORIGINS);
         }
-        (link.position, link.block) = (envelope.last, envelope.block.clone());
+        link.position = envelope.last;
+        link.block = envelope.block.clone();
         self.links.insert(envelope.link.clone(), link);
         true
     }
 
     /// Moves and unblocks a link, if it is still at `from`.
     pub(crate) fn relocate(&mut self, id: LinkId, from: Position, to: Position) -> bool {
-        let is_there = self
-            .links
-            .get(&id)
-            .map(|it| it.position)
-            .unwrap_or_default()
-            == from;
-        if is_there {
-            let link = self.links.entry(id).or_default();
-            (link.position, link.block) = (to, None);
+        let position = self.links.get(&id).map(|link| link.position);
+        // A link without a record stands before its first message.
+        if position.unwrap_or_default() != from {
+            return false;
         }
-        is_there
+        let link = self.links.entry(id).or_default();
+        link.position = to;
+        link.block = None;
+        true
     }
 
     /// The answer to a query. The answer to a delivery is a `receipt`, because replicas of all versions must agree on it.
@@ -128,7 +127,7 @@ impl Progress {
 impl Receipt {
     /// Whether a sender must pause. A sender ignores a refusal that it has caused itself, so a cycle cannot block.
     pub(crate) fn refuses(&self, sender: &str) -> bool {
-        !self.refusal.is_empty() && !self.refusal.iter().any(|it| it == sender)
+        !self.refusal.is_empty() && !self.refusal.iter().any(|full_group| full_group == sender)
     }
 }
 

@@ -61,7 +61,8 @@ impl<K: Serialize, T: Serialize + 'static> KeyedOutbox<K, T> {
             return false;
         };
         let key = key_text(&key).unwrap_or_else(|why| panic!("`{field}` cannot send: {why}"));
-        let (name, head) = (lane_name(field, &key), &mut self.trunk.ledger_mut().head);
+        let name = lane_name(field, &key);
+        let head = &mut self.trunk.ledger_mut().head;
         head.last.number += 1;
         let lane = self.busy.entry(key).or_insert_with_key(|key| {
             self.idle.remove(key).unwrap_or_else(|| {
@@ -106,7 +107,9 @@ impl<K, T> KeyedOutbox<K, T> {
     pub fn map<U>(self, mut convert: impl FnMut(T) -> U) -> KeyedOutbox<K, U> {
         let [busy, idle] = [self.busy, self.idle].map(|lanes| {
             let lanes = lanes.into_iter();
-            lanes.map(|(key, it)| (key, it.map(&mut convert))).collect()
+            lanes
+                .map(|(key, lane)| (key, lane.map(&mut convert)))
+                .collect()
         });
         KeyedOutbox {
             trunk: self.trunk.map(convert),
@@ -182,17 +185,21 @@ impl<K, T: Serialize + 'static> Lanes for KeyedOutbox<K, T> {
     }
 
     fn busy(&self) -> Listed<'_> {
-        Box::new(self.busy.iter().map(|(key, it)| (key.as_str(), it as _)))
+        Box::new(
+            self.busy
+                .iter()
+                .map(|(key, lane)| (key.as_str(), lane as _)),
+        )
     }
 
     fn all(&self) -> Listed<'_> {
         let lanes = self.busy.iter().chain(&self.idle);
-        Box::new(lanes.map(|(key, it)| (key.as_str(), it as _)))
+        Box::new(lanes.map(|(key, lane)| (key.as_str(), lane as _)))
     }
 
     fn change(&mut self, key: &str, change: Edit<'_>) -> bool {
         let Some(lane) = self.busy.get_mut(key) else {
-            return self.idle.get_mut(key).is_some_and(|it| change(it));
+            return self.idle.get_mut(key).is_some_and(|lane| change(lane));
         };
         let has_changed = change(lane);
         self.retire_if_empty(key);
@@ -201,7 +208,7 @@ impl<K, T: Serialize + 'static> Lanes for KeyedOutbox<K, T> {
 
     fn each_head(&mut self, change: &mut dyn FnMut(&mut Head)) {
         let lanes = self.busy.values_mut().chain(self.idle.values_mut());
-        lanes.for_each(|it| change(&mut it.ledger_mut().head));
+        lanes.for_each(|lane| change(&mut lane.ledger_mut().head));
     }
 }
 

@@ -97,7 +97,8 @@ impl Ledger {
 
     /// The number of queued messages below `number`.
     pub(crate) fn count_before(&self, number: u64) -> usize {
-        self.marks.partition_point(|it| it.position.number < number)
+        self.marks
+            .partition_point(|mark| mark.position.number < number)
     }
 
     /// The index of a queued message.
@@ -158,8 +159,9 @@ impl Ledger {
     pub(crate) fn is_stray(&self, position: Position) -> bool {
         let queued = self.marks.get(self.count_before(position.number));
         position.number > self.head.last.number
-            || queued
-                .is_some_and(|it| it.position.number == position.number && it.position != position)
+            || queued.is_some_and(|mark| {
+                mark.position.number == position.number && mark.position != position
+            })
     }
 
     /// The number of queued messages that a receiver at this position has applied. `None` if either side has gone back in time.
@@ -201,7 +203,11 @@ impl Head {
         self.enter(charter);
         self.inherit();
         self.is_imported = true;
-        self.is_restoring |= !std::mem::take(&mut self.holds).is_empty();
+        // A state that was saved under a hold stays held until its restore has ended, without a lease.
+        if !self.holds.is_empty() {
+            self.holds.clear();
+            self.is_restoring = true;
+        }
     }
 
     fn inherit(&mut self) {
@@ -211,17 +217,21 @@ impl Head {
 
     pub(crate) fn address(&mut self, receiver: String) {
         let before = std::mem::replace(&mut self.receiver, receiver);
-        self.former = self
-            .former
-            .take()
-            .or(Some(before))
-            .filter(|it| !it.is_empty() && *it != self.receiver);
+        // After several unconfirmed changes, the first receiver is the one that may have applied messages.
+        let former = self.former.take().unwrap_or(before);
+        // Neither the first address nor a return to the former one needs a confirmation.
+        if !former.is_empty() && former != self.receiver {
+            self.former = Some(former);
+        }
     }
 
     /// Notes the charter of a lane's key. A blank key cannot tell which messages an earlier history has applied.
     pub(crate) fn offer(&mut self, charter: u128, is_blank: bool) {
         let earlier = self.offered_to.replace(charter);
-        if let Some(earlier) = earlier.filter(|it| is_blank && *it != charter) {
+        if is_blank
+            && let Some(earlier) = earlier
+            && earlier != charter
+        {
             self.former.get_or_insert(format!(
                 "{} (charter {:016x})",
                 self.receiver,
@@ -249,14 +259,16 @@ impl Head {
     /// Takes or renews a hold. Returns `false` if there are too many.
     pub(crate) fn hold(&mut self, lease: Lease) -> bool {
         self.release(lease.id);
-        let has_room = self.holds.len() < MAX_HOLDS;
-        self.holds.extend(has_room.then_some(lease));
-        has_room
+        if self.holds.len() >= MAX_HOLDS {
+            return false;
+        }
+        self.holds.push(lease);
+        true
     }
 
     /// Returns whether the hold was there.
     pub(crate) fn release(&mut self, id: u64) -> bool {
-        self.holds.extract_if(.., |it| it.id == id).count() > 0
+        self.holds.extract_if(.., |hold| hold.id == id).count() > 0
     }
 
     /// Returns whether this message was blocked.

@@ -35,8 +35,11 @@ impl<T: Serialize> Outbox<T> {
     /// # Panics
     /// Panics if this outbox is not a declared field of the state.
     pub fn send(&mut self, ctx: &Ctx, message: T) -> bool {
-        let name = self.admit(ctx);
-        name.map(|name| self.push(ctx, name, message)).is_some()
+        let Some(name) = self.admit(ctx) else {
+            return false;
+        };
+        self.push(ctx, name, message);
+        true
     }
 
     pub(super) fn push(&mut self, ctx: &Ctx, name: &str, message: T) {
@@ -49,8 +52,11 @@ impl<T: Serialize> Outbox<T> {
 
     /// Removes the message at an index.
     pub(crate) fn take(&mut self, at: usize) -> Option<T> {
-        let (mark, message) = (self.ledger.marks.remove(at)?, self.messages.remove(at)?);
-        self.ledger.kept.retain(|it| it.position != mark.position);
+        let mark = self.ledger.marks.remove(at)?;
+        let message = self.messages.remove(at)?;
+        self.ledger
+            .kept
+            .retain(|kept| kept.position != mark.position);
         if let Some(bytes) = self.bytes.0.get_mut() {
             *bytes = bytes.saturating_sub(size(&message));
         }

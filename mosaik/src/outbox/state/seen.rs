@@ -57,12 +57,12 @@ impl<K: Ord, V> Seen<K, V> {
         let answers = self.answers.into_iter();
         Seen {
             answers: answers
-                .map(|(it, (at, old))| (key(it), (at, answer(old))))
+                .map(|(old_key, (at, old))| (key(old_key), (at, answer(old))))
                 .collect(),
             ages: self
                 .ages
                 .into_iter()
-                .map(|(at, it)| (at, key(it)))
+                .map(|(at, old_key)| (at, key(old_key)))
                 .collect(),
             binding: self.binding,
         }

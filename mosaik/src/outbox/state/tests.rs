@@ -19,8 +19,9 @@ proptest! {
     #[test]
     fn any_batches_apply_each_message_once_in_order(batches in prop::collection::vec((0..6_usize, 1..4_usize), 0..40)) {
         let ledger = grown(Ledger::default(), 1, 9);
-        let at = |number: usize| number.checked_sub(1).map_or(Position::default(), |it| ledger.marks[it].position);
-        let (mut inbox, mut applied) = (Inbox::default(), 0);
+        let at = |number: usize| number.checked_sub(1).map_or(Position::default(), |index| ledger.marks[index].position);
+        let mut inbox = Inbox::default();
+        let mut applied = 0;
         for (after, len) in batches {
             let envelope = Envelope { link: Default::default(), after: at(after), first: at(after + 1), last: at(after + len), block: None };
             prop_assert_eq!(inbox.accept(&envelope), after == applied);
@@ -33,7 +34,8 @@ proptest! {
 #[test]
 fn restored_sender_does_not_take_old_numbers_for_its_own() {
     let backup = grown(Ledger::default(), 1, 2);
-    let (lost, restored) = (grown(backup.clone(), 1, 2), grown(backup.clone(), 2, 3));
+    let lost = grown(backup.clone(), 1, 2);
+    let restored = grown(backup.clone(), 2, 3);
     assert_eq!(restored.applied(backup.head.last), Some(2));
     assert_eq!(restored.applied(lost.head.last), None);
     assert_eq!(restored.head.inherited, 2);
@@ -61,11 +63,12 @@ fn imported_hold_is_no_longer_the_backups() {
 
 #[test]
 fn reused_key_outlives_its_first_entry() {
-    let (mut seen, at) = (Seen::default(), |now| Window {
+    let mut seen = Seen::default();
+    let at = |now| Window {
         now,
         millis: 10,
         keys: 100,
-    });
+    };
     (0..100).for_each(|key| seen.insert(key, "first", 0));
     assert_eq!(
         (seen.recall(&99, at(10)), seen.room(at(10))),

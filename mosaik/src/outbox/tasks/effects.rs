@@ -142,15 +142,15 @@ impl<'a> Effects<'a> {
         let free = ledger
             .marks
             .iter()
-            .map(|it| it.position)
-            .filter(|it| !taken.contains(&it.number));
-        let first = free
-            .clone()
-            .next()
-            .filter(|_| ledger.head.block.is_none())?;
+            .map(|mark| mark.position)
+            .filter(|position| !taken.contains(&position.number));
+        if ledger.head.block.is_some() {
+            return None;
+        }
+        let first = free.clone().next()?;
         Some(
             free.take(self.effect.batch)
-                .take_while(|it| is_kept(it) == is_kept(&first))
+                .take_while(|position| is_kept(position) == is_kept(&first))
                 .collect(),
         )
     }
@@ -341,10 +341,11 @@ impl<'a> Effects<'a> {
         let start = |queue: &dyn Queue| {
             let ledger = queue.ledger();
             let left = job.iter().filter(|_| ledger.head.block.is_none());
-            let (positions, indices): (Vec<_>, Vec<_>) =
-                left.filter_map(|it| Some((*it, ledger.find(*it)?))).unzip();
+            let (positions, indices): (Vec<_>, Vec<_>) = left
+                .filter_map(|position| Some((*position, ledger.find(*position)?)))
+                .unzip();
             let kept = positions.iter().map(|at| ledger.output(*at).cloned());
-            let revive = self.effect.then.as_ref().map(|it| it.revive);
+            let revive = self.effect.then.as_ref().map(|then| then.revive);
             let outputs = match kept.collect::<Option<Vec<_>>>() {
                 Some(kept) => async move {
                     kept.iter()
@@ -367,14 +368,18 @@ impl<'a> Effects<'a> {
 
     /// Retries until the group has all outputs. The effect does not run again meanwhile.
     async fn commit(&self, first: u64, mut done: Vec<Done>) {
-        let (mut most, mut block, mut retry, mut failures) = (done.len(), None::<Block>, RETRY, 0);
+        let mut most = done.len();
+        let mut block = None::<Block>;
+        let mut retry = RETRY;
+        let mut failures = 0;
         while let Some((next, _)) = done.first() {
-            let (next, limit) = (next.number, block.as_ref().map_or(u64::MAX, |it| it.number));
+            let next = next.number;
+            let limit = block.as_ref().map_or(u64::MAX, |block| block.number);
             // The messages before a panic get their `then`. The outputs of the others are stored.
             let count = done
                 .iter()
                 .take(most)
-                .take_while(|(it, _)| (it.number < limit) == (next < limit))
+                .take_while(|(position, _)| (position.number < limit) == (next < limit))
                 .count();
             let Err(error) = self
                 .finish(&done[..count], block.clone().filter(|_| next >= limit))
@@ -387,7 +392,7 @@ impl<'a> Effects<'a> {
                 error,
                 GroupError::TooLarge { .. } | GroupError::Unsupported(_)
             );
-            if let Some(found) = culprit(&error, next).filter(|it| it.number < limit) {
+            if let Some(found) = culprit(&error, next).filter(|block| block.number < limit) {
                 block = Some(found);
             } else if is_unfit && count > 1 {
                 most = count / 2;
@@ -404,7 +409,9 @@ impl<'a> Effects<'a> {
                 self.fail(first, failures, trouble, &error.to_string());
                 rt::sleep(retry.delay()).await;
                 self.outbox
-                    .read(|queue| done.retain(|(it, _)| queue.ledger().find(*it).is_some()))
+                    .read(|queue| {
+                        done.retain(|(position, _)| queue.ledger().find(*position).is_some())
+                    })
                     .await;
             }
         }
@@ -412,7 +419,7 @@ impl<'a> Effects<'a> {
 
     async fn finish(&self, done: &[Done], block: Option<Block>) -> Result<(), GroupError> {
         let change = match &self.effect.then {
-            None => Change::Remove(done.iter().map(|(it, _)| *it).collect()),
+            None => Change::Remove(done.iter().map(|(position, _)| *position).collect()),
             Some(then) if block.is_none() && self.run_then(then, done).await? => return Ok(()),
             Some(then) => {
                 let schema = (then.schema)();

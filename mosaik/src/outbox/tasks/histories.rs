@@ -106,8 +106,11 @@ impl Snapshot {
         let version = self.version + 1;
         for (name, group) in &mut groups {
             let earlier = self.groups.get(name);
-            let is_known = |earlier: &&Announced| group.histories.iter().all(|it| earlier.has(it));
-            group.changed = earlier.filter(is_known).map_or(version, |it| it.changed);
+            let is_known =
+                |earlier: &&Announced| group.histories.iter().all(|history| earlier.has(history));
+            group.changed = earlier
+                .filter(is_known)
+                .map_or(version, |earlier| earlier.changed);
         }
         (groups != self.groups).then_some(Self { version, groups })
     }
@@ -121,7 +124,9 @@ impl Announced {
     /// A new member announces its charter before it has applied the import.
     fn has(&self, (charter, import): &History) -> bool {
         let mut known = self.histories.iter();
-        known.any(|known| known.0 == *charter && (known.1 == *import || *import == 0))
+        known.any(|(known_charter, known_import)| {
+            known_charter == charter && (*known_import == *import || *import == 0)
+        })
     }
 }
 

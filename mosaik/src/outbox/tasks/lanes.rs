@@ -58,8 +58,9 @@ async fn to_keys(trunk: &OwnOutbox<'_>, receiver: &'static Receiver) {
     loop {
         let waiting = |state: &dyn Any| {
             let keys = field.busy_lanes(state).map(|(key, _)| key);
-            let keys = keys.filter(|it| !running.contains(*it)).map(String::from);
-            Some(Vec::from_iter(keys)).filter(|it| !it.is_empty())
+            let keys = keys.filter(|key| !running.contains(*key)).map(String::from);
+            let keys = Vec::from_iter(keys);
+            (!keys.is_empty()).then_some(keys)
         };
         let has_resting = |keys: &BTreeSet<String>| !keys.is_subset(&running);
         let keys = tokio::select! {
@@ -140,11 +141,12 @@ async fn until_rest(outbox: &OwnOutbox<'_>, receiver: &'static Receiver) {
 
 /// Stores the name of the keyed group, so that operators know the receivers of lanes that have never delivered.
 async fn address(trunk: &OwnOutbox<'_>, receiver: &'static Receiver) {
-    let (turn, mut retry) = (trunk.turn, RETRY);
+    let turn = trunk.turn;
+    let mut retry = RETRY;
     while let Some(groups) = Groups::of_member(&turn.group) {
         let to = (receiver.locate)(&groups, &turn.resources, turn.group.name()).0;
-        let is_stored = trunk.until(|it| {
-            let head = &it.ledger().head;
+        let is_stored = trunk.until(|queue| {
+            let head = &queue.ledger().head;
             (!head.is_held()).then(|| head.receiver == to)
         });
         if is_stored.await {

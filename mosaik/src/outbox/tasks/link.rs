@@ -150,7 +150,9 @@ impl<'a> Link<'a> {
     async fn compare(&self) -> Result<(), Stop> {
         let receipt = match self.receipt().await {
             // A receiver without an inbox has no position.
-            Err(GroupError::Unsupported(it)) if it.command == RECEIPT => return Ok(()),
+            Err(GroupError::Unsupported(unsupported)) if unsupported.command == RECEIPT => {
+                return Ok(());
+            }
             answer => answer?,
         };
         let from = receipt.progress.position;
@@ -183,8 +185,9 @@ impl<'a> Link<'a> {
     /// Returns if the link needs a new client. A client stays with one charter, and a refused client has ended.
     async fn rounds(&self, retry: &mut Backoff) {
         let outbox = self.outbox;
-        let held =
-            |is: bool| outbox.until(move |it| (it.ledger().head.is_held() == is).then_some(()));
+        let held = |is: bool| {
+            outbox.until(move |queue| (queue.ledger().head.is_held() == is).then_some(()))
+        };
         loop {
             held(false).await;
             let ended = tokio::select! {
@@ -230,12 +233,12 @@ impl<'a> Link<'a> {
 
     fn cause(&self, error: &GroupError) -> String {
         match error {
-            GroupError::Unsupported(it) if it.command == RECEIPT => {
+            GroupError::Unsupported(unsupported) if unsupported.command == RECEIPT => {
                 "the receiver's program has no inbox".into()
             }
-            GroupError::Unsupported(it) if it.schema.is_none() => format!(
+            GroupError::Unsupported(unsupported) if unsupported.schema.is_none() => format!(
                 "the receiver takes `{}` only once all its voters have that command, and it has switched to their types; see {}",
-                it.command,
+                unsupported.command,
                 suggest("group show {}", &[self.client.name()])
             ),
             GroupError::Panicked { .. } | GroupError::QueryPanicked(_) => {
@@ -246,7 +249,7 @@ impl<'a> Link<'a> {
                 .caller()
                 .shared
                 .obstacle()
-                .map_or(why.to_string(), |it| it.to_string()),
+                .map_or(why.to_string(), |obstacle| obstacle.to_string()),
             error => error.to_string(),
         }
     }
@@ -275,7 +278,7 @@ impl<'a> Link<'a> {
         self.drop_through(receipt.progress.position).await?;
         let ended = tokio::select! {
             biased;
-            () = status.wait_for(|it| it.leader != leader).map(drop) => Ok(()),
+            () = status.wait_for(|status| status.leader != leader).map(drop) => Ok(()),
             Err(stop) = self.keep_dropping(&applied) => return Err(stop),
             ended = self.keep_delivering(receipt, &applied, retry) => ended,
         };
@@ -321,9 +324,9 @@ impl<'a> Link<'a> {
     async fn address(&self) -> Result<(), Stop> {
         let charter = self.outbox.turn.group.caller().charter();
         let to = self.client.name();
-        let read = || self.outbox.read(|it| it.ledger().head.clone());
+        let read = || self.outbox.read(|queue| queue.ledger().head.clone());
         let mut head = read().await;
-        if head.receiver != to || charter.is_some_and(|it| !head.is_in(*it.as_bytes())) {
+        if head.receiver != to || charter.is_some_and(|charter| !head.is_in(*charter.as_bytes())) {
             self.outbox.change(Change::Address(to.into())).await?;
             head = read().await;
         }
@@ -376,8 +379,9 @@ impl<'a> Link<'a> {
     ///
     /// Each step can be repeated. The lane stores the new charter last, because that ends the search for the former history.
     async fn follow_deleted_receiver(&self, receipt: &Receipt) -> Result<bool, Stop> {
-        let Some(charter) = self.key_charter().filter(|_| receipt.is_blank) else {
-            return Ok(false);
+        let charter = match self.key_charter() {
+            Some(charter) if receipt.is_blank => charter,
+            _ => return Ok(false),
         };
         let (head, _) = self.outbox.head().await;
         let may_have_served_another = match head.offered_to {
@@ -444,8 +448,9 @@ impl<'a> Link<'a> {
     /// Before a lane's first delivery, returns the messages that are older than a key that was created again.
     /// Returns whether there were any.
     async fn return_older(&self) -> Result<bool, Stop> {
-        let Some(charter) = self.key_charter().filter(|_| self.outbox.has_otherwise()) else {
-            return Ok(false);
+        let charter = match self.key_charter() {
+            Some(charter) if self.outbox.has_otherwise() => charter,
+            _ => return Ok(false),
         };
         // The messages of a backup are older than each restored key.
         let sender = self.outbox.charter()?;
@@ -610,7 +615,9 @@ impl<'a> Link<'a> {
         let mut has_delivered = false;
         loop {
             let after = receipt.progress.position;
-            let left = |it: &dyn Queue| Some(it.ledger().marks.len() - it.ledger().applied(after)?);
+            let left = |queue: &dyn Queue| {
+                Some(queue.ledger().marks.len() - queue.ledger().applied(after)?)
+            };
             let Some(count) = self.outbox.read(left).await else {
                 return Ok(());
             };
@@ -622,7 +629,9 @@ impl<'a> Link<'a> {
                 self.outbox.post(None);
                 retry.reset();
             }
-            let more = self.outbox.until(|it| (left(it) != Some(0)).then_some(()));
+            let more = self
+                .outbox
+                .until(|queue| (left(queue) != Some(0)).then_some(()));
             tokio::select! {
                 biased;
                 () = more => {}
@@ -634,7 +643,8 @@ impl<'a> Link<'a> {
             let Some(answer) = self.deliver(&receipt.progress).await? else {
                 return Ok(());
             };
-            (receipt, has_delivered) = (answer, true);
+            receipt = answer;
+            has_delivered = true;
         }
     }
 
@@ -662,9 +672,11 @@ impl<'a> Link<'a> {
                 if self.outbox.key().is_some() && ledger.head.offered_to != self.key_charter() {
                     return None;
                 }
-                let note = has_otherwise
-                    .then(|| missing_note(ledger, receiver))
-                    .flatten();
+                let note = if has_otherwise {
+                    missing_note(ledger, receiver)
+                } else {
+                    None
+                };
                 let mut most = if note.is_some() { 0 } else { most };
                 if has_otherwise && let Some(gap) = oldest_restored(ledger, receiver) {
                     // The next round skips those messages again.
@@ -752,7 +764,8 @@ impl<'a> Link<'a> {
 
     /// Handles a receiver whose position the local state does not have.
     async fn misfit(&self, receipt: &Receipt) -> Result<(), Stop> {
-        let (own, from) = (self.outbox.turn.group.caller(), receipt.progress.position);
+        let own = self.outbox.turn.group.caller();
+        let from = receipt.progress.position;
         // A deposed leader sees an old state.
         own.read().await?;
         let view = |queue: &dyn Queue| {
@@ -799,7 +812,8 @@ impl<'a> Link<'a> {
         let catalog = peer_table.catalog();
         let mut held = catalog.charters(group);
         charter.is_some_and(|own| {
-            peer_table.is_in_memory(group, own) && held.all(|it| it == *own.as_bytes())
+            peer_table.is_in_memory(group, own)
+                && held.all(|announced| announced == *own.as_bytes())
         })
     }
 }
@@ -834,7 +848,10 @@ fn batch(
     most: usize,
     size_at: impl Fn(usize) -> usize,
 ) -> Option<(Range<usize>, Position)> {
-    let start = ledger.applied(after).filter(|_| !ledger.head.is_held())?;
+    if ledger.head.is_held() {
+        return None;
+    }
+    let start = ledger.applied(after)?;
     let mut end = start;
     let mut last = after;
     let mut bytes = 0;

@@ -26,10 +26,11 @@ pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
     let attempts = Arc::<Attempts>::default();
     let task = |at| {
         let attempts = attempts.clone();
-        let (outbox, board) = (fields.outboxes.get::<usize>(at), board.clone());
+        let outbox = fields.outboxes.get::<usize>(at);
+        let board = board.clone();
         LayerTask {
-            name: outbox.map_or("outbox.upkeep", |it| it.field.label.name),
-            needs: match outbox.map(|it| &it.target) {
+            name: outbox.map_or("outbox.upkeep", |outbox| outbox.field.label.name),
+            needs: match outbox.map(|outbox| &outbox.target) {
                 Some(Target::Effect(effect)) => {
                     let needs = effect.needs.iter().copied();
                     let provided = [TypeId::of::<Hold>(), TypeId::of::<Try>()];
@@ -59,7 +60,7 @@ pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
 async fn run(turn: Turn, at: usize) {
     // A message that panics while it is copied or encoded does so on each node.
     turn.control.excuse_failure();
-    match turn.fields.outboxes.get(at).map(|it| &it.target) {
+    match turn.fields.outboxes.get(at).map(|outbox| &outbox.target) {
         Some(Target::Group(receiver)) => {
             let has_lanes = turn.fields.outboxes[at].lanes.is_some();
             if has_lanes || turn.group.joined().shared.seat().is_some() {

@@ -37,7 +37,9 @@ impl Report {
         receivers: &[Option<String>],
         troubles: &Troubles,
     ) -> Self {
-        let (fields, now, mut report) = (turn.fields, rt::unix_millis(), Self::default());
+        let fields = turn.fields;
+        let now = rt::unix_millis();
+        let mut report = Self::default();
         let subject = Subject::new(Kind::Group, turn.group.name());
         let is_full = fields.is_full(state);
         let mut refusal = BTreeSet::new();
@@ -57,20 +59,25 @@ impl Report {
                 .or(overdue.as_ref())
                 .or(troubles.get(&(at, None)));
             let mut status = status(queue, trouble, now);
-            (status.name, status.to) = (outbox.name(state).into(), receivers[at].clone());
+            status.name = outbox.name(state).into();
+            status.to = receivers[at].clone();
             let problem = problem(&subject, &status, trouble, head.is_restoring);
-            status.severity = problem.as_ref().map(|it| it.severity);
+            status.severity = problem.as_ref().map(|problem| problem.severity);
             report.problems.extend(problem);
             let lanes = outbox
                 .busy_lanes(state)
-                .map(|(key, it)| (key, it, troubles.get(&(at, Some(key.into())))));
+                .map(|(key, lane)| (key, lane, troubles.get(&(at, Some(key.into())))));
             let lanes = Vec::from_iter(lanes);
             let all = [lanes.clone(), waiting_at_rest(troubles, at, &lanes, queue)].concat();
             report.fold(&subject, &mut status, &all, now);
             // The hold of a backup ends by itself.
             if is_full && status.backlog > 0 {
                 refusal.extend(head.is_restoring.then(|| subject.name.clone()));
-                for trouble in lanes.iter().filter_map(|it| it.2).chain(trouble) {
+                for trouble in lanes
+                    .iter()
+                    .filter_map(|(_, _, trouble)| *trouble)
+                    .chain(trouble)
+                {
                     refusal.insert(subject.name.clone());
                     if let Trouble::Refused(groups) = trouble {
                         refusal.extend(groups.iter().cloned());
@@ -105,7 +112,8 @@ impl Report {
         subject: &Subject,
         refusal: BTreeSet<String>,
     ) {
-        let (fields, now) = (turn.fields, rt::unix_millis());
+        let fields = turn.fields;
+        let now = rt::unix_millis();
         let program = turn.group.joined().shared.program();
         let settings = program.schemas().get().settings.clone();
         for table in &fields.tables {
@@ -121,9 +129,10 @@ impl Report {
         let inbox = fields
             .inbox
             .as_ref()
-            .filter(|it| settings.is_some_and(|all| all.get(it.label.setting).is_some()));
-        self.new_refusal = Some(Vec::from_iter(refusal))
-            .filter(|new| inbox.is_some_and(|it| it.of(state).refusal != *new));
+            .filter(|inbox| settings.is_some_and(|all| all.get(inbox.label.setting).is_some()));
+        let refusal = Vec::from_iter(refusal);
+        let has_changed = inbox.is_some_and(|inbox| inbox.of(state).refusal != refusal);
+        self.new_refusal = has_changed.then_some(refusal);
     }
 
     /// Adds the lanes to the status of their outbox, and names those with the worst problems.
@@ -144,15 +153,20 @@ impl Report {
             }
         }
         late.sort_by_key(|(problem, lane)| {
-            let rank = problem
-                .as_ref()
-                .map(|it| (Reverse(it.severity), it.alert == Alert::OutboxStuck));
+            let rank = problem.as_ref().map(|problem| {
+                (
+                    Reverse(problem.severity),
+                    problem.alert == Alert::OutboxStuck,
+                )
+            });
             Reverse((rank, lane.oldest_millis))
         });
         if let Some((problem, worst)) = late.first() {
-            let (count, cause) = (late.len(), worst.cause.as_deref().unwrap_or_default());
+            let count = late.len();
+            let cause = worst.cause.as_deref().unwrap_or_default();
             all.blame_lane(count, &worst.name, cause);
-            (all.flow, all.severity) = (worst.flow, problem.as_ref().map(|it| it.severity));
+            all.flow = worst.flow;
+            all.severity = problem.as_ref().map(|problem| problem.severity);
         }
         let mut problems = late.into_iter().filter_map(|(problem, _)| problem);
         self.problems.extend(problems.by_ref().take(MAX_NAMED));
@@ -172,7 +186,7 @@ impl Report {
         self.problems.is_empty()
             && self.leases.is_empty()
             && self.new_refusal.is_none()
-            && self.outboxes.iter().all(|it| it.backlog == 0)
+            && self.outboxes.iter().all(|outbox| outbox.backlog == 0)
     }
 }
 
@@ -204,8 +218,11 @@ fn blocking_effect() -> Trouble {
 
 /// The status without its names.
 fn status(queue: &dyn Queue, trouble: Option<&Trouble>, now: u64) -> OutboxStatus {
-    let (head, marks) = (&queue.ledger().head, &queue.ledger().marks);
-    let age = marks.front().map_or(0, |it| now.saturating_sub(it.sent));
+    let head = &queue.ledger().head;
+    let marks = &queue.ledger().marks;
+    let age = marks
+        .front()
+        .map_or(0, |mark| now.saturating_sub(mark.sent));
     let (flow, cause) = match trouble {
         _ if head.is_restoring => (OutboxFlow::Held, Some("is held by a restore".into())),
         Some(trouble) => (trouble.flow(), Some(trouble.text())),

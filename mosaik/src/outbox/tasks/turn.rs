@@ -116,7 +116,8 @@ impl Turn {
     /// Calls `find` after each applied entry, until it returns a value.
     pub(super) async fn until<T>(&self, mut find: impl FnMut(&dyn Any) -> Option<T>) -> T {
         loop {
-            let (changed, mut found) = (self.next_entry(), None);
+            let changed = self.next_entry();
+            let mut found = None;
             (self.look)(&mut |state| found = Some(find(state)));
             match found {
                 Some(Some(found)) => return found,
@@ -129,7 +130,7 @@ impl Turn {
     /// Completes once an entry is applied after this call.
     pub(super) fn next_entry(&self) -> impl Future<Output = ()> {
         let progress = self.group.joined().shared.progress();
-        progress.wait_for(progress.get().map_or(0, |it| it + 1))
+        progress.wait_for(progress.get().map_or(0, |applied| applied + 1))
     }
 
     /// Identifies the last import of the group, and is 0 if there was none.
@@ -151,7 +152,11 @@ impl Turn {
             at,
             name: String::new(),
         };
-        let name = |it: &dyn Queue| Some(it.ledger().head.name.clone()).filter(|it| !it.is_empty());
+        let name = |queue: &dyn Queue| {
+            // An outbox gets its stored name with its first message, or by an import.
+            let name = &queue.ledger().head.name;
+            (!name.is_empty()).then(|| name.clone())
+        };
         outbox.name = outbox.until(name).await;
         outbox
     }
@@ -213,10 +218,11 @@ impl OwnOutbox<'_> {
 
     /// Waits until there are messages, or until there are none.
     pub(super) async fn until_busy(&self, is_busy: bool) {
-        let (field, key) = (&self.turn.fields.outboxes[self.at], self.key());
+        let field = &self.turn.fields.outboxes[self.at];
+        let key = self.key();
         let check = |state: &dyn Any| {
             let queue = field.queue(state, key);
-            (queue.is_some_and(|it| !it.ledger().marks.is_empty()) == is_busy).then_some(())
+            (queue.is_some_and(|queue| !queue.ledger().marks.is_empty()) == is_busy).then_some(())
         };
         self.turn.until(check).await;
     }
@@ -254,7 +260,8 @@ impl OwnOutbox<'_> {
     }
 
     pub(super) async fn until<T>(&self, mut find: impl FnMut(&dyn Queue) -> Option<T>) -> T {
-        let (field, key) = (&self.turn.fields.outboxes[self.at], self.key());
+        let field = &self.turn.fields.outboxes[self.at];
+        let key = self.key();
         self.turn
             .until(|state| find(field.queue(state, key)?))
             .await
@@ -274,8 +281,9 @@ impl OwnOutbox<'_> {
     pub(super) fn post(&self, trouble: Option<Trouble>) {
         self.turn.board.send_if_modified(|board| {
             let before = board.remove(&self.place());
-            board.extend(trouble.clone().map(|it| (self.place(), it)));
-            let (now, group) = (&trouble, self.turn.group.name());
+            board.extend(trouble.clone().map(|trouble| (self.place(), trouble)));
+            let now = &trouble;
+            let group = self.turn.group.name();
             match now {
                 _ if now.as_ref().map(Trouble::flow) == before.as_ref().map(Trouble::flow) => {}
                 Some(now) => warn!(group, "the outbox `{}` {}", self.name, now.text()),

@@ -35,13 +35,17 @@ pub(super) async fn run(turn: &Turn) {
     let published = Arc::new(Mutex::new(Published::default()));
     let reporter = Arc::downgrade(&published);
     turn.group.joined().shared.add_reporter(reporter);
-    let receivers = Vec::from_iter(turn.fields.outboxes.iter().map(|it| match &it.target {
-        Target::Group(receiver) => Some((receiver.locate)(&groups, &turn.resources, group).0),
-        Target::Effect(_) => None,
-    }));
-    let (mut board, mut leases) = (turn.board.subscribe(), VecMap::new());
+    let receivers = Vec::from_iter(turn.fields.outboxes.iter().map(
+        |outbox| match &outbox.target {
+            Target::Group(receiver) => Some((receiver.locate)(&groups, &turn.resources, group).0),
+            Target::Effect(_) => None,
+        },
+    ));
+    let mut board = turn.board.subscribe();
+    let mut leases = VecMap::new();
     loop {
-        let (applied, troubles) = (turn.next_entry(), board.borrow_and_update().clone());
+        let applied = turn.next_entry();
+        let troubles = board.borrow_and_update().clone();
         let reported = turn.group.joined().shared.progress().get();
         let report = turn
             .until(|state| Some(Report::of(turn, state, &receivers, &troubles)))
