@@ -158,9 +158,14 @@ impl Access {
         let catalog = self.reach.catalog();
         let charters: Vec<_> = catalog
             .charters(self.directory.id())
-            .chain(self.directory.caller().charter().map(|it| *it.as_bytes()))
+            .chain(
+                self.directory
+                    .caller()
+                    .charter()
+                    .map(|charter| *charter.as_bytes()),
+            )
             .collect();
-        if charters.windows(2).all(|it| it[0] == it[1]) {
+        if charters.windows(2).all(|pair| pair[0] == pair[1]) {
             let listed = self.listed().await?;
             // A directory that was founded again is empty until the old hosts have reported their keys.
             if !listed.is_empty() {
@@ -184,20 +189,21 @@ impl Access {
         let id = GroupId::from_name(&self.name(key));
         peers
             .local_member(&id)
-            .is_some_and(|it| it.announced_charter().is_some())
+            .is_some_and(|member| member.announced_charter().is_some())
             || peers.catalog().has_holder(id)
     }
 
     /// Whether the catalog lists a host that could join the entry's hosts.
     pub(super) fn has_spare(&self, entry: &Entry) -> bool {
         let catalog = self.reach.catalog();
-        let hosts = catalog
-            .iter()
-            .filter(|it| it.group(self.directory.id()).is_some_and(|it| it.writer));
+        let hosts = catalog.iter().filter(|node| {
+            node.group(self.directory.id())
+                .is_some_and(|announced| announced.writer)
+        });
         hosts
-            .map(|it| it.peer())
+            .map(|node| node.peer())
             .chain([self.me()])
-            .any(|it| !entry.hosts.contains(&it))
+            .any(|peer| !entry.hosts.contains(&peer))
     }
 
     /// Asks all live hosts about a key.
@@ -217,8 +223,10 @@ impl Access {
                 .map(|host| rt::timeout(SILENCE, self.ask(*host, &question))),
         )
         .await;
-        for (host, _) in hosts.iter().zip(&answers).filter(|(_, it)| it.is_err()) {
-            lock(&self.silent).insert(*host, rt::now());
+        for (host, answer) in hosts.iter().zip(&answers) {
+            if answer.is_err() {
+                lock(&self.silent).insert(*host, rt::now());
+            }
         }
         let mut answers: Vec<Answer> = answers.into_iter().flatten().flatten().collect();
         let own = self.directory.caller().charter();
@@ -285,7 +293,7 @@ impl Access {
 
     /// Tells the directory of the other directories that the hosts have named.
     pub(super) async fn meet(&self, answers: &[Answer]) -> Result<(), KeyError> {
-        for other in VecSet::from_iter(answers.iter().flat_map(|it| &it.others)) {
+        for other in VecSet::from_iter(answers.iter().flat_map(|answer| &answer.others)) {
             self.change(Change::Meet(*other)).await?;
         }
         Ok(())
@@ -299,7 +307,7 @@ impl Access {
         answers: Vec<Answer>,
         needs_import: bool,
     ) -> Result<(), KeyError> {
-        if let Some(why) = answers.iter().find_map(|it| it.objection.clone()) {
+        if let Some(why) = answers.iter().find_map(|answer| answer.objection.clone()) {
             return Err(KeyError::Invalid(why));
         }
         self.meet(&answers).await?;
@@ -309,15 +317,18 @@ impl Access {
                 "a node holds the key, and the directory has not adopted it yet".into(),
             ));
         }
-        let founders = answers.iter().map(|it| it.founders).max();
+        let founders = answers.iter().map(|answer| answer.founders).max();
         let founders = founders.ok_or_else(|| KeyError::Unconfirmed("no host answers".into()))?;
         let plan = Plan {
-            seen: (found.epoch, found.entry.as_ref().map(|it| it.generation)),
+            seen: (
+                found.epoch,
+                found.entry.as_ref().map(|entry| entry.generation),
+            ),
             terms: Terms {
                 founders,
                 needs_import,
             },
-            candidates: answers.into_iter().map(|it| it.candidate).collect(),
+            candidates: answers.into_iter().map(|answer| answer.candidate).collect(),
         };
         self.change(Change::Plan(key.into(), plan)).await.map(drop)
     }
@@ -334,10 +345,12 @@ impl Access {
             .survey(key, false)
             .await
             .into_iter()
-            .map(|it| it.candidate)
+            .map(|answer| answer.candidate)
             .collect();
-        candidates.retain(|it| new.is_none_or(|new| new == it.peer));
-        if let Some(new) = new.filter(|_| candidates.is_empty()) {
+        candidates.retain(|candidate| new.is_none_or(|new| new == candidate.peer));
+        if let Some(new) = new
+            && candidates.is_empty()
+        {
             return Err(KeyError::Invalid(format!(
                 "the target {} does not answer, or is no host of this keyed group",
                 new.short()
@@ -347,9 +360,13 @@ impl Access {
         if let Some(entry) = self.find(key).await?.entry
             && !candidates
                 .iter()
-                .any(|it| it.is_willing && !entry.hosts.contains(&it.peer))
+                .any(|candidate| candidate.is_willing && !entry.hosts.contains(&candidate.peer))
         {
-            let have = entry.hosts.iter().filter(|it| Some(**it) != old).count();
+            let have = entry
+                .hosts
+                .iter()
+                .filter(|host| Some(**host) != old)
+                .count();
             return Err(KeyError::TooFewHosts {
                 have,
                 need: entry.terms.founders,

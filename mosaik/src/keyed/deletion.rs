@@ -105,10 +105,17 @@ impl Removal<'_> {
             let answers = self.access.survey(self.key, false).await;
             let is_held = has_record(&answers, Stage::Founded);
             wait_if(is_held, "a host still holds the key")?;
-            return is_deleted.then_some(()).ok_or(KeyError::Unknown);
+            if !is_deleted {
+                return Err(KeyError::Unknown);
+            }
+            return Ok(());
         };
         let generation = Some(entry.generation);
-        if self.target.get().is_some_and(|it| *it != generation) {
+        if self
+            .target
+            .get()
+            .is_some_and(|target| *target != generation)
+        {
             return Err(KeyError::Invalid(
                 "the key has been restored or created again meanwhile, and is not deleted again"
                     .into(),
@@ -168,7 +175,10 @@ impl Removal<'_> {
             .into_iter()
             .find(|answer| !answer.remains.ends.is_empty() && is_frozen(answer, generation, id));
         // No host has taken a command between the count and the deletion, so the positions are final.
-        if let Some(leader) = leader.filter(|_| is_own && have_all_stopped) {
+        if is_own
+            && have_all_stopped
+            && let Some(leader) = leader
+        {
             *lock(&self.unrecorded) = Some(self.note(generation, leader.remains.ends));
         }
         Ok(())
@@ -224,7 +234,7 @@ impl Removal<'_> {
         loop {
             let answers = self.access.survey(self.key, may_count).await;
             let is_late = began.elapsed() > 2 * SILENCE;
-            if answers.iter().any(|it| it.messages.is_some()) || (may_count && is_late) {
+            if answers.iter().any(|answer| answer.messages.is_some()) || (may_count && is_late) {
                 return Ok((answers, have_all_stopped));
             }
             if needs_all && !may_count {

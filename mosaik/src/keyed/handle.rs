@@ -248,10 +248,10 @@ impl Shared {
         }
         let Reach { groups, options } = Reach::of(&directory);
         let refused = directory.refused.clone();
-        let fits = |it: &Self| {
-            it.kind.state == kind.state
-                && it.operator.0.family == family
-                && it.operator.0.reach.options == options
+        let fits = |existing: &Self| {
+            existing.kind.state == kind.state
+                && existing.operator.0.family == family
+                && existing.operator.0.reach.options == options
         };
         let shared = groups.singleton(fits, || Self {
             operator: Operator(Arc::new(Access::new(family, directory))),
@@ -285,7 +285,7 @@ impl Shared {
             return client.clone();
         }
         if clients.len() > MAX_KEYS {
-            clients.retain(|_, it| it.shared.is_led());
+            clients.retain(|_, client| client.shared.is_led());
         }
         let mut options = access.reach.options.clone();
         options.locator.0 = Some(Arc::new(Lookup {
@@ -302,7 +302,7 @@ impl Shared {
     fn keys(&self) -> BoxFuture<'_, Result<Vec<String>, KeyError>> {
         Box::pin(async {
             let mut entries = self.operator.0.list().await?;
-            entries.retain(|(_, it)| it.exists());
+            entries.retain(|(_, entry)| entry.exists());
             let mut keys: Vec<_> = entries.into_iter().map(|(key, _)| key).collect();
             // Only a string keeps a leading zero.
             if !(self.kind.is_key)("01") {
@@ -332,7 +332,7 @@ impl Lookup {
     /// During a failover, thousands of calls can wait for a key that is announced.
     fn may_ask(&self, shared: &Shared) -> bool {
         let mut asked_at = lock(&self.asked_at);
-        if asked_at.is_some_and(|it| it.elapsed() < SHARED_FOR)
+        if asked_at.is_some_and(|asked_at| asked_at.elapsed() < SHARED_FOR)
             && shared.operator.0.is_announced(&self.key)
         {
             return false;
@@ -349,7 +349,8 @@ impl Locator for Lookup {
 
     fn unknown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            let (mut pause, mut is_first) = (RECHECK, true);
+            let mut pause = RECHECK;
+            let mut is_first = true;
             loop {
                 // The catalog can still list a deleted key, so a call that waits asks anyway.
                 if let Some(shared) = self.shared.upgrade()
@@ -363,8 +364,13 @@ impl Locator for Lookup {
                         lock(&shared.clients).remove(&self.key);
                         return;
                     }
-                    self.hosts
-                        .send_replace(found.entry.into_iter().flat_map(|it| it.hosts).collect());
+                    self.hosts.send_replace(
+                        found
+                            .entry
+                            .into_iter()
+                            .flat_map(|entry| entry.hosts)
+                            .collect(),
+                    );
                 }
                 rt::sleep(pause.step()).await;
             }

@@ -45,7 +45,7 @@ impl Application for Directory {
         interface.command::<(Change,), Outcome>(CHANGE);
         interface.guard(
             CHANGE,
-            |it| Unknown::all_arguments(it).map_or(Right::Operator, right),
+            |arguments| Unknown::all_arguments(arguments).map_or(Right::Operator, right),
             first_action,
         );
         interface.query::<(String,), Found>(FIND);
@@ -72,18 +72,19 @@ impl Application for Directory {
         let (method, arguments) = Unknown::number(query)?;
         if method == number(FIND) {
             let key: String = Unknown::all_arguments(arguments)?;
-            let found = here.look(|it| Found {
-                epoch: it.epoch,
-                entry: it.entries.get(&key).cloned(),
-                is_deleted: it.deleted.contains_key(&key),
-                is_whole: it.check_whole().is_ok(),
-                may_return: it.deleted.get(&key) == Some(&true),
+            let found = here.look(|directory| Found {
+                epoch: directory.epoch,
+                entry: directory.entries.get(&key).cloned(),
+                is_deleted: directory.deleted.contains_key(&key),
+                is_whole: directory.check_whole().is_ok(),
+                may_return: directory.deleted.get(&key) == Some(&true),
             })?;
             Ok(reply.put(&found)?)
         } else if method == number(LIST) {
-            let listed: Listed = here.look(|it| {
-                it.check_whole()
-                    .map(|()| it.entries.clone().into_iter().collect())
+            let listed: Listed = here.look(|directory| {
+                directory
+                    .check_whole()
+                    .map(|()| directory.entries.clone().into_iter().collect())
             })?;
             Ok(reply.put(&listed)?)
         } else {

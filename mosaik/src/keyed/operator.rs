@@ -160,8 +160,9 @@ impl Operator {
         to: Option<PeerId>,
     ) -> Result<(), KeyError> {
         let found = self.0.find(key).await?;
-        let (epoch, entry) = (found.epoch, found.entry.ok_or(KeyError::Unknown)?);
-        let has_target = to.is_some_and(|it| entry.hosts.contains(&it));
+        let epoch = found.epoch;
+        let entry = found.entry.ok_or(KeyError::Unknown)?;
+        let has_target = to.is_some_and(|target| entry.hosts.contains(&target));
         if entry.phase != KeyPhase::Founded {
             return Err(KeyError::Invalid("only a founded key can move".into()));
         } else if entry.hosts.contains(&from) && has_target {
@@ -236,7 +237,7 @@ impl Operator {
                 .survey("", false)
                 .await
                 .iter()
-                .any(|it| !it.others.is_empty())
+                .any(|answer| !answer.others.is_empty())
         };
         let directory = keyed::directory_name(&access.family);
         let end = suggest("group end --charter ID {}", &[&directory]);
@@ -277,8 +278,9 @@ impl Operator {
     ) -> Result<(), KeyError> {
         let found = self.0.find(key).await?;
         // A deletion and a restore also take `from` off the list.
-        let is_same =
-            |it: &Entry| it.phase == KeyPhase::Founded && (found.epoch, it.generation) == seen;
+        let is_same = |entry: &Entry| {
+            entry.phase == KeyPhase::Founded && (found.epoch, entry.generation) == seen
+        };
         let entry = found.entry.filter(is_same).ok_or_else(|| {
             KeyError::Invalid(
                 "the key has been deleted, or its directory restored, during the move".into(),
@@ -286,7 +288,7 @@ impl Operator {
         })?;
         wait_if(entry.lists(from), "the new host has not caught up")?;
         self.check_left(key, from).await?;
-        match to.filter(|it| !entry.hosts.contains(it)) {
+        match to.filter(|target| !entry.hosts.contains(target)) {
             Some(to) => Err(KeyError::Invalid(format!(
                 "the key has left {}, but another host has replaced the target {}",
                 from.short(),
@@ -325,7 +327,7 @@ impl Operator {
         match found
             .entry
             .as_ref()
-            .map(|it| (it.phase, it.terms.needs_import))
+            .map(|entry| (entry.phase, entry.terms.needs_import))
         {
             _ if found.is_deleted && !needs_import => return Err(KeyError::Deleted),
             Some((KeyPhase::Founded, _)) => {

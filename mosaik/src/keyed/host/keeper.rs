@@ -84,10 +84,12 @@ impl Keeper {
     }
 
     async fn run(mut self) {
-        let (mut changes, mut pause) = (self.host.changes.subscribe(), RETRY);
+        let mut changes = self.host.changes.subscribe();
+        let mut pause = RETRY;
         loop {
             let news = self.held.member.as_ref().map(news);
-            let (before, result) = (self.local_duty(), Box::pin(self.turn()).await);
+            let before = self.local_duty();
+            let result = Box::pin(self.turn()).await;
             let retry = match self.note(result) {
                 Progress::Done if self.held.record.is_none() && self.local_duty() == Duty::Rest => {
                     lock(&self.host.keys).remove(&self.key);
@@ -143,17 +145,18 @@ impl Keeper {
     /// The duty according to this node's replica of the directory, which may be stale.
     fn local_duty(&self) -> Duty {
         let directory = &self.host.directory;
+        if !directory.is_online() {
+            return Duty::Rest;
+        }
         directory
-            .is_online()
-            .then(|| directory.local(|it| self.duty(it)))
-            .flatten()
+            .local(|directory| self.duty(directory))
             .unwrap_or(Duty::Rest)
     }
 
     fn is_planned(&self) -> bool {
         self.held
             .record
-            .is_some_and(|it| it.stage == Stage::Planned)
+            .is_some_and(|record| record.stage == Stage::Planned)
     }
 
     /// Whether a drain waits for a member whose founding was never confirmed.
@@ -193,7 +196,7 @@ impl Keeper {
             (Duty::Found, Some(record)) => {
                 let shared = self.member(record).joined().shared.clone();
                 // The member's driver reads this in `Host::may_found`. `news` repeats the turn once the member leads.
-                shared.wish(|it| it.seat.gate = Gate::MayFound);
+                shared.wish(|wishes| wishes.seat.gate = Gate::MayFound);
                 if shared.status().borrow().leads_quorum() {
                     // The key's own log must have the hold before the key serves, because it works without the directory.
                     let is_held = host.schemas().get().state.is_held;
@@ -272,17 +275,20 @@ impl Keeper {
     /// Opens the member and its gate as far as the record allows.
     fn follow_record(&mut self) -> Option<Group<()>> {
         self.publish();
-        let record = self.held.record.filter(|it| it.stage != Stage::SetAside)?;
+        let record = self
+            .held
+            .record
+            .filter(|record| record.stage != Stage::SetAside)?;
         let member = self.member(record);
         let shared = &member.joined().shared;
-        shared.wish(|it| it.seat.is_frozen = record.freeze.is_some());
+        shared.wish(|wishes| wishes.seat.is_frozen = record.freeze.is_some());
         let gate = match record.stage {
             Stage::Founded if record.terms.needs_import => Gate::AwaitsImport,
             Stage::Founded => Gate::Open,
             _ => Gate::Closed,
         };
-        if shared.seat().is_some_and(|it| it.gate != gate) {
-            shared.wish(|it| it.seat.gate = gate);
+        if shared.seat().is_some_and(|seat| seat.gate != gate) {
+            shared.wish(|wishes| wishes.seat.gate = gate);
             self.host.access.reach.groups.peer_table().announce();
         }
         self.publish();
@@ -294,9 +300,10 @@ impl Keeper {
         let access = &self.host.access;
         let join = || {
             let mut options = access.reach.options.clone();
-            (options.founders, options.voters) =
-                (Some(record.terms.founders), record.terms.founders | 1);
-            (options.durable, options.generation) = (Durability::Required, Some(record.generation));
+            options.founders = Some(record.terms.founders);
+            options.voters = record.terms.founders | 1;
+            options.durable = Durability::Required;
+            options.generation = Some(record.generation);
             options.kind.0 = GroupKind::Key;
             options.relation.0 = Some(Relation::PlacedBy {
                 placer: self.host.schemas().clone(),
@@ -324,10 +331,12 @@ impl Keeper {
         }
         let member = self.member(record);
         let shared = &member.joined().shared;
-        shared.wish(|it| it.seat.exit = Some(exit));
+        shared.wish(|wishes| wishes.seat.exit = Some(exit));
         member.when().ended().await;
         self.held.member = None;
-        self.is_saved = shared.seat().is_some_and(|it| it.exit == Some(Exit::Saved));
+        self.is_saved = shared
+            .seat()
+            .is_some_and(|seat| seat.exit == Some(Exit::Saved));
         ensure!(
             self.is_saved || (exit == Exit::Stop && shared.seat().is_some()),
             "its state cannot be saved as an export, so its data stay; the log has the cause"
@@ -395,13 +404,14 @@ impl Keeper {
             .then(|| self.failing_since.unwrap_or_else(rt::now));
         let lasts = self
             .failing_since
-            .is_some_and(|it| it.elapsed() >= PATIENCE);
-        let failure = result
-            .as_ref()
-            .err()
-            .filter(|_| lasts)
-            .map(|error| format!("{error:#}"));
-        if let Some(why) = failure.as_ref().filter(|_| failure != self.held.failure) {
+            .is_some_and(|since| since.elapsed() >= PATIENCE);
+        let failure = match &result {
+            Err(error) if lasts => Some(format!("{error:#}")),
+            _ => None,
+        };
+        if let Some(why) = &failure
+            && failure != self.held.failure
+        {
             warn!(why, "the host cannot look after this key");
         }
         self.held.failure = failure;
@@ -417,15 +427,19 @@ impl Keeper {
 /// Completes once the facts that a keeper reads differ from those at this call.
 fn news(member: &Group<()>) -> impl Future<Output = ()> + Send + use<> {
     let shared = member.joined().shared.clone();
-    let (mut status, mut wishes) = (shared.status().subscribe(), shared.wishes().subscribe());
+    let mut status = shared.status().subscribe();
+    let mut wishes = shared.wishes().subscribe();
     let facts = move || {
-        let is_evicted = shared.seat().map(|it| it.is_evicted);
-        let it = shared.status().borrow();
+        let is_evicted = shared.seat().map(|seat| seat.is_evicted);
+        let status = shared.status().borrow();
         (
-            it.online,
-            it.leads_quorum(),
-            it.missing.len(),
-            it.membership.as_ref().map(|it| it.log_id),
+            status.online,
+            status.leads_quorum(),
+            status.missing.len(),
+            status
+                .membership
+                .as_ref()
+                .map(|membership| membership.log_id),
             is_evicted,
         )
     };

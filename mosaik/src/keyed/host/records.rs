@@ -27,9 +27,10 @@ impl Records {
         let dir = self.0.clone();
         rt::blocking(move || {
             fs::create_dir_all(&dir)?;
-            let files = fs::list(&dir)?
-                .into_iter()
-                .filter(|it| it.extension().is_some_and(|it| it == RECORD));
+            let files = fs::list(&dir)?.into_iter().filter(|path| {
+                path.extension()
+                    .is_some_and(|extension| extension == RECORD)
+            });
             files
                 .map(|path| Ok(decode(&fs::read(&path)?).ok_or(path)))
                 .collect()
@@ -42,7 +43,7 @@ impl Records {
         let dir = self.0.clone();
         let path = record_path(&dir, key);
         let body = record
-            .map(|it| wire::encode(&(key, it)))
+            .map(|record| wire::encode(&(key, record)))
             .transpose()
             .map_err(io::Error::other)?;
         rt::blocking(move || match body {

@@ -85,7 +85,8 @@ pub(super) struct Held {
 impl Host {
     /// Says why this node cannot begin to host a key, if it cannot. Fails if the disk does.
     pub(super) async fn objection(&self, key: &str) -> Result<Option<String>, String> {
-        let (name, me) = (self.access.name(key), self.access.me().short());
+        let name = self.access.name(key);
+        let me = self.access.me().short();
         if !(self.kind.is_key)(key) {
             return Ok(Some(format!(
                 "{key:?} does not have the type of the keys on {me}"
@@ -109,17 +110,20 @@ impl Host {
             !keys.is_empty()
                 && !keys
                     .values()
-                    .filter_map(|it| it.member.as_ref())
+                    .filter_map(|held| held.member.as_ref())
                     .any(is_refused)
         };
-        let is_needed = !runs_all && self.directory.look(|it| !it.entries.is_empty());
+        let is_needed = !runs_all
+            && self
+                .directory
+                .look(|directory| !directory.entries.is_empty());
         (selection.state.is_held || is_needed).then(|| why.clone())
     }
 
     fn has_key_that_needs_order(&self) -> bool {
         let keys = lock(&self.keys);
-        let mut members = keys.values().filter_map(|it| it.member.as_ref());
-        members.any(|it| it.joined().shared.program().schemas().needs_order())
+        let mut members = keys.values().filter_map(|held| held.member.as_ref());
+        members.any(|member| member.joined().shared.program().schemas().needs_order())
     }
 
     /// Keeps the directory from switching by itself while the keys cannot follow.
@@ -176,17 +180,25 @@ impl Host {
     /// The members of two generations never meet, so only the catalog shows a key that serves under two directories.
     fn doubled_keys(&self) -> Vec<Problem> {
         let discovery = &self.access.reach.groups.peer_table().mesh().discovery;
-        let (catalog, me) = (discovery.catalog(), discovery.me());
+        let catalog = discovery.catalog();
+        let me = discovery.me();
         let differs = |peer: &discovery::Entry, id| {
-            let [own, other] = [&me, peer].map(|it| it.group(id)?.charter);
+            let [own, other] = [&me, peer].map(|entry| entry.group(id)?.charter);
             own.zip(other).is_some_and(|(own, other)| own != other)
         };
-        let strangers =
-            Vec::from_iter(catalog.iter().filter(|it| differs(it, self.directory.id())));
+        let strangers = Vec::from_iter(
+            catalog
+                .iter()
+                .filter(|entry| differs(entry, self.directory.id())),
+        );
         let keys = lock(&self.keys);
-        let members = keys.values().filter_map(|it| it.member.as_ref());
+        let members = keys.values().filter_map(|held| held.member.as_ref());
         members
-            .filter(|member| strangers.iter().any(|it| differs(it, member.id())))
+            .filter(|member| {
+                strangers
+                    .iter()
+                    .any(|stranger| differs(stranger, member.id()))
+            })
             .map(|member| {
                 let end = suggest("group end --charter ID {}", &[self.directory.name()]);
                 self.fault(
@@ -235,7 +247,8 @@ impl Host {
             Inquiry::Positions(outbox) => {
                 self.until_open().await;
                 let founded = |(key, held): (&String, &Held)| {
-                    held.record.filter(|it| it.stage == Stage::Founded)?;
+                    held.record
+                        .filter(|record| record.stage == Stage::Founded)?;
                     Some((key.clone(), held.member.as_ref()?.id()))
                 };
                 let keys = lock(&self.keys).iter().filter_map(founded).collect();
@@ -271,23 +284,23 @@ impl Host {
             && member.is_none()
             && record.is_some_and(|record| {
                 self.directory
-                    .look(|it| it.tombstones.contains(&record.generation))
+                    .look(|directory| directory.tombstones.contains(&record.generation))
             });
-        let own = self.directory.look(|it| it.id);
+        let own = self.directory.look(|directory| directory.id);
         let others: BTreeSet<_> = lock(&self.keys)
             .values()
-            .filter_map(|it| Some(it.record?.directory))
-            .filter(|it| *it != own)
+            .filter_map(|held| Some(held.record?.directory))
+            .filter(|id| *id != own)
             .collect();
         let is_unfit = is_stuck
             || groups.is_draining()
             || !groups.peer_table().own_writers().has(&self.directory.id())
-            || record.is_some_and(|it| it.stage == Stage::SetAside)
-            || member
-                .as_ref()
-                .is_some_and(|it| is_evicted(it) || it.joined().shared.routes().borrow().is_err());
+            || record.is_some_and(|record| record.stage == Stage::SetAside)
+            || member.as_ref().is_some_and(|member| {
+                is_evicted(member) || member.joined().shared.routes().borrow().is_err()
+            });
         let counted = match member
-            .filter(|it| question.counts_messages && it.is_leader())
+            .filter(|member| question.counts_messages && member.is_leader())
             .zip(record)
         {
             Some((member, record)) => rt::timeout(SILENCE, self.count_messages(&member, record))
@@ -304,12 +317,16 @@ impl Host {
                     .peer_table()
                     .spreading()
                     .zone()
-                    .map(|it| it.to_string()),
+                    .map(|zone| zone.to_string()),
                 load: groups.seats_beside(self.directory.id()),
                 is_willing: !is_unfit && others.is_empty() && objection == Ok(None),
             },
             founders: self.founders,
-            follows: self.directory.caller().charter().map(|it| (it, own)),
+            follows: self
+                .directory
+                .caller()
+                .charter()
+                .map(|charter| (charter, own)),
             record: record.filter(|_| !is_stuck),
             others: others.into_iter().collect(),
             objection: objection.unwrap_or_default(),
@@ -360,13 +377,13 @@ impl KeyHost for Host {
         let catalog = self.access.reach.catalog();
         let mut founded = entries
             .iter()
-            .filter(|(_, it)| it.phase == KeyPhase::Founded);
+            .filter(|(_, entry)| entry.phase == KeyPhase::Founded);
         founded.find_map(|(key, entry)| {
             let name = self.access.name(key);
             let id = GroupId::from_name(&name);
             let holds = |peer: &&PeerId| match **peer == me {
                 true => self.held(key).member.is_some(),
-                false => catalog.holders(id).any(|it| it == **peer),
+                false => catalog.holders(id).any(|holder| holder == **peer),
             };
             let (present, absent): (Vec<&PeerId>, Vec<_>) =
                 entry.hosts.union(&entry.leaving).partition(holds);
@@ -383,7 +400,10 @@ impl KeyHost for Host {
         let mut problems = self.doubled_keys();
         problems.extend_from_slice(&lock(&self.problems));
         for (key, held) in lock(&self.keys).iter() {
-            if held.record.is_some_and(|it| it.stage == Stage::SetAside) {
+            if held
+                .record
+                .is_some_and(|record| record.stage == Stage::SetAside)
+            {
                 let name = self.access.name(key);
                 let cause = format!(
                     "this node has set another history of `{name}` aside, and saved it in `groups/exports`"
@@ -401,10 +421,15 @@ impl KeyHost for Host {
         if problems.len() > MAX_PROBLEMS {
             let more = problems.split_off(MAX_PROBLEMS - 1);
             let cause = format!("{} more keys have problems", more.len());
-            problems.push(match more.iter().any(|it| it.severity == Severity::Fault) {
-                true => self.fault(Code::MoreKeys, cause, &self.watch_advice()),
-                false => self.risk(Code::MoreKeys, cause, &self.watch_advice()),
-            });
+            problems.push(
+                match more
+                    .iter()
+                    .any(|problem| problem.severity == Severity::Fault)
+                {
+                    true => self.fault(Code::MoreKeys, cause, &self.watch_advice()),
+                    false => self.risk(Code::MoreKeys, cause, &self.watch_advice()),
+                },
+            );
         }
         problems
     }

@@ -57,9 +57,11 @@ impl Steward {
         let catalog = host.access.reach.catalog();
         let members = member.members();
         let is_present = |peer: PeerId| {
-            let writes = catalog
-                .get(&peer)
-                .is_some_and(|it| it.group(member.id()).is_some_and(|it| it.writer));
+            let writes = catalog.get(&peer).is_some_and(|entry| {
+                entry
+                    .group(member.id())
+                    .is_some_and(|announced| announced.writer)
+            });
             let is_member = members.iter().any(|known| known.peer == peer);
             let is_missing = status.missing.iter().any(|(missing, _)| *missing == peer);
             peer == me || (writes && is_member && !is_missing)
@@ -181,18 +183,19 @@ async fn check_successors(
     );
     let leader = report
         .best()
-        .filter(|it| it.leads() && report.has_leader_with_quorum());
+        .filter(|best| best.leads() && report.has_leader_with_quorum());
     let leader = leader.context("it has no leader, so it cannot move")?;
-    let caught_up = report.answers().filter(|it| {
+    let caught_up = report.answers().filter(|answer| {
         let is_member = leader
             .members
             .iter()
-            .any(|place| (place.peer, place.boot) == (it.peer, it.boot));
-        is_member && (it.online || it.awaits_restore())
+            .any(|place| (place.peer, place.boot) == (answer.peer, answer.boot));
+        is_member && (answer.online || answer.awaits_restore())
     });
-    let mut places = leader.members.iter().filter(|it| it.peer == old);
+    let mut places = leader.members.iter().filter(|place| place.peer == old);
     ensure!(
-        places.all(|it| !it.voter) || has_successors(entry, old, caught_up.map(|view| view.peer)),
+        places.all(|place| !place.voter)
+            || has_successors(entry, old, caught_up.map(|view| view.peer)),
         "{} stays until a new host has caught up",
         old.short()
     );

@@ -153,10 +153,12 @@ async fn start_keepers(host: &Arc<Host>, records: Vec<(String, Record)>) {
 }
 
 async fn follow(host: &Arc<Host>) {
-    let (me, shared) = (host.access.me(), &host.directory.joined().shared);
+    let me = host.access.me();
+    let shared = &host.directory.joined().shared;
     let mut seen = None;
     loop {
-        let (version, is_online) = (shared.progress().get(), host.directory.is_online());
+        let version = shared.progress().get();
+        let is_online = host.directory.is_online();
         // A task that has just ended may have missed a change.
         let now = (version, is_online, lock(&host.keys).len());
         if seen.replace(now) != Some(now) {
@@ -173,7 +175,9 @@ async fn follow(host: &Arc<Host>) {
         // The version starts again with a new charter, which only the tick notices.
         let _ = rt::timeout(
             TICK,
-            shared.progress().wait_for(version.map_or(0, |it| it + 1)),
+            shared
+                .progress()
+                .wait_for(version.map_or(0, |applied| applied + 1)),
         )
         .await;
     }
@@ -181,16 +185,16 @@ async fn follow(host: &Arc<Host>) {
 
 /// Only its own directory knows whether a frozen key is deleted, so such a key is offline without that directory.
 fn mark_doubts(host: &Host, has_directory: bool) {
-    let directory = has_directory.then(|| host.directory.look(|it| it.id));
+    let directory = has_directory.then(|| host.directory.look(|directory| directory.id));
     for (member, record) in lock(&host.keys)
         .values()
-        .filter_map(|it| it.member.as_ref().zip(it.record))
+        .filter_map(|held| held.member.as_ref().zip(held.record))
     {
         let shared = &member.joined().shared;
         let seat = shared.seat().unwrap_or_default();
         let is_in_doubt = seat.is_frozen && directory != Some(record.directory);
         if is_in_doubt != seat.is_in_doubt {
-            shared.wish(|it| it.seat.is_in_doubt = is_in_doubt);
+            shared.wish(|wishes| wishes.seat.is_in_doubt = is_in_doubt);
         }
     }
 }
@@ -227,9 +231,14 @@ async fn oversee(host: &Host, mut damaged: Vec<std::path::PathBuf>) {
         }
         since = silent
             .iter()
-            .map(|(_, it, _)| (*it, since.get(it).copied().unwrap_or_else(rt::now)))
+            .map(|(_, generation, _)| {
+                (
+                    *generation,
+                    since.get(generation).copied().unwrap_or_else(rt::now),
+                )
+            })
             .collect();
-        silent.retain(|(_, it, _)| since[it].elapsed() >= PATIENCE);
+        silent.retain(|(_, generation, _)| since[generation].elapsed() >= PATIENCE);
         problems.extend(
             silent
                 .iter()
@@ -252,7 +261,7 @@ async fn thaw(host: &Host) {
     let mut before = Vec::new();
     loop {
         let frozen = select(host, |entry| entry.freeze);
-        for (key, generation, id) in frozen.iter().filter(|it| before.contains(*it)) {
+        for (key, generation, id) in frozen.iter().filter(|freeze| before.contains(*freeze)) {
             if host.directory.is_leader()
                 && let Err(error) = host.access.step(key, *generation, Step::Thaw(*id)).await
             {
@@ -310,17 +319,18 @@ async fn plan_again(
     let Some(entry) = found
         .entry
         .as_ref()
-        .filter(|it| it.generation == generation && it.phase == KeyPhase::Planned)
+        .filter(|entry| entry.generation == generation && entry.phase == KeyPhase::Planned)
     else {
         return Ok(());
     };
     let answers = access.survey(key, false).await;
     let willing: Vec<_> = answers
         .iter()
-        .filter(|it| it.candidate.is_willing)
-        .map(|it| it.candidate.peer)
+        .filter(|answer| answer.candidate.is_willing)
+        .map(|answer| answer.candidate.peer)
         .collect();
-    let may_succeed = entry.hosts.iter().all(|it| willing.contains(it)) && since.elapsed() < STUCK;
+    let may_succeed =
+        entry.hosts.iter().all(|host| willing.contains(host)) && since.elapsed() < STUCK;
     if may_succeed || willing.len() < entry.terms.founders {
         return Ok(());
     }

@@ -150,18 +150,18 @@ impl Directory {
             Change::Meet(other) if other == self.id => {}
             Change::Meet(other) => _ = self.others.entry(other).or_default(),
             Change::Adopt => {
-                return Ok(self
-                    .others
-                    .values_mut()
-                    .map(|it| usize::from(!std::mem::replace(it, true)))
-                    .sum());
+                let mut adopted = 0;
+                for is_adopted in self.others.values_mut() {
+                    if !*is_adopted {
+                        *is_adopted = true;
+                        adopted += 1;
+                    }
+                }
+                return Ok(adopted);
             }
             Change::Hold { id, millis } => {
-                return Ok(self
-                    .holds
-                    .insert(id, uptime.saturating_add(millis))
-                    .is_some()
-                    .into());
+                let earlier = self.holds.insert(id, uptime.saturating_add(millis));
+                return Ok(usize::from(earlier.is_some()));
             }
         }
         Ok(0)
@@ -171,8 +171,10 @@ impl Directory {
     pub(crate) fn after_import(&mut self, epoch: u64) {
         self.epoch = epoch;
         self.holds.clear();
-        self.deleted.values_mut().for_each(|it| *it = true);
-        self.entries.retain(|_, it| it.exists());
+        for is_from_backup in self.deleted.values_mut() {
+            *is_from_backup = true;
+        }
+        self.entries.retain(|_, entry| entry.exists());
         for entry in self.entries.values_mut() {
             *entry = Entry::new(
                 entry.generation,
@@ -190,33 +192,32 @@ impl Directory {
 
     /// Fails while keys may exist that this directory does not list.
     pub(crate) fn check_whole(&self) -> Result<(), Denial> {
-        self.others
-            .values()
-            .all(|is_adopted| *is_adopted)
-            .then_some(())
-            .ok_or(Denial::OtherDirectory)
+        if self.others.values().all(|is_adopted| *is_adopted) {
+            Ok(())
+        } else {
+            Err(Denial::OtherDirectory)
+        }
     }
 
     /// Whether another generation, or a deletion, excludes this generation.
     pub(super) fn excludes(&self, key: &str, generation: Generation) -> bool {
         self.deleted.get(key) == Some(&false)
-            || self
-                .entries
-                .get(key)
-                .is_some_and(|it| it.phase == KeyPhase::Founded && it.generation != generation)
+            || self.entries.get(key).is_some_and(|entry| {
+                entry.phase == KeyPhase::Founded && entry.generation != generation
+            })
     }
 
     fn plan(&mut self, key: String, plan: Plan, generation: Generation) -> Result<(), Denial> {
         self.check_whole()?;
         let entry = self.entries.get(&key);
-        let is_free = match entry.map(|it| it.phase) {
+        let is_free = match entry.map(|entry| entry.phase) {
             None | Some(KeyPhase::Planned) => true,
             Some(KeyPhase::Restored | KeyPhase::Deleting) => plan.terms.needs_import,
             Some(KeyPhase::Founded) => false,
         };
         if self.deleted.contains_key(&key) && !plan.terms.needs_import {
             return Err(Denial::Deleted);
-        } else if !is_free || plan.seen != (self.epoch, entry.map(|it| it.generation)) {
+        } else if !is_free || plan.seen != (self.epoch, entry.map(|entry| entry.generation)) {
             return Err(Denial::Stale);
         } else if self.is_held() {
             return Err(Denial::Held);
@@ -245,10 +246,11 @@ impl Directory {
         let mut entry = self
             .entries
             .get(&key)
-            .filter(|it| it.generation == generation)
+            .filter(|entry| entry.generation == generation)
             .ok_or(Denial::Stale)?
             .clone();
         match (step, entry.phase) {
+            // A repeated step changes nothing, so it succeeds even while a backup holds the keys.
             (Step::Founded, KeyPhase::Founded) | (Step::Delete(_), KeyPhase::Deleting) => {}
             (Step::Founded | Step::Freeze(_) | Step::Delete(_), _) if self.is_held() => {
                 return Err(Denial::Held);
@@ -256,13 +258,13 @@ impl Directory {
             (Step::Founded, KeyPhase::Planned) => entry.phase = KeyPhase::Founded,
             (Step::Replace(old, mut candidates), KeyPhase::Founded) => {
                 let before = entry.hosts.clone();
-                entry.hosts.retain(|it| Some(*it) != old);
-                candidates.retain(|it| Some(it.peer) != old);
+                entry.hosts.retain(|host| Some(*host) != old);
+                candidates.retain(|candidate| Some(candidate.peer) != old);
                 let need = entry.terms.founders.min(entry.hosts.len() + 1);
                 let all = self.with_loads(&key, candidates);
                 // Choosing a leaving host would undo a move, so that host is the last resort.
                 let mut staying = all.clone();
-                staying.retain(|it| !entry.leaving.contains(&it.peer));
+                staying.retain(|candidate| !entry.leaving.contains(&candidate.peer));
                 let choose =
                     |among: &[Candidate]| fill(entry.hosts.clone(), need, among, generation);
                 let chosen = choose(&staying).or_else(|_| choose(&all));
@@ -273,7 +275,7 @@ impl Directory {
             (Step::Freeze(id), KeyPhase::Founded) if entry.freeze.is_none() => {
                 entry.freeze = Some(id)
             }
-            (Step::Thaw(id), _) => _ = entry.freeze.take_if(|it| *it == id),
+            (Step::Thaw(id), _) => _ = entry.freeze.take_if(|freeze| *freeze == id),
             (Step::Delete(id), phase)
                 if id.is_none() || id == entry.freeze || phase == KeyPhase::Planned =>
             {
@@ -302,7 +304,7 @@ impl Directory {
         let known = self
             .entries
             .remove(&key)
-            .filter(|it| it.phase == KeyPhase::Founded);
+            .filter(|entry| entry.phase == KeyPhase::Founded);
         let mut entry = known
             .unwrap_or_else(|| Entry::new(generation, KeyPhase::Founded, terms, BTreeSet::new()));
         if entry.lacks(host) {
@@ -320,8 +322,10 @@ impl Directory {
     }
 
     fn bury_rivals(&mut self, key: &str) -> usize {
-        let current = self.entries.get(key).map(|it| it.generation);
-        self.rivals.retain(|it, _| Some(*it) != current);
+        let current = self.entries.get(key).map(|entry| entry.generation);
+        // The current generation must get no tombstone here, or its hosts would erase it.
+        self.rivals
+            .retain(|generation, _| Some(*generation) != current);
         let before = self.rivals.len();
         self.tombstones.extend(
             self.rivals
@@ -339,7 +343,7 @@ impl Directory {
             let hosted = self
                 .entries
                 .iter()
-                .filter(|(other, it)| *other != key && it.lists(candidate.peer));
+                .filter(|(other, entry)| *other != key && entry.lists(candidate.peer));
             candidate.load = candidate.load.saturating_add(hosted.count());
         }
         candidates

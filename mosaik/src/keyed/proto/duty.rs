@@ -76,7 +76,7 @@ pub(crate) fn duty(directory: &Directory, me: PeerId, key: &str, record: Option<
     };
     let enter = |stage| Duty::Store(Record { stage, ..record });
     let is_excluded = directory.excludes(key, generation);
-    match (entry.filter(|it| it.generation == generation), stage) {
+    match (entry.filter(|entry| entry.generation == generation), stage) {
         // No member serves before the directory has `Founded`, and a charter needs all planned hosts.
         (Some(own), Stage::Planned) if own.phase == KeyPhase::Planned => Duty::Found,
         (Some(_), Stage::Planned) => enter(Stage::Founded),
@@ -89,7 +89,9 @@ pub(crate) fn duty(directory: &Directory, me: PeerId, key: &str, record: Option<
             Duty::Serve(own.clone())
         }
         // This member has never served, and another generation or a deletion has taken its place.
-        (None, Stage::Planned) if is_excluded || entry.is_some_and(|it| it.hosts.contains(&me)) => {
+        (None, Stage::Planned)
+            if is_excluded || entry.is_some_and(|entry| entry.hosts.contains(&me)) =>
+        {
             Duty::Erase
         }
         // Another host may know that this generation has been founded.
@@ -115,7 +117,8 @@ pub(crate) fn is_replaced(directory: &Directory, me: PeerId, key: &str, record: 
 }
 
 fn without_record(directory: DirectoryId, me: PeerId, key: &str, entry: &Entry) -> Duty {
-    let (generation, terms) = (entry.generation, entry.terms);
+    let generation = entry.generation;
+    let terms = entry.terms;
     if entry.leaving.contains(&me) {
         return Duty::Commit(Change::Step(key.into(), generation, Step::Left(me)));
     }

@@ -141,8 +141,10 @@ impl Directory {
 
     fn deletion_note(&self, generation: Generation) -> Option<(&str, &str)> {
         let note = self.rivals.get(&generation)?.strip_prefix(MARK)?;
+        if !self.tombstones.contains(&generation) {
+            return None;
+        }
         note.split_once(MARK)
-            .filter(|_| self.tombstones.contains(&generation))
     }
 }
 

@@ -36,18 +36,20 @@ pub(super) fn fill(
     while hosts.len() < need {
         let free = candidates
             .iter()
-            .filter(|it| it.is_willing && !hosts.contains(&it.peer));
+            .filter(|candidate| candidate.is_willing && !hosts.contains(&candidate.peer));
         let best = free
             .clone()
-            .filter(|it| it.load < MAX_HOSTED)
-            .min_by_key(|it| {
+            .filter(|candidate| candidate.load < MAX_HOSTED)
+            .min_by_key(|candidate| {
                 let neighbours = candidates.iter().filter(|other| {
-                    other.zone.is_some() && other.zone == it.zone && hosts.contains(&other.peer)
+                    other.zone.is_some()
+                        && other.zone == candidate.zone
+                        && hosts.contains(&other.peer)
                 });
-                let mixed = it.peer.as_bytes().iter().fold(salt, |mixed, byte| {
+                let mixed = candidate.peer.as_bytes().iter().fold(salt, |mixed, byte| {
                     (mixed ^ u128::from(*byte)).wrapping_mul(salt | 1)
                 });
-                (neighbours.count(), it.load, mixed)
+                (neighbours.count(), candidate.load, mixed)
             });
         let best = best
             .ok_or_else(|| Shortage {

@@ -72,7 +72,7 @@ fn plan(
     Plan {
         seen: (
             directory.epoch,
-            directory.entries.get(key).map(|it| it.generation),
+            directory.entries.get(key).map(|entry| entry.generation),
         ),
         terms: Terms {
             founders,
@@ -96,7 +96,10 @@ impl World {
     fn carry_out(&mut self, at: usize, duty: Duty) {
         let host = &mut self.hosts[at];
         match duty {
-            Duty::Store(record) => (host.record, host.has_permit) = (Some(record), false),
+            Duty::Store(record) => {
+                host.record = Some(record);
+                host.has_permit = false;
+            }
             Duty::Commit(change) => _ = self.commit(change),
             Duty::Found if host.log.is_none() => host.has_permit = true,
             Duty::Found => {
@@ -104,7 +107,9 @@ impl World {
                 self.commit(Change::Step(KEY.into(), generation, Step::Founded));
             }
             Duty::Erase => {
-                let has_served = host.log.is_some_and(|it| self.served.contains(&it));
+                let has_served = host
+                    .log
+                    .is_some_and(|generation| self.served.contains(&generation));
                 let is_sound = !self.left.serves_unconfirmed && !self.left.skips_survey;
                 *host = Host::default();
                 assert!(
@@ -119,7 +124,10 @@ impl World {
     /// Lets two members of one generation found, copy a log, or serve.
     fn meet(&mut self, pair: [usize; 2]) {
         let [a, b] = self.hosts.get_disjoint_mut(pair).unwrap();
-        let (Some(first), Some(second)) = (a.record, b.record) else {
+        let Some(first) = a.record else {
+            return;
+        };
+        let Some(second) = b.record else {
             return;
         };
         let stages = [first.stage, second.stage];
@@ -132,7 +140,8 @@ impl World {
                 a.log = Some(self.charters);
             }
             Some(log) if a.log != b.log => {
-                (a.log, b.log) = (a.log.or(Some(log)), b.log.or(Some(log)))
+                a.log = a.log.or(Some(log));
+                b.log = b.log.or(Some(log));
             }
             Some(log) if stages.contains(&Stage::Founded) || self.left.serves_unconfirmed => {
                 _ = self.served.insert(log)
@@ -143,10 +152,10 @@ impl World {
 
     /// After the directory has forgotten the key, all hosts must be live. Before, any may be away.
     fn survey(&mut self, pair: [usize; 2]) {
-        let mut records = self.hosts.iter().filter_map(|it| it.record);
+        let mut records = self.hosts.iter().filter_map(|host| host.record);
         let is_held = self.has_forgotten
             && !self.left.skips_survey
-            && records.any(|it| it.stage != Stage::Planned);
+            && records.any(|record| record.stage != Stage::Planned);
         if !is_held && self.left.plans > 0 && self.plan.is_none() {
             self.left.plans -= 1;
             self.plan = Some(plan(&self.directory, KEY, 2, pair));
@@ -156,7 +165,8 @@ impl World {
     fn restore(&mut self, older: Directory) {
         // A host that pauses across the restore counts as away, which is the documented risk.
         if self.left.restores > 0 && self.paused.is_none() {
-            (self.left.restores, self.directory) = (self.left.restores - 1, older);
+            self.left.restores -= 1;
+            self.directory = older;
             self.directory.after_import(1);
             self.has_forgotten = !self.directory.entries.contains_key(KEY);
         }
@@ -169,29 +179,31 @@ impl World {
             step(&mut next);
             all.extend((next != *self).then_some(next));
         };
-        add(&|it| match it.paused.take() {
-            Some(duty) => it.carry_out(0, duty),
+        add(&|world| match world.paused.take() {
+            Some(duty) => world.carry_out(0, duty),
             None => {
-                it.paused = Some(it.duty(0)).filter(|it| !matches!(it, Duty::Rest | Duty::Serve(_)))
+                world.paused =
+                    Some(world.duty(0)).filter(|duty| !matches!(duty, Duty::Rest | Duty::Serve(_)))
             }
         });
         for (at, pair) in PAIRS.into_iter().enumerate() {
             if at > 0 {
-                add(&|it| it.carry_out(at, it.duty(at)));
+                add(&|world| world.carry_out(at, world.duty(at)));
             }
-            add(&|it| it.meet(pair));
-            add(&|it| it.survey(pair));
+            add(&|world| world.meet(pair));
+            add(&|world| world.survey(pair));
             if self.left.wipes > 0 && self.hosts[at].record.is_some() {
-                add(&|it| {
-                    (it.left.wipes, it.hosts[at]) = (it.left.wipes - 1, Host::default());
-                    it.paused.take_if(|_| at == 0);
+                add(&|world| {
+                    world.left.wipes -= 1;
+                    world.hosts[at] = Host::default();
+                    world.paused.take_if(|_| at == 0);
                 });
             }
         }
         if let Some(plan) = &self.plan {
-            add(&|it| {
-                it.plan = None;
-                it.commit(Change::Plan(KEY.into(), plan.clone()));
+            add(&|world| {
+                world.plan = None;
+                world.commit(Change::Plan(KEY.into(), plan.clone()));
             });
         }
         if let Some(entry) = self
@@ -200,8 +212,8 @@ impl World {
             .get(KEY)
             .filter(|_| self.left.deletes > 0)
         {
-            add(&|it| {
-                it.is_deleted = it.commit(Change::Step(
+            add(&|world| {
+                world.is_deleted = world.commit(Change::Step(
                     KEY.into(),
                     entry.generation,
                     Step::Delete(None),
@@ -209,12 +221,12 @@ impl World {
             });
         }
         if self.directory.check_whole().is_err() {
-            add(&|it| _ = it.commit(Change::Adopt));
+            add(&|world| _ = world.commit(Change::Adopt));
         }
         let mut earlier = self.directory.clone();
         earlier.entries.clear();
         for older in [&self.directory, &earlier, &Directory::default()] {
-            add(&|it| it.restore(older.clone()));
+            add(&|world| world.restore(older.clone()));
         }
         all
     }
@@ -222,21 +234,19 @@ impl World {
 
 /// The most histories that serve in any run, up to two.
 fn histories(left: Budget) -> usize {
-    let (mut open, mut seen, mut most) = (
-        vec![World {
-            left,
-            ..World::default()
-        }],
-        HashSet::new(),
-        0,
-    );
+    let mut open = vec![World {
+        left,
+        ..World::default()
+    }];
+    let mut seen = HashSet::new();
+    let mut most = 0;
     while let Some(world) = open.pop().filter(|_| most < 2) {
         most = most.max(world.served.len());
         open.extend(
             world
                 .successors()
                 .into_iter()
-                .filter(|it| seen.insert(it.clone())),
+                .filter(|world| seen.insert(world.clone())),
         );
     }
     most
@@ -301,7 +311,7 @@ fn hosts_fill_evenly_across_zones_up_to_the_limit() {
         let zones: BTreeSet<_> = directory.entries[&key.to_string()]
             .hosts
             .iter()
-            .map(|it| it.as_bytes()[0] % 3)
+            .map(|host| host.as_bytes()[0] % 3)
             .collect();
         assert_eq!(zones.len(), 3);
     }
