@@ -126,6 +126,15 @@ fn change(queue: &mut dyn Queue, ctx: &Ctx, change: Change) -> bool {
             for _ in 0..count {
                 queue.remove(0);
             }
+            debug_assert!(
+                queue.ledger().find(position).is_none(),
+                "a dropped message is still queued"
+            );
+            debug_assert_eq!(
+                queue.ledger().count_before(position.number),
+                0,
+                "a message before the dropped position is still queued"
+            );
         }
         // The leader orders this after the effects have succeeded, and an operator to give messages up.
         // A position has a stamp, so a late or repeated order removes no other message.

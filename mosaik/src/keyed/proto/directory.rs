@@ -234,6 +234,7 @@ impl Directory {
             generation,
         )
         .map_err(Denial::Short)?;
+        debug_assert_eq!(hosts.len(), plan.terms.founders);
         self.deleted.remove(&key);
         self.entries.insert(
             key,
@@ -307,6 +308,10 @@ impl Directory {
             .filter(|entry| entry.phase == KeyPhase::Founded);
         let mut entry = known
             .unwrap_or_else(|| Entry::new(generation, KeyPhase::Founded, terms, BTreeSet::new()));
+        debug_assert_eq!(
+            entry.generation, generation,
+            "a host would join another generation of its key"
+        );
         if entry.lacks(host) {
             entry.hosts.insert(host);
         }

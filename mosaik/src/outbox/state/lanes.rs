@@ -61,6 +61,7 @@ impl<K: Serialize, T: Serialize + 'static> KeyedOutbox<K, T> {
             return false;
         };
         let key = key_text(&key).unwrap_or_else(|why| panic!("`{field}` cannot send: {why}"));
+        debug_assert!(self.trunk.is_empty(), "a message is in no key's lane");
         let name = lane_name(field, &key);
         let head = &mut self.trunk.ledger_mut().head;
         head.last.number += 1;
@@ -134,6 +135,7 @@ impl<K, T: Serialize + 'static> KeyedOutbox<K, T> {
             && let Some((key, mut lane)) = self.busy.remove_entry(key)
             && lane.ledger().head.dropped.number > 0
         {
+            debug_assert!(!self.idle.contains_key(&key), "the key {key} has two lanes");
             lane.shrink();
             self.idle.insert(key, lane);
         }

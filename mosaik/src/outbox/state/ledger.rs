@@ -87,6 +87,12 @@ pub(crate) struct Kept {
 
 impl Ledger {
     pub(crate) fn push(&mut self, ctx: &Ctx, field: &str) {
+        debug_assert!(
+            self.marks
+                .back()
+                .is_none_or(|newest| newest.position.number <= self.head.last.number),
+            "a message number would be used twice"
+        );
         self.head.enter(ctx.charter_id());
         self.head.last = self.head.last.next(ctx, field);
         self.marks.push_back(Mark {

@@ -48,10 +48,12 @@ impl<T: Serialize> Outbox<T> {
             *bytes += size(&message);
         }
         self.messages.push_back(message);
+        debug_assert_eq!(self.ledger.marks.len(), self.messages.len());
     }
 
     /// Removes the message at an index.
     pub(crate) fn take(&mut self, at: usize) -> Option<T> {
+        debug_assert_eq!(self.ledger.marks.len(), self.messages.len());
         let mark = self.ledger.marks.remove(at)?;
         let message = self.messages.remove(at)?;
         self.ledger

@@ -78,6 +78,12 @@ impl<J> Gate<J> {
         timeout: Duration,
         job: J,
     ) -> Result<Option<J>, &'static str> {
+        debug_assert!(self.running <= self.limits.concurrent);
+        debug_assert!(
+            self.queues.is_empty() || self.running == self.limits.concurrent,
+            "a call waits although a handler could start"
+        );
+        debug_assert_eq!(self.queues.is_empty(), self.total.queued == 0);
         let own = self
             .callers
             .get(&demand.caller)
@@ -149,6 +155,7 @@ impl<J> Gate<J> {
         };
         self.update(caller, |usage| usage.queued -= 1);
         let next = queue.pop_front();
+        debug_assert!(next.is_some(), "a caller without calls has taken a turn");
         if !queue.is_empty() {
             self.queues.push_back((caller, queue));
         }

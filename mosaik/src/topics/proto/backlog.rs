@@ -82,6 +82,10 @@ impl Backlog {
         })
     }
 
+    pub(super) fn place_of(&self, offset: u64) -> Option<Place> {
+        self.jobs.get(&offset).map(|job| job.place)
+    }
+
     pub(super) fn update(&mut self, offset: u64, change: impl FnOnce(&mut Job)) {
         self.jobs.entry(offset).and_modify(change);
     }
@@ -136,7 +140,11 @@ impl Backlog {
         job.place = Place::Held;
         self.pool.remove(&offset);
         if let Some(lane) = job.lane {
-            self.lanes.remove(&(lane, offset));
+            let was_listed = self.lanes.remove(&(lane, offset));
+            debug_assert!(
+                was_listed,
+                "job {offset} has waited outside its key's order"
+            );
             let hold = self.holds.entry(lane).or_insert(Hold {
                 worker,
                 jobs: 0,
@@ -193,6 +201,10 @@ impl Backlog {
     }
 
     fn leave(&mut self, lane: Lane, place: Place, now: Millis) {
+        debug_assert!(
+            place != Place::Held || self.holds.contains_key(&lane),
+            "a key was free while one of its jobs was held"
+        );
         if place == Place::Held
             && let Some(hold) = self.holds.get_mut(&lane)
         {

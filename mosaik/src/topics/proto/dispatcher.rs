@@ -330,8 +330,7 @@ impl Dispatcher {
     }
 
     fn finish_late(&mut self, offset: u64) {
-        let place = self.backlog.jobs.get(&offset).map(|job| job.place);
-        if place == Some(Place::Held) {
+        if self.backlog.place_of(offset) == Some(Place::Held) {
             self.done_late.insert(offset);
         }
         // If an earlier job of the key runs again, this job must follow it.
@@ -349,6 +348,10 @@ impl Dispatcher {
             return false;
         };
         let was_held = seat.held.remove(&offset);
+        debug_assert!(
+            !was_held || self.backlog.place_of(offset) == Some(Place::Held),
+            "job {offset} was free for others while a worker held it"
+        );
         if seat.trial.take_if(|trial| trial.offset == offset).is_some() {
             // This takes back the failure that was stored in advance.
             let failed = self
@@ -444,6 +447,10 @@ impl Dispatcher {
             });
             self.take_back(id, offset);
         }
+        debug_assert!(
+            self.seats[&id].held.is_empty(),
+            "a removed worker still holds jobs"
+        );
         self.batch().left.push(id);
     }
 
@@ -573,6 +580,10 @@ impl Dispatcher {
     }
 
     fn route(&mut self, offset: u64, has_sound_worker: bool, may_yield: bool) {
+        debug_assert!(
+            !self.awaits_workers(),
+            "a worker of an earlier leader may still hold job {offset}"
+        );
         let now = self.now;
         let Some(job) = self.backlog.ready(offset, now) else {
             return;
@@ -581,6 +592,10 @@ impl Dispatcher {
         if self.is_paused && job.origin != Origin::Letter {
             return;
         }
+        debug_assert!(
+            !self.has_holder(offset),
+            "job {offset} would go to a second worker"
+        );
         let is_suspect = job.deaths >= SUSPICIOUS || self.is_singly();
         if is_suspect && job.failures >= self.tries {
             return self.bury(offset, &AbandonReason::WorkerDied.to_string());
@@ -675,6 +690,10 @@ impl Dispatcher {
         })
     }
 
+    fn has_holder(&self, offset: u64) -> bool {
+        self.seats.values().any(|seat| seat.held.contains(&offset))
+    }
+
     fn has_trial(&self) -> bool {
         self.seats.values().any(|seat| seat.is_reserved(self.now))
     }
@@ -712,8 +731,7 @@ impl Dispatcher {
 
     /// Whether a job is known, and no worker can have it.
     pub(crate) fn is_waiting(&self, offset: u64) -> bool {
-        let job = self.backlog.jobs.get(&offset);
-        job.is_some_and(|job| job.place == Place::Waiting) && !self.awaits_workers()
+        self.backlog.place_of(offset) == Some(Place::Waiting) && !self.awaits_workers()
     }
 
     /// Makes a job a dead letter, if the job is waiting.
@@ -759,6 +777,14 @@ impl Dispatcher {
     }
 
     pub(crate) fn stored(&mut self, share: &Share, batch: &Batch) {
+        debug_assert!(
+            self.stored_batches < self.taken_batches,
+            "a batch was stored twice"
+        );
+        debug_assert!(
+            !batch.returned.iter().any(|offset| self.has_holder(*offset)),
+            "a job has moved before its batch was stored"
+        );
         self.stored_batches += 1;
         self.is_paused |= share.is_paused();
         for (id, stamp) in &batch.stamps {
@@ -786,6 +812,10 @@ impl Dispatcher {
     }
 
     fn forget(&mut self, offset: u64) {
+        debug_assert!(
+            !self.has_holder(offset),
+            "the key of job {offset} would move while a worker holds the job"
+        );
         self.backlog.remove(offset, self.now);
         self.unreadable.remove(&offset);
         self.unreadable_for.remove(&offset);
@@ -926,7 +956,7 @@ impl Dispatcher {
         if let Some((at, offset)) = self.first_delivery
             && self.takeovers > 0
             && self.now >= at + SINGLY
-            && self.seats.values().all(|seat| !seat.held.contains(&offset))
+            && !self.has_holder(offset)
         {
             self.set_takeovers(0);
         }

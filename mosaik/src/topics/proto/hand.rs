@@ -241,6 +241,14 @@ impl Hand {
         });
         // The leader ignores a report whose stamp has not grown, even if our clock has stood still.
         self.stamp = now.max(self.stamp + Duration::from_nanos(1));
+        debug_assert!(
+            !self.is_draining || self.unseen.is_empty(),
+            "a draining worker keeps jobs that it will not start"
+        );
+        debug_assert!(
+            !self.unseen.is_empty() || self.unseen_bytes == 0,
+            "jobs that are gone still fill the window"
+        );
         self.reported = self.demand();
         self.has_more = false;
         let ends = std::mem::take(&mut self.unreported);

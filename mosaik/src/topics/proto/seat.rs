@@ -113,6 +113,10 @@ impl Seat {
             && trial.batch <= stored_batches
             && (self.held.len() == 1 || now >= trial.since + TRIAL)
         {
+            debug_assert!(
+                self.held.contains(&trial.offset),
+                "a trial has outlived its job"
+            );
             trial.has_begun = true;
             trial.since = now;
             self.unsent.push_back(trial.offset);

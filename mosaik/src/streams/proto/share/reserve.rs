@@ -200,6 +200,10 @@ impl Reserve {
         } else if let Some((entry, _)) = account.first {
             self.unadmitted.insert(entry, owner);
         }
+        debug_assert!(
+            self.unadmitted.len() <= self.accounts.len(),
+            "a key waits for admission twice, or after its last job"
+        );
     }
 
     pub(super) fn contains(&self, owner: Owner) -> bool {

@@ -221,6 +221,15 @@ impl<M: Copy + Ord> Share<M> {
             must_repeat: false,
         };
         if let Some(lane) = job.key.and_then(|key| self.lanes.get_mut(&key)) {
+            debug_assert!(
+                lane.holder.is_none_or(|(holder, _)| holder == id),
+                "two members would hold jobs of one key"
+            );
+            debug_assert_eq!(
+                lane.waiting.first(),
+                Some(&seq),
+                "a job would overtake an earlier job of its key"
+            );
             if job.excludes_members() {
                 lane.detour = lane.waiting.last().map(|last| (id, *last));
             }
