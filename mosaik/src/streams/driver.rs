@@ -188,8 +188,8 @@ async fn supervise(node: Node, receive_queue: Arc<ReceiveQueue>, consumer: Tasks
     let mut losses = turns.borrow().losses;
     let mut reporting = pin!(node.warn_without_producer(&receive_queue));
     let mut watching = pin!(async {
-        match receive_queue.desk() {
-            Some(desk) => receive_queue.watch_jobs(desk).await,
+        match receive_queue.tracker() {
+            Some(tracker) => receive_queue.watch_jobs(tracker).await,
             None => report_gone_producers(&node, &receive_queue).await,
         }
         pending::<()>().await;

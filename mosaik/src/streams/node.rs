@@ -460,7 +460,7 @@ impl Node {
         let topic = &consumer.topic().id;
         if *peer == self.0.mesh.me {
             return self.topic_producer(topic).is_some()
-                || consumer.desk().is_some() && self.closed_with_jobs(topic).is_some();
+                || consumer.tracker().is_some() && self.closed_with_jobs(topic).is_some();
         }
         (self.0.mesh.entry(peer)).is_some_and(|entry| consumer.offer_in(&entry).is_some())
     }

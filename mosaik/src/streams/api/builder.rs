@@ -12,7 +12,7 @@ use crate::{
     declare::{self, DatumEncoder, Declaration, Declared},
     schema::{Origin, leaf},
     streams::{
-        consumer::{desk::Desk, receive_queue::ReceiveQueue},
+        consumer::{job_tracker::JobTracker, receive_queue::ReceiveQueue},
         driver,
         node::Subscription,
         proto::{
@@ -303,10 +303,10 @@ impl<T: DeserializeOwned + Send + 'static> WorkerBuilder<T> {
     /// Creates the worker and starts subscribing to producers.
     pub fn build(self) -> Worker<T> {
         let subscription = (self.consumer.request).subscribe(Some((self.name, self.terms)));
-        // The queue of a refused worker has no desk.
-        let desk = subscription.receive_queue().desk().cloned();
+        // The queue of a refused worker has no job tracker.
+        let tracker = subscription.receive_queue().tracker().cloned();
         Worker {
-            desk: desk.unwrap_or_else(|| Arc::new(Desk::new(self.terms))),
+            tracker: tracker.unwrap_or_else(|| Arc::new(JobTracker::new(self.terms))),
             consumer: Consumer::new(subscription),
         }
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::streams::{
-    consumer::{desk::Desk, receipts::Ticket},
+    consumer::{job_tracker::JobTracker, receipts::Ticket},
     proto::receipt::Outcome,
 };
 
@@ -26,9 +26,9 @@ pub struct Job<T> {
 }
 
 impl<T> Job<T> {
-    pub(crate) fn new(datum: T, ticket: Ticket, desk: Arc<Desk>) -> Self {
-        let number = desk.take(ticket.clone());
-        let owner = Owner::Desk(desk);
+    pub(crate) fn new(datum: T, ticket: Ticket, tracker: Arc<JobTracker>) -> Self {
+        let number = tracker.take(ticket.clone());
+        let owner = Owner::JobTracker(tracker);
         let claim = Claim {
             control: JobControl { owner, number },
             failures: ticket.header.failures,
@@ -151,7 +151,7 @@ pub struct JobControl {
 
 #[derive(Clone)]
 enum Owner {
-    Desk(Arc<Desk>),
+    JobTracker(Arc<JobTracker>),
     Queue {
         tries: Arc<dyn StoredTries>,
         offset: u64,
@@ -172,7 +172,7 @@ impl JobControl {
     /// In a [durable queue](crate::topics::DurableWorker), `true` also means that no other worker has the job or its key now.
     pub fn still_working(&self) -> bool {
         match &self.owner {
-            Owner::Desk(desk) => desk.renew(self.number),
+            Owner::JobTracker(tracker) => tracker.renew(self.number),
             Owner::Queue { tries, .. } => tries.renew(self.number),
         }
     }
@@ -193,7 +193,7 @@ impl JobControl {
 
     fn end(&self, outcome: Outcome) {
         match &self.owner {
-            Owner::Desk(desk) => _ = desk.settle(self.number, Some(outcome)),
+            Owner::JobTracker(tracker) => _ = tracker.settle(self.number, Some(outcome)),
             Owner::Queue { tries, .. } => tries.end(self.number, outcome),
         }
     }
@@ -221,9 +221,9 @@ impl Claim {
         let number = self.control.number;
         match &self.control.owner {
             Owner::Queue { tries, offset } => tries.acknowledge(number, *offset),
-            Owner::Desk(desk) => {
+            Owner::JobTracker(tracker) => {
                 // An acknowledgement after the time-out may still prevent the next try.
-                if !desk.settle(number, None)
+                if !tracker.settle(number, None)
                     && let Some(ticket) = &self.ticket
                     && !ticket.header.is_abandoned
                 {

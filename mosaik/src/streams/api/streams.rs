@@ -130,8 +130,8 @@ impl Streams {
             return;
         }
         for (queue, _) in self.node.consumers() {
-            if let Some(desk) = queue.desk() {
-                desk.give_up(&queue.topic().name);
+            if let Some(tracker) = queue.tracker() {
+                tracker.give_up(&queue.topic().name);
             }
         }
         if rt::timeout(limit / 5, drained).await.is_err() {

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     rt::next_method,
     streams::{
-        consumer::{desk::Desk, receipts::Ticket},
+        consumer::{job_tracker::JobTracker, receipts::Ticket},
         error::RecvError,
         explanation::StreamExplanation,
         info::ChannelInfo,
@@ -35,7 +35,7 @@ use crate::{
 /// A worker is also a [`Stream`].
 pub struct Worker<T> {
     pub(crate) consumer: Consumer<T>,
-    pub(crate) desk: Arc<Desk>,
+    pub(crate) tracker: Arc<JobTracker>,
 }
 
 impl<T: DeserializeOwned> Worker<T> {
@@ -140,7 +140,7 @@ impl<T: DeserializeOwned> Worker<T> {
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event<Job<T>>>> {
         // A drain that begins after the first check must still wake this task.
         self.consumer.subscription().receive_queue().register(cx);
-        while self.desk.ask()
+        while self.tracker.ask()
             && let Some(event) = ready!(self.consumer.poll_event(cx))
         {
             let ticket = self.consumer.job.take();
@@ -163,10 +163,10 @@ impl<T: DeserializeOwned> Worker<T> {
         }
         Some(match (event, ticket) {
             (Event::Datum(datum), Some(ticket)) if !ticket.header.is_abandoned => {
-                Event::Datum(Job::new(datum, ticket, self.desk.clone()))
+                Event::Datum(Job::new(datum, ticket, self.tracker.clone()))
             }
             (Event::Datum(datum) | Event::Abandoned { datum, .. }, ticket) => {
-                let mut job = Job::new(datum, ticket?, self.desk.clone());
+                let mut job = Job::new(datum, ticket?, self.tracker.clone());
                 job.acknowledge();
                 Event::Abandoned {
                     producer: self.consumer.origin()?,

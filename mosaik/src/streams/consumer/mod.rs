@@ -2,9 +2,9 @@
 //!
 //! - `receive_queue` has one queue for each producer. `negotiation` compares the types.
 //! - `noticed_turns` remembers the fenced producers that consumers may have missed.
-//! - `desk` times a worker's jobs, and `receipts` carries their results.
+//! - `job tracker` times a worker's jobs, and `receipts` carries their results.
 
-pub(super) mod desk;
+pub(super) mod job_tracker;
 pub(super) mod negotiation;
 pub(super) mod noticed_turns;
 pub(super) mod receipts;

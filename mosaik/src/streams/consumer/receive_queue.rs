@@ -18,7 +18,7 @@ use futures::task::AtomicWaker;
 use tracing::{info, warn};
 
 use super::{
-    desk::{Desk, TICK},
+    job_tracker::{JobTracker, TICK},
     negotiation::Negotiation,
     receipts::{Receipts, Ticket},
 };
@@ -68,7 +68,7 @@ pub(crate) struct ReceiveQueue {
     filter: Filter,
     extras: Extras,
     /// Set for a worker.
-    desk: Option<Arc<Desk>>,
+    tracker: Option<Arc<JobTracker>>,
     /// The number of datums that were dropped for their fencing token.
     fenced: AtomicU64,
     /// The greatest fencing token that is known.
@@ -221,7 +221,7 @@ impl ReceiveQueue {
             refused,
             filter: Filter::All,
             extras: Extras::default(),
-            desk: None,
+            tracker: None,
             fenced: AtomicU64::new(0),
             fence: AtomicU64::new(0),
             has_logged_history: AtomicBool::new(false),
@@ -256,14 +256,14 @@ impl ReceiveQueue {
             });
         }
         drop(state);
-        let desk = match &filter {
-            Filter::Share { terms, .. } => Some(Arc::new(Desk::new(*terms))),
+        let tracker = match &filter {
+            Filter::Share { terms, .. } => Some(Arc::new(JobTracker::new(*terms))),
             _ => None,
         };
         Self {
             filter,
             extras,
-            desk,
+            tracker,
             ..self
         }
     }
@@ -280,33 +280,33 @@ impl ReceiveQueue {
         }
     }
 
-    pub(crate) fn desk(&self) -> Option<&Arc<Desk>> {
-        self.desk.as_ref()
+    pub(crate) fn tracker(&self) -> Option<&Arc<JobTracker>> {
+        self.tracker.as_ref()
     }
 
     /// Drains a worker, whose subscriptions end with `sessions`.
     pub(crate) async fn drain(&self, sessions: &Tasks) {
-        if let Some(desk) = &self.desk {
-            desk.begin_drain();
-            self.hand_back(desk);
+        if let Some(tracker) = &self.tracker {
+            tracker.begin_drain();
+            self.hand_back(tracker);
             self.waker.wake();
-            desk.finish_drain(sessions).await;
+            tracker.finish_drain(sessions).await;
             self.close();
         }
     }
 
     /// Watches the jobs of a worker. Runs until it is dropped.
-    pub(crate) async fn watch_jobs(&self, desk: &Desk) {
+    pub(crate) async fn watch_jobs(&self, tracker: &JobTracker) {
         loop {
-            desk.arrived().await;
+            tracker.arrived().await;
             let mut is_at_work = true;
             while is_at_work {
                 rt::sleep(TICK).await;
                 let has_jobs = self.has_jobs();
-                is_at_work = desk.check(&self.topic.name, rt::now(), has_jobs);
-                self.hand_back(desk);
+                is_at_work = tracker.check(&self.topic.name, rt::now(), has_jobs);
+                self.hand_back(tracker);
                 if has_jobs {
-                    // If the desk withholds the jobs, a waiting application asks again, and so does not seem busy.
+                    // If the job tracker withholds the jobs, a waiting application asks again, and so does not seem busy.
                     self.wake();
                 }
             }
@@ -314,8 +314,8 @@ impl ReceiveQueue {
     }
 
     /// Hands the unseen jobs back if the worker has paused.
-    fn hand_back(&self, desk: &Desk) {
-        for peer in desk.paused_producers() {
+    fn hand_back(&self, tracker: &JobTracker) {
+        for peer in tracker.paused_producers() {
             self.drop_jobs(peer);
         }
     }
@@ -323,7 +323,7 @@ impl ReceiveQueue {
     /// Describes the topic if a peer produces it, or has open jobs for this worker.
     pub(crate) fn offer_in<'a>(&self, entry: &'a Entry) -> Option<&'a TopicInfo> {
         let jobs = || {
-            self.desk
+            self.tracker
                 .as_ref()
                 .and_then(|_| entry.open_jobs(&self.topic.name))
         };
@@ -440,9 +440,9 @@ impl ReceiveQueue {
     /// Whether a worker continues to read with `held` bytes in a full window, because its lease follows the jobs.
     /// A producer that keeps to its credit stays below this limit.
     pub(crate) fn has_room_for_lease(&self, held: u64) -> bool {
-        self.desk.as_ref().is_some_and(|desk| {
+        self.tracker.as_ref().is_some_and(|tracker| {
             held.saturating_sub(self.window)
-                < 2 * MAX_FRAME as u64 + ITEM_COST * u64::from(desk.prefetch())
+                < 2 * MAX_FRAME as u64 + ITEM_COST * u64::from(tracker.prefetch())
         })
     }
 
@@ -718,11 +718,11 @@ impl ReceiveQueue {
             let Some(source) = state.sources.get_mut(&peer) else {
                 continue;
             };
-            if let Some(desk) = &self.desk
+            if let Some(tracker) = &self.tracker
                 && let Some(Item::Datums(_, envelope)) =
                     source.queue.front().map(|queued| &queued.item)
                 && let Some(job) = &envelope.job
-                && !desk.admits(job, &self.totals.suspect_lock)
+                && !tracker.admits(job, &self.totals.suspect_lock)
             {
                 state.turns.push_back(peer);
                 withheld += 1;

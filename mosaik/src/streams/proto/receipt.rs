@@ -45,7 +45,7 @@ pub(crate) enum Receipt {
     Renew(Renewal),
     /// The application has acknowledged a job whose delivery has ended. This answers no later delivery.
     DoneLate(u64),
-    /// The worker has no job in hand, and starts this suspect once the producer has confirmed this receipt.
+    /// The worker has no running job, and starts this suspect once the producer has confirmed this receipt.
     Starting(u64),
     /// The worker has received `Control::Revoked`.
     Revoked,

@@ -42,7 +42,7 @@ impl<'a> Intake<'a> {
         epoch: u64,
         dialect: Dialect,
     ) -> Self {
-        let prefetch = queue.desk().map_or(0, |desk| desk.prefetch());
+        let prefetch = queue.tracker().map_or(0, |tracker| tracker.prefetch());
         let receipts = Receipts::new(
             start.consumed_bytes.clone(),
             dialect,
@@ -50,8 +50,8 @@ impl<'a> Intake<'a> {
             epoch,
             prefetch,
         );
-        if let Some(desk) = queue.desk() {
-            desk.subscribed(peer, receipts.clone());
+        if let Some(tracker) = queue.tracker() {
+            tracker.subscribed(peer, receipts.clone());
         }
         Self {
             queue,
@@ -73,7 +73,7 @@ impl<'a> Intake<'a> {
 
     /// Gives a worker's lease up, and hands back the jobs that the application has not seen.
     pub(super) fn drop_jobs(&self) {
-        if self.queue.desk().is_some() {
+        if self.queue.tracker().is_some() {
             self.receipts.end();
         }
         self.queue.drop_jobs(self.peer);
@@ -92,8 +92,8 @@ impl<'a> Intake<'a> {
                     job: self.job.take(),
                 };
                 queue.deliver(peer, count, Item::Datums(records.into(), envelope));
-                if let Some(desk) = queue.desk() {
-                    desk.job_arrived();
+                if let Some(tracker) = queue.tracker() {
+                    tracker.job_arrived();
                 }
                 return count;
             }
@@ -144,8 +144,8 @@ impl Drop for Intake<'_> {
     /// The producer gives the jobs of an ended subscription to other members.
     fn drop(&mut self) {
         self.drop_jobs();
-        if let Some(desk) = self.queue.desk() {
-            desk.unsubscribed(self.peer);
+        if let Some(tracker) = self.queue.tracker() {
+            tracker.unsubscribed(self.peer);
         }
     }
 }

@@ -173,7 +173,7 @@ impl Session {
                 continue;
             }
             // While another share has open jobs, a closed producer stays in the catalog.
-            let awaits_producer = ended.is_complete() && self.receive_queue.desk().is_some();
+            let awaits_producer = ended.is_complete() && self.receive_queue.tracker().is_some();
             tokio::select! {
                 biased;
                 () = self.consumer.cancelled() => break,

@@ -1,9 +1,9 @@
-//! A worker's jobs in hand, across all its producers.
+//! A worker's running jobs, across all its producers.
 //!
-//! The desk times each job from the moment that the application takes it. While the application is busy with
-//! an unusually long job, the desk pauses the subscriptions, and the receive queue hands the unseen jobs back.
+//! The job tracker times each job from the moment that the application takes it. While the application is busy with
+//! an unusually long job, the job tracker pauses the subscriptions, and the receive queue hands the unseen jobs back.
 //!
-//! A suspect gets a *trial*: it is the only job in hand, whichever producers the other jobs have. The suspect starts
+//! A suspect gets a *trial*: it is the only running job, whichever producers the other jobs have. The suspect starts
 //! once its producer knows that, and other jobs start once that producer knows the result. If a trial cannot start
 //! soon, it is *deferred*: the suspect goes back, and the jobs of the other producers continue.
 
@@ -24,9 +24,9 @@ use crate::{
     streams::proto::receipt::{Outcome, Pause, Receipt, Terms},
 };
 
-/// The interval at which a desk with jobs checks its times.
+/// The interval at which a job tracker with jobs checks its times.
 pub(super) const TICK: Duration = Duration::from_millis(100);
-/// The interval at which a desk with jobs renews its leases.
+/// The interval at which a job tracker with jobs renews its leases.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
 /// No shorter job counts as long.
 const MIN_LONG: Duration = Duration::from_millis(500);
@@ -38,12 +38,12 @@ const AVERAGE_OVER: u32 = 8;
 const MAX_ENDED: usize = 64;
 /// How long other jobs wait for the start of a trial. Each deferral doubles the time, so the suspect starts in the end.
 const TRIAL_PATIENCE: Duration = Duration::from_secs(1);
-/// How long an emptied hand stays empty for the return of a deferred suspect.
+/// How long a worker that has finished its jobs stays free for the return of a deferred suspect.
 const SUSPECT_RETURN: Duration = Duration::from_millis(500);
 
 /// The state shared by a worker, its jobs and its subscriptions.
 #[derive(Debug)]
-pub(crate) struct Desk {
+pub(crate) struct JobTracker {
     terms: Terms,
     state: Mutex<State>,
     /// Notified when a job arrives or is taken.
@@ -58,7 +58,7 @@ struct State {
     /// The receipts of the last subscriptions that have ended.
     ended: VecDeque<Arc<Receipts>>,
     /// The jobs that the application has taken, by their numbers.
-    in_hand: BTreeMap<u64, InHand>,
+    running: BTreeMap<u64, RunningJob>,
     /// The number of jobs that the application has taken so far.
     taken: u64,
     /// The pause of all subscriptions.
@@ -111,14 +111,14 @@ struct Deferral {
 }
 
 #[derive(Debug)]
-struct InHand {
+struct RunningJob {
     ticket: Ticket,
     taken_at: Instant,
     /// The start of the time-out.
     renewed_at: Instant,
 }
 
-impl Desk {
+impl JobTracker {
     pub(crate) fn new(terms: Terms) -> Self {
         Self {
             terms,
@@ -162,7 +162,7 @@ impl Desk {
             state.ended.truncate(MAX_ENDED - 1);
             state.ended.push_front(subscription.receipts);
         }
-        // A job's handle can keep the desk of a dropped worker alive, but must not keep the node's lock.
+        // A job's handle can keep the job tracker of a dropped worker alive, but must not keep the node's lock.
         state.end_trial();
         self.ending.notify_waiters();
     }
@@ -216,7 +216,7 @@ impl Desk {
             lock: suspect_lock.clone(),
             announced: None,
         });
-        if !trial.suspect.is_same_suspect(ticket) || !state.in_hand.is_empty() {
+        if !trial.suspect.is_same_suspect(ticket) || !state.running.is_empty() {
             return false;
         }
         if trial.announced.is_none()
@@ -236,13 +236,13 @@ impl Desk {
         let number = state.taken;
         let taken_at = now;
         let renewed_at = now;
-        let job = InHand {
+        let job = RunningJob {
             ticket,
             taken_at,
             renewed_at,
         };
-        state.in_hand.insert(number, job);
-        // A check may have seen the job neither in the queue nor in hand.
+        state.running.insert(number, job);
+        // A check may have seen the job neither as queued nor as running.
         self.arrival.notify_one();
         number
     }
@@ -250,7 +250,7 @@ impl Desk {
     /// Starts the time-out of a job again. Returns `false` if the job has ended.
     pub(crate) fn renew(&self, number: u64) -> bool {
         let mut state = lock(&self.state);
-        let Some(job) = state.in_hand.get_mut(&number) else {
+        let Some(job) = state.running.get_mut(&number) else {
             return false;
         };
         job.renewed_at = rt::now();
@@ -260,7 +260,7 @@ impl Desk {
     /// Ends a job with an outcome, or acknowledges it. Returns `false` if the job has ended before.
     pub(crate) fn settle(&self, number: u64, outcome: Option<Outcome>) -> bool {
         let mut state = lock(&self.state);
-        let Some(job) = state.in_hand.remove(&number) else {
+        let Some(job) = state.running.remove(&number) else {
             return false;
         };
         match outcome {
@@ -292,10 +292,10 @@ impl Desk {
     /// Times jobs out, and pauses the subscriptions. Returns whether there is anything left to watch.
     pub(super) fn check(&self, topic: &str, now: Instant, has_unseen: bool) -> bool {
         let mut state = lock(&self.state);
-        let is_late = |_: &u64, job: &mut InHand| {
+        let is_late = |_: &u64, job: &mut RunningJob| {
             now >= job.renewed_at && now - job.renewed_at >= self.terms.timeout
         };
-        let late = state.in_hand.extract_if(.., is_late);
+        let late = state.running.extract_if(.., is_late);
         let jobs = late
             .map(|(_, job)| job.ticket.give_back(Outcome::TimedOut))
             .count();
@@ -318,7 +318,7 @@ impl Desk {
             }
         }
         has_unseen
-            || !state.in_hand.is_empty()
+            || !state.running.is_empty()
             || state.pause == Some(Pause::Busy)
             || state.trial.is_some()
             || state.is_deferring()
@@ -347,12 +347,12 @@ impl Desk {
         state.announce();
     }
 
-    /// Takes no more jobs, and hands the jobs in hand back. That uses up no try.
+    /// Takes no more jobs, and hands the running jobs back. That uses up no try.
     pub(crate) fn give_up(&self, topic: &str) {
         self.begin_drain();
         let mut state = lock(&self.state);
-        let jobs = state.in_hand.len();
-        for job in std::mem::take(&mut state.in_hand).into_values() {
+        let jobs = state.running.len();
+        for job in std::mem::take(&mut state.running).into_values() {
             job.ticket.give_back(Outcome::Unseen);
         }
         if jobs > 0 {
@@ -364,9 +364,9 @@ impl Desk {
         }
     }
 
-    /// Waits for the jobs in hand, and then ends the subscriptions in `sessions`.
+    /// Waits for the running jobs, and then ends the subscriptions in `sessions`.
     pub(super) async fn finish_drain(&self, sessions: &Tasks) {
-        self.until(|state| state.in_hand.is_empty()).await;
+        self.until(|state| state.running.is_empty()).await;
         sessions.cancel();
         self.until(|state| state.subscriptions.is_empty()).await;
     }
@@ -398,11 +398,11 @@ impl State {
 
     fn defer_trial(&mut self, now: Instant, terms: &Terms) {
         let patience = TRIAL_PATIENCE * 2_u32.saturating_pow(self.deferrals);
-        // The application may need further jobs before it acknowledges those in hand.
-        let is_urgent = |job: &InHand| job.renewed_at.elapsed() >= terms.timeout / 4 * 3;
+        // The application may need further jobs before it acknowledges the running ones.
+        let is_urgent = |job: &RunningJob| job.renewed_at.elapsed() >= terms.timeout / 4 * 3;
         let overdue = self.trial.take_if(|trial| {
             trial.announced.is_none()
-                && (trial.since + patience <= now || self.in_hand.values().any(is_urgent))
+                && (trial.since + patience <= now || self.running.values().any(is_urgent))
         });
         let last_job = self.taken;
         if let Some(Trial { suspect, lock, .. }) = overdue
@@ -415,7 +415,7 @@ impl State {
 
     /// Resumes the subscriptions whose trials have lost their obstacles.
     fn end_deferrals(&mut self) {
-        let oldest = self.in_hand.keys().next().copied();
+        let oldest = self.running.keys().next().copied();
         let is_over = |deferral: &mut Deferral| {
             oldest.is_none_or(|job| job > deferral.last_job) && deferral.lock.try_lock().is_ok()
         };
@@ -447,7 +447,7 @@ impl State {
         let usual = self.usual.unwrap_or_default();
         let long = (usual * LONG_FACTOR).max(MIN_LONG);
         for subscription in self.subscriptions.values_mut() {
-            let jobs = self.in_hand.values().filter(|job| {
+            let jobs = self.running.values().filter(|job| {
                 Arc::ptr_eq(&job.ticket.receipts, &subscription.receipts)
                     && job.taken_at + long <= now
             });
@@ -460,7 +460,7 @@ impl State {
             .map_or(Duration::ZERO, |since| now - since);
         self.pause = match self.pause {
             None if blocked_for >= long.min(terms.timeout).max(TICK) => Some(Pause::Busy),
-            Some(Pause::Busy) if blocked_for >= terms.timeout && self.in_hand.is_empty() => {
+            Some(Pause::Busy) if blocked_for >= terms.timeout && self.running.is_empty() => {
                 Some(Pause::Hung)
             }
             pause => pause,
