@@ -120,8 +120,8 @@ impl Courier {
 
     /// Keeps the members from deleting files. A blank topic gets no command, so that it still takes a restore.
     ///
-    /// The task that renews and ends the pin joins `keepers`.
-    pub(crate) async fn pin(&mut self, keepers: &TaskTracker) -> anyhow::Result<()> {
+    /// The task that renews and ends the pin joins `renewals`.
+    pub(crate) async fn pin(&mut self, renewals: &TaskTracker) -> anyhow::Result<()> {
         let id = match &self.pin {
             Some((id, _)) => *id,
             None => {
@@ -138,7 +138,7 @@ impl Courier {
                 let id = rt::random_u64();
                 let ended = CancellationToken::new();
                 self.pin = Some((id, ended.clone().drop_guard()));
-                Tasks::new(Span::current()).spawn(keepers.track_future(keep(
+                Tasks::new(Span::current()).spawn(renewals.track_future(keep(
                     self.access.clone(),
                     id,
                     ended,

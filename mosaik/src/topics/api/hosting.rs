@@ -14,7 +14,7 @@ use crate::{
     topics::{
         client::access::Access,
         leader::{feeder, release, retention},
-        member::{check::Checker, chores, declared, keeper::Keeper, repair, spill},
+        member::{check::Checker, declared, maintenance, repair, replica::TopicReplica, spill},
         queue_options::QueueOptions,
         state::{limits::Limits, log::Log},
     },
@@ -32,71 +32,71 @@ pub(super) fn join(
         // The member is refused, and says why.
         return builder.join().without_state();
     };
-    let keeper = Arc::new_cyclic(|keeper: &Weak<Keeper>| {
+    let replica = Arc::new_cyclic(|replica: &Weak<TopicReplica>| {
         let reach = Reach::of(&builder);
-        builder.options.responder.0 = Some(keeper.clone());
+        builder.options.responder.0 = Some(replica.clone());
         let group = builder.join();
         let caller = group.caller();
         let access = Access { reach, caller };
         let dir = data_dir.join(topic_folder(access.topic()));
-        Keeper::new(group, access, dir, limits, queues, checker)
+        TopicReplica::new(group, access, dir, limits, queues, checker)
     });
-    let group = keeper.group.without_state();
-    if group.joined().shared.is_answered_by(&*keeper) {
-        start(keeper, limits);
+    let group = replica.group.without_state();
+    if group.joined().shared.is_answered_by(&*replica) {
+        start(replica, limits);
     }
     group
 }
 
-fn start(keeper: Arc<Keeper>, limits: Limits) {
-    let reporter = Arc::downgrade(&keeper);
-    let shared = &keeper.group.joined().shared;
+fn start(replica: Arc<TopicReplica>, limits: Limits) {
+    let reporter = Arc::downgrade(&replica);
+    let shared = &replica.group.joined().shared;
     shared.add_reporter(reporter);
     shared.serves_jobs.store(true, Ordering::Relaxed);
-    lead(&keeper, "`topic.retention`", move |keeper, lead| {
-        async move { retention::run(&keeper, &lead.caller(), limits).await }.boxed()
+    lead(&replica, "`topic.retention`", move |replica, lead| {
+        async move { retention::run(&replica, &lead.caller(), limits).await }.boxed()
     });
-    lead(&keeper, "`topic.release`", |keeper, lead| {
-        async move { release::run(&keeper, &lead.caller()).await }.boxed()
+    lead(&replica, "`topic.release`", |replica, lead| {
+        async move { release::run(&replica, &lead.caller()).await }.boxed()
     });
-    lead(&keeper, "`topic.shares`", |keeper, lead| {
-        async move { feeder::run(&keeper, &lead).await }.boxed()
+    lead(&replica, "`topic.shares`", |replica, lead| {
+        async move { feeder::run(&replica, &lead).await }.boxed()
     });
-    let tasks = keeper.group.tasks().child();
+    let tasks = replica.group.tasks().child();
     tasks.clone().spawn(async move {
         tokio::select! {
             biased;
-            () = keeper.group.when().ended() => return,
-            () = chores::find_files(&keeper) => {}
+            () = replica.group.when().ended() => return,
+            () = maintenance::find_files(&replica) => {}
         }
-        let all: [fn(&Keeper) -> BoxFuture<'_, ()>; 7] = [
-            |keeper| chores::write_sealed(keeper).boxed(),
-            |keeper| chores::sweep(keeper).boxed(),
-            |keeper| chores::scrub(keeper).boxed(),
-            |keeper| spill::run(keeper).boxed(),
-            |keeper| declared::keep_recording(keeper).boxed(),
-            |keeper| repair::run(keeper).boxed(),
-            |keeper| repair::inform_group(keeper).boxed(),
+        let all: [fn(&TopicReplica) -> BoxFuture<'_, ()>; 7] = [
+            |replica| maintenance::write_sealed(replica).boxed(),
+            |replica| maintenance::sweep(replica).boxed(),
+            |replica| maintenance::scrub(replica).boxed(),
+            |replica| spill::run(replica).boxed(),
+            |replica| declared::keep_recording(replica).boxed(),
+            |replica| repair::run(replica).boxed(),
+            |replica| repair::inform_group(replica).boxed(),
         ];
-        for chore in all {
-            let keeper = keeper.clone();
-            tasks.spawn(async move { chore(&keeper).await });
+        for task in all {
+            let replica = replica.clone();
+            tasks.spawn(async move { task(&replica).await });
         }
-        keeper.group.when().ended().await;
+        replica.group.when().ended().await;
         tasks.cancel();
     });
 }
 
 fn lead(
-    keeper: &Arc<Keeper>,
+    replica: &Arc<TopicReplica>,
     name: &str,
-    task: impl Fn(Arc<Keeper>, Lead<Log>) -> BoxFuture<'static, anyhow::Result<()>>
+    task: impl Fn(Arc<TopicReplica>, Lead<Log>) -> BoxFuture<'static, anyhow::Result<()>>
     + Send
     + Sync
     + 'static,
 ) {
-    let own = keeper.clone();
-    keeper
+    let own = replica.clone();
+    replica
         .group
         .lead_as(name, move |lead| task(own.clone(), lead))
         .detach();

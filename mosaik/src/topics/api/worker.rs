@@ -1,6 +1,6 @@
 //! The handle that takes the jobs of a durable share.
 //!
-//! A worker claims its share by a command, which proves the topic's key. Its attendant then gets jobs from each leader in turn.
+//! A worker claims its share by a command, which proves the topic's key. Its session then gets jobs from each leader in turn.
 
 use std::{
     convert::Infallible,
@@ -25,9 +25,9 @@ use crate::{
     topics::{
         client::{
             access::Access,
-            attendant::{Attendant, Bench},
             codec::Codec,
             reader::Reader,
+            worker_session::{SharedWorker, WorkerSession},
         },
         error::ReadError,
         message::Start,
@@ -104,17 +104,17 @@ impl<T> DurableWorkerBuilder<T> {
     /// Creates the worker. The first worker of a name creates the share, which stays until an operator removes it.
     pub fn build(self) -> DurableWorker<T> {
         let at_work = watch::Sender::new(());
-        let attendant = Attendant {
+        let session = WorkerSession {
             access: self.access,
             streams: self.streams,
             share: self.share,
             terms: self.terms,
             retry_delay: self.retry_delay,
-            bench: Arc::new(Bench::new(self.terms, self.retry_delay)),
+            shared: Arc::new(SharedWorker::new(self.terms, self.retry_delay)),
             has_place: watch::Sender::new(false),
             at_work: at_work.subscribe(),
         };
-        let intake = Intake::start(attendant, at_work, self.codec, self.start);
+        let intake = Intake::start(session, at_work, self.codec, self.start);
         DurableWorker {
             intake,
             datum: PhantomData,
@@ -189,7 +189,7 @@ impl<T> DurableWorker<T> {
     pub async fn drain(&mut self) {
         self.intake.ended.get_or_insert(ReadError::Closed);
         self.intake.updates.close();
-        self.intake.bench.drain();
+        self.intake.shared.drain();
         self.intake.at_work.closed().await;
     }
 
@@ -211,7 +211,7 @@ impl<T> DurableWorker<T> {
             .explain(self.intake.access.group().explain());
         match &self.intake.ended {
             Some(why) => format!("{group}  the worker has ended: {why}\n"),
-            None => format!("{group}{}", self.intake.bench.explain()),
+            None => format!("{group}{}", self.intake.shared.explain()),
         }
     }
 
@@ -246,7 +246,7 @@ struct Intake {
     lacks_layout: Arc<Notify>,
     /// The layout that was asked for last, and whether the answer has come.
     asked: Option<(u64, bool)>,
-    bench: Arc<Bench>,
+    shared: Arc<SharedWorker>,
     at_work: watch::Sender<()>,
     ended: Option<ReadError>,
     has_warned: bool,
@@ -260,39 +260,44 @@ enum Update {
 
 impl Drop for Intake {
     fn drop(&mut self) {
-        self.bench.drain();
+        self.shared.drain();
     }
 }
 
 impl Intake {
-    fn start(attendant: Attendant, at_work: watch::Sender<()>, codec: Codec, start: Start) -> Self {
+    fn start(
+        session: WorkerSession,
+        at_work: watch::Sender<()>,
+        codec: Codec,
+        start: Start,
+    ) -> Self {
         let (sender, updates) = mpsc::channel(MAX_UPDATES);
         let intake = Self {
-            access: attendant.access.clone(),
+            access: session.access.clone(),
             when: TopicWhen {
-                group: attendant.access.group().when(),
-                has_place: attendant.has_place.subscribe(),
+                group: session.access.group().when(),
+                has_place: session.has_place.subscribe(),
             },
             codec,
             updates,
             lacks_layout: Arc::default(),
             asked: None,
-            bench: attendant.bench.clone(),
+            shared: session.shared.clone(),
             at_work,
             ended: None,
             has_warned: false,
         };
-        let attendant = Arc::new(attendant);
-        let reporter = Arc::downgrade(&attendant);
+        let session = Arc::new(session);
+        let reporter = Arc::downgrade(&session);
         intake.access.caller.shared.add_reporter(reporter);
         let claimant = Claimant {
             role: Role::Worker {
-                tries: attendant.terms.tries,
+                tries: session.terms.tries,
             },
             updates: sender,
             lacks_layout: intake.lacks_layout.clone(),
-            shift: attendant.streams.begin_shift(),
-            attendant,
+            shift: session.streams.begin_shift(),
+            session,
         };
         claimant.start(Reader::new(intake.access.clone(), start));
         intake
@@ -308,7 +313,7 @@ impl Intake {
             if self.asked.is_some_and(|(_, is_answered)| !is_answered) {
                 return Poll::Pending;
             }
-            let Some(job) = ready!(self.bench.poll_job(cx)) else {
+            let Some(job) = ready!(self.shared.poll_job(cx)) else {
                 // The task may have sent its error just now.
                 let update = self.updates.try_recv();
                 self.apply(update.unwrap_or(Update::Ended(ReadError::Closed)));
@@ -350,7 +355,7 @@ impl Intake {
 
 /// The task that keeps a worker known to its share.
 struct Claimant {
-    attendant: Arc<Attendant>,
+    session: Arc<WorkerSession>,
     role: Role,
     updates: mpsc::Sender<Update>,
     lacks_layout: Arc<Notify>,
@@ -363,7 +368,7 @@ impl Claimant {
         tasks.spawn(async move {
             let error = Box::pin(self.run(&mut reader)).await;
             if error != ReadError::Closed {
-                warn!(topic = reader.access.topic(), share = self.attendant.share, %error, "a worker has ended");
+                warn!(topic = reader.access.topic(), share = self.session.share, %error, "a worker has ended");
             }
             self.send(Update::Ended(error)).await;
         });
@@ -372,8 +377,8 @@ impl Claimant {
     async fn run(&self, reader: &mut Reader) -> ReadError {
         let claimed = tokio::select! {
             biased;
-            () = self.attendant.is_dismissed(&self.shift) => return ReadError::Closed,
-            claimed = reader.claim(&self.attendant.share, self.role) => claimed,
+            () = self.session.is_dismissed(&self.shift) => return ReadError::Closed,
+            claimed = reader.claim(&self.session.share, self.role) => claimed,
         };
         match claimed {
             Ok(claimed) => self.send(Update::Joined(claimed.layouts)).await,
@@ -385,16 +390,16 @@ impl Claimant {
         }
         tokio::select! {
             biased;
-            () = self.attendant.run(&self.shift) => ReadError::Closed,
+            () = self.session.run(&self.shift) => ReadError::Closed,
             Err(error) = self.keep_claiming(reader) => error,
         }
     }
 
     async fn keep_claiming(&self, reader: &mut Reader) -> Result<Infallible, ReadError> {
-        let mut has_place = self.attendant.has_place.subscribe();
+        let mut has_place = self.session.has_place.subscribe();
         loop {
             let unfed = async {
-                // The attendant owns the sender, so the channel stays open.
+                // The session owns the sender, so the channel stays open.
                 while rt::timeout(RECLAIM, has_place.wait_for(|has_place| *has_place))
                     .await
                     .is_ok()
@@ -409,7 +414,7 @@ impl Claimant {
             };
             // A removed share must not begin again by itself, since it would repeat all retained jobs.
             let claimed = reader
-                .claim_with(&self.attendant.share, self.role, IfNew::Decline)
+                .claim_with(&self.session.share, self.role, IfNew::Decline)
                 .await?
                 .ok_or(ReadError::Replaced)?;
             if lacks_layout {

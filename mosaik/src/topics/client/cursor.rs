@@ -1,4 +1,4 @@
-//! The place of a consumer: the page in its hand, the page in flight, and its name.
+//! The place of a consumer: the page that it reads, the page in flight, and its name.
 
 use std::{
     collections::{BTreeSet, VecDeque},

@@ -1,11 +1,11 @@
 //! Appends and reads encoded datums, on any node.
 
 pub(super) mod access;
-pub(super) mod attendant;
 pub(super) mod batcher;
 pub(super) mod codec;
 pub(super) mod cursor;
 mod heartbeat;
 pub(super) mod holder;
 pub(super) mod reader;
+pub(super) mod worker_session;
 pub(super) mod writer;

@@ -13,8 +13,8 @@ use crate::{
     topics::{
         client::access::insist,
         member::{
-            keeper::{Keeper, RECHECK},
             queues::{Queue, READ_TIME},
+            replica::{RECHECK, TopicReplica},
         },
         proto::{
             batch::Batch,
@@ -42,7 +42,7 @@ const CHUNK: usize = 2048;
 /// The most bytes that a dead letter takes beside its job.
 const LETTER_COST: usize = 512;
 
-pub(crate) async fn run(keeper: &Keeper, lead: &Lead<Log>) -> anyhow::Result<()> {
+pub(crate) async fn run(replica: &TopicReplica, lead: &Lead<Log>) -> anyhow::Result<()> {
     let mut fed = Vec::<String>::new();
     let mut feeders = FuturesUnordered::new();
     loop {
@@ -61,9 +61,9 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Lead<Log>) -> anyhow::Result<()>
                 let name: String = ended?;
                 fed.retain(|other| *other != name);
             }
-            (name, id) = keeper.until(unfed), if !Lead::control(lead).is_stopping() => {
+            (name, id) = replica.until(unfed), if !Lead::control(lead).is_stopping() => {
                 fed.push(name.clone());
-                feeders.push(Feeder { keeper, lead, name, id }.run());
+                feeders.push(Feeder { replica, lead, name, id }.run());
             }
             else => return Ok(()),
         }
@@ -71,7 +71,7 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Lead<Log>) -> anyhow::Result<()>
 }
 
 struct Feeder<'a> {
-    keeper: &'a Keeper,
+    replica: &'a TopicReplica,
     lead: &'a Lead<Log>,
     name: String,
     id: u64,
@@ -88,7 +88,7 @@ impl Feeder<'_> {
         };
         tokio::select! {
             biased;
-            () = self.keeper.until(|log| self.share(log).is_none().then_some(())) => {}
+            () = self.replica.until(|log| self.share(log).is_none().then_some(())) => {}
             ended = Box::pin(self.serve()) => ended?,
             () = is_overdue => {}
         }
@@ -102,39 +102,39 @@ impl Feeder<'_> {
     }
 
     async fn look<T>(&self, mut look: impl FnMut(&Share) -> T) -> T {
-        self.keeper
+        self.replica
             .until(|log| self.share(log).map(&mut look))
             .await
     }
 
     /// The group's time, so that a successor with a wrong clock shortens no delay.
     fn now(&self) -> u64 {
-        let groups = &self.keeper.access.reach.groups;
+        let groups = &self.replica.access.reach.groups;
         // Without a replica, the turn has ended, and commits nothing.
         groups
-            .time_of(self.keeper.group.id())
+            .time_of(self.replica.group.id())
             .unwrap_or_else(rt::unix_millis)
     }
 
     async fn serve(&self) -> anyhow::Result<()> {
-        let keeper = self.keeper;
-        let mut relay = Relay::new(keeper, self.lead, &self.name)?;
+        let replica = self.replica;
+        let mut relay = Relay::new(replica, self.lead, &self.name)?;
         // After this commit, the state has all that earlier turns have stored, and those turns grant no further lease.
         self.commit(Results::default()).await?;
         let now = self.now();
         let begin = |share: &Share| {
             let (notes, delays) = Notes::read(share, now);
-            let limit = keeper.queue_options.bury_unreadable_after;
+            let limit = replica.queue_options.bury_unreadable_after;
             (
                 Dispatcher::new(share, &notes.workers(), &delays, limit),
                 notes,
             )
         };
         let (mut dispatcher, mut notes) = self.look(begin).await;
-        let charter = keeper.until(|_| keeper.access.charter()).await;
-        let groups = &keeper.access.reach.groups;
-        let import = keeper
-            .until(|_| groups.last_import(keeper.group.id()))
+        let charter = replica.until(|_| replica.access.charter()).await;
+        let groups = &replica.access.reach.groups;
+        let import = replica
+            .until(|_| groups.last_import(replica.group.id()))
             .await;
         let origin = Origin::new(charter, import);
         let stray_lease = self.stray_lease(origin).await;
@@ -146,11 +146,11 @@ impl Feeder<'_> {
         let queue = Arc::new(Queue::new(
             self.name.clone(),
             turn,
-            keeper.group.clone(),
-            keeper.access.clone(),
+            replica.group.clone(),
+            replica.access.clone(),
             dispatcher,
         ));
-        let _opened = keeper.queues.open(&queue);
+        let _opened = replica.queues.open(&queue);
         tokio::select! {
             biased;
             ended = self.keep_committing(&queue, &mut notes) => ended?,
@@ -170,7 +170,7 @@ impl Feeder<'_> {
         if self.look(|share| notes::is_complete(share, origin)).await {
             return None;
         }
-        let lost_at = self.keeper.look(|log| log.register_lost_at).await;
+        let lost_at = self.replica.look(|log| log.register_lost_at).await;
         Some(lost_at.map_or(Duration::ZERO, |time| LEASE.saturating_sub(time.elapsed())))
     }
 
@@ -197,7 +197,7 @@ impl Feeder<'_> {
                 let offset = self.share(log)?.finished_from(after) + 1;
                 (offset <= log.end.offset).then_some(offset)
             };
-            let offset = self.keeper.until(next).await;
+            let offset = self.replica.until(next).await;
             let Some(page) = queue.payloads.page(offset).await else {
                 rt::sleep(RECHECK).await;
                 continue;
@@ -283,7 +283,7 @@ impl Feeder<'_> {
     }
 
     async fn commit(&self, results: Results) -> anyhow::Result<()> {
-        let topic = self.keeper.access.topic();
+        let topic = self.replica.access.topic();
         let jobs = results.dead.len();
         if let Some(times @ 2..) = results.takeovers {
             warn!(

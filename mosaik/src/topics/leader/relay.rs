@@ -11,7 +11,7 @@ use crate::{
     streams::{AbandonReason, Feed, JobResult},
     topics::{
         machine::feed_name,
-        member::{keeper::Keeper, queues::Queue},
+        member::{queues::Queue, replica::TopicReplica},
         proto::{
             dispatcher::{Dispatcher, RELAY},
             exchange::{End, Try},
@@ -28,13 +28,17 @@ pub(super) struct Relay {
 }
 
 impl Relay {
-    pub(super) fn new(keeper: &Keeper, lead: &Lead<Log>, name: &str) -> anyhow::Result<Self> {
+    pub(super) fn new(
+        replica: &TopicReplica,
+        lead: &Lead<Log>,
+        name: &str,
+    ) -> anyhow::Result<Self> {
         let mut options = TopicOptions {
-            tickets: keeper.access.reach.options.tickets.clone(),
+            tickets: replica.access.reach.options.tickets.clone(),
             online_when: 0,
             ..TopicOptions::DEFAULT
         };
-        let group = keeper.group.clone();
+        let group = replica.group.clone();
         let share = name.to_owned();
         let is_worker = move |peer: &Entry| {
             group.look(|log| {
@@ -45,13 +49,13 @@ impl Relay {
         };
         options
             .consumer_requires
-            .add(Arc::new(keeper.access.is_member()));
+            .add(Arc::new(replica.access.is_member()));
         options.producer_requires.add(Arc::new(is_worker));
         // A stored claim may have proved an earlier key. A worker's client or member proves its key to each new leader.
         options
             .producer_requires
-            .add(Arc::new(keeper.access.knows_key()));
-        let topic = feed_name(keeper.group.name(), name);
+            .add(Arc::new(replica.access.knows_key()));
+        let topic = feed_name(replica.group.name(), name);
         let feed = lead
             .network()
             .streams()

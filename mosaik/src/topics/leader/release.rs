@@ -20,7 +20,7 @@ use crate::{
     rt,
     topics::{
         client::access::insist,
-        member::keeper::Keeper,
+        member::replica::TopicReplica,
         message::{Request, Synced},
         state::{
             log::{Log, SegmentId},
@@ -32,18 +32,18 @@ use crate::{
 /// The pause after a round without a release.
 const PAUSE: Duration = Duration::from_millis(200);
 
-pub(crate) async fn run(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
+pub(crate) async fn run(replica: &TopicReplica, lead: &Caller) -> anyhow::Result<()> {
     let work = |log: &Log| {
         let sealed: Vec<_> = log.sealed().collect();
         let has_work = !sealed.is_empty() || log.stall.is_some();
         has_work.then(|| (sealed, log.stall.clone()))
     };
     loop {
-        let (sealed, stall) = keeper.until(work).await;
+        let (sealed, stall) = replica.until(work).await;
         let membership = lead.shared.status().borrow().membership.clone();
         let upkeep = match membership.filter(|membership| membership.committed) {
             _ if sealed.is_empty() => Some(Upkeep::Stall(None)),
-            Some(membership) => Some(round(keeper, membership, &sealed).await),
+            Some(membership) => Some(round(replica, membership, &sealed).await),
             // An uncommitted membership may give way to other voters at the same log index.
             None => None,
         };
@@ -59,10 +59,10 @@ pub(crate) async fn run(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
 }
 
 /// Waits for all live members, so that none must fetch a segment. If the tail grows meanwhile, a majority suffices.
-async fn round(keeper: &Keeper, membership: Membership, sealed: &[SegmentId]) -> Upkeep {
+async fn round(replica: &TopicReplica, membership: Membership, sealed: &[SegmentId]) -> Upkeep {
     let request = &Request::Synced(sealed.to_vec());
     let ask = |member: MemberId| async move {
-        let mut host = keeper.access.dial(member.peer).await?;
+        let mut host = replica.access.dial(member.peer).await?;
         host.ask::<Synced>(request).await
     };
     let mut asked: FuturesUnordered<_> = membership.members().iter().copied().map(ask).collect();
@@ -73,7 +73,7 @@ async fn round(keeper: &Keeper, membership: Membership, sealed: &[SegmentId]) ->
     loop {
         let has_majority = poll.of_majority() > 0;
         if has_majority
-            && poll.has_all_live(&keeper.group.joined().shared.status().borrow().missing)
+            && poll.has_all_live(&replica.group.joined().shared.status().borrow().missing)
         {
             break;
         }
@@ -81,13 +81,13 @@ async fn round(keeper: &Keeper, membership: Membership, sealed: &[SegmentId]) ->
             biased;
             answer = asked.next() => match answer {
                 Some(Ok(answer)) => poll.answers.push(answer),
-                Some(Err(error)) => debug!(topic = keeper.access.topic(), %error, "a member does not confirm its segments"),
+                Some(Err(error)) => debug!(topic = replica.access.topic(), %error, "a member does not confirm its segments"),
                 None => break,
             },
-            () = keeper.until(|log| log.is_pressed().then_some(())), if has_majority => break,
+            () = replica.until(|log| log.is_pressed().then_some(())), if has_majority => break,
         }
     }
-    let is_pressed = keeper.look(Log::is_pressed).await;
+    let is_pressed = replica.look(Log::is_pressed).await;
     poll.verdict(sealed, is_pressed)
 }
 

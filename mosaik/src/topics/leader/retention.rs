@@ -8,7 +8,7 @@ use crate::{
     rt,
     topics::{
         client::access::insist,
-        member::{declared::has_existed, keeper::Keeper},
+        member::{declared::has_existed, replica::TopicReplica},
         state::{
             consumer::{Claim, DEFAULT_TRIES, IfNew, MAX_SHARES, Role},
             limits::Limits,
@@ -18,30 +18,34 @@ use crate::{
     },
 };
 
-pub(crate) async fn run(keeper: &Keeper, lead: &Caller, program: Limits) -> anyhow::Result<()> {
-    let declared = keeper
+pub(crate) async fn run(
+    replica: &TopicReplica,
+    lead: &Caller,
+    program: Limits,
+) -> anyhow::Result<()> {
+    let declared = replica
         .until(|log| (!log.is_blank()).then_some(log.declared))
         .await;
     // A new topic takes no datum before it has limits, so its queues miss no job.
-    let refused = create_queues(keeper, lead, &keeper.queue_options.names).await?;
+    let refused = create_queues(replica, lead, &replica.queue_options.names).await?;
     if declared.is_none_or(|limits| limits.raised(limits, program) != limits) {
         insist(lead, &Upkeep::Declare(program)).await?;
     }
     try_join(
-        keep_ticking(keeper, lead),
-        await_room(keeper, lead, refused),
+        keep_ticking(replica, lead),
+        await_room(replica, lead, refused),
     )
     .await
     .map(drop)
 }
 
-async fn keep_ticking(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
+async fn keep_ticking(replica: &TopicReplica, lead: &Caller) -> anyhow::Result<()> {
     loop {
         let ticking = |log: &Log| log.needs_ticks().then_some(log.limits);
-        let limits = keeper.until(ticking).await;
+        let limits = replica.until(ticking).await;
         let began = rt::now();
         // An operator's new limits apply at once.
-        let changed = keeper.until(|log| (log.limits != limits).then_some(()));
+        let changed = replica.until(|log| (log.limits != limits).then_some(()));
         _ = rt::timeout(limits.tick(), changed).await;
         let passed = began.elapsed().min(limits.tick());
         insist(lead, &Upkeep::Tick(passed.as_millis() as u64)).await?;
@@ -50,30 +54,30 @@ async fn keep_ticking(keeper: &Keeper, lead: &Caller) -> anyhow::Result<()> {
 
 /// Creates the refused queues once an operator has removed others.
 async fn await_room(
-    keeper: &Keeper,
+    replica: &TopicReplica,
     lead: &Caller,
     mut refused: Vec<String>,
 ) -> anyhow::Result<()> {
     while !refused.is_empty() {
-        keeper
+        replica
             .until(|log| (log.shares.len() < MAX_SHARES).then_some(()))
             .await;
-        refused = create_queues(keeper, lead, &refused).await?;
+        refused = create_queues(replica, lead, &refused).await?;
     }
     Ok(())
 }
 
 /// Returns the names for which the topic has no room.
 async fn create_queues(
-    keeper: &Keeper,
+    replica: &TopicReplica,
     lead: &Caller,
     names: &[String],
 ) -> anyhow::Result<Vec<String>> {
     let mut refused = Vec::new();
     for name in names {
         // A queue that an operator has removed would repeat its finished jobs.
-        let is_known = |log: &Log| log.shares.contains_key(name) || has_existed(keeper, log, name);
-        if keeper.look(is_known).await {
+        let is_known = |log: &Log| log.shares.contains_key(name) || has_existed(replica, log, name);
+        if replica.look(is_known).await {
             continue;
         }
         let claim = Claim {
@@ -86,7 +90,7 @@ async fn create_queues(
         // Retention must continue in a topic that has too many queues.
         if let Err(why) = insist(lead, &claim).await? {
             warn!(
-                topic = keeper.access.topic(),
+                topic = replica.access.topic(),
                 share = name,
                 why,
                 "a declared queue cannot be created"

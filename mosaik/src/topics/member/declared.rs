@@ -8,7 +8,7 @@
 
 use tracing::debug;
 
-use super::keeper::{Keeper, RECHECK};
+use super::replica::{RECHECK, TopicReplica};
 use crate::{
     outbox::{LinkId, add_link},
     rt,
@@ -16,9 +16,9 @@ use crate::{
 };
 
 /// Runs on each member, because the leader's program may lack the declaration.
-pub(crate) async fn keep_recording(keeper: &Keeper) {
-    let names = keeper.queue_options.names.iter();
-    let queues = Vec::from_iter(names.map(|name| (name, link_of(keeper.group.name(), name))));
+pub(crate) async fn keep_recording(replica: &TopicReplica) {
+    let names = replica.queue_options.names.iter();
+    let queues = Vec::from_iter(names.map(|name| (name, link_of(replica.group.name(), name))));
     if queues.is_empty() {
         return;
     }
@@ -30,10 +30,13 @@ pub(crate) async fn keep_recording(keeper: &Keeper) {
         Some(link.clone())
     };
     loop {
-        let link = keeper.until(unrecorded).await;
+        let link = replica.until(unrecorded).await;
         // The record is still needed if the queue is removed meanwhile.
-        while !keeper.look(|log| log.inbox.links.contains_key(&link)).await {
-            let result = add_link(&keeper.access.caller, link.clone()).await;
+        while !replica
+            .look(|log| log.inbox.links.contains_key(&link))
+            .await
+        {
+            let result = add_link(&replica.access.caller, link.clone()).await;
             if matches!(result, Ok(true)) {
                 break;
             }
@@ -44,10 +47,10 @@ pub(crate) async fn keep_recording(keeper: &Keeper) {
 }
 
 /// Whether a declared queue has existed. If the topic lacks that queue, an operator has removed it.
-pub(crate) fn has_existed(keeper: &Keeper, log: &Log, name: &str) -> bool {
+pub(crate) fn has_existed(replica: &TopicReplica, log: &Log, name: &str) -> bool {
     log.inbox
         .links
-        .contains_key(&link_of(keeper.group.name(), name))
+        .contains_key(&link_of(replica.group.name(), name))
 }
 
 /// The link that stands for a queue, in the topic whose group has the name `group`.

@@ -1,21 +1,21 @@
 //! The work of each node that stores a topic.
 //!
-//! `keeper` has the state that all tasks share, and `files` does the I/O. `chores` writes, deletes and rereads files, and `repair`
+//! `replica` has the state that all tasks share, and `files` does the I/O. `maintenance` writes, deletes and rereads files, and `repair`
 //! fetches those that are missing. `serve` answers requests, with `pages` and `seek` for readers. `report` makes the status, with `progress`.
 //! `appraisal` advises a deletion, and `check` decodes the datums that were made from JSON.
 //! `spill` limits the memory of the tails. `declared` records the declared queues. On the leader, `queues` answers workers, and `payloads` reads their jobs.
 
 mod appraisal;
 pub(super) mod check;
-pub(super) mod chores;
 pub(super) mod declared;
 mod files;
-pub(super) mod keeper;
+pub(super) mod maintenance;
 mod pages;
 mod payloads;
 mod progress;
 pub(super) mod queues;
 pub(super) mod repair;
+pub(super) mod replica;
 mod report;
 mod seek;
 mod serve;

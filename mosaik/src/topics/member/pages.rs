@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{keeper::Keeper, seek};
+use super::{replica::TopicReplica, seek};
 use crate::{
     rt,
     streams::Key,
@@ -17,21 +17,21 @@ use crate::{
     },
 };
 
-pub(super) async fn read(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
-    let page = confirmed(keeper, read).await?;
+pub(super) async fn read(replica: &TopicReplica, read: &Read) -> Result<Page, Failure> {
+    let page = confirmed(replica, read).await?;
     if !read.waits || page.after != page.through {
         return Ok(page);
     }
     let has_news = |log: &Log| log.end != page.through || check_holder(log, read).is_err();
-    let group = &keeper.group;
+    let group = &replica.group;
     tokio::select! {
         biased;
-        () = keeper.until(|log| has_news(log).then_some(())) => {}
+        () = replica.until(|log| has_news(log).then_some(())) => {}
         () = group.when().offline() => {}
         () = rt::sleep(LONG_POLL) => {}
     }
     confirmed(
-        keeper,
+        replica,
         &Read {
             start: Start::After(page.through),
             ..read.clone()
@@ -41,23 +41,23 @@ pub(super) async fn read(keeper: &Keeper, read: &Read) -> Result<Page, Failure> 
 }
 
 /// A replica that lags may serve datums. It catches up before it chooses a start, or reports an error.
-async fn confirmed(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
-    check_online(keeper)?;
-    if read.charter.is_some() && read.charter != keeper.access.charter() {
+async fn confirmed(replica: &TopicReplica, read: &Read) -> Result<Page, Failure> {
+    check_online(replica)?;
+    if read.charter.is_some() && read.charter != replica.access.charter() {
         return Err(Failure::unavailable(
             "the reader and the member do not follow the same charter yet",
         ));
     }
     if read.waits
         && matches!(read.start, Start::After(_) | Start::AfterOffset(_))
-        && let Ok(page) = page(keeper, read).await
+        && let Ok(page) = page(replica, read).await
     {
         return Ok(page);
     }
-    Box::pin(keeper.group.read(|_| ()))
+    Box::pin(replica.group.read(|_| ()))
         .await
         .map_err(Failure::unavailable)?;
-    match page(keeper, read).await {
+    match page(replica, read).await {
         Err(Failure::Read(ReadError::Dropped { .. })) if read.start == Start::Oldest => {
             Err(Failure::unavailable("the start has moved"))
         }
@@ -65,9 +65,9 @@ async fn confirmed(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
     }
 }
 
-pub(super) fn check_online(keeper: &Keeper) -> Result<(), Failure> {
-    if !keeper.group.is_online() {
-        let obstacle = keeper.group.joined().shared.obstacle();
+pub(super) fn check_online(replica: &TopicReplica) -> Result<(), Failure> {
+    if !replica.group.is_online() {
+        let obstacle = replica.group.joined().shared.obstacle();
         return Err(Failure::Unavailable(
             obstacle.map_or("the member is not online".into(), |obstacle| {
                 obstacle.to_string()
@@ -77,10 +77,10 @@ pub(super) fn check_online(keeper: &Keeper) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn page(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
-    keeper.look(|log| check_holder(log, read)).await?;
-    let offset = seek::offset_of(keeper, &read.start).await?;
-    let (after, blocks) = seek::blocks_after(keeper, offset).await?;
+async fn page(replica: &TopicReplica, read: &Read) -> Result<Page, Failure> {
+    replica.look(|log| check_holder(log, read)).await?;
+    let offset = seek::offset_of(replica, &read.start).await?;
+    let (after, blocks) = seek::blocks_after(replica, offset).await?;
     if matches!(read.start, Start::After(asked) if asked != after && offset > 0) {
         return Err(ReadError::OtherHistory.into());
     }
@@ -89,7 +89,7 @@ async fn page(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
         select(block, offset, read.keys.as_ref(), &mut runs);
     }
     let is_new = |id| !read.layouts.contains(&id) && runs.iter().any(|run| run.layout == id);
-    let (end, layouts) = keeper
+    let (end, layouts) = replica
         .look(|log| (log.end.offset, log.layouts_where(is_new)))
         .await;
     Ok(Page {

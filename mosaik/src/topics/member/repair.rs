@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tracing::debug;
 
 use super::{
-    chores::{MAX_SURVEY_PAUSE, MIN_SURVEY_PAUSE},
-    keeper::{Keeper, RECHECK},
+    maintenance::{MAX_SURVEY_PAUSE, MIN_SURVEY_PAUSE},
+    replica::{RECHECK, TopicReplica},
 };
 use crate::{
     id::PeerId,
@@ -19,17 +19,17 @@ use crate::{
     },
 };
 
-pub(crate) async fn run(keeper: &Keeper) {
-    // An empty replica lacks nothing, so the replica must catch up first. The keeper keeps the channel open.
-    let mut status = keeper.group.joined().shared.status().subscribe();
+pub(crate) async fn run(replica: &TopicReplica) {
+    // An empty replica lacks nothing, so the replica must catch up first. `replica` keeps the channel open.
+    let mut status = replica.group.joined().shared.status().subscribe();
     drop(status.wait_for(|status| status.works()).await);
     let range = |log: &Log| (log.start, log.released());
     loop {
-        let seen = keeper.look(range).await;
-        let mut missing = compare(keeper).await;
+        let seen = replica.look(range).await;
+        let mut missing = compare(replica).await;
         if !missing.is_empty() {
-            fetch_all(keeper, missing).await;
-            missing = compare(keeper).await;
+            fetch_all(replica, missing).await;
+            missing = compare(replica).await;
         }
         rt::sleep(if missing.is_empty() {
             MIN_SURVEY_PAUSE
@@ -37,11 +37,11 @@ pub(crate) async fn run(keeper: &Keeper) {
             RECHECK
         })
         .await;
-        if keeper.holdings.borrow().is_complete {
+        if replica.holdings.borrow().is_complete {
             tokio::select! {
                 biased;
-                () = keeper.has_lost.notified() => {}
-                () = keeper.until(|log| (range(log) != seen).then_some(())) => {}
+                () = replica.has_lost.notified() => {}
+                () = replica.until(|log| (range(log) != seen).then_some(())) => {}
                 () = rt::sleep(if missing.is_empty() { MAX_SURVEY_PAUSE } else { RECHECK }) => {}
             }
         }
@@ -49,12 +49,12 @@ pub(crate) async fn run(keeper: &Keeper) {
 }
 
 /// Lets the group know whether this member is complete.
-pub(crate) async fn inform_group(keeper: &Keeper) {
-    let shared = &keeper.group.joined().shared;
+pub(crate) async fn inform_group(replica: &TopicReplica) {
+    let shared = &replica.group.joined().shared;
     let mut status = shared.status().subscribe();
-    let mut holdings = keeper.holdings.subscribe();
+    let mut holdings = replica.holdings.subscribe();
     while status.wait_for(|status| status.online).await.is_ok() {
-        compare(keeper).await;
+        compare(replica).await;
         loop {
             let missing = {
                 let current = holdings.borrow_and_update();
@@ -78,9 +78,9 @@ pub(crate) async fn inform_group(keeper: &Keeper) {
 }
 
 /// Returns the missing segments, and publishes the member's holdings.
-async fn compare(keeper: &Keeper) -> BTreeSet<SegmentId> {
+async fn compare(replica: &TopicReplica) -> BTreeSet<SegmentId> {
     let lacking = |log: &Log| {
-        let held = keeper.held.borrow();
+        let held = replica.held.borrow();
         let missing: BTreeSet<_> = log
             .released_segments()
             .map(|segment| segment.id)
@@ -88,21 +88,21 @@ async fn compare(keeper: &Keeper) -> BTreeSet<SegmentId> {
             .collect();
         (missing, log.sealed().all(|id| held.contains(&id)))
     };
-    let (missing, has_sealed) = keeper.look(lacking).await;
-    keeper.note(|holdings| {
+    let (missing, has_sealed) = replica.look(lacking).await;
+    replica.note(|holdings| {
         holdings.nowhere.retain(|id| missing.contains(id));
         holdings.missing = missing.len();
         holdings.is_complete = missing.len() == holdings.nowhere.len();
     });
     if missing.is_empty() && has_sealed {
-        keeper.set_trouble(None);
+        replica.set_trouble(None);
     }
     missing
 }
 
-async fn fetch_all(keeper: &Keeper, missing: BTreeSet<SegmentId>) {
-    let me = keeper.group.peer();
-    let mut sources: Vec<_> = keeper
+async fn fetch_all(replica: &TopicReplica, missing: BTreeSet<SegmentId>) {
+    let me = replica.group.peer();
+    let mut sources: Vec<_> = replica
         .access
         .hosts()
         .into_iter()
@@ -113,14 +113,14 @@ async fn fetch_all(keeper: &Keeper, missing: BTreeSet<SegmentId>) {
     // The oldest segments may be dropped before their turn comes.
     for id in missing.into_iter().rev() {
         // A file that cannot be read is replaced.
-        let is_settled = keeper.look(|log| id.end.offset <= log.start.offset).await
-            || matches!(keeper.verify(id).await, Ok(true));
+        let is_settled = replica.look(|log| id.end.offset <= log.start.offset).await
+            || matches!(replica.verify(id).await, Ok(true));
         let lacking = match is_settled {
             true => None,
-            false if keeper.check_room().await.is_err() => return,
-            false => fetch(keeper, id, &mut sources).await,
+            false if replica.check_room().await.is_err() => return,
+            false => fetch(replica, id, &mut sources).await,
         };
-        let members = keeper.group.members();
+        let members = replica.group.members();
         let is_nowhere = |lacking: &Vec<_>| {
             lacking.len() == listed
                 && !members.is_empty()
@@ -128,21 +128,23 @@ async fn fetch_all(keeper: &Keeper, missing: BTreeSet<SegmentId>) {
                     .iter()
                     .all(|member| member.peer == me || lacking.contains(&member.peer))
         };
-        keeper.holdings.send_if_modified(|holdings| match &lacking {
-            Some(lacking) if is_nowhere(lacking) => holdings.nowhere.insert(id),
-            Some(_) => holdings.nowhere.remove(&id),
-            None => {
-                holdings.nowhere.remove(&id);
-                holdings.missing = holdings.missing.saturating_sub(1);
-                true
-            }
-        });
+        replica
+            .holdings
+            .send_if_modified(|holdings| match &lacking {
+                Some(lacking) if is_nowhere(lacking) => holdings.nowhere.insert(id),
+                Some(_) => holdings.nowhere.remove(&id),
+                None => {
+                    holdings.nowhere.remove(&id);
+                    holdings.missing = holdings.missing.saturating_sub(1);
+                    true
+                }
+            });
     }
 }
 
 /// Stores one segment, or returns the nodes that lack it. A source that fails is removed.
 async fn fetch(
-    keeper: &Keeper,
+    replica: &TopicReplica,
     id: SegmentId,
     sources: &mut Vec<(PeerId, Option<Host>)>,
 ) -> Option<Vec<PeerId>> {
@@ -151,10 +153,10 @@ async fn fetch(
         let fetched = async {
             let host = match host {
                 Some(host) => host,
-                None => host.insert(keeper.access.dial(*peer).await?),
+                None => host.insert(replica.access.dial(*peer).await?),
             };
             match host.ask::<Option<Bytes>>(&Request::Fetch(id)).await? {
-                Some(file) => keeper
+                Some(file) => replica
                     .put(id, file)
                     .await
                     .map(|()| true)
@@ -166,7 +168,7 @@ async fn fetch(
             Ok(true) => return None,
             Ok(false) => lacking.push(*peer),
             Err(error) => {
-                debug!(topic = keeper.access.topic(), peer = %peer.short(), %error, "a segment cannot be fetched");
+                debug!(topic = replica.access.topic(), peer = %peer.short(), %error, "a segment cannot be fetched");
                 sources.remove(lacking.len());
             }
         }

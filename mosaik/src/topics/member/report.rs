@@ -1,6 +1,6 @@
 //! Describes a member's replica and files for the node's status.
 
-use super::{declared::has_existed, keeper::Keeper};
+use super::{declared::has_existed, replica::TopicReplica};
 use crate::{
     compact::Order as _,
     rt,
@@ -21,11 +21,11 @@ const MAX_CONSUMERS: usize = 32;
 const LATELY: u64 = 3_600_000;
 
 /// Returns `None` while the state is being restored.
-pub(super) fn status(keeper: &Keeper) -> Option<TopicStatus> {
-    let status = keeper.group.local(|log| describe(log, keeper))?;
-    let holdings = keeper.holdings.borrow();
+pub(super) fn status(replica: &TopicReplica) -> Option<TopicStatus> {
+    let status = replica.group.local(|log| describe(log, replica))?;
+    let holdings = replica.holdings.borrow();
     Some(TopicStatus {
-        name: keeper.access.topic().into(),
+        name: replica.access.topic().into(),
         files: TopicFiles {
             is_complete: holdings.is_complete,
             missing: holdings.missing as u64,
@@ -38,8 +38,8 @@ pub(super) fn status(keeper: &Keeper) -> Option<TopicStatus> {
     })
 }
 
-fn describe(log: &Log, keeper: &Keeper) -> TopicStatus {
-    let program = keeper.program;
+fn describe(log: &Log, replica: &TopicReplica) -> TopicStatus {
+    let program = replica.program;
     let limits = log.declared.map_or(program, |_| log.limits);
     let unneeded = log.slowest().map_or(u64::MAX, |(offset, ..)| offset);
     let needed_bytes = sizes(log)
@@ -75,23 +75,23 @@ fn describe(log: &Log, keeper: &Keeper) -> TopicStatus {
             _ => None,
         },
         consumers: log.consumers.len() as u64,
-        readers: readers(log, keeper),
-        absent_queues: absent_queues(log, keeper),
+        readers: readers(log, replica),
+        absent_queues: absent_queues(log, replica),
         ..TopicStatus::default()
     }
 }
 
-fn absent_queues(log: &Log, keeper: &Keeper) -> Vec<(String, QueueAbsence)> {
+fn absent_queues(log: &Log, replica: &TopicReplica) -> Vec<(String, QueueAbsence)> {
     let absence = |name: &str| {
         if log.shares.contains_key(name) {
             None
-        } else if has_existed(keeper, log, name) {
+        } else if has_existed(replica, log, name) {
             Some(QueueAbsence::Removed)
         } else {
             (log.shares.len() >= MAX_SHARES).then_some(QueueAbsence::NoRoom)
         }
     };
-    let names = keeper.queue_options.names.iter();
+    let names = replica.queue_options.names.iter();
     names
         .filter_map(|name| absence(name).map(|cause| (name.clone(), cause)))
         .collect()
@@ -118,7 +118,7 @@ fn sizes(log: &Log) -> impl Iterator<Item = (u64, u64)> {
         })
 }
 
-fn readers(log: &Log, keeper: &Keeper) -> Vec<TopicReader> {
+fn readers(log: &Log, replica: &TopicReplica) -> Vec<TopicReader> {
     let limits = log.limits;
     let end = log.end.offset;
     let far = sizes(log)
@@ -140,7 +140,7 @@ fn readers(log: &Log, keeper: &Keeper) -> Vec<TopicReader> {
         .chain([(0, log.start.offset)])
         .collect();
     let now = rt::now();
-    let stall = |name: &str| rt::lock(&keeper.consumers).stall(log, name, now);
+    let stall = |name: &str| rt::lock(&replica.consumers).stall(log, name, now);
     let mut consumers: Vec<_> = log
         .consumers
         .iter()
@@ -173,7 +173,7 @@ fn readers(log: &Log, keeper: &Keeper) -> Vec<TopicReader> {
         is_paused: share.is_paused(),
         ..with_queue(
             reader(name, share.finished_from(0)),
-            keeper,
+            replica,
             share.is_paused(),
         )
     });
@@ -183,8 +183,8 @@ fn readers(log: &Log, keeper: &Keeper) -> Vec<TopicReader> {
 }
 
 /// Adds the facts that only the leader has.
-fn with_queue(share: TopicReader, keeper: &Keeper, is_paused: bool) -> TopicReader {
-    let Some(queue) = keeper.queues.report(&share.name) else {
+fn with_queue(share: TopicReader, replica: &TopicReplica, is_paused: bool) -> TopicReader {
+    let Some(queue) = replica.queues.report(&share.name) else {
         return share;
     };
     TopicReader {

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::keeper::Keeper;
+use super::replica::TopicReplica;
 use crate::{
     id::GroupId,
     outbox::OutboxMark,
@@ -21,8 +21,8 @@ use crate::{
 };
 
 /// The offset before a reader's first datum.
-pub(super) async fn offset_of(keeper: &Keeper, start: &Start) -> Result<u64, Failure> {
-    let (oldest, end) = keeper.look(|log| (log.start, log.end)).await;
+pub(super) async fn offset_of(replica: &TopicReplica, start: &Start) -> Result<u64, Failure> {
+    let (oldest, end) = replica.look(|log| (log.start, log.end)).await;
     Ok(match start {
         Start::Oldest => oldest.offset,
         Start::Latest => end.offset,
@@ -30,17 +30,17 @@ pub(super) async fn offset_of(keeper: &Keeper, start: &Start) -> Result<u64, Fai
             return Err(ReadError::OtherHistory.into());
         }
         Start::After(TopicPosition { offset, .. }) | Start::AfterOffset(offset) => *offset,
-        Start::Since(time) => Box::pin(since(keeper, *time)).await?,
-        Start::Mark(sender, mark) => Box::pin(after_mark(keeper, sender, mark)).await?,
+        Start::Since(time) => Box::pin(since(replica, *time)).await?,
+        Start::Mark(sender, mark) => Box::pin(after_mark(replica, sender, mark)).await?,
     })
 }
 
 /// The position at `offset`, and one page of the blocks with later datums.
 pub(super) async fn blocks_after(
-    keeper: &Keeper,
+    replica: &TopicReplica,
     offset: u64,
 ) -> Result<(TopicPosition, Vec<Block>), Failure> {
-    let (end, place) = keeper.look(|log| (log.end, locate(log, offset))).await;
+    let (end, place) = replica.look(|log| (log.end, locate(log, offset))).await;
     let blocks = match place? {
         Place::Tail(excerpt) if excerpt.is_in_memory() => {
             excerpt.load().map_err(Failure::unavailable)?
@@ -49,7 +49,7 @@ pub(super) async fn blocks_after(
         Place::Tail(excerpt) => rt::blocking(move || excerpt.load())
             .await
             .map_err(Failure::unavailable)?,
-        Place::File(id) => parse(keeper, id, move |file| file.blocks_after(offset)).await?,
+        Place::File(id) => parse(replica, id, move |file| file.blocks_after(offset)).await?,
     };
     Ok((
         blocks.first().map_or(end, |block| block.position(offset)),
@@ -58,8 +58,8 @@ pub(super) async fn blocks_after(
 }
 
 /// Whether the offsets up to a position are known to stand for no other datums.
-pub(super) async fn continues(keeper: &Keeper, position: TopicPosition) -> bool {
-    match blocks_after(keeper, position.offset).await {
+pub(super) async fn continues(replica: &TopicReplica, position: TopicPosition) -> bool {
+    match blocks_after(replica, position.offset).await {
         Ok((found, _)) => found == position || position.offset == 0,
         Err(Failure::Read(ReadError::Dropped { .. })) => true,
         Err(failure) => {
@@ -97,18 +97,18 @@ fn locate(log: &Log, offset: u64) -> Result<Place, ReadError> {
 }
 
 async fn parse<T: Send + 'static>(
-    keeper: &Keeper,
+    replica: &TopicReplica,
     id: SegmentId,
     parse: impl Fn(&Parser<'_>) -> io::Result<T> + Send + 'static,
 ) -> Result<T, Failure> {
-    match keeper
+    match replica
         .read_file(id, move |files| files.parse(id, parse))
         .await
     {
         Ok(Some(parsed)) => Ok(parsed),
         // The reader asks another member, or this member again.
         Err(error) if rt::is_transient(&error) => Err(Failure::unavailable(error)),
-        // The keeper has logged the cause.
+        // The replica has logged the cause.
         Ok(None) | Err(_) => Err(ReadError::Missing {
             first: id.first,
             last: id.end.offset,
@@ -119,13 +119,13 @@ async fn parse<T: Send + 'static>(
 
 /// Returns the first result of `find` for the blocks between two offsets.
 async fn scan(
-    keeper: &Keeper,
+    replica: &TopicReplica,
     mut after: u64,
     end: u64,
     find: &(dyn Fn(&Block) -> Option<u64> + Sync),
 ) -> Result<Option<u64>, Failure> {
     while after < end {
-        let (_, blocks) = blocks_after(keeper, after).await?;
+        let (_, blocks) = blocks_after(replica, after).await?;
         if let found @ Some(_) = blocks.iter().find_map(find) {
             return Ok(found);
         }
@@ -134,7 +134,7 @@ async fn scan(
     Ok(None)
 }
 
-async fn since(keeper: &Keeper, time: u64) -> Result<u64, Failure> {
+async fn since(replica: &TopicReplica, time: u64) -> Result<u64, Failure> {
     let range = |log: &Log| {
         let older = log
             .segments
@@ -155,8 +155,8 @@ async fn since(keeper: &Keeper, time: u64) -> Result<u64, Failure> {
             log.end.offset,
         )
     };
-    let (after, end) = keeper.look(range).await;
-    Ok(scan(keeper, after, end, &|block| {
+    let (after, end) = replica.look(range).await;
+    Ok(scan(replica, after, end, &|block| {
         (block.time >= time).then_some(block.after.offset)
     })
     .await?
@@ -164,7 +164,11 @@ async fn since(keeper: &Keeper, time: u64) -> Result<u64, Failure> {
 }
 
 /// The offset before the outbox's first message after the mark, or the topic's end if that message is still to come.
-async fn after_mark(keeper: &Keeper, sender: &str, mark: &OutboxMark) -> Result<u64, Failure> {
+async fn after_mark(
+    replica: &TopicReplica,
+    sender: &str,
+    mark: &OutboxMark,
+) -> Result<u64, Failure> {
     // An outbox has no name before its first message.
     let links = |log: &Log| {
         let own = log.inbox.links.iter().filter(|((group, outbox), _)| {
@@ -176,7 +180,7 @@ async fn after_mark(keeper: &Keeper, sender: &str, mark: &OutboxMark) -> Result<
             log.end.offset,
         )
     };
-    let (links, mut offset) = keeper.look(links).await;
+    let (links, mut offset) = replica.look(links).await;
     if mark.number > 0 && links.iter().all(|(_, last)| last.number < mark.number) {
         let why = format!(
             "the outbox `{}` of `{sender}` has not delivered message {} to this topic yet",
@@ -186,13 +190,13 @@ async fn after_mark(keeper: &Keeper, sender: &str, mark: &OutboxMark) -> Result<
     }
     for (link, last) in links {
         // The mark before the first message is the same in each history, so it must not find the messages of an earlier one.
-        if mark.number == 0 && !has_current_sender(keeper, sender, link).await {
+        if mark.number == 0 && !has_current_sender(replica, sender, link).await {
             return Err(Failure::Unavailable(format!(
                 "`{sender}` was founded again, and has delivered nothing since"
             )));
         }
         if last.number > mark.number {
-            offset = offset.min(successor(keeper, link, mark).await?);
+            offset = offset.min(successor(replica, link, mark).await?);
         } else if last.stamp as u64 != mark.stamp {
             return Err(ReadError::OtherHistory.into());
         }
@@ -201,11 +205,11 @@ async fn after_mark(keeper: &Keeper, sender: &str, mark: &OutboxMark) -> Result<
 }
 
 /// Whether the link's last delivery came from the only charter that the sender's members announce.
-async fn has_current_sender(keeper: &Keeper, sender: &str, link: u64) -> bool {
-    let delivered = keeper
+async fn has_current_sender(replica: &TopicReplica, sender: &str, link: u64) -> bool {
+    let delivered = replica
         .look(|log| log.senders.get(&link).map(|charter| charter.to_be_bytes()))
         .await;
-    let discovery = &keeper.access.reach.groups.peer_table().mesh().discovery;
+    let discovery = &replica.access.reach.groups.peer_table().mesh().discovery;
     let catalog = discovery.catalog();
     let sender = GroupId::from_name(sender);
     let mut announced = catalog
@@ -217,7 +221,7 @@ async fn has_current_sender(keeper: &Keeper, sender: &str, link: u64) -> bool {
 
 /// Searches from the newest datums backwards, because most marks are fresh.
 async fn successor(
-    keeper: &Keeper,
+    replica: &TopicReplica,
     link: u64,
     &OutboxMark { number, stamp, .. }: &OutboxMark,
 ) -> Result<u64, Failure> {
@@ -253,23 +257,23 @@ async fn successor(
             )
         })
     };
-    let (ids, mut gap, spilled) = match keeper.look(in_tail).await {
+    let (ids, mut gap, spilled) = match replica.look(in_tail).await {
         Ok(offset) => return Ok(offset),
         Err(rest) => rest,
     };
-    if let Some(offset) = scan(keeper, spilled.start, spilled.end, &find).await? {
+    if let Some(offset) = scan(replica, spilled.start, spilled.end, &find).await? {
         return Ok(offset);
     }
     let numbered = |block: &Block| index(block).map(|(at, _)| at);
     if gap.is_some()
-        && scan(keeper, spilled.start, spilled.end, &numbered)
+        && scan(replica, spilled.start, spilled.end, &numbered)
             .await?
             .is_some()
     {
         gap = None;
     }
     for id in ids {
-        if parse(keeper, id, move |file| {
+        if parse(replica, id, move |file| {
             Ok(file
                 .header
                 .links
@@ -278,7 +282,7 @@ async fn successor(
         })
         .await?
         {
-            match scan(keeper, id.first - 1, id.end.offset, &find).await? {
+            match scan(replica, id.first - 1, id.end.offset, &find).await? {
                 Some(offset) => return Ok(offset),
                 None => gap = None,
             }

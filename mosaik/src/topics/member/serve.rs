@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::Serialize;
 
-use super::{keeper::Keeper, pages, report, seek};
+use super::{pages, replica::TopicReplica, report, seek};
 use crate::{
     groups::{
         Refusal,
@@ -30,13 +30,13 @@ use crate::{
 /// After this time, a member with a hanging disk lets the caller try another member.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-impl Reporter for Keeper {
+impl Reporter for TopicReplica {
     fn report(&self, status: &mut LayerStatus) {
         status.topic = report::status(self);
     }
 }
 
-impl Responder for Keeper {
+impl Responder for TopicReplica {
     fn refusal(&self, request: &[u8], is_member: bool) -> Result<Option<Vec<u8>>, EncodeError> {
         match wire::decode(request) {
             // Members repair their files from each other.
@@ -70,27 +70,27 @@ impl Responder for Keeper {
     }
 }
 
-async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeError> {
+async fn execute(replica: &TopicReplica, request: Request) -> Result<Vec<u8>, EncodeError> {
     match request {
-        Request::Read(read) => encode(Box::pin(pages::read(keeper, &read)).await),
-        Request::Synced(ids) => encode(Ok(synced(keeper, &ids).await)),
+        Request::Read(read) => encode(Box::pin(pages::read(replica, &read)).await),
+        Request::Synced(ids) => encode(Ok(synced(replica, &ids).await)),
         Request::Fetch(id) => {
-            let file = keeper.read_file(id, move |files| files.load(id)).await;
+            let file = replica.read_file(id, move |files| files.load(id)).await;
             encode(
                 file.map(|content| content.map(Bytes::from))
                     .map_err(Failure::unavailable),
             )
         }
         Request::Put(id, file) => {
-            drop(keeper.deleting.lock().await);
-            encode(keeper.put(id, file).await.map_err(Failure::unavailable))
+            drop(replica.deleting.lock().await);
+            encode(replica.put(id, file).await.map_err(Failure::unavailable))
         }
         Request::Verify(id) => {
-            drop(keeper.deleting.lock().await);
-            encode(keeper.verify(id).await.map_err(Failure::unavailable))
+            drop(replica.deleting.lock().await);
+            encode(replica.verify(id).await.map_err(Failure::unavailable))
         }
-        Request::Summary => encode(current(keeper, Summary::of).await.map(|summary| {
-            let members = keeper.group.members();
+        Request::Summary => encode(current(replica, Summary::of).await.map(|summary| {
+            let members = replica.group.members();
             Summary {
                 members: members
                     .iter()
@@ -102,45 +102,45 @@ async fn execute(keeper: &Keeper, request: Request) -> Result<Vec<u8>, EncodeErr
         Request::Segments => {
             let list = |log: &Log| {
                 log.released_segments()
-                    .map(|segment| (segment.id, keeper.holds(&segment.id)))
+                    .map(|segment| (segment.id, replica.holds(&segment.id)))
                     .collect()
             };
-            encode::<BTreeMap<_, _>>(current(keeper, list).await)
+            encode::<BTreeMap<_, _>>(current(replica, list).await)
         }
         Request::Letters(share, from) => {
-            encode(current(keeper, |log| LetterPage::of(log, &share, from)).await)
+            encode(current(replica, |log| LetterPage::of(log, &share, from)).await)
         }
-        Request::Layout(newest) => encode(Ok(keeper.checker.layout(newest))),
-        Request::Check(layout, payloads) => encode(keeper.checker.check(&layout, &payloads)),
+        Request::Layout(newest) => encode(Ok(replica.checker.layout(newest))),
+        Request::Check(layout, payloads) => encode(replica.checker.check(&layout, &payloads)),
         Request::Heartbeat(heartbeat) => {
             let record =
-                |log: &Log| rt::lock(&keeper.consumers).record(log, heartbeat.clone(), rt::now());
-            keeper.look(record).await;
+                |log: &Log| rt::lock(&replica.consumers).record(log, heartbeat.clone(), rt::now());
+            replica.look(record).await;
             encode(Ok(()))
         }
-        Request::Queue(share, Call::Turn) => encode(keeper.queues.turn(&share)),
+        Request::Queue(share, Call::Turn) => encode(replica.queues.turn(&share)),
         Request::Queue(share, Call::Report { turn, report }) => {
-            let answer = keeper.queues.answer(&share, turn, report).await;
-            let end = keeper.look(|log| log.end).await;
+            let answer = replica.queues.answer(&share, turn, report).await;
+            let end = replica.look(|log| log.end).await;
             encode(answer.map(|answer| (answer, end)))
         }
         Request::Queue(_, Call::Continues(position)) => {
-            encode(Ok(Box::pin(seek::continues(keeper, position)).await))
+            encode(Ok(Box::pin(seek::continues(replica, position)).await))
         }
         Request::Queue(share, Call::Bell { turn, worker }) => {
-            encode(keeper.queues.bell(&share, turn, worker).await)
+            encode(replica.queues.bell(&share, turn, worker).await)
         }
-        Request::Bury(share, offsets) => encode(Box::pin(bury(keeper, &share, offsets)).await),
+        Request::Bury(share, offsets) => encode(Box::pin(bury(replica, &share, offsets)).await),
         Request::Postponed => {
-            let time = keeper.access.reach.groups.time_of(keeper.group.id());
+            let time = replica.access.reach.groups.time_of(replica.group.id());
             let now = time.unwrap_or_else(rt::unix_millis);
-            encode(current(keeper, |log| postponed(log, now)).await)
+            encode(current(replica, |log| postponed(log, now)).await)
         }
         Request::IsHeld => {
-            let schemas = keeper.group.joined().shared.program().schemas();
+            let schemas = replica.group.joined().shared.program().schemas();
             encode(Ok(schemas.get().state.is_held))
         }
-        Request::Holdings => encode(Ok(&*keeper.holdings.borrow())),
+        Request::Holdings => encode(Ok(&*replica.holdings.borrow())),
     }
 }
 
@@ -154,44 +154,44 @@ fn postponed(log: &Log, now: u64) -> Vec<(String, u64, Duration)> {
 }
 
 async fn bury(
-    keeper: &Keeper,
+    replica: &TopicReplica,
     share: &str,
     offsets: Option<Vec<u64>>,
 ) -> Result<Result<u64, String>, Failure> {
-    if !current(keeper, |log| log.shares.contains_key(share)).await? {
+    if !current(replica, |log| log.shares.contains_key(share)).await? {
         return Ok(Err(format!("the topic has no share `{share}`")));
     }
-    let buried = keeper.queues.bury(share, offsets).await;
+    let buried = replica.queues.bury(share, offsets).await;
     buried.ok_or_else(|| Failure::unavailable("the topic's leader has changed"))
 }
 
-async fn current<T>(keeper: &Keeper, look: impl FnMut(&Log) -> T) -> Result<T, Failure> {
-    pages::check_online(keeper)?;
-    Box::pin(keeper.group.read(|_| ()))
+async fn current<T>(replica: &TopicReplica, look: impl FnMut(&Log) -> T) -> Result<T, Failure> {
+    pages::check_online(replica)?;
+    Box::pin(replica.group.read(|_| ()))
         .await
         .map_err(Failure::unavailable)?;
-    Ok(keeper.look(look).await)
+    Ok(replica.look(look).await)
 }
 
 fn encode<T: Serialize>(answer: Result<T, Failure>) -> Result<Vec<u8>, EncodeError> {
     wire::encode(&answer)
 }
 
-async fn synced(keeper: &Keeper, ids: &[SegmentId]) -> Synced {
-    let mut held = keeper.held.subscribe();
-    let mut holdings = keeper.holdings.subscribe();
+async fn synced(replica: &TopicReplica, ids: &[SegmentId]) -> Synced {
+    let mut held = replica.held.subscribe();
+    let mut holdings = replica.holdings.subscribe();
     tokio::select! {
         biased;
         _ = held.wait_for(|held| ids.first().is_none_or(|id| held.contains(id))) => {}
         _ = holdings.wait_for(|holdings| holdings.trouble.is_some()) => {}
         () = rt::sleep(LONG_POLL) => {}
     }
-    let member = keeper.group.joined().shared.status().borrow().me;
+    let member = replica.group.joined().shared.status().borrow().me;
     // The leader erases datums on this answer. A file is held only after it and its directory are synced.
-    let count = ids.iter().take_while(|id| keeper.holds(id)).count();
+    let count = ids.iter().take_while(|id| replica.holds(id)).count();
     Synced {
         member,
         count,
-        trouble: keeper.holdings.borrow().trouble.clone(),
+        trouble: replica.holdings.borrow().trouble.clone(),
     }
 }

@@ -14,7 +14,7 @@ use std::{
 
 use super::{
     files::Files,
-    keeper::{Keeper, RESERVE},
+    replica::{RESERVE, TopicReplica},
 };
 use crate::{
     rt::{self, fs::File},
@@ -35,21 +35,21 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_secs(60);
 
 /// Runs until the member ends.
-pub(crate) async fn run(keeper: &Keeper) {
-    let groups = &keeper.access.reach.groups;
+pub(crate) async fn run(replica: &TopicReplica) {
+    let groups = &replica.access.reach.groups;
     let mut account = Account::open(groups.singleton(|_: &Usage| true, Usage::default));
     let mut scratch = None;
     loop {
-        let old = keeper.look(|log| log.end.offset).await;
+        let old = replica.look(|log| log.end.offset).await;
         rt::sleep(INTERVAL).await;
-        account.set(keeper.look(|log| log.tail.memory()).await);
+        account.set(replica.look(|log| log.tail.memory()).await);
         if !account.exceeds_share_of(groups.tail_memory()) {
             continue;
         }
-        let spilled = spill_through(keeper, old, &mut scratch).await;
-        account.set(keeper.look(|log| log.tail.memory()).await);
+        let spilled = spill_through(replica, old, &mut scratch).await;
+        account.set(replica.look(|log| log.tail.memory()).await);
         if let Err(error) = spilled {
-            let topic = keeper.access.topic();
+            let topic = replica.access.topic();
             tracing::warn!(topic, %error, "the newest datums stay in memory beyond `tail_memory`");
             rt::sleep(RETRY).await;
         }
@@ -57,7 +57,11 @@ pub(crate) async fn run(keeper: &Keeper) {
 }
 
 /// Moves the blocks up to an offset out of the memory, a page at a time.
-async fn spill_through(keeper: &Keeper, end: u64, scratch: &mut Option<Scratch>) -> io::Result<()> {
+async fn spill_through(
+    replica: &TopicReplica,
+    end: u64,
+    scratch: &mut Option<Scratch>,
+) -> io::Result<()> {
     let mut after = 0;
     loop {
         let next = |log: &Log| {
@@ -67,7 +71,7 @@ async fn spill_through(keeper: &Keeper, end: u64, scratch: &mut Option<Scratch>)
                 log.tail.excerpt(after, end, PAGE_BYTES),
             )
         };
-        let (released, excerpt) = keeper.look(next).await;
+        let (released, excerpt) = replica.look(next).await;
         let blocks = excerpt.load()?;
         let Some(last) = blocks.last() else {
             return Ok(());
@@ -77,10 +81,10 @@ async fn spill_through(keeper: &Keeper, end: u64, scratch: &mut Option<Scratch>)
         let earlier = scratch.take().filter(|scratch| released < scratch.first);
         let write =
             move |files: &Files| Ok::<_, io::Error>((write(files, earlier, &blocks)?, blocks));
-        let ((next, page), blocks) = keeper.on_disk(write).await?;
+        let ((next, page), blocks) = replica.on_disk(write).await?;
         *scratch = Some(next);
         let page = Arc::new(page);
-        keeper
+        replica
             .look(|log| log.tail.spill(&blocks, page.clone()))
             .await;
     }

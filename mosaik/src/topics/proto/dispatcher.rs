@@ -15,7 +15,7 @@ use super::{
     backlog::{Backlog, Job, Millis, Origin, Place, millis},
     batch::{Batch, Burial},
     exchange::{Answer, Demand, End, Greeting, LEASE, Report, Try},
-    seat::{Presence, Seat, Trial},
+    worker_view::{Presence, Trial, WorkerView},
 };
 use crate::{
     compact::VecMap,
@@ -78,7 +78,7 @@ pub(crate) struct QueueReport {
 pub(crate) struct Dispatcher {
     now: Millis,
     backlog: Backlog,
-    seats: VecMap<u64, Seat>,
+    workers: VecMap<u64, WorkerView>,
     /// The time until which a worker that is not registered may have a lease.
     strays_until: Millis,
     /// The stored due times of the jobs that are not known yet.
@@ -99,7 +99,7 @@ pub(crate) struct Dispatcher {
     pub(crate) stored_batches: u64,
     last_sweep: Millis,
     last_progress: Millis,
-    last_attended: Millis,
+    last_had_workers: Millis,
     /// The `tries` of the latest worker.
     tries: u32,
     /// These three fields follow the stored share.
@@ -123,7 +123,10 @@ impl Dispatcher {
         bury_unreadable_after: Option<Duration>,
     ) -> Self {
         let mut dispatcher = Self {
-            seats: workers.iter().map(|id| (*id, Seat::default())).collect(),
+            workers: workers
+                .iter()
+                .map(|id| (*id, WorkerView::default()))
+                .collect(),
             bury_unreadable_after: bury_unreadable_after.map(millis),
             takeovers: share.takeovers,
             tries: share.tries,
@@ -152,9 +155,13 @@ impl Dispatcher {
             return false;
         }
         // A payload that is read too early leaves the memory, and is read again.
-        let mut open = self.seats.values().filter(|seat| seat.is_open()).peekable();
+        let mut open = self
+            .workers
+            .values()
+            .filter(|worker| worker.is_open())
+            .peekable();
         open.peek().is_none()
-            || open.any(|seat| seat.queue.first().is_none_or(|(is_busy, _)| *is_busy))
+            || open.any(|worker| worker.queue.first().is_none_or(|(is_busy, _)| *is_busy))
     }
 
     /// Adds the next datums of the topic, and returns the last offset that has fitted.
@@ -186,21 +193,21 @@ impl Dispatcher {
             .greeting
             .as_ref()
             .is_some_and(|greeting| greeting.is_new);
-        if is_new && id != RELAY && !self.seats.contains_key(&id) {
-            self.seats.insert(id, Seat::default());
+        if is_new && id != RELAY && !self.workers.contains_key(&id) {
+            self.workers.insert(id, WorkerView::default());
             self.batch().joined.push(id);
         }
-        let Some(seat) = self.seats.get_mut(&id) else {
+        let Some(worker) = self.workers.get_mut(&id) else {
             return 0;
         };
         // A removed worker has lost its jobs, and a report without a newer stamp is late or repeated.
-        if seat.presence == Presence::Gone || report.stamp <= seat.stamp {
+        if worker.presence == Presence::Gone || report.stamp <= worker.stamp {
             return 0;
         }
-        seat.stamp = report.stamp;
-        seat.last_call = self.now;
-        seat.is_running = report.is_running;
-        seat.is_notified = true;
+        worker.stamp = report.stamp;
+        worker.last_call = self.now;
+        worker.is_running = report.is_running;
+        worker.is_notified = true;
         match report.greeting {
             Some(greeting) => self.greet(share, id, &greeting, report.ends),
             None => {
@@ -250,17 +257,17 @@ impl Dispatcher {
             }
         }
         // A greeting lists all jobs that the worker still has, so the others can go to anybody.
-        for offset in &self.seats[&id].held - &running {
+        for offset in &self.workers[&id].held - &running {
             self.take_back(id, offset);
         }
     }
 
     fn adopt(&mut self, id: u64, job: Try) {
         self.backlog.know(job).failures = job.failures;
-        if let Some(seat) = self.seats.get_mut(&id)
+        if let Some(worker) = self.workers.get_mut(&id)
             && self.backlog.hold(job.offset, id, self.now)
         {
-            seat.held.insert(job.offset);
+            worker.held.insert(job.offset);
         }
     }
 
@@ -270,20 +277,20 @@ impl Dispatcher {
         if end == End::DoneLate {
             return self.finish_late(offset);
         }
-        let Some(seat) = self.seats.get_mut(&id) else {
+        let Some(worker) = self.workers.get_mut(&id) else {
             return;
         };
-        if !seat.held.contains(&offset) {
+        if !worker.held.contains(&offset) {
             return;
         }
         match end {
-            End::Done => seat.count_success(),
-            End::Unreadable => _ = seat.unreadable.insert(offset),
+            End::Done => worker.count_success(),
+            End::Unreadable => _ = worker.unreadable.insert(offset),
             End::Failed(_) => {
-                seat.failed.insert(offset);
+                worker.failed.insert(offset);
                 // A job that has failed before says little about this worker.
                 if job.failures == 0 {
-                    seat.count_failure(self.now);
+                    worker.count_failure(self.now);
                 }
             }
             _ => {}
@@ -344,15 +351,19 @@ impl Dispatcher {
 
     /// Frees a job's room at its worker. Returns `false` if the worker does not hold the job.
     fn release(&mut self, id: u64, offset: u64) -> bool {
-        let Some(seat) = self.seats.get_mut(&id) else {
+        let Some(worker) = self.workers.get_mut(&id) else {
             return false;
         };
-        let was_held = seat.held.remove(&offset);
+        let was_held = worker.held.remove(&offset);
         debug_assert!(
             !was_held || self.backlog.place_of(offset) == Some(Place::Held),
             "job {offset} was free for others while a worker held it"
         );
-        if seat.trial.take_if(|trial| trial.offset == offset).is_some() {
+        if worker
+            .trial
+            .take_if(|trial| trial.offset == offset)
+            .is_some()
+        {
             // This takes back the failure that was stored in advance.
             let failed = self
                 .backlog
@@ -370,14 +381,15 @@ impl Dispatcher {
         let mut offsets = vec![offset];
         let lane_of = |offset: &u64| self.backlog.jobs.get(offset)?.lane;
         if let Some(lane) = lane_of(&offset)
-            && let Some(seat) = self.seats.get_mut(&id)
+            && let Some(worker) = self.workers.get_mut(&id)
         {
             offsets.extend(
-                seat.unsent
+                worker
+                    .unsent
                     .iter()
                     .filter(|offset| lane_of(offset) == Some(lane)),
             );
-            seat.unsent.retain(|offset| lane_of(offset) != Some(lane));
+            worker.unsent.retain(|offset| lane_of(offset) != Some(lane));
             self.backlog.halt(lane);
         }
         for offset in offsets {
@@ -389,7 +401,7 @@ impl Dispatcher {
     }
 
     fn take_unsent(&mut self, id: u64) {
-        let unsent = self.seats.get_mut(&id).map(Seat::take_unsent);
+        let unsent = self.workers.get_mut(&id).map(WorkerView::take_unsent);
         for offset in unsent.unwrap_or_default() {
             self.take_back(id, offset);
         }
@@ -397,8 +409,8 @@ impl Dispatcher {
 
     /// Takes back a worker's next job, whose payload the leader cannot read now.
     pub(crate) fn skip(&mut self, id: u64, offset: u64, delay: Duration) {
-        if let Some(seat) = self.seats.get_mut(&id)
-            && seat.unsent.pop_front_if(|next| *next == offset).is_some()
+        if let Some(worker) = self.workers.get_mut(&id)
+            && worker.unsent.pop_front_if(|next| *next == offset).is_some()
         {
             self.delay(offset, delay);
             self.take_back(id, offset);
@@ -406,27 +418,27 @@ impl Dispatcher {
     }
 
     fn set_state(&mut self, id: u64, presence: Presence, demand: Demand) {
-        let Some(seat) = self.seats.get_mut(&id) else {
+        let Some(worker) = self.workers.get_mut(&id) else {
             return;
         };
-        let was_present = seat.is_present();
-        seat.presence = presence;
-        seat.demand = demand;
-        if was_present != seat.is_present() {
+        let was_present = worker.is_present();
+        worker.presence = presence;
+        worker.demand = demand;
+        if was_present != worker.is_present() {
             // The only worker that reads a follower may be restarting.
             self.followers.clear();
-            let queue = std::mem::take(&mut seat.queue);
+            let queue = std::mem::take(&mut worker.queue);
             self.backlog
                 .pool
                 .extend(queue.iter().map(|(_, offset)| offset));
         }
-        if !was_present && seat.is_present() {
+        if !was_present && worker.is_present() {
             // This worker may be able to decode what the others could not.
             self.backlog
                 .pool
                 .extend(std::mem::take(&mut self.unreadable));
         }
-        if !seat.is_open() {
+        if !worker.is_open() {
             self.take_unsent(id);
         }
     }
@@ -434,9 +446,9 @@ impl Dispatcher {
     /// Removes a worker. The jobs that it still holds may have killed it.
     fn remove_worker(&mut self, id: u64) {
         self.set_state(id, Presence::Gone, Demand::default());
-        let seat = &self.seats[&id];
-        let tried = seat.trial.map(|trial| trial.offset);
-        for offset in seat.held.clone() {
+        let worker = &self.workers[&id];
+        let tried = worker.trial.map(|trial| trial.offset);
+        for offset in worker.held.clone() {
             self.backlog.update(offset, |job| {
                 job.deaths = job.deaths.saturating_add(1);
                 // Only a job on trial is blamed for the death, and uses up a try.
@@ -448,7 +460,7 @@ impl Dispatcher {
             self.take_back(id, offset);
         }
         debug_assert!(
-            self.seats[&id].held.is_empty(),
+            self.workers[&id].held.is_empty(),
             "a removed worker still holds jobs"
         );
         self.batch().left.push(id);
@@ -460,9 +472,9 @@ impl Dispatcher {
             self.followers.clear();
         }
         self.relayed_workers = workers;
-        let seat = self.seats.entry(RELAY).or_default();
-        seat.is_running = is_running;
-        let limit = seat.held.len().saturating_sub(seat.unsent.len()) + room;
+        let worker = self.workers.entry(RELAY).or_default();
+        worker.is_running = is_running;
+        let limit = worker.held.len().saturating_sub(worker.unsent.len()) + room;
         let demand = Demand {
             limit: limit.try_into().unwrap_or(u32::MAX),
             is_sated: false,
@@ -470,46 +482,46 @@ impl Dispatcher {
         if workers > 0 {
             self.set_state(RELAY, Presence::Present, demand);
         } else {
-            seat.unreadable.clear();
+            worker.unreadable.clear();
             self.set_state(RELAY, Presence::Silent, demand);
         }
     }
 
     /// Whether a worker beside the relay is present.
     pub(crate) fn has_own_workers(&self) -> bool {
-        self.seats
+        self.workers
             .iter()
-            .any(|(id, seat)| *id != RELAY && seat.is_present())
+            .any(|(id, worker)| *id != RELAY && worker.is_present())
     }
 
     /// Records that a worker waits at the bell.
     pub(crate) fn note_call(&mut self, id: u64) {
-        if let Some(seat) = self.seats.get_mut(&id)
-            && matches!(seat.presence, Presence::Present | Presence::Silent)
+        if let Some(worker) = self.workers.get_mut(&id)
+            && matches!(worker.presence, Presence::Present | Presence::Silent)
         {
-            seat.last_call = self.now;
-            let demand = seat.demand;
+            worker.last_call = self.now;
+            let demand = worker.demand;
             self.set_state(id, Presence::Present, demand);
         }
     }
 
     pub(crate) fn needs_bell(&self) -> bool {
-        self.seats.values().any(Seat::needs_bell)
+        self.workers.values().any(WorkerView::needs_bell)
     }
 
     /// Returns whether a worker must report: to get jobs, or to learn of its removal.
     pub(crate) fn ring(&mut self, id: u64) -> bool {
-        self.seats.get_mut(&id).is_none_or(|seat| {
-            let rings = seat.needs_bell();
-            seat.is_notified |= rings;
+        self.workers.get_mut(&id).is_none_or(|worker| {
+            let rings = worker.needs_bell();
+            worker.is_notified |= rings;
             rings
         })
     }
 
     /// The jobs whose payloads a worker's next answer needs.
     pub(crate) fn unsent(&self, id: u64) -> Vec<u64> {
-        match self.seats.get(&id) {
-            Some(seat) if seat.has_delivery() => seat.unsent.iter().copied().collect(),
+        match self.workers.get(&id) {
+            Some(worker) if worker.has_delivery() => worker.unsent.iter().copied().collect(),
             _ => Vec::new(),
         }
     }
@@ -521,14 +533,14 @@ impl Dispatcher {
         stamp: Duration,
         loaded: Vec<StoredJob>,
     ) -> Option<Answer> {
-        let seat = self.seats.get_mut(&id)?;
+        let worker = self.workers.get_mut(&id)?;
         // The worker reads only the answer to its latest report.
-        if seat.presence == Presence::Gone || seat.stamp != stamp {
+        if worker.presence == Presence::Gone || worker.stamp != stamp {
             return None;
         }
         let mut jobs = Vec::with_capacity(loaded.len());
         for job in loaded {
-            if seat
+            if worker
                 .unsent
                 .pop_front_if(|next| *next == job.offset)
                 .is_some()
@@ -537,12 +549,12 @@ impl Dispatcher {
                 jobs.push((job, known.failures));
             }
         }
-        seat.is_notified = seat.has_delivery();
+        worker.is_notified = worker.has_delivery();
         Some(Answer {
-            stored: seat.stored,
+            stored: worker.stored,
             jobs,
-            has_more: seat.is_notified,
-            has_idle_worker: self.seats.values().any(Seat::is_idle),
+            has_more: worker.is_notified,
+            has_idle_worker: self.workers.values().any(WorkerView::is_idle),
         })
     }
 
@@ -551,27 +563,28 @@ impl Dispatcher {
         if self.awaits_workers() {
             return;
         }
-        for seat in self.seats.values_mut() {
-            seat.advance_trial(self.now, self.stored_batches);
+        for worker in self.workers.values_mut() {
+            worker.advance_trial(self.now, self.stored_batches);
         }
-        let has_sound_worker = self.seats.values().any(Seat::is_sound);
+        let has_sound_worker = self.workers.values().any(WorkerView::is_sound);
         while !(self.is_singly() && self.has_trial()) {
             let with_room = self
-                .seats
+                .workers
                 .values_mut()
-                .filter(|seat| seat.has_room(self.now, has_sound_worker));
-            let next_of = |seat: &Seat| seat.queue.first().copied().unwrap_or((true, u64::MAX));
-            let Some(seat) = with_room.min_by_key(|seat| next_of(seat)) else {
+                .filter(|worker| worker.has_room(self.now, has_sound_worker));
+            let next_of =
+                |worker: &WorkerView| worker.queue.first().copied().unwrap_or((true, u64::MAX));
+            let Some(worker) = with_room.min_by_key(|worker| next_of(worker)) else {
                 return;
             };
             let pool = &mut self.backlog.pool;
             // A job from the pool goes before younger queued jobs, and before all jobs of busy keys.
             if let Some(&offset) = pool.first()
-                && (false, offset) < next_of(seat)
+                && (false, offset) < next_of(worker)
             {
                 pool.pop_first();
                 self.route(offset, has_sound_worker, true);
-            } else if let Some((_, offset)) = seat.queue.pop_first() {
+            } else if let Some((_, offset)) = worker.queue.pop_first() {
                 self.route(offset, has_sound_worker, false);
             } else {
                 return;
@@ -615,29 +628,29 @@ impl Dispatcher {
             return;
         };
         let must_wait = is_suspect && self.has_trial();
-        let seat = self.seats.get_mut(&id);
-        let Some(seat) = seat.filter(|seat| !seat.unreadable.contains(&offset)) else {
+        let worker = self.workers.get_mut(&id);
+        let Some(worker) = worker.filter(|worker| !worker.unreadable.contains(&offset)) else {
             return;
         };
-        let has_room = seat.has_room(now, has_sound_worker);
+        let has_room = worker.has_room(now, has_sound_worker);
         let is_busy = hold.is_some_and(|hold| hold.jobs >= BUSY_KEY);
-        if is_suspect && (must_wait || !has_room || seat.trial.is_some()) {
+        if is_suspect && (must_wait || !has_room || worker.trial.is_some()) {
             self.suspects.insert(offset);
         } else if !has_room || (is_busy && may_yield) {
-            seat.queue.insert((is_busy, offset));
+            worker.queue.insert((is_busy, offset));
             if hold.is_none() {
                 // With a rounded time, a job that is routed often has only one timer.
                 let again = (now + 1).next_multiple_of(PATIENCE);
                 self.backlog.timers.insert((again, offset));
             }
         } else {
-            seat.held.insert(offset);
+            worker.held.insert(offset);
             self.backlog.hold(offset, id, now);
             self.first_delivery.get_or_insert((now, offset));
             if !is_suspect || id == RELAY {
-                return seat.unsent.push_back(offset);
+                return worker.unsent.push_back(offset);
             }
-            seat.trial = Some(Trial {
+            worker.trial = Some(Trial {
                 offset,
                 batch: self.taken_batches + 1,
                 since: now,
@@ -657,20 +670,20 @@ impl Dispatcher {
         has_sound_worker: bool,
     ) -> Option<u64> {
         let is_patient = job.failures > 0 && self.now < job.due.saturating_add(PATIENCE);
-        let seats = self.seats.iter();
-        let able =
-            seats.filter(|(_, seat)| seat.is_present() && !seat.unreadable.contains(&offset));
-        let best = able.max_by_key(|(id, seat)| {
+        let workers = self.workers.iter();
+        let able = workers
+            .filter(|(_, worker)| worker.is_present() && !worker.unreadable.contains(&offset));
+        let best = able.max_by_key(|(id, worker)| {
             let is_promising =
-                job.failures == 0 || !(seat.is_sick() || seat.failed.contains(&offset));
+                job.failures == 0 || !(worker.is_sick() || worker.failed.contains(&offset));
             // Rendezvous hashing keeps a key at one worker, while that worker has room.
             let lane = job.lane.filter(|_| !job.is_moving && !is_suspect);
             (
                 is_patient && is_promising,
-                seat.has_room(self.now, has_sound_worker),
+                worker.has_room(self.now, has_sound_worker),
                 is_promising,
                 lane.map(|lane| wire::mix(wire::mix(0, lane.get()), **id)),
-                Reverse(seat.held.len()),
+                Reverse(worker.held.len()),
                 wire::mix(wire::mix(0, offset), **id),
             )
         });
@@ -682,20 +695,24 @@ impl Dispatcher {
         if self.now < self.strays_until {
             return true;
         }
-        self.seats.values().any(|seat| match seat.presence {
+        self.workers.values().any(|worker| match worker.presence {
             Presence::Awaited => true,
             // Until its removal is stored, the worker could bring its jobs to the next leader.
-            Presence::Gone => seat.stamp.is_zero(),
+            Presence::Gone => worker.stamp.is_zero(),
             Presence::Present | Presence::Silent => false,
         })
     }
 
     fn has_holder(&self, offset: u64) -> bool {
-        self.seats.values().any(|seat| seat.held.contains(&offset))
+        self.workers
+            .values()
+            .any(|worker| worker.held.contains(&offset))
     }
 
     fn has_trial(&self) -> bool {
-        self.seats.values().any(|seat| seat.is_reserved(self.now))
+        self.workers
+            .values()
+            .any(|worker| worker.is_reserved(self.now))
     }
 
     fn is_singly(&self) -> bool {
@@ -768,9 +785,9 @@ impl Dispatcher {
     pub(crate) fn take_batch(&mut self) -> Option<Batch> {
         let mut batch = self.batch.take()?;
         batch.stamps = self
-            .seats
+            .workers
             .iter()
-            .map(|(id, seat)| (*id, seat.stamp))
+            .map(|(id, worker)| (*id, worker.stamp))
             .collect();
         self.taken_batches += 1;
         Some(batch)
@@ -788,11 +805,11 @@ impl Dispatcher {
         self.stored_batches += 1;
         self.is_paused |= share.is_paused();
         for (id, stamp) in &batch.stamps {
-            if let Some(seat) = self.seats.get_mut(id) {
-                seat.stored = *stamp;
+            if let Some(worker) = self.workers.get_mut(id) {
+                worker.stored = *stamp;
             }
         }
-        self.seats.retain(|id, _| !batch.left.contains(id));
+        self.workers.retain(|id, _| !batch.left.contains(id));
         let dead = batch.dead.iter().map(|burial| &burial.offset);
         for offset in batch.done.iter().chain(dead) {
             self.forget(*offset);
@@ -821,9 +838,9 @@ impl Dispatcher {
         self.unreadable_for.remove(&offset);
         self.followers.remove(&offset);
         self.done_late.remove(&offset);
-        for seat in self.seats.values_mut() {
-            seat.failed.remove(&offset);
-            seat.unreadable.remove(&offset);
+        for worker in self.workers.values_mut() {
+            worker.failed.remove(&offset);
+            worker.unreadable.remove(&offset);
         }
     }
 
@@ -876,22 +893,22 @@ impl Dispatcher {
     fn check_workers(&mut self) {
         // While the leader itself stood still, no call could arrive, so that time is not the workers' silence.
         let pause = (self.now - self.last_sweep).saturating_sub(PAUSED);
-        for seat in self.seats.values_mut() {
-            seat.last_call = self.now.min(seat.last_call + pause);
+        for worker in self.workers.values_mut() {
+            worker.last_call = self.now.min(worker.last_call + pause);
         }
-        for id in Vec::from_iter(self.seats.keys().copied().filter(|id| *id != RELAY)) {
-            let seat = &self.seats[&id];
-            let silence = self.now - seat.last_call;
-            if silence > millis(LEASE) && seat.presence != Presence::Gone {
+        for id in Vec::from_iter(self.workers.keys().copied().filter(|id| *id != RELAY)) {
+            let worker = &self.workers[&id];
+            let silence = self.now - worker.last_call;
+            if silence > millis(LEASE) && worker.presence != Presence::Gone {
                 let may_have_had_jobs =
-                    seat.presence == Presence::Awaited && !self.backlog.pool.is_empty();
+                    worker.presence == Presence::Awaited && !self.backlog.pool.is_empty();
                 if may_have_had_jobs && !self.has_absentee {
                     self.has_absentee = true;
                     self.set_takeovers(self.takeovers.saturating_add(1));
                 }
                 self.remove_worker(id);
-            } else if silence > SILENT && seat.is_present() {
-                self.set_state(id, Presence::Silent, seat.demand);
+            } else if silence > SILENT && worker.is_present() {
+                self.set_state(id, Presence::Silent, worker.demand);
             }
         }
     }
@@ -899,13 +916,18 @@ impl Dispatcher {
     /// Moves waiting jobs to idle workers. A key with a backlog would else stay with its worker for ever.
     fn balance(&mut self) {
         self.backlog.pool.extend(std::mem::take(&mut self.suspects));
-        let mut idle = self.seats.values().filter(|seat| seat.is_idle()).count();
-        for seat in self.seats.values_mut() {
-            seat.queue
+        let mut idle = self
+            .workers
+            .values()
+            .filter(|worker| worker.is_idle())
+            .count();
+        for worker in self.workers.values_mut() {
+            worker
+                .queue
                 .retain(|(_, offset)| self.backlog.next_in_lane(*offset).is_some());
             // A worker that takes jobs keeps one key.
-            let kept = usize::from(seat.is_open());
-            for (_, offset) in seat.queue.iter().skip(kept).take(idle) {
+            let kept = usize::from(worker.is_open());
+            for (_, offset) in worker.queue.iter().skip(kept).take(idle) {
                 if let Some(lane) = self.backlog.jobs[offset].lane {
                     self.backlog.update(*offset, |job| job.is_moving = true);
                     self.backlog.halt(lane);
@@ -921,7 +943,7 @@ impl Dispatcher {
             return;
         };
         // Without workers, a newer worker may be just about to start.
-        if self.is_paused || !self.seats.values().any(Seat::is_present) {
+        if self.is_paused || !self.workers.values().any(WorkerView::is_present) {
             return;
         }
         let passed = (self.now - self.last_sweep).min(PAUSED);
@@ -941,11 +963,14 @@ impl Dispatcher {
     fn check_progress(&mut self) {
         let report = self.report();
         if report.workers > 0 {
-            self.last_attended = self.now;
+            self.last_had_workers = self.now;
         }
-        let is_running = self.seats.values().any(|seat| seat.is_running);
+        let is_running = self.workers.values().any(|worker| worker.is_running);
         // The relay also holds postponed jobs, and its feed finds the workers that hang.
-        let relayed = self.seats.get(&RELAY).map_or(0, |seat| seat.held.len());
+        let relayed = self
+            .workers
+            .get(&RELAY)
+            .map_or(0, |worker| worker.held.len());
         if is_running
             || report.due + report.held == relayed as u64
             || report.workers == 0
@@ -970,7 +995,7 @@ impl Dispatcher {
     /// The number of keys with a job that has failed repeatedly, and of the jobs behind those jobs.
     pub(crate) fn failing_keys(&self) -> (u64, u64) {
         let mut behind = BTreeMap::new();
-        for offset in self.seats.values().flat_map(|seat| &seat.failed) {
+        for offset in self.workers.values().flat_map(|worker| &worker.failed) {
             if let Some(job) = self.backlog.jobs.get(offset)
                 && let Some(lane) = job.lane
                 && job.failures > 1
@@ -986,7 +1011,11 @@ impl Dispatcher {
     /// The size of the entries for waiting jobs, without the spare room of their trees.
     #[cfg(test)]
     pub(super) fn entry_bytes(&self) -> usize {
-        let failed: usize = self.seats.values().map(|seat| seat.failed.len()).sum();
+        let failed: usize = self
+            .workers
+            .values()
+            .map(|worker| worker.failed.len())
+            .sum();
         self.backlog.entry_bytes()
             + self.dues.len() * size_of::<(u64, Millis)>()
             + failed * size_of::<u64>()
@@ -996,20 +1025,21 @@ impl Dispatcher {
     pub(crate) fn report(&self) -> QueueReport {
         let mut report = QueueReport {
             workers: self.relayed_workers,
-            is_deserted: self.now >= self.last_attended + DESERTED,
+            is_deserted: self.now >= self.last_had_workers + DESERTED,
             due: (self.backlog.pool.len() + self.suspects.len()) as u64,
             stalled_for: Duration::from_millis(self.last_sweep.saturating_sub(self.last_progress)),
             unreadable: self.unreadable.len() as u64,
             first_unreadable: self.unreadable.first().copied(),
-            is_full: self.backlog.jobs.len() >= MAX_JOBS && self.seats.values().any(Seat::is_idle),
+            is_full: self.backlog.jobs.len() >= MAX_JOBS
+                && self.workers.values().any(WorkerView::is_idle),
             is_singly: self.is_singly() && self.first_delivery.is_some(),
             ..QueueReport::default()
         };
-        for (id, seat) in self.seats.iter() {
-            report.workers += usize::from(seat.is_present() && *id != RELAY);
-            report.failing_workers += usize::from(seat.is_present() && seat.is_sick());
-            report.due += seat.queue.len() as u64;
-            report.held += seat.held.len() as u64;
+        for (id, worker) in self.workers.iter() {
+            report.workers += usize::from(worker.is_present() && *id != RELAY);
+            report.failing_workers += usize::from(worker.is_present() && worker.is_sick());
+            report.due += worker.queue.len() as u64;
+            report.held += worker.held.len() as u64;
         }
         report
     }

@@ -1,4 +1,4 @@
-//! Runs hands against dispatchers and the stored share.
+//! Runs workers against dispatchers and the stored share.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     dispatcher::{Dispatcher, MAX_JOBS},
-    hand::Hand,
+    worker_jobs::WorkerJobs,
 };
 use crate::{
     groups::Ctx,
@@ -75,52 +75,52 @@ impl Scene {
         }
     }
 
-    fn join(&mut self, id: u64, prefetch: u32) -> Hand {
+    fn join(&mut self, id: u64, prefetch: u32) -> WorkerJobs {
         let terms = Terms {
             prefetch,
             ..Terms::DEFAULT
         };
-        let mut hand = Hand::new(id, terms, Duration::ZERO);
-        assert!(hand.take(self.now).is_none());
-        assert!(self.exchange(&mut hand, true));
-        hand
+        let mut worker = WorkerJobs::new(id, terms, Duration::ZERO);
+        assert!(worker.take(self.now).is_none());
+        assert!(self.exchange(&mut worker, true));
+        worker
     }
 
     /// Commits only if the report waits. Returns whether the worker is registered.
-    fn exchange(&mut self, hand: &mut Hand, is_greeting: bool) -> bool {
-        let mut report = hand.report(is_greeting, self.now);
+    fn exchange(&mut self, worker: &mut WorkerJobs, is_greeting: bool) -> bool {
+        let mut report = worker.report(is_greeting, self.now);
         report.confine(self.log.end.offset);
         let stamp = report.stamp;
         if self.dispatcher.receive(&self.log.shares[SHARE], report) > 0 {
             self.commit();
         }
         self.dispatcher.dispatch();
-        let unsent = self.dispatcher.unsent(hand.id).into_iter();
+        let unsent = self.dispatcher.unsent(worker.id).into_iter();
         let loaded = unsent.map(|offset| self.jobs[offset as usize - 1].clone());
-        let answer = self.dispatcher.answer(hand.id, stamp, loaded.collect());
+        let answer = self.dispatcher.answer(worker.id, stamp, loaded.collect());
         answer
-            .map(|answer| hand.receive(answer, self.now))
+            .map(|answer| worker.receive(answer, self.now))
             .is_some()
     }
 
     /// Lets time pass, in which only this worker reports.
-    fn pass(&mut self, seconds: u32, hand: &mut Hand) {
+    fn pass(&mut self, seconds: u32, worker: &mut WorkerJobs) {
         for _ in 0..seconds {
             self.now += SECOND;
             self.dispatcher.set_time(self.now - self.turn_began);
             self.dispatcher.tick(&self.log.shares[SHARE]);
             self.commit();
-            assert!(self.exchange(hand, false));
+            assert!(self.exchange(worker, false));
         }
     }
 
     /// Starts all jobs that a worker can get now, and returns their offsets.
-    fn start(&mut self, hand: &mut Hand) -> Vec<u64> {
+    fn start(&mut self, worker: &mut WorkerJobs) -> Vec<u64> {
         // The first answer may bring jobs without a lease.
         for _ in 0..2 {
-            assert!(self.exchange(hand, false));
+            assert!(self.exchange(worker, false));
         }
-        std::iter::from_fn(|| Some(hand.take(self.now)?.1.offset)).collect()
+        std::iter::from_fn(|| Some(worker.take(self.now)?.1.offset)).collect()
     }
 }
 
@@ -163,18 +163,18 @@ fn lease_ends_before_its_job_moves() {
 fn results_reach_the_next_leader_and_count_once() {
     for is_stored in [false, true] {
         let mut scene = Scene::new("---");
-        let mut hand = scene.join(1, 8);
-        assert_eq!(scene.start(&mut hand), [1, 2, 3]);
-        hand.acknowledge(1, 1);
-        hand.end(2, Outcome::Dropped);
-        hand.acknowledge(3, 3);
-        assert!(scene.exchange(&mut hand, false));
+        let mut worker = scene.join(1, 8);
+        assert_eq!(scene.start(&mut worker), [1, 2, 3]);
+        worker.acknowledge(1, 1);
+        worker.end(2, Outcome::Dropped);
+        worker.acknowledge(3, 3);
+        assert!(scene.exchange(&mut worker, false));
         if is_stored {
             scene.commit();
         }
         scene.change_leader();
-        assert!(scene.exchange(&mut hand, true));
-        assert_eq!(scene.start(&mut hand), [2]);
+        assert!(scene.exchange(&mut worker, true));
+        assert_eq!(scene.start(&mut worker), [2]);
         assert_eq!(scene.log.shares[SHARE].failures[&2], 1);
         assert_eq!(scene.log.shares[SHARE].open(3), 1);
     }
@@ -198,16 +198,16 @@ fn key_moves_only_after_its_results_are_stored() {
 #[test]
 fn delays_outlast_leaders_and_reuse_their_slot() {
     let mut scene = Scene::new("aa");
-    let mut hand = scene.join(1, 1);
+    let mut worker = scene.join(1, 1);
     for number in 1..=3 {
-        assert_eq!(scene.start(&mut hand), [1]);
-        hand.end(number, Outcome::RetryAfter(20 * SECOND));
-        scene.pass(10, &mut hand);
+        assert_eq!(scene.start(&mut worker), [1]);
+        worker.end(number, Outcome::RetryAfter(20 * SECOND));
+        scene.pass(10, &mut worker);
         scene.change_leader();
-        assert!(scene.exchange(&mut hand, true));
-        scene.pass(10, &mut hand);
-        assert!(scene.start(&mut hand).is_empty());
-        scene.pass(3, &mut hand);
+        assert!(scene.exchange(&mut worker, true));
+        scene.pass(10, &mut worker);
+        assert!(scene.start(&mut worker).is_empty());
+        scene.pass(3, &mut worker);
         // One job, one worker of two words, and one due time of three.
         assert_eq!(scene.log.shares[SHARE].failures.len(), 6);
     }
@@ -228,8 +228,8 @@ fn blocked_jobs_hide_others_only_beyond_the_limit() {
 #[test]
 fn busy_key_lets_other_keys_pass() {
     let mut scene = Scene::new(&("a".repeat(100) + "bc"));
-    let mut hand = scene.join(1, 32);
-    let started = scene.start(&mut hand);
+    let mut worker = scene.join(1, 32);
+    let started = scene.start(&mut worker);
     assert_eq!(started.len(), 32);
     assert_eq!(started[15..19], [16, 101, 102, 17]);
 }
@@ -252,30 +252,30 @@ fn unreadable_job_blocks_only_its_key() {
 #[test]
 fn third_holder_runs_a_suspect_alone() {
     let mut scene = Scene::new("--");
-    let mut hand = scene.join(1, 8);
+    let mut worker = scene.join(1, 8);
     for id in 2..=3 {
-        assert_eq!(scene.start(&mut hand), [1, 2]);
-        hand = scene.join(id, 8);
-        scene.pass(9, &mut hand);
+        assert_eq!(scene.start(&mut worker), [1, 2]);
+        worker = scene.join(id, 8);
+        scene.pass(9, &mut worker);
     }
-    assert_eq!(scene.start(&mut hand), [1]);
+    assert_eq!(scene.start(&mut worker), [1]);
     assert_eq!(scene.log.shares[SHARE].failures[&1], 1);
-    hand.drain();
-    hand.give_up();
-    assert!(!scene.exchange(&mut hand, false));
+    worker.drain();
+    worker.give_up();
+    assert!(!scene.exchange(&mut worker, false));
     assert_eq!(scene.log.shares[SHARE].failures[&1], 0);
 }
 
 #[test]
 fn late_acknowledgement_prevents_the_next_try() {
     let mut scene = Scene::new("a");
-    let mut hand = scene.join(1, 1);
-    assert_eq!(scene.start(&mut hand), [1]);
-    hand.end(1, Outcome::TimedOut);
-    scene.pass(2, &mut hand);
-    hand.acknowledge(1, 1);
-    scene.pass(2, &mut hand);
-    assert!(scene.start(&mut hand).is_empty());
+    let mut worker = scene.join(1, 1);
+    assert_eq!(scene.start(&mut worker), [1]);
+    worker.end(1, Outcome::TimedOut);
+    scene.pass(2, &mut worker);
+    worker.acknowledge(1, 1);
+    scene.pass(2, &mut worker);
+    assert!(scene.start(&mut worker).is_empty());
     assert!(scene.log.shares[SHARE].is_finished(1));
 }
 
@@ -283,30 +283,30 @@ fn late_acknowledgement_prevents_the_next_try() {
 fn new_workers_do_not_put_off_a_burial() {
     let mut scene = Scene::new("a");
     for id in 1..=3 {
-        let mut hand = scene.join(id, 1);
-        assert_eq!(scene.start(&mut hand), [1]);
-        hand.end(1, Outcome::Unreadable);
-        scene.pass(6, &mut hand);
+        let mut worker = scene.join(id, 1);
+        assert_eq!(scene.start(&mut worker), [1]);
+        worker.end(1, Outcome::Unreadable);
+        scene.pass(6, &mut worker);
         assert_eq!(scene.dispatcher.is_waiting(1), id < 3);
-        hand.drain();
-        assert!(!scene.exchange(&mut hand, false));
+        worker.drain();
+        assert!(!scene.exchange(&mut worker, false));
     }
 }
 
 #[test]
 fn try_beyond_the_end_finishes_no_later_job() {
-    let mut hand = Scene::new("-").join(1, 1);
-    assert!(hand.take(Duration::ZERO).is_some());
+    let mut worker = Scene::new("-").join(1, 1);
+    assert!(worker.take(Duration::ZERO).is_some());
 
     // The disk is from a time before that job.
     let mut scene = Scene::new("");
     scene.join(1, 1);
     scene.change_leader();
-    hand.drain();
-    assert!(scene.exchange(&mut hand, true));
+    worker.drain();
+    assert!(scene.exchange(&mut worker, true));
     scene.log.end.offset = 1;
-    hand.acknowledge(1, 1);
-    assert!(!scene.exchange(&mut hand, false));
+    worker.acknowledge(1, 1);
+    assert!(!scene.exchange(&mut worker, false));
     assert!(scene.log.shares[SHARE].is_open(1));
 }
 
@@ -316,12 +316,12 @@ fn postponed_jobs_fit_into_their_memory() {
     // Payloads take up to 4 of a queue's 32 MiB.
     const BUDGET: usize = (28 << 20) / MAX_JOBS * JOBS;
     let mut scene = Scene::new(&String::from_iter(('a'..).take(JOBS)));
-    let mut hand = scene.join(1, u32::MAX);
-    assert_eq!(scene.start(&mut hand).len(), JOBS);
+    let mut worker = scene.join(1, u32::MAX);
+    assert_eq!(scene.start(&mut worker).len(), JOBS);
     for number in 1..=JOBS as u64 {
-        hand.end(number, Outcome::RetryAfter(3600 * SECOND));
+        worker.end(number, Outcome::RetryAfter(3600 * SECOND));
     }
-    scene.pass(2, &mut hand);
+    scene.pass(2, &mut worker);
     for _ in 0..2 {
         let words = scene.log.shares[SHARE].failures.len() * (size_of::<u64>() + size_of::<u32>());
         let slots = JOBS * size_of::<(u64, usize)>();

@@ -6,7 +6,7 @@ use tracing::warn;
 
 use super::{
     files::Found,
-    keeper::{Keeper, RECHECK},
+    replica::{RECHECK, TopicReplica},
 };
 use crate::{
     rt::{self, fs},
@@ -26,25 +26,25 @@ const SCRUB_FILE_PAUSE: Duration = Duration::from_secs(5);
 const SCRUB_PASS_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Lists the files at a start. No file is read, so a start takes the same time at any size.
-pub(crate) async fn find_files(keeper: &Keeper) {
+pub(crate) async fn find_files(replica: &TopicReplica) {
     loop {
-        let found = keeper.on_disk(|files| files.prepare()).await;
-        keeper.set_trouble(found.as_ref().err());
+        let found = replica.on_disk(|files| files.prepare()).await;
+        replica.set_trouble(found.as_ref().err());
         match found {
-            Ok(found) => return keeper.held.send_modify(|held| held.extend(sound(&found))),
+            Ok(found) => return replica.held.send_modify(|held| held.extend(sound(&found))),
             Err(_) => rt::sleep(RECHECK).await,
         }
     }
 }
 
-pub(crate) async fn write_sealed(keeper: &Keeper) {
+pub(crate) async fn write_sealed(replica: &TopicReplica) {
     let next = |log: &Log| {
-        let id = log.sealed().find(|id| !keeper.holds(id))?;
+        let id = log.sealed().find(|id| !replica.holds(id))?;
         let excerpt = log.tail.excerpt(id.first - 1, id.end.offset, u64::MAX);
         Some((id, log.layouts.clone(), excerpt))
     };
     loop {
-        let (id, mut layouts, excerpt) = keeper.until(next).await;
+        let (id, mut layouts, excerpt) = replica.until(next).await;
         let make = move || {
             let blocks = excerpt.load()?;
             layouts.retain(|id, _| blocks.iter().any(|block| block.layout == *id));
@@ -52,24 +52,24 @@ pub(crate) async fn write_sealed(keeper: &Keeper) {
             let file = segment::encode(layouts, &blocks).map_err(io::Error::other)?;
             Ok(file.into())
         };
-        if keeper.store(id, make).await.is_err() {
+        if replica.store(id, make).await.is_err() {
             // The holdings have the error, or the node's health has the shortage.
             rt::sleep(RECHECK).await;
         }
     }
 }
 
-pub(crate) async fn sweep(keeper: &Keeper) {
+pub(crate) async fn sweep(replica: &TopicReplica) {
     let facts = |log: &Log| (log.start, log.pins.is_empty());
     loop {
-        let seen = keeper.look(facts).await;
-        if let Err(error) = sweep_once(keeper).await {
-            warn!(topic = keeper.access.topic(), %error, "dropped segments cannot be deleted now");
+        let seen = replica.look(facts).await;
+        if let Err(error) = sweep_once(replica).await {
+            warn!(topic = replica.access.topic(), %error, "dropped segments cannot be deleted now");
         }
         rt::sleep(MIN_SURVEY_PAUSE).await;
         _ = rt::timeout(
             MAX_SURVEY_PAUSE,
-            keeper.until(|log| (facts(log) != seen).then_some(())),
+            replica.until(|log| (facts(log) != seen).then_some(())),
         )
         .await;
     }
@@ -78,16 +78,16 @@ pub(crate) async fn sweep(keeper: &Keeper) {
 /// Notices vanished files, and deletes those before the topic's start.
 ///
 /// A file never goes just because the manifest lacks it. Otherwise a group that was founded empty would erase all files.
-async fn sweep_once(keeper: &Keeper) -> anyhow::Result<()> {
-    let held = keeper.held.borrow().clone();
-    let mut found = keeper.on_disk(|files| files.list()).await?;
+async fn sweep_once(replica: &TopicReplica) -> anyhow::Result<()> {
+    let held = replica.held.borrow().clone();
+    let mut found = replica.on_disk(|files| files.list()).await?;
     for id in held.difference(&sound(&found)) {
-        keeper.lose(*id, "the file is gone");
+        replica.lose(*id, "the file is gone");
     }
-    if !keeper.group.is_online() {
+    if !replica.group.is_online() {
         return Ok(());
     }
-    let foreign = keeper
+    let foreign = replica
         .look(|log| {
             found
                 .iter()
@@ -95,21 +95,21 @@ async fn sweep_once(keeper: &Keeper) -> anyhow::Result<()> {
                 .count()
         })
         .await;
-    keeper.note(|holdings| holdings.foreign = foreign);
+    replica.note(|holdings| holdings.foreign = foreign);
     let may_go = |log: &Log, file: &Found| file.id.is_some_and(|id| log.may_delete(id));
-    keeper
+    replica
         .look(|log| found.retain(|file| may_go(log, file)))
         .await;
     if found.is_empty() {
         return Ok(());
     }
     // A restore can move the start back, so only the current state decides.
-    let _deleting = keeper.deleting.lock().await;
-    keeper
+    let _deleting = replica.deleting.lock().await;
+    replica
         .group
         .read(|log| found.retain(|file| may_go(log, file)))
         .await?;
-    keeper.held.send_modify(|held| {
+    replica.held.send_modify(|held| {
         found
             .iter()
             .filter_map(|file| file.id)
@@ -119,22 +119,22 @@ async fn sweep_once(keeper: &Keeper) -> anyhow::Result<()> {
     Ok(rt::blocking(move || found.iter().try_for_each(remove)).await?)
 }
 
-pub(crate) async fn scrub(keeper: &Keeper) {
+pub(crate) async fn scrub(replica: &TopicReplica) {
     loop {
         let list = |log: &Log| {
             let ids: Vec<_> = log.released_segments().map(|segment| segment.id).collect();
             (!ids.is_empty()).then_some(ids)
         };
-        let mut ids = keeper.until(list).await;
+        let mut ids = replica.until(list).await;
         let began = rt::now();
         // Frequent restarts must not keep the last files from being read.
         let first = rt::random_u64() as usize % ids.len();
         ids.rotate_left(first);
         for id in ids {
-            if keeper.holds(&id) {
+            if replica.holds(&id) {
                 rt::sleep(SCRUB_FILE_PAUSE).await;
                 // After a failure the file counts as missing, which is logged and repaired.
-                drop(rt::retry(|| keeper.read_file(id, move |files| files.load(id))).await);
+                drop(rt::retry(|| replica.read_file(id, move |files| files.load(id))).await);
             }
         }
         rt::sleep_until(began + SCRUB_PASS_INTERVAL).await;

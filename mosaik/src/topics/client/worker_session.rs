@@ -1,4 +1,4 @@
-//! Connects a worker's hand to the application, to the clock, and to each leader in turn.
+//! Connects a worker's jobs to the application, to the clock, and to each leader in turn.
 //!
 //! A leader of mosaik 0.1.3 knows no reports. Under such a leader, the jobs come from a volatile share.
 
@@ -26,7 +26,7 @@ use crate::{
         message::{Failure, Request},
         proto::{
             exchange::{Answer, Call, History, Turn},
-            hand::{Hand, Urgency},
+            worker_jobs::{Urgency, WorkerJobs},
         },
         state::{position::TopicPosition, share::StoredJob},
     },
@@ -47,12 +47,12 @@ const IDLE_FAREWELL: Duration = Duration::from_millis(500);
 const UNSERVED: Duration = Duration::from_secs(3);
 
 /// The state that a worker shares with its jobs and its task.
-pub(crate) struct Bench {
+pub(crate) struct SharedWorker {
     began: Instant,
     state: Mutex<State>,
     /// Notified when a report becomes more urgent.
     news: Notify,
-    /// Notified when the hand has something to time.
+    /// Notified when the worker has something to time.
     filled: Notify,
     drained: Notify,
     /// Set under a leader of mosaik 0.1.3.
@@ -74,17 +74,17 @@ struct Served {
 }
 
 struct State {
-    hand: Hand,
+    worker: WorkerJobs,
     urgency: Urgency,
     application: Option<Waker>,
 }
 
-impl Bench {
+impl SharedWorker {
     pub(crate) fn new(terms: Terms, retry_delay: Duration) -> Self {
         Self {
             began: rt::now(),
             state: Mutex::new(State {
-                hand: Hand::new(new_id(), terms, retry_delay),
+                worker: WorkerJobs::new(new_id(), terms, retry_delay),
                 urgency: Urgency::None,
                 application: None,
             }),
@@ -100,9 +100,9 @@ impl Bench {
 
     /// Returns `None` once the worker drains.
     pub(crate) fn poll_job(self: &Arc<Self>, cx: &mut Context<'_>) -> Poll<Option<Job<StoredJob>>> {
-        let taken = self.change(Hand::take).or_else(|| {
+        let taken = self.change(WorkerJobs::take).or_else(|| {
             lock(&self.state).application = Some(cx.waker().clone());
-            self.change(Hand::take)
+            self.change(WorkerJobs::take)
         });
         if let Some((number, job, failures)) = taken {
             let offset = job.offset;
@@ -114,7 +114,7 @@ impl Bench {
                 number,
             )));
         }
-        if lock(&self.state).hand.is_draining() {
+        if lock(&self.state).worker.is_draining() {
             return Poll::Ready(None);
         }
         let mut volatile = lock(&self.volatile);
@@ -125,7 +125,7 @@ impl Bench {
 
     /// Takes no more jobs.
     pub(crate) fn drain(&self) {
-        self.change(|hand, _| hand.drain());
+        self.change(|worker, _| worker.drain());
         self.wake();
     }
 
@@ -139,20 +139,20 @@ impl Bench {
         })
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Hand, Duration) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut WorkerJobs, Duration) -> T) -> T {
         let mut state = lock(&self.state);
         // The clock is read each time, because no other task may have run since a pause of the process.
         let now = self.began.elapsed();
-        let was_empty = state.hand.is_empty();
-        let result = change(&mut state.hand, now);
-        let urgency = state.hand.urgency(now);
+        let was_empty = state.worker.is_empty();
+        let result = change(&mut state.worker, now);
+        let urgency = state.worker.urgency(now);
         if std::mem::replace(&mut state.urgency, urgency) < urgency {
             self.news.notify_one();
         }
-        if was_empty && !state.hand.is_empty() {
+        if was_empty && !state.worker.is_empty() {
             self.filled.notify_one();
         }
-        if state.hand.is_drained() {
+        if state.worker.is_drained() {
             self.drained.notify_one();
         }
         result
@@ -181,21 +181,21 @@ impl Bench {
     }
 
     fn is_empty(&self) -> bool {
-        lock(&self.state).hand.is_empty()
+        lock(&self.state).worker.is_empty()
     }
 }
 
-impl StoredTries for Bench {
+impl StoredTries for SharedWorker {
     fn renew(&self, number: u64) -> bool {
-        self.change(|hand, now| hand.renew(number, now))
+        self.change(|worker, now| worker.renew(number, now))
     }
 
     fn acknowledge(&self, number: u64, offset: u64) {
-        self.change(|hand, _| hand.acknowledge(number, offset));
+        self.change(|worker, _| worker.acknowledge(number, offset));
     }
 
     fn end(&self, number: u64, outcome: Outcome) {
-        self.change(|hand, _| hand.end(number, outcome));
+        self.change(|worker, _| worker.end(number, outcome));
     }
 }
 
@@ -205,20 +205,20 @@ fn new_id() -> u64 {
 }
 
 /// The task of a worker.
-pub(crate) struct Attendant {
+pub(crate) struct WorkerSession {
     pub(crate) access: Access,
     pub(crate) streams: Streams,
     pub(crate) share: String,
     pub(crate) terms: Terms,
     pub(crate) retry_delay: Duration,
-    pub(crate) bench: Arc<Bench>,
+    pub(crate) shared: Arc<SharedWorker>,
     /// Whether a leader serves the worker.
     pub(crate) has_place: watch::Sender<bool>,
     /// A drain waits until all clones of this receiver are dropped.
     pub(crate) at_work: watch::Receiver<()>,
 }
 
-impl Attendant {
+impl WorkerSession {
     /// Returns when the worker has drained, and its results are stored.
     pub(crate) async fn run(&self, shift: &Shift) {
         tokio::select! {
@@ -235,15 +235,15 @@ impl Attendant {
         tokio::select! {
             biased;
             () = shift.ending() => {}
-            () = self.bench.drained.notified() => {}
+            () = self.shared.drained.notified() => {}
         }
     }
 
     async fn follow_shift(&self, shift: &Shift) -> Infallible {
         shift.ending().await;
-        self.bench.drain();
+        self.shared.drain();
         shift.overdue().await;
-        let jobs = self.bench.change(|hand, _| hand.give_up());
+        let jobs = self.shared.change(|worker, _| worker.give_up());
         if jobs > 0 {
             warn!(
                 topic = self.access.topic(),
@@ -254,11 +254,11 @@ impl Attendant {
     }
 
     async fn farewell_is_over(&self) {
-        self.bench.drained.notified().await;
-        if lock(&self.bench.volatile).is_some() {
+        self.shared.drained.notified().await;
+        if lock(&self.shared.volatile).is_some() {
             return;
         }
-        if self.bench.is_empty() {
+        if self.shared.is_empty() {
             return rt::sleep(IDLE_FAREWELL).await;
         }
         rt::sleep(FAREWELL).await;
@@ -271,11 +271,11 @@ impl Attendant {
 
     async fn keep_time(&self) -> Infallible {
         loop {
-            if self.bench.is_empty() {
-                self.bench.filled.notified().await;
+            if self.shared.is_empty() {
+                self.shared.filled.notified().await;
             }
             rt::sleep(TICK).await;
-            let jobs = self.bench.change(Hand::tick);
+            let jobs = self.shared.change(WorkerJobs::tick);
             if jobs > 0 {
                 warn!(
                     topic = self.access.topic(),
@@ -294,7 +294,7 @@ impl Attendant {
                 None => Failure::unavailable("no leader is known"),
                 Some(leader) => tokio::select! {
                     biased;
-                    ended = Box::pin(self.attend(leader, &mut history)) => match ended {
+                    ended = Box::pin(self.work_for(leader, &mut history)) => match ended {
                         Ok(()) => return,
                         Err(failure) => failure,
                     },
@@ -305,7 +305,7 @@ impl Attendant {
                 debug!(share = self.share, %failure, "a worker has lost its leader");
                 retry.reset();
             }
-            *lock(&self.bench.obstacle) = Some(failure.to_string());
+            *lock(&self.shared.obstacle) = Some(failure.to_string());
             rt::sleep(retry.delay()).await;
         }
     }
@@ -323,12 +323,12 @@ impl Attendant {
             .has_place
             .send_if_modified(|had| std::mem::replace(had, has_place) != has_place);
         if has_changed {
-            lock(&self.bench.served).changed_at = self.bench.began.elapsed();
+            lock(&self.shared.served).changed_at = self.shared.began.elapsed();
         }
         has_changed
     }
 
-    async fn attend(&self, leader: PeerId, history: &mut Option<History>) -> Result<(), Failure> {
+    async fn work_for(&self, leader: PeerId, history: &mut Option<History>) -> Result<(), Failure> {
         let mut host = self.access.dial(leader).await?;
         let turn: Turn = loop {
             match host.ask(&self.request(Call::Turn)).await {
@@ -341,7 +341,7 @@ impl Attendant {
         };
         self.retire_volatile();
         // Disks that are restored from copies keep their charter, but give their last offsets to other jobs.
-        let delivered = *lock(&self.bench.delivered);
+        let delivered = *lock(&self.shared.delivered);
         if let Some(position) = delivered
             && !host
                 .ask::<bool>(&self.request(Call::Continues(position)))
@@ -354,7 +354,7 @@ impl Attendant {
             return Ok(());
         }
         self.set_place(true);
-        *lock(&self.bench.obstacle) = None;
+        *lock(&self.shared.obstacle) = None;
         tokio::select! {
             biased;
             ended = self.keep_reporting(&mut host, turn.id) => ended,
@@ -366,15 +366,16 @@ impl Attendant {
     fn enter(&self, history: &mut Option<History>, next: Option<History>) {
         if std::mem::replace(history, next) != next {
             // The register may still list this id, and a leader would wait for it.
-            self.bench.change(|hand, _| hand.restart(hand.id, false));
-            *lock(&self.bench.delivered) = None;
+            self.shared
+                .change(|worker, _| worker.restart(worker.id, false));
+            *lock(&self.shared.delivered) = None;
         }
     }
 
     async fn keep_reporting(&self, host: &mut Host, turn: u64) -> Result<(), Failure> {
         loop {
-            self.bench.reaches(Urgency::Soon).await;
-            _ = rt::timeout(LINGER, self.bench.reaches(Urgency::Now)).await;
+            self.shared.reaches(Urgency::Soon).await;
+            _ = rt::timeout(LINGER, self.shared.reaches(Urgency::Now)).await;
             if !self.exchange(host, turn, false).await? {
                 return Ok(());
             }
@@ -390,30 +391,34 @@ impl Attendant {
         turn: u64,
         is_greeting: bool,
     ) -> Result<bool, Failure> {
-        let report = self.bench.change(|hand, now| hand.report(is_greeting, now));
+        let report = self
+            .shared
+            .change(|worker, now| worker.report(is_greeting, now));
         let is_leaving = report.is_leaving;
         let request = self.request(Call::Report { turn, report });
         let (answer, end): (Option<Answer>, TopicPosition) = host.ask(&request).await?;
         match answer {
             Some(answer) => {
                 if !answer.jobs.is_empty() {
-                    *lock(&self.bench.delivered) = Some(end);
+                    *lock(&self.shared.delivered) = Some(end);
                 }
-                self.bench.count(&answer);
-                self.bench.change(|hand, now| hand.receive(answer, now));
-                self.bench.wake();
+                self.shared.count(&answer);
+                self.shared
+                    .change(|worker, now| worker.receive(answer, now));
+                self.shared.wake();
                 Ok(true)
             }
             None if is_leaving => Ok(false),
             None => {
-                if !self.bench.is_empty() {
+                if !self.shared.is_empty() {
                     warn!(
                         topic = self.access.topic(),
                         share = self.share,
                         "a worker was silent for too long, and has lost its jobs"
                     );
                 }
-                self.bench.change(|hand, _| hand.restart(new_id(), true));
+                self.shared
+                    .change(|worker, _| worker.restart(new_id(), true));
                 Err(Failure::unavailable("the worker's lease has ended"))
             }
         }
@@ -421,12 +426,12 @@ impl Attendant {
 
     /// Waits for jobs on a second line, so that the first line stays free for results.
     async fn listen(&self, leader: PeerId, turn: u64) -> Result<Infallible, Failure> {
-        let worker = lock(&self.bench.state).hand.id;
+        let worker = lock(&self.shared.state).worker.id;
         let request = self.request(Call::Bell { turn, worker });
         let mut host = self.access.dial(leader).await?;
         loop {
             if host.ask::<bool>(&request).await? {
-                self.bench.change(|hand, _| hand.has_more = true);
+                self.shared.change(|worker, _| worker.has_more = true);
             }
             tokio::task::consume_budget().await;
         }
@@ -438,10 +443,10 @@ impl Attendant {
 
     /// Joins the volatile share. Returns while that share is offline, because the leader may have been upgraded.
     async fn use_volatile(&self) {
-        let when = lock(&self.bench.volatile)
+        let when = lock(&self.shared.volatile)
             .get_or_insert_with(|| self.volatile())
             .when();
-        self.bench.wake();
+        self.shared.wake();
         if rt::timeout(RECHECK, when.online()).await.is_ok() {
             self.set_place(true);
             when.online().not().await;
@@ -465,7 +470,7 @@ impl Attendant {
     }
 
     fn retire_volatile(&self) {
-        let Some(mut volatile) = lock(&self.bench.volatile).take() else {
+        let Some(mut volatile) = lock(&self.shared.volatile).take() else {
             return;
         };
         let at_work = self.at_work.clone();
@@ -476,17 +481,17 @@ impl Attendant {
     }
 }
 
-impl Reporter for Attendant {
+impl Reporter for WorkerSession {
     fn report(&self, status: &mut LayerStatus) {
         // A volatile worker reports itself.
-        if lock(&self.bench.volatile).is_some() {
+        if lock(&self.shared.volatile).is_some() {
             return;
         }
-        let served = *lock(&self.bench.served);
+        let served = *lock(&self.shared.served);
         let has_place = *self.has_place.borrow();
-        let is_late = !has_place && self.bench.began.elapsed() >= served.changed_at + UNSERVED;
+        let is_late = !has_place && self.shared.began.elapsed() >= served.changed_at + UNSERVED;
         let waits = is_late.then(|| {
-            let why = lock(&self.bench.obstacle).clone();
+            let why = lock(&self.shared.obstacle).clone();
             Missing::new(
                 Obstacle::Absent,
                 why.unwrap_or_else(|| "no leader has answered".into()),
@@ -513,11 +518,11 @@ impl Reporter for Attendant {
     }
 }
 
-impl Drop for Attendant {
+impl Drop for WorkerSession {
     fn drop(&mut self) {
         self.set_place(false);
-        self.bench.drain();
-        self.bench.change(|hand, _| hand.give_up());
+        self.shared.drain();
+        self.shared.change(|worker, _| worker.give_up());
         self.retire_volatile();
     }
 }

@@ -31,7 +31,7 @@ const MAX_READS: usize = 8;
 /// The interval at which a task looks at the state without a new entry, because a repair replaces the state unannounced.
 pub(crate) const RECHECK: Duration = Duration::from_secs(1);
 
-pub(crate) struct Keeper {
+pub(crate) struct TopicReplica {
     pub(crate) group: Group<Log>,
     pub(crate) access: Access,
     /// The limits that this node's program declares.
@@ -51,7 +51,7 @@ pub(crate) struct Keeper {
     reads: Semaphore,
 }
 
-impl Keeper {
+impl TopicReplica {
     pub(crate) fn new(
         group: Group<Log>,
         access: Access,

@@ -34,7 +34,7 @@ pub(crate) enum Urgency {
 }
 
 #[derive(Debug)]
-pub(crate) struct Hand {
+pub(crate) struct WorkerJobs {
     terms: Terms,
     first_delay: Duration,
     pub(crate) id: u64,
@@ -67,7 +67,7 @@ struct Unseen {
     arrived: Duration,
 }
 
-impl Hand {
+impl WorkerJobs {
     pub(crate) fn new(id: u64, terms: Terms, first_delay: Duration) -> Self {
         Self {
             terms,

@@ -17,7 +17,7 @@ const REST: Millis = 1_000;
 const TRIAL: Millis = 5_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Seat {
+pub(super) struct WorkerView {
     pub(super) presence: Presence,
     /// The time of the last call.
     pub(super) last_call: Millis,
@@ -64,7 +64,7 @@ pub(super) struct Trial {
     pub(super) has_begun: bool,
 }
 
-impl Seat {
+impl WorkerView {
     pub(super) fn is_present(&self) -> bool {
         self.presence == Presence::Present
     }
