@@ -1,4 +1,4 @@
-//! On the directory's leader, starts one [move](crate::keyed::proto::balance) after another. The key's stewards carry each out.
+//! On the directory's leader, starts one [move](crate::keyed::proto::balance) after another. The key's movers carry each out.
 
 use std::{collections::BTreeSet, time::Duration};
 

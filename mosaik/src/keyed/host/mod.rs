@@ -2,10 +2,10 @@
 
 mod balancer;
 mod cleaner;
-mod keeper;
+mod mover;
+mod reconciler;
 mod records;
 mod shared;
-mod steward;
 mod supervisor;
 
 pub(super) use shared::Kind;

@@ -11,7 +11,7 @@ use tracing::{debug, warn};
 
 use super::{
     balancer, cleaner,
-    keeper::Keeper,
+    reconciler::Reconciler,
     records::Records,
     shared::{Host, Kind},
 };
@@ -106,7 +106,7 @@ async fn open_stored(host: &Arc<Host>) -> Vec<std::path::PathBuf> {
                 host.is_new.get_or_init(|| loaded.is_empty());
                 let damaged = loaded.iter().filter_map(|record| record.clone().err());
                 let damaged = damaged.collect();
-                start_keepers(host, loaded.into_iter().flatten().collect()).await;
+                start_reconcilers(host, loaded.into_iter().flatten().collect()).await;
                 return damaged;
             }
             Err(error) => {
@@ -124,13 +124,13 @@ async fn open_stored(host: &Arc<Host>) -> Vec<std::path::PathBuf> {
 
 /// A member of a replaced host would make the key's leader admit it, and remove it again. With many keys, that stalls them all.
 /// So the host asks the directory first. Without an answer it opens all members, because keys must work without the directory.
-async fn start_keepers(host: &Arc<Host>, records: Vec<(String, Record)>) {
+async fn start_reconcilers(host: &Arc<Host>, records: Vec<(String, Record)>) {
     // A key with fewer than three hosts has no quorum that could replace an absent host.
     let (doubtful, certain): (Vec<_>, Vec<_>) = records
         .into_iter()
         .partition(|(_, record)| record.terms.founders > 2);
     for (key, record) in certain {
-        Keeper::start(host, key, Some(record));
+        Reconciler::start(host, key, Some(record));
     }
     if doubtful.is_empty() {
         return;
@@ -146,8 +146,8 @@ async fn start_keepers(host: &Arc<Host>, records: Vec<(String, Record)>) {
     let replaced = answer.ok().and_then(Result::ok).unwrap_or_default();
     for (key, record) in doubtful {
         match replaced.contains(&key) {
-            true => Keeper::start_replaced(host, key, record),
-            false => Keeper::start(host, key, Some(record)),
+            true => Reconciler::start_replaced(host, key, record),
+            false => Reconciler::start(host, key, Some(record)),
         }
     }
 }
@@ -165,7 +165,7 @@ async fn follow(host: &Arc<Host>) {
             let listed = select(host, |entry| entry.lists(me).then_some(()));
             for (key, ..) in listed {
                 if !lock(&host.keys).contains_key(&key) {
-                    Keeper::start(host, key, None);
+                    Reconciler::start(host, key, None);
                 }
             }
             host.changes.send_replace(true);

@@ -7,8 +7,8 @@ use futures::future::OptionFuture;
 use tracing::{Instrument, Span, debug, info, info_span, warn};
 
 use super::{
+    mover::{Mover, Progress},
     shared::{Held, Host, is_evicted},
-    steward::{Progress, Steward},
 };
 use crate::{
     groups::{
@@ -31,36 +31,38 @@ const SAVE_AGAIN: Duration = Duration::from_secs(60);
 /// A duty that fails for this time is a problem, and is then tried at this interval.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-pub(super) struct Keeper {
+pub(super) struct Reconciler {
     host: Arc<Host>,
     key: String,
     held: Held,
-    steward: Steward,
+    mover: Mover,
     failing_since: Option<Instant>,
     /// Whether the last member has stopped with an export.
     is_saved: bool,
 }
 
-impl Keeper {
+impl Reconciler {
     /// The member of a stored key is open when this returns.
     pub(super) fn start(host: &Arc<Host>, key: String, record: Option<Record>) {
-        let mut keeper = Self::new(host, key, record);
-        keeper.follow_record();
-        let span = keeper.span();
-        host.directory.tasks().spawn(keeper.run().instrument(span));
+        let mut reconciler = Self::new(host, key, record);
+        reconciler.follow_record();
+        let span = reconciler.span();
+        host.directory
+            .tasks()
+            .spawn(reconciler.run().instrument(span));
     }
 
     /// Erases a key that the directory lists without this host. The member opens only if the key's leader does not confirm that.
     pub(super) fn start_replaced(host: &Arc<Host>, key: String, record: Record) {
-        let mut keeper = Self::new(host, key, Some(record));
-        keeper.publish();
-        let span = keeper.span();
+        let mut reconciler = Self::new(host, key, Some(record));
+        reconciler.publish();
+        let span = reconciler.span();
         let task = async move {
-            if let Err(error) = Box::pin(keeper.erase_unopened()).await {
+            if let Err(error) = Box::pin(reconciler.erase_unopened()).await {
                 debug!("the key is opened before it is erased: {error:#}");
             }
-            keeper.follow_record();
-            keeper.run().await;
+            reconciler.follow_record();
+            reconciler.run().await;
         };
         host.directory.tasks().spawn(task.instrument(span));
     }
@@ -73,7 +75,7 @@ impl Keeper {
                 record,
                 ..Held::default()
             },
-            steward: Steward::default(),
+            mover: Mover::default(),
             failing_since: None,
             is_saved: false,
         }
@@ -173,12 +175,12 @@ impl Keeper {
         }
         match (self.local_duty(), &self.held.member) {
             (Duty::Rest, _) if !self.host.directory.is_online() => {
-                self.steward = Steward::default();
+                self.mover = Mover::default();
                 return Ok(Progress::Waits);
             }
             (Duty::Rest, _) if !self.is_abandoned() => return Ok(Progress::Done),
             (Duty::Serve(entry), Some(member)) => {
-                if let Some(progress) = self.steward.idle(&self.host, member, &entry) {
+                if let Some(progress) = self.mover.idle(&self.host, member, &entry) {
                     return Ok(progress);
                 }
             }
@@ -215,7 +217,7 @@ impl Keeper {
             (Duty::Serve(entry), Some(record)) => {
                 let member = self.follow_record().context("the key has no member")?;
                 if self
-                    .steward
+                    .mover
                     .advance(&host, &self.key, &member, &entry)
                     .await?
                     == Progress::IsRemoved
@@ -392,7 +394,7 @@ impl Keeper {
             .set(&self.key, None)
             .await
             .context("its record cannot be removed")?;
-        (self.held.record, self.steward) = Default::default();
+        (self.held.record, self.mover) = Default::default();
         info!("this node no longer hosts the key");
         Ok(())
     }
@@ -424,7 +426,7 @@ impl Keeper {
     }
 }
 
-/// Completes once the facts that a keeper reads differ from those at this call.
+/// Completes once the facts that a reconciler reads differ from those at this call.
 fn news(member: &Group<()>) -> impl Future<Output = ()> + Send + use<> {
     let shared = member.joined().shared.clone();
     let mut status = shared.status().subscribe();

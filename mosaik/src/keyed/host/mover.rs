@@ -39,12 +39,12 @@ enum Move {
 }
 
 #[derive(Default)]
-pub(super) struct Steward {
+pub(super) struct Mover {
     /// On the leader, the time since which each host is absent.
     absent: VecMap<Place, Instant>,
 }
 
-impl Steward {
+impl Mover {
     /// Notes the absent hosts. Returns `None` if there is work for [`advance`](Self::advance).
     pub(super) fn idle(
         &mut self,
