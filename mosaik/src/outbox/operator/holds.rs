@@ -32,7 +32,7 @@ type Reply = oneshot::Sender<Result<(), OperatorError>>;
 #[must_use = "dropping the holds releases them"]
 pub struct Holds {
     /// Each group, with the channel that tells its task to release.
-    keepers: Vec<(String, oneshot::Sender<Reply>)>,
+    releases: Vec<(String, oneshot::Sender<Reply>)>,
 }
 
 impl Operator {
@@ -42,21 +42,21 @@ impl Operator {
     pub async fn hold(&self, groups: &[impl AsRef<str>]) -> Result<Holds, OperatorError> {
         let connecting = Vec::from_iter(groups.iter().map(|group| self.connect(group.as_ref())));
         let me = self.settings.groups.peer_table().mesh().discovery.me();
-        let mut keepers = Vec::new();
+        let mut releases = Vec::new();
         let mut answers = Vec::new();
         for connection in try_join_all(connecting).await? {
             if connection.fields.sends {
                 let (reply, taken) = oneshot::channel();
                 let (end, ended) = oneshot::channel();
-                keepers.push((connection.group.clone(), end));
+                releases.push((connection.group.clone(), end));
                 answers.push(answer(connection.group.clone(), taken));
                 let renews = !me.is_command() || self.has_older_member(&connection.group);
-                let keeper = keep(connection, hold_id(me.boot()), renews, reply, ended);
-                Tasks::new(Span::current()).spawn(self.keepers.track_future(keeper));
+                let renewal = keep(connection, hold_id(me.boot()), renews, reply, ended);
+                Tasks::new(Span::current()).spawn(self.keepers.track_future(renewal));
             }
         }
         try_join_all(answers).await?;
-        Ok(Holds { keepers })
+        Ok(Holds { releases })
     }
 
     /// Whether a member may lead that knows only renewals.
@@ -79,7 +79,7 @@ impl Holds {
     /// If a group does not confirm that its hold has lasted until now. The exported states then may not fit together.
     pub async fn release(self) -> Result<(), OperatorError> {
         let mut answers = Vec::new();
-        for (group, end) in self.keepers {
+        for (group, end) in self.releases {
             let (reply, released) = oneshot::channel();
             // If the task is gone, the answer says so.
             drop(end.send(reply));
