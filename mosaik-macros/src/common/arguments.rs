@@ -49,7 +49,7 @@ pub(crate) fn parse(
             set(&name, &meta)
         } else if misplaced.contains(&name.as_str()) {
             Err(meta.error(format!("`{name}` does not belong here: move it to {place}")))
-        } else if let Some((_, message)) = absent.iter().find(|option| option.0 == name) {
+        } else if let Some((_, message)) = absent.iter().find(|(option, _)| *option == name) {
             Err(meta.error(message))
         } else {
             Err(meta.error(format!(
@@ -75,7 +75,8 @@ pub(crate) fn without_bare_texts(
     names: Names<'_>,
     errors: &mut Vec<syn::Error>,
 ) -> TokenStream {
-    let is_comma = |token: &TokenTree| matches!(token, TokenTree::Punct(it) if it.as_char() == ',');
+    let is_comma =
+        |token: &TokenTree| matches!(token, TokenTree::Punct(punct) if punct.as_char() == ',');
     let mut kept = TokenStream::new();
     // A comma can also be inside a value, among generic arguments or a closure's parameters. No string stands there.
     for part in Vec::from_iter(args).split_inclusive(is_comma) {

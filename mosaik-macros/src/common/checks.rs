@@ -26,7 +26,7 @@ pub(crate) fn encodable(
 ) -> TokenStream {
     let advice = ADVICE.iter().find(|(_, words)| mentions(ty, words));
     checked(
-        advice.map_or("encodable", |advice| advice.0),
+        advice.map_or("encodable", |(check, _)| check),
         ty,
         generics,
         private,
@@ -63,10 +63,10 @@ pub(crate) fn first(origin: &impl ToTokens, ty: &TokenStream) -> TokenStream {
 /// Whether an attribute among the tokens names the lint, or all warnings.
 fn names_lint(tokens: TokenStream, lint: &str) -> bool {
     tokens.into_iter().any(|token| match token {
-        TokenTree::Group(it) if it.delimiter() == Delimiter::Bracket => {
-            mentions(&it, &[lint, "warnings"])
+        TokenTree::Group(group) if group.delimiter() == Delimiter::Bracket => {
+            mentions(&group, &[lint, "warnings"])
         }
-        TokenTree::Group(it) => names_lint(it.stream(), lint),
+        TokenTree::Group(group) => names_lint(group.stream(), lint),
         _ => false,
     })
 }

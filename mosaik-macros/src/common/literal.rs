@@ -57,9 +57,9 @@ fn is_constant(value: &Expr) -> bool {
     match value {
         Expr::Group(group) => is_constant(&group.expr),
         Expr::Macro(_) => true,
-        Expr::Path(it) => match it.path.get_ident() {
+        Expr::Path(expr) => match expr.path.get_ident() {
             Some(word) => !word.to_string().contains(char::is_lowercase),
-            None => it
+            None => expr
                 .path
                 .segments
                 .iter()

@@ -162,8 +162,8 @@ pub(super) fn take(
 
 fn has_lanes(ty: &Type) -> bool {
     match ty {
-        Type::Group(it) => has_lanes(&it.elem),
-        Type::Path(it) => it
+        Type::Group(group) => has_lanes(&group.elem),
+        Type::Path(named) => named
             .path
             .segments
             .last()

@@ -208,9 +208,11 @@ fn advice(owner: &str, name: &str, has_arguments: bool) -> Option<&'static str> 
     let known = PATHS
         .iter()
         .find(|(known, names, _)| *known == owner && has(names, name));
-    known
-        .map(|(.., advice)| *advice)
-        .or(has(GENERATORS, name).then_some(RANDOM))
+    match known {
+        Some((.., advice)) => Some(*advice),
+        None if has(GENERATORS, name) => Some(RANDOM),
+        None => None,
+    }
 }
 
 fn has(words: &str, word: &str) -> bool {

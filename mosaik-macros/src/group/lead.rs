@@ -91,7 +91,7 @@ fn check(signature: &Signature) -> syn::Result<()> {
     }
     types.try_for_each(|ty| match ty {
         Type::ImplTrait(_) => refuse(ty, GENERIC),
-        Type::Reference(it) if it.mutability.is_some() => refuse(
+        Type::Reference(reference) if reference.mutability.is_some() => refuse(
             ty,
             "resources are shared: take a `&Mutex<…>`, or a clone by value",
         ),
@@ -144,13 +144,13 @@ impl Task {
         let resources = variable("resources");
         let resource = |ty: &Type| match ty {
             // A `&'static T` is itself the resource.
-            Type::Reference(it)
-                if it
+            Type::Reference(reference)
+                if reference
                     .lifetime
                     .as_ref()
                     .is_none_or(|lifetime| lifetime.ident != "static") =>
             {
-                let ty = &it.elem;
+                let ty = &reference.elem;
                 (quote!(#ty), quote!(#resources.declared::<#ty>()))
             }
             _ => (

@@ -131,7 +131,10 @@ pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>
     if kind == Kind::Timer && errors.is_empty() {
         errors.extend(timers::check(signature, &parsed.arguments, every.is_some()));
     }
-    if let Some(wrapper) = wrapper.as_ref().filter(|_| errors.is_empty()) {
+    // After an error the arguments may be incomplete, and further checks would only add noise.
+    if errors.is_empty()
+        && let Some(wrapper) = &wrapper
+    {
         errors.extend(wrapper.check(signature, &parsed.arguments));
         wrapper.allow_unused(&mut function.sig);
     }
@@ -246,9 +249,11 @@ pub(super) fn clashes(methods: &mut [Method]) -> Vec<syn::Error> {
         let of = methods[at].ident.unraw();
         let taken = format!("{of}_many");
         let other = methods.iter().find(|other| other.ident.unraw() == taken);
-        let Some(other) = other.filter(|_| methods[at].has_many && methods[at].sendable) else {
+        let Some(other) = other else { continue };
+        if !methods[at].has_many || !methods[at].sendable {
+            // No method of that name is generated, so nothing collides.
             continue;
-        };
+        }
         let text = format!(
             "`{taken}` is generated to send many `{of}` at once: give this {} another name",
             other.kind

@@ -58,7 +58,8 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
         replace_self::in_method(method, &block.self_ty);
     }
     let mut expansion = Expansion::new(&block, state, &methods, &runtime);
-    (expansion.taken, expansion.hazards) = (taken, hazards);
+    expansion.taken = taken;
+    expansion.hazards = hazards;
     lead::add_bounds(&mut block, &tasks, &expansion.generics);
     expansion.tasks = tasks;
     expansion.ctx_calls = ctx_calls::statements(&block);

@@ -149,7 +149,7 @@ pub(super) fn check_events(block: &mut ItemImpl, methods: &[Method], private: &T
 /// The parameters after `self`, each with the text of its type.
 fn parameters(function: &ImplItemFn) -> impl Iterator<Item = (&Pat, String)> {
     function.sig.inputs.iter().filter_map(|input| match input {
-        FnArg::Typed(it) => Some((&*it.pat, it.ty.to_token_stream().to_string())),
+        FnArg::Typed(typed) => Some((&*typed.pat, typed.ty.to_token_stream().to_string())),
         FnArg::Receiver(_) => None,
     })
 }
@@ -167,9 +167,9 @@ impl VisitMut for Events<'_> {
         visit_mut::visit_expr_method_call_mut(self, call);
         // A unit is left alone, because Clippy warns if it is passed on.
         if call.method == "emit"
-            && matches!(&*call.receiver, Expr::Path(it) if it.path.is_ident(&self.context))
+            && matches!(&*call.receiver, Expr::Path(receiver) if receiver.path.is_ident(&self.context))
             && let Some(event) = call.args.first_mut()
-            && !matches!(event, Expr::Tuple(it) if it.elems.is_empty())
+            && !matches!(event, Expr::Tuple(tuple) if tuple.elems.is_empty())
         {
             let private = self.private;
             let stated = call

@@ -155,7 +155,7 @@ impl Wrapper {
             (Self::Once { .. }, ..) => return None,
             (_, [], _) => (&signature.ident, ONE),
             (_, [_, second, ..], _) => (&second.ty, ONE),
-            (_, _, ReturnType::Type(_, ty)) if !matches!(&**ty, Type::Tuple(it) if it.elems.is_empty()) => {
+            (_, _, ReturnType::Type(_, ty)) if !matches!(&**ty, Type::Tuple(tuple) if tuple.elems.is_empty()) => {
                 (
                     ty,
                     "a message has no caller, so this result would be dropped: store it, or send it back through an outbox",
@@ -180,7 +180,7 @@ impl Wrapper {
         };
         for input in &mut signature.inputs {
             if let FnArg::Typed(input) = input
-                && matches!(&*input.pat, Pat::Ident(it) if uses(key, &it.ident) || is_compared(&it.ident))
+                && matches!(&*input.pat, Pat::Ident(binding) if uses(key, &binding.ident) || is_compared(&binding.ident))
             {
                 input.attrs.push(parse_quote!(#[allow(unused_variables)]));
             }

@@ -148,10 +148,9 @@ impl<'a> Expansion<'a> {
         for token in tokens.iter_mut().take(2) {
             token.set_span(token.span().located_at(field.ty.span()));
         }
-        if let (Some(last), Some(end)) = (
-            tokens.last_mut(),
-            field.ty.to_token_stream().into_iter().last(),
-        ) {
+        if let Some(last) = tokens.last_mut()
+            && let Some(end) = field.ty.to_token_stream().into_iter().last()
+        {
             last.set_span(last.span().located_at(end.span()));
         }
         checks::checked(

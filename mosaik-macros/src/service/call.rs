@@ -225,7 +225,9 @@ fn parameter(typed: &PatType, own: Option<&Type>) -> syn::Result<Parameter> {
         ));
     }
     match ungrouped(&typed.ty) {
-        Type::Reference(it) if it.mutability.is_none() && is_caller(&it.elem) => {
+        Type::Reference(reference)
+            if reference.mutability.is_none() && is_caller(&reference.elem) =>
+        {
             return Ok(Parameter::Caller);
         }
         ty if is_caller(ty) => {
@@ -300,8 +302,8 @@ fn find_self(tokens: TokenStream) -> Option<Ident> {
 /// The item of `impl Stream<Item = T>`, `Pin<Box<dyn Stream<Item = T>>>` or `BoxStream<'_, T>`.
 fn stream_item(ty: &Type) -> Option<&Type> {
     let bounds = match ungrouped(ty) {
-        Type::ImplTrait(it) => &it.bounds,
-        Type::TraitObject(it) => &it.bounds,
+        Type::ImplTrait(opaque) => &opaque.bounds,
+        Type::TraitObject(object) => &object.bounds,
         _ => {
             let segment = last_segment(ty)?;
             return match segment.ident.to_string().as_str() {
@@ -312,8 +314,9 @@ fn stream_item(ty: &Type) -> Option<&Type> {
         }
     };
     bounds.iter().find_map(|bound| match bound {
-        TypeParamBound::Trait(it) => last_type(
-            it.path
+        TypeParamBound::Trait(bound) => last_type(
+            bound
+                .path
                 .segments
                 .last()
                 .filter(|segment| segment.ident == "Stream")?,
@@ -324,7 +327,7 @@ fn stream_item(ty: &Type) -> Option<&Type> {
 
 fn last_segment(ty: &Type) -> Option<&PathSegment> {
     match ungrouped(ty) {
-        Type::Path(it) => it.path.segments.last(),
+        Type::Path(named) => named.path.segments.last(),
         _ => None,
     }
 }
@@ -332,7 +335,7 @@ fn last_segment(ty: &Type) -> Option<&PathSegment> {
 /// Removes the invisible brackets around a type that a `macro_rules!` has passed on.
 fn ungrouped(ty: &Type) -> &Type {
     match ty {
-        Type::Group(it) => ungrouped(&it.elem),
+        Type::Group(group) => ungrouped(&group.elem),
         _ => ty,
     }
 }
@@ -344,7 +347,7 @@ fn last_type(segment: &PathSegment) -> Option<&Type> {
     };
     match arguments.args.last()? {
         GenericArgument::Type(ty) => Some(ty),
-        GenericArgument::AssocType(it) => Some(&it.ty),
+        GenericArgument::AssocType(associated) => Some(&associated.ty),
         _ => None,
     }
 }

@@ -79,9 +79,9 @@ fn second_block(service: &Service, options: &Options) -> TokenStream {
 /// The name of an item that has one, or else the whole item.
 fn first_keyword(item: &Item) -> TokenStream {
     match item {
-        Item::Struct(it) => it.ident.to_token_stream(),
-        Item::Enum(it) => it.ident.to_token_stream(),
-        Item::Fn(it) => it.sig.ident.to_token_stream(),
+        Item::Struct(item) => item.ident.to_token_stream(),
+        Item::Enum(item) => item.ident.to_token_stream(),
+        Item::Fn(function) => function.sig.ident.to_token_stream(),
         other => other.to_token_stream(),
     }
 }
@@ -93,7 +93,7 @@ fn of_impl(
 ) -> syn::Result<Service> {
     let own = (*block.self_ty).clone();
     let methods = block.items.iter_mut().filter_map(|item| match item {
-        ImplItem::Fn(it) => Some((&mut it.attrs, it.vis.clone(), &mut it.sig)),
+        ImplItem::Fn(method) => Some((&mut method.attrs, method.vis.clone(), &mut method.sig)),
         _ => None,
     });
     let (calls, unmarked) = calls(methods, Some(&own), errors);
@@ -105,7 +105,11 @@ fn of_impl(
         ));
     }
     let ident = match &own {
-        Type::Path(it) => it.path.segments.last().map(|segment| segment.ident.clone()),
+        Type::Path(named) => named
+            .path
+            .segments
+            .last()
+            .map(|segment| segment.ident.clone()),
         _ => None,
     };
     let ident =
@@ -137,7 +141,7 @@ fn of_trait(declared: &mut ItemTrait, errors: &mut Vec<Error>) -> syn::Result<Se
     let ident = declared.ident.clone();
     let vis = declared.vis.clone();
     let methods = declared.items.iter_mut().filter_map(|item| match item {
-        TraitItem::Fn(it) => Some((&mut it.attrs, vis.clone(), &mut it.sig)),
+        TraitItem::Fn(method) => Some((&mut method.attrs, vis.clone(), &mut method.sig)),
         _ => None,
     });
     let (calls, unmarked) = calls(methods, None, errors);
