@@ -111,9 +111,13 @@ fn identify(gateway: &Gateway, request: &Request, is_stream: bool) -> Result<Arc
         return find(token.trim());
     }
     let query = Query::of(request.uri());
-    let Some(token) = query.one(ACCESS_TOKEN)?.filter(|_| is_stream) else {
-        let why = "the request needs the header `Authorization: Bearer TOKEN`";
-        return Err(Code::Unauthorized.because(why));
+    let token = match query.one(ACCESS_TOKEN)? {
+        // A browser's `EventSource` cannot set headers, so only a stream may have its token in the URL.
+        Some(token) if is_stream => token,
+        _ => {
+            let why = "the request needs the header `Authorization: Bearer TOKEN`";
+            return Err(Code::Unauthorized.because(why));
+        }
     };
     let caller = find(token)?;
     if !caller.rules.write.is_empty() {

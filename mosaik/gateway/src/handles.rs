@@ -80,7 +80,9 @@ impl Handles {
             None => name.to_owned(),
         };
         let open = async {
-            if let Some(key) = key.filter(|_| !self.has_group(&full_name)) {
+            if let Some(key) = key
+                && !self.has_group(&full_name)
+            {
                 return Err(self.why_absent(name, key).await);
             }
             if key.is_none() && !self.has_group(name) && self.is_keyed(name) {

@@ -162,10 +162,11 @@ fn parse_host(text: &str) -> Result<String, &'static str> {
 fn parse_origin(text: &str) -> Result<HeaderValue, &'static str> {
     const WANTED: &str = "give a scheme and a host without a path, such as `http://localhost:8000`";
     let uri: Uri = text.to_ascii_lowercase().parse().map_err(|_| WANTED)?;
-    let (Some(scheme), Some(authority), "/" | "") = (uri.scheme_str(), uri.authority(), uri.path())
-    else {
+    let scheme = uri.scheme_str().ok_or(WANTED)?;
+    let authority = uri.authority().ok_or(WANTED)?;
+    if !matches!(uri.path(), "/" | "") {
         return Err(WANTED);
-    };
+    }
     let host = match (scheme, authority.port_u16()) {
         _ if text.contains('*') => return Err(WANTED),
         ("http", Some(80)) | ("https", Some(443)) => authority.host(),

@@ -87,11 +87,11 @@ async fn serve(gateway: &Arc<Gateway>, options: &Options) -> anyhow::Result<()> 
     let listener = listen(options).with_context(|| format!("cannot bind {}", options.listen))?;
     let address = listener.local_addr()?;
     writeln!(io::stdout(), "listening on http://{address}/v1")?;
-    let keeper = gateway.clone();
-    tokio::spawn(async move { keeper.handles.keep_closing_idle().await });
-    let keeper = gateway.clone();
+    let for_handles = gateway.clone();
+    tokio::spawn(async move { for_handles.handles.keep_closing_idle().await });
+    let for_tokens = gateway.clone();
     tokio::spawn(async move {
-        if let Callers::WithTokens(tokens) = &keeper.callers {
+        if let Callers::WithTokens(tokens) = &for_tokens.callers {
             tokens.keep_reading().await;
         }
     });

@@ -89,7 +89,9 @@ async fn command(
     arguments: &str,
 ) -> Result<Answer, Problem> {
     let run = async |arguments: &str| group.command(&method.name, &[Input::json(arguments)]).await;
-    let (Some(once), Some(key)) = (&method.once, idempotency_key(headers)?) else {
+    let key = idempotency_key(headers)?;
+    let Some((once, key)) = method.once.as_ref().zip(key) else {
+        // Ignoring a key would let the client believe that a retry is safe.
         let why = "no single argument is the command's request key in `once = table[argument]`";
         refuse_idempotency_key(headers, why)?;
         return Ok(run(arguments).await?);
