@@ -26,24 +26,24 @@ pub(super) struct Row {
 pub(super) fn rows(survey: &Survey) -> Vec<Row> {
     let mut rows = Vec::new();
     for (name, group) in survey.lines() {
-        for it in &group.outboxes {
+        for outbox in &group.outboxes {
             let cells = [
-                format!("{name}.{}", it.name),
-                it.to.clone().unwrap_or_else(|| "(effect)".into()),
-                state(it.severity),
-                it.flow.to_string(),
-                it.sent.to_string(),
-                it.backlog.to_string(),
-                match it.backlog {
+                format!("{name}.{}", outbox.name),
+                outbox.to.clone().unwrap_or_else(|| "(effect)".into()),
+                state(outbox.severity),
+                outbox.flow.to_string(),
+                outbox.sent.to_string(),
+                outbox.backlog.to_string(),
+                match outbox.backlog {
                     0 => "-".into(),
-                    _ => format!("{}s", it.oldest_millis / 1000),
+                    _ => format!("{}s", outbox.oldest_millis / 1000),
                 },
             ];
             rows.push(Row {
                 cells,
-                worst: it.severity,
-                sent: it.sent,
-                backlog: it.backlog,
+                worst: outbox.severity,
+                sent: outbox.sent,
+                backlog: outbox.backlog,
             });
         }
     }

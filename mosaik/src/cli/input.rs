@@ -285,7 +285,8 @@ mod tests {
         // The text includes adjacent characters whose UTF-16 bytes look like a newline.
         let text = "caf\u{e9}\n\u{a05}\u{100}\u{a0a}\n\n\u{1f600}";
         let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
-        let (little, big): (Vec<u8>, Vec<u8>) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
+        let little: Vec<u8> = utf16(u16::to_le_bytes);
+        let big: Vec<u8> = utf16(u16::to_be_bytes);
         let check = |mark: &[u8], encoded: &[u8], encoding: Encoding, expected: &str| {
             let input = [mark, encoded].concat();
             for capacity in 1..=input.len() {

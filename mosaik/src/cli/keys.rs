@@ -60,9 +60,9 @@ impl Keys {
         let family = family_of(group)?;
         let catalog = self.discovery.get()?.catalog();
         let id = GroupId::from_name(&directory_name(family));
-        self.named
-            .get(family)
-            .filter(|_| catalog.iter().any(|entry| entry.group(id).is_some()))
+        let key = self.named.get(family)?;
+        let has_directory = catalog.iter().any(|entry| entry.group(id).is_some());
+        has_directory.then_some(key)
     }
 }
 

@@ -61,10 +61,10 @@ pub(super) fn rows(survey: &Survey) -> Vec<Row> {
             .iter()
             .map(|client| (&client.service, &client.recent, false));
         for (service, recent, is_server) in served.chain(called) {
-            for it in recent {
-                all.entry((service, &it.calls.method, it.server))
+            for method in recent {
+                all.entry((service, &method.calls.method, method.server))
                     .or_default()
-                    .add(it, is_server);
+                    .add(method, is_server);
             }
         }
     }
@@ -80,7 +80,8 @@ pub(super) fn rows(survey: &Survey) -> Vec<Row> {
                     .entry((&server.service, &calls.method, node.peer))
                     .or_default();
                 if sides.calls() == 0 {
-                    (sides.served, sides.is_total) = (calls.clone(), true);
+                    sides.served = calls.clone();
+                    sides.is_total = true;
                 }
             }
         }

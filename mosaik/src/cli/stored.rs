@@ -29,7 +29,7 @@ pub(super) const READERS: [&str; 7] = [
 pub(super) fn topics(survey: &Survey, problems: &[Finding]) -> Vec<Row> {
     let mut rows = Vec::new();
     for (name, group) in survey.groups() {
-        let Some(it) = &group.topic else { continue };
+        let Some(topic) = &group.topic else { continue };
         let subject = Subject::new(Kind::Group, name);
         let worst = problems
             .iter()
@@ -37,29 +37,29 @@ pub(super) fn topics(survey: &Survey, problems: &[Finding]) -> Vec<Row> {
             .map(|finding| finding.problem.severity)
             .min();
         let cells = [
-            it.name.clone(),
-            match it.first > it.last {
+            topic.name.clone(),
+            match topic.first > topic.last {
                 true => "-".into(),
-                false => format!("{}-{}", it.first, it.last),
+                false => format!("{}-{}", topic.first, topic.last),
             },
             state(worst),
-            HumanBytes(it.bytes).to_string(),
-            HumanBytes(it.needed_bytes).to_string(),
-            match it.retain_millis {
-                u64::MAX => HumanBytes(it.retain_bytes).to_string(),
+            HumanBytes(topic.bytes).to_string(),
+            HumanBytes(topic.needed_bytes).to_string(),
+            match topic.retain_millis {
+                u64::MAX => HumanBytes(topic.retain_bytes).to_string(),
                 millis => format!(
                     "{}, {:#}",
-                    HumanBytes(it.retain_bytes),
+                    HumanBytes(topic.retain_bytes),
                     HumanDuration(Duration::from_millis(millis))
                 ),
             },
-            it.segments.to_string(),
+            topic.segments.to_string(),
         ];
         rows.push(Row {
             cells,
             worst,
-            sent: it.last,
-            backlog: it.needed_bytes,
+            sent: topic.last,
+            backlog: topic.needed_bytes,
         });
     }
     ranked(rows)
@@ -69,21 +69,23 @@ pub(super) fn readers(survey: &Survey) -> Vec<Row> {
     let mut rows = Vec::new();
     for group in survey.groups().into_values() {
         let Some(topic) = &group.topic else { continue };
-        for it in &topic.readers {
-            // Without a leader, no reader can commit.
-            let worst = it
-                .severity
-                .or((!group.is_online).then_some(Severity::Fault));
+        for reader in &topic.readers {
+            let worst = match reader.severity {
+                // Without a leader, no reader can commit.
+                None if !group.is_online => Some(Severity::Fault),
+                severity => severity,
+            };
             let cells = [
-                it.name.clone(),
+                reader.name.clone(),
                 topic.name.clone(),
                 state(worst),
-                it.backlog.to_string(),
-                it.missed.to_string(),
-                it.workers
+                reader.backlog.to_string(),
+                reader.missed.to_string(),
+                reader
+                    .workers
                     .map_or_else(|| "-".into(), |workers| workers.to_string()),
-                if it.is_share {
-                    it.dead_letters.to_string()
+                if reader.is_share {
+                    reader.dead_letters.to_string()
                 } else {
                     "-".into()
                 },
@@ -91,8 +93,8 @@ pub(super) fn readers(survey: &Survey) -> Vec<Row> {
             rows.push(Row {
                 cells,
                 worst,
-                sent: it.offset,
-                backlog: it.backlog,
+                sent: reader.offset,
+                backlog: reader.backlog,
             });
         }
     }

@@ -166,7 +166,9 @@ impl Printer {
     /// The position advances only over datums that were written out.
     fn flush(&mut self, consumer: &Consumer<Bytes>) -> anyhow::Result<Reader> {
         let reader = self.out.flush()?;
-        if let (Reader::There, Some(state)) = (reader, &mut self.state) {
+        if reader == Reader::There
+            && let Some(state) = &mut self.state
+        {
             state.set(consumer.position());
         }
         Ok(reader)

@@ -252,7 +252,8 @@ fn outvoted(found: &Verification, voters: &[PeerId]) -> Option<PeerId> {
     let votes = |digest| digests().filter(move |(peer, theirs)| *theirs == digest && counts(peer));
     let (_, majority) =
         digests().find(|(_, digest)| votes(*digest).count() > (voters.len() / 2).max(1))?;
-    Some(digests().find(|(_, digest)| *digest != majority)?.0)
+    let (peer, _) = digests().find(|(_, digest)| *digest != majority)?;
+    Some(peer)
 }
 
 /// Describes the members that have not caught up.
@@ -393,11 +394,10 @@ impl CatchUp {
         let Some(goal) = self.goal else {
             return MemberProgress::Waits(format!("is {}; the group is not online", reported.role));
         };
-        let version = reported
-            .version
-            .filter(|_| reported.charter == Some(goal.charter));
-        let Some(version) = version else {
-            return MemberProgress::Waits(format!("is {}", reported.role));
+        let version = match reported.version {
+            // Versions of different charters cannot be compared.
+            Some(version) if reported.charter == Some(goal.charter) => version,
+            _ => return MemberProgress::Waits(format!("is {}", reported.role)),
         };
         let from = *self.from.entry(reported.peer).or_insert(version);
         if version >= goal.version && reported.online {
@@ -417,8 +417,11 @@ impl CatchUp {
 
     /// Returns the goal version once all members have reached it.
     fn reached(&self) -> Option<u64> {
+        let goal = self.goal?;
+        if self.members.is_empty() {
+            return None;
+        }
         let mut members = self.members.values();
-        let goal = self.goal.filter(|_| !self.members.is_empty())?;
         members
             .all(|member| *member == MemberProgress::Reached)
             .then_some(goal.version)

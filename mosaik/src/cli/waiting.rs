@@ -85,7 +85,8 @@ pub(super) fn check_running(part: &Part) -> anyhow::Result<()> {
 
 fn stop_reason(part: &Part) -> Option<&str> {
     let member = part.answer.as_ref().ok()?;
-    member
-        .sickness()
-        .filter(|_| member.role == MemberRole::Ended)
+    match member.role {
+        MemberRole::Ended => member.sickness(),
+        _ => None,
+    }
 }

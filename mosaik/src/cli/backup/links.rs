@@ -34,16 +34,18 @@ impl Links {
         let mut misfits = 0;
         for link in &self.outboxes {
             let Some(to) = &link.to else { continue };
-            let (Some(sent), Some(applied)) = (&link.sender, &link.receiver) else {
-                let other = if link.sender.is_some() {
-                    to
-                } else {
-                    &link.from
-                };
+            let warn_of_missing = |group: &str| {
                 warn(&format!(
-                    "{} may wait after a restore, because the backup has no position of `{other}`",
+                    "{} may wait after a restore, because the backup has no position of `{group}`",
                     name(link, to)
                 ));
+            };
+            let Some(sent) = &link.sender else {
+                warn_of_missing(&link.from);
+                continue;
+            };
+            let Some(applied) = &link.receiver else {
+                warn_of_missing(to);
                 continue;
             };
             if !link.fits() {

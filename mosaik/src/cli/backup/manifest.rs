@@ -248,12 +248,19 @@ impl Saved {
 
     /// The family and the key. The caller checks that the family exists.
     pub(super) fn as_key(&self) -> Option<(&str, &str)> {
-        keyed::split(&self.group).filter(|_| !self.plain)
+        if self.plain {
+            // A plain group may have a name that only looks like a key's.
+            return None;
+        }
+        keyed::split(&self.group)
     }
 
     /// The family of a directory.
     pub(super) fn as_directory(&self) -> Option<&str> {
-        keyed::family_of_directory(&self.group).filter(|_| !self.plain)
+        if self.plain {
+            return None;
+        }
+        keyed::family_of_directory(&self.group)
     }
 
     pub(super) fn folder(&self, dir: &Path) -> Folder {

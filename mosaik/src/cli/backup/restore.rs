@@ -312,7 +312,7 @@ impl Restorer<'_> {
         let mut ready = Vec::from_iter(ready);
         ready.order_by_key(|(at, _)| (rank(*at), *at));
         let is_small = |at: usize| is_small_key(&self.groups[at]) && !rank(at).0;
-        for batch in ready.chunk_by(|a, b| is_small(a.0) && is_small(b.0)) {
+        for batch in ready.chunk_by(|(one, _), (next, _)| is_small(*one) && is_small(*next)) {
             let imports = stream::iter(batch.iter().zip(versions.len() + 1..)).map(
                 |(&(at, is_missing), number)| {
                     note(format_args!("group {number} of {}", self.groups.len()));
@@ -344,7 +344,8 @@ impl Restorer<'_> {
         {
             let listed = keyed::phases(self.network, &self.access, family).await?;
             for (at, saved @ Saved { group, .. }) in self.groups.iter().enumerate() {
-                if let Some(((of, key), listed)) = saved.as_key().zip(listed.as_ref())
+                if let Some((of, key)) = saved.as_key()
+                    && let Some(listed) = &listed
                     && of == family
                     && !done.contains_key(&at)
                     && !self.args.groups.contains(group)

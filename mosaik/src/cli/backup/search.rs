@@ -238,7 +238,10 @@ impl<'a> Search<'a> {
     }
 
     fn family<'g>(&self, group: &'g str) -> Option<&'g str> {
-        family_of(group).filter(|_| !self.plain.contains(group))
+        if self.plain.contains(group) {
+            return None;
+        }
+        family_of(group)
     }
 
     pub(super) fn is_of_family(&self, group: &str) -> bool {
@@ -248,8 +251,11 @@ impl<'a> Search<'a> {
 
     /// Whether `--skip` leaves this key out, which is then noted as a gap.
     pub(super) fn skips(&mut self, group: &str) -> bool {
-        let skipped = self.skipped_as(GroupId::from_name(group)).cloned();
-        skipped.map(|name| self.gaps.skipped.insert(name)).is_some()
+        let Some(name) = self.skipped_as(GroupId::from_name(group)).cloned() else {
+            return false;
+        };
+        self.gaps.skipped.insert(name);
+        true
     }
 
     /// The value of `--skip` that stands for this group.

@@ -180,7 +180,7 @@ fn read_metadata(entry: &str) -> Result<Metadata, String> {
 }
 
 fn split_entry(entry: &str) -> Result<(&str, &str), &'static str> {
-    let parts = entry.split_once('=').filter(|parts| !parts.0.is_empty());
+    let parts = entry.split_once('=').filter(|(key, _)| !key.is_empty());
     parts.ok_or("expected a key and `=`")
 }
 

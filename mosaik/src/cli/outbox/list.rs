@@ -137,12 +137,17 @@ impl<'a> Row<'a> {
         let age = view
             .oldest
             .and_then(|oldest| now.duration_since(oldest).ok());
-        let lane = key
-            .and(status)
-            .map(|all| of_lane(&view, age.unwrap_or_default(), all));
+        let lane = match status {
+            // A status covers all keys of an outbox, but this row shows only one of them.
+            Some(all) if key.is_some() => Some(of_lane(&view, age.unwrap_or_default(), all)),
+            _ => None,
+        };
         let status = lane.as_ref().or(status);
         let (flow, mut cause) = judge(&view.condition, status);
-        if let (None, Some(cause), Some(problem)) = (status, &mut cause, difference) {
+        if status.is_none()
+            && let Some(cause) = &mut cause
+            && let Some(problem) = difference
+        {
             *cause = format!("{cause}; {}; {}", problem.cause, problem.remedy);
         }
         Self {
@@ -220,7 +225,9 @@ fn judge(
         ),
         (Condition::Waiting { why, .. }, _) => (Some(Waiting), format!("waits: {why}")),
         (Condition::HeldByRestore, _) => (Some(Held), "is held by a restore".into()),
-        (_, Some(it)) if it.flow != Flowing => return (Some(it.flow), it.cause.clone()),
+        (_, Some(status)) if status.flow != Flowing => {
+            return (Some(status.flow), status.cause.clone());
+        }
         (Condition::HeldByBackup, _) => (Some(Held), "is held by a backup".into()),
         (Condition::Refused(groups), _) => (
             Some(Refused),
@@ -234,7 +241,7 @@ fn judge(
             format!("has a receiver that does not answer this command: {why}"),
         ),
         (Condition::Open, None) => (None, "has no leader that reports on it".into()),
-        (Condition::Open, Some(it)) => return (Some(Flowing), it.cause.clone()),
+        (Condition::Open, Some(status)) => return (Some(Flowing), status.cause.clone()),
     };
     (flow, Some(cause))
 }

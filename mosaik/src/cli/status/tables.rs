@@ -371,11 +371,10 @@ impl View<'_> {
                     Some(keys) => (group.is_online || keys.all > 0).then(|| keys.to_string()),
                     None => Some(self.now.name_of(self.now.leader_of(group)?)),
                 })),
-                known(
-                    Some(voters.count())
-                        .filter(|all| *all > 0)
-                        .map(|all| format!("{reachable} of {all}")),
-                ),
+                known(match voters.count() {
+                    0 => None,
+                    all => Some(format!("{reachable} of {all}")),
+                }),
                 known(best.and_then(|group| group.spare).min(spare)),
                 known(best.and_then(|group| group.applied)),
                 number(rate),
@@ -426,7 +425,10 @@ impl View<'_> {
         (rate, lag): (f64, u64),
     ) -> Row {
         let mut problems = self.problems.iter().map(|finding| &finding.problem);
-        let family = self.keyed.family(name).filter(|_| kind == Kind::Group);
+        let family = match kind {
+            Kind::Group => self.keyed.family(name),
+            _ => None,
+        };
         let covers = |subject: &str| {
             subject == name || (family.is_some() && self.keyed.family(subject) == family)
         };

@@ -122,7 +122,12 @@ impl Screen {
             KeyCode::Up => self.scroll(-1),
             KeyCode::PageDown => self.scroll(PAGE),
             KeyCode::PageUp => self.scroll(-PAGE),
-            KeyCode::Char('p') => self.scrolled = self.scrolled.xor(Some(0)),
+            KeyCode::Char('p') => {
+                self.scrolled = match self.scrolled {
+                    Some(_) => None,
+                    None => Some(0),
+                };
+            }
             KeyCode::Char('s') => {
                 self.order = match self.order {
                     Order::Urgency => Order::Rate,
@@ -136,7 +141,9 @@ impl Screen {
     }
 
     fn show(&mut self, tab: usize) {
-        (self.tab, self.rows, self.scrolled) = (tab, TableState::new(), None);
+        self.tab = tab;
+        self.rows = TableState::new();
+        self.scrolled = None;
     }
 
     fn scroll(&mut self, lines: isize) {

@@ -311,13 +311,13 @@ impl Mender<'_> {
         print([line(self.json, value, text)])
     }
 
-    fn letter(&self, it: &DeadLetter) -> String {
+    fn letter(&self, letter: &DeadLetter) -> String {
         line(
             self.json,
-            it,
+            letter,
             &format!(
                 "{}  {}  after {} failure(s): {}",
-                it.offset, it.value, it.failures, it.reason
+                letter.offset, letter.value, letter.failures, letter.reason
             ),
         )
     }

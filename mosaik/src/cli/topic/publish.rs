@@ -223,7 +223,7 @@ impl Window {
     fn push(&mut self, queued: Queued) {
         self.sent += 1;
         self.batches
-            .pop_back_if(|batch| batch.0.shares_batch(&queued));
+            .pop_back_if(|(latest, _)| latest.shares_batch(&queued));
         self.last = Some(queued.clone());
         self.batches.push_back((queued, self.sent));
     }

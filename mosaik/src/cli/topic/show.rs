@@ -43,7 +43,10 @@ pub(super) async fn list(
     let kinds = stream::iter(groups).map(|group| async move {
         // A group whose members are silent may be a topic, so its failure is shown.
         let is_plain = is_topic(network.groups(), group).await == Some(false);
-        group.strip_prefix(GROUP_PREFIX).filter(|_| !is_plain)
+        if is_plain {
+            return None;
+        }
+        group.strip_prefix(GROUP_PREFIX)
     });
     let topics: Vec<&str> = kinds
         .buffered(MAX_ASKED)
@@ -98,19 +101,19 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
         ("segments", view.segments.to_string()),
     ];
     rows.extend((!view.lost.is_empty()).then(|| ("lost", offsets(&view.lost))));
-    for it in &view.consumers {
+    for consumer in &view.consumers {
         rows.push((
             "consumer",
             format!(
                 "{}: at offset {}, {} behind",
-                it.name,
-                it.position.offset(),
-                it.lag
+                consumer.name,
+                consumer.position.offset(),
+                consumer.lag
             ),
         ));
     }
-    for it in &view.shares {
-        let pause = if it.is_paused {
+    for share in &view.shares {
+        let pause = if share.is_paused {
             "; paused by its dead letters"
         } else {
             ""
@@ -119,15 +122,15 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
             "share",
             format!(
                 "{}: {} open, {} dead letter(s), {} missed{pause}",
-                it.name, it.open, it.dead_letters, it.missed
+                share.name, share.open, share.dead_letters, share.missed
             ),
         ));
     }
-    for it in &postponed {
-        let secs = it.due_in_millis.div_ceil(1000);
+    for delay in &postponed {
+        let secs = delay.due_in_millis.div_ceil(1000);
         let text = format!(
             "{}: {} job(s), the next is due in {secs} s",
-            it.share, it.jobs
+            delay.share, delay.jobs
         );
         rows.push(("postponed", text));
     }
@@ -137,13 +140,13 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
             member(replica, files),
         )
     }));
-    for it in &view.schemas {
-        let keys = if it.has_key { ", with keys" } else { "" };
+    for schema in &view.schemas {
+        let keys = if schema.has_key { ", with keys" } else { "" };
         rows.push((
             "schema",
-            format!("last used at offset {}{keys}", it.last_offset),
+            format!("last used at offset {}{keys}", schema.last_offset),
         ));
-        rows.extend(it.definition.lines().map(|line| ("", line.into())));
+        rows.extend(schema.definition.lines().map(|line| ("", line.into())));
     }
     let rows = rows
         .iter()
@@ -190,17 +193,17 @@ pub(super) fn line(json: bool, value: &impl Serialize, text: &str) -> String {
     }
 }
 
-pub(super) fn limits(it: TopicLimits) -> String {
-    let lag = if it.keeps_unread {
+pub(super) fn limits(limits: TopicLimits) -> String {
+    let lag = if limits.keeps_unread {
         "block"
     } else {
         "drop-oldest"
     };
     format!(
         "retain {}, retain-bytes {}, remember {}, lag {lag}",
-        span(it.retain_millis),
-        size(it.retain_bytes),
-        span(it.remember_millis)
+        span(limits.retain_millis),
+        size(limits.retain_bytes),
+        span(limits.remember_millis)
     )
 }
 
@@ -244,24 +247,25 @@ fn member<T>(member: &MemberView<T>, describe: fn(&T) -> String) -> String {
     )
 }
 
-fn files(it: &MemberFiles) -> String {
-    let mut text = match (it.missing, it.is_complete) {
+fn files(files: &MemberFiles) -> String {
+    let mut text = match (files.missing, files.is_complete) {
         (0, true) => "has all segments".into(),
         (0, false) => "is catching up".into(),
         (missing, _) => format!("lacks {missing} segment(s)"),
     };
     text.extend(
-        (!it.nowhere.is_empty()).then(|| format!("; no member has {}", offsets(&it.nowhere))),
+        (!files.nowhere.is_empty()).then(|| format!("; no member has {}", offsets(&files.nowhere))),
     );
-    text.extend((it.damaged > 0).then(|| {
+    text.extend((files.damaged > 0).then(|| {
         format!(
             "; {} file(s) were damaged or gone since its start",
-            it.damaged
+            files.damaged
         )
     }));
-    text.extend((it.foreign > 0).then(|| format!("; {} foreign file(s)", it.foreign)));
+    text.extend((files.foreign > 0).then(|| format!("; {} foreign file(s)", files.foreign)));
     text.extend(
-        it.trouble
+        files
+            .trouble
             .as_ref()
             .map(|why| format!("; cannot write: {why}")),
     );

@@ -120,7 +120,8 @@ impl Reading {
                     true => json!({ "position": position.to_string(), "time_ms": time_ms, "value": value }),
                     false => value,
                 })?;
-                (left, has_moved) = (left - 1, true);
+                left -= 1;
+                has_moved = true;
             }
             if out.flush()? == Reader::Gone {
                 return Ok(());

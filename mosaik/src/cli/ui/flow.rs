@@ -192,8 +192,10 @@ impl Folder<'_> {
 
     /// Adds a replica's reading to an edge, with the producers' view of that replica. Returns the state of its handles.
     fn add_replica(&self, edge: &mut Edge, node: &Node, reading: &Reading) -> State {
-        let producers = self.producers.get(edge.name.as_str());
-        let producers = producers.filter(|_| edge.verb == Verb::Consumes);
+        let producers = match edge.verb {
+            Verb::Consumes => self.producers.get(edge.name.as_str()),
+            _ => None,
+        };
         let mut lag = reading.lag;
         let mut holds_back = false;
         let mut missing = reading.missing.as_ref();
@@ -254,7 +256,9 @@ impl Folder<'_> {
             .as_ref()
             .and_then(|missing| missing.similar.clone());
         let key = match similar.map(|name| (kind, name)) {
-            Some(it) if !self.provided.contains(&own) && self.provided.contains(&it) => it,
+            Some(similar) if !self.provided.contains(&own) && self.provided.contains(&similar) => {
+                similar
+            }
             _ => own,
         };
         self.hub_of(&key)
@@ -302,7 +306,10 @@ impl Folder<'_> {
     fn describe_hubs(&mut self) {
         let groups = self.survey.lines();
         for (key @ (kind, name), &index) in &self.hubs {
-            let group = groups.get(name.as_str()).filter(|_| *kind == Kind::Group);
+            let group = match kind {
+                Kind::Group => groups.get(name.as_str()),
+                _ => None,
+            };
             let voters = group.map_or(&[][..], |group| &group.voters);
             let working = group.map_or(0, |group| self.survey.working_voters(group));
             let keys =

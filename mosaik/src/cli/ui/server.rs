@@ -37,7 +37,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 pub(super) fn answer(request: &Parts, view: Bytes) -> Response<Bytes> {
     let path = request.uri.path();
     let refusal = |status, text: &'static str| (status, "text/plain", text.into());
-    let (status, kind, body) = match FILES.iter().find(|file| file.0 == path) {
+    let (status, kind, body) = match FILES.iter().find(|(served, ..)| *served == path) {
         _ if !names_loopback(request) => refusal(
             StatusCode::FORBIDDEN,
             "open this page as 127.0.0.1 or localhost\n",

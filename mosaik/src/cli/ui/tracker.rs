@@ -78,7 +78,8 @@ impl Tracker {
         present.extend(survey.nodes.iter().map(|node| node.peer));
         self.nodes
             .retain(|peer, _| present.contains(peer) || self.present.contains(peer));
-        (self.present, self.remembered) = (present, survey.names());
+        self.present = present;
+        self.remembered = survey.names();
         for node in &mut survey.nodes {
             if let Some(status) = &node.status {
                 let known = self.nodes.entry(node.peer).or_default();
@@ -195,39 +196,63 @@ fn read(status: &Status) -> Readings {
         reading.lag = reading.lag.max(lag);
         reading.missing = reading.missing.take().or_else(|| missing.cloned());
     };
-    for it in &status.producers {
-        add(Verb::Produces, &it.topic, it.datums, 0, it.waits.as_ref());
+    for producer in &status.producers {
+        add(
+            Verb::Produces,
+            &producer.topic,
+            producer.datums,
+            0,
+            producer.waits.as_ref(),
+        );
     }
-    for it in &status.consumers {
-        let refused = it
+    for consumer in &status.consumers {
+        let refused = consumer
             .channels
             .iter()
             .find_map(|channel| channel.missing.as_ref());
-        let missing = it.waits.as_ref().or(refused);
-        add(Verb::Consumes, &it.topic, it.datums, unread(it), missing);
+        let missing = consumer.waits.as_ref().or(refused);
+        add(
+            Verb::Consumes,
+            &consumer.topic,
+            consumer.datums,
+            unread(consumer),
+            missing,
+        );
     }
-    for it in &status.clients {
-        let count = calls(&it.methods);
-        add(Verb::Calls, &it.service, count, 0, it.waits.as_ref());
+    for client in &status.clients {
+        let count = calls(&client.methods);
+        add(
+            Verb::Calls,
+            &client.service,
+            count,
+            0,
+            client.waits.as_ref(),
+        );
     }
-    for it in &status.servers {
-        let count = calls(&it.methods);
-        add(Verb::Serves, &it.service, count, it.queued as u64, None);
+    for server in &status.servers {
+        let count = calls(&server.methods);
+        add(
+            Verb::Serves,
+            &server.service,
+            count,
+            server.queued as u64,
+            None,
+        );
     }
     let keyed = status.keyed_names();
-    for it in status
+    for group in status
         .lines()
         .filter(|group| hub_name(&keyed, &group.name) == group.name)
     {
-        let (verb, count) = match it.role {
-            Role::Client => (Verb::Uses, calls([&it.commands, &it.queries])),
-            _ => (Verb::Replicates, it.applied.unwrap_or(0)),
+        let (verb, count) = match group.role {
+            Role::Client => (Verb::Uses, calls([&group.commands, &group.queries])),
+            _ => (Verb::Replicates, group.applied.unwrap_or(0)),
         };
-        add(verb, &it.name, count, it.behind, it.waits.as_ref());
-        for worker in &it.workers {
+        add(verb, &group.name, count, group.behind, group.waits.as_ref());
+        for worker in &group.workers {
             add(
                 Verb::Works,
-                &it.name,
+                &group.name,
                 worker.datums,
                 0,
                 worker.waits.as_ref(),

@@ -42,7 +42,7 @@ impl Viewer {
         self.timeline.update(survey.clone(), &self.tracker, at);
         if !survey.nodes.is_empty() {
             self.seen
-                .retain(|_, seen| at.saturating_sub(seen.1) < LAST_SEEN_MS);
+                .retain(|_, (_, seen_at)| at.saturating_sub(*seen_at) < LAST_SEEN_MS);
             self.seen.extend(
                 survey
                     .nodes
@@ -74,7 +74,7 @@ impl Viewer {
             "flow": flow,
             "groups": columns.collect::<Vec<_>>(),
             "nodes": rows,
-            "last_seen": self.seen.values().map(|seen| seen.1).max(),
+            "last_seen": self.seen.values().map(|(_, seen_at)| *seen_at).max(),
             "methods": table(&methods::HEADERS, &methods::rows(&survey)),
             "stored": table(&stored::TOPICS, &topics),
             "readers": table(&stored::READERS, &stored::readers(&survey)),
@@ -119,15 +119,13 @@ impl Viewer {
         for node in &survey.nodes {
             gone.remove(&node.peer);
         }
-        gone.extend(
-            self.seen
-                .keys()
-                .copied()
-                .filter(|_| survey.nodes.is_empty()),
-        );
+        if survey.nodes.is_empty() {
+            // In a total outage nobody reports any voters, so show the nodes that were seen last.
+            gone.extend(self.seen.keys().copied());
+        }
         let row = |peer: PeerId| {
             json!({
-                "name": self.seen.get(&peer).map_or_else(|| self.tracker.name_of(peer), |seen| seen.0.clone()),
+                "name": self.seen.get(&peer).map_or_else(|| self.tracker.name_of(peer), |(name, _)| name.clone()),
                 "peer": peer.to_string(),
                 "state": "gone",
                 "cells": groups.values().map(|group| cell(peer, None, group)).collect::<Vec<_>>(),
