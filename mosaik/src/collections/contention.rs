@@ -88,7 +88,9 @@ impl Place<'_> {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        (self.turn, self.queue) = (None, None);
+        // Both hold the queue, so they must go before its remaining users are counted.
+        self.turn = None;
+        self.queue = None;
         self.close_if(|open| Arc::strong_count(open) == 1);
     }
 }

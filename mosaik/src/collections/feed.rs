@@ -205,7 +205,8 @@ impl Feed {
             last.terms.add(at.after, term);
         }
         last.ring.add(at.after, changes);
-        (last.state, last.at) = (state, at);
+        last.state = state;
+        last.at = at;
     }
 
     /// Yields the published state and, if the reader `watches`, the later changes.
@@ -288,7 +289,7 @@ impl FeedCursor {
         Self {
             position: from.and_then(|from| last.ring.position_after(from.after)),
             known: from.map_or(0, |from| from.after),
-            unchecked: from.filter(|_| is_exact),
+            unchecked: if is_exact { from } else { None },
         }
     }
 
@@ -337,7 +338,9 @@ impl FeedCursor {
             return Some((version, cursor));
         }
         let (end, version) = ring.end();
-        (self.position, self.known, self.unchecked) = (Some(end), version, None);
+        self.position = Some(end);
+        self.known = version;
+        self.unchecked = None;
         let cursor = Cursor {
             after: ring.version_before(end),
             ..last.at

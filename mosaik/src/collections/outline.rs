@@ -65,8 +65,10 @@ impl Outline {
             .state()
             .and_then(|state| state.schema.list_item(index + 1));
         let marker = keys.map(|keys| keys.part(&[0]).unwrap_or(keys));
-        let kind = marker.and_then(|marker| Kind::marked(marker.name()?));
-        let kind = kind.filter(|_| snapshot.is_some());
+        let kind = match marker {
+            Some(marker) if snapshot.is_some() => marker.name().and_then(Kind::marked),
+            _ => None,
+        };
         let part = |path: &[usize]| snapshot.as_ref()?.part(path);
         // The paths lead into `State::Snapshot`.
         let (key, value, priority) = match kind {

@@ -141,7 +141,7 @@ impl Readings {
         if let Some((_, types)) = lock(&self.0)
             .types
             .as_ref()
-            .filter(|cached| cached.0 == program)
+            .filter(|(cached_for, _)| *cached_for == program)
         {
             return Ok(types.clone());
         }
@@ -184,7 +184,9 @@ impl Readings {
             Err(why) => return Response::Failed(why),
         };
         let is_listed = rows.last().is_some_and(|row| row.verb == Verb::Listed);
-        let id = Some(id).filter(|_| reading.watches || !is_listed);
+        // A plain read ends with its listing, whereas a watch goes on to the changes.
+        let stays_open = reading.watches || !is_listed;
+        let id = stays_open.then_some(id);
         if let Some(id) = id {
             let mut table = lock(&self.0);
             table.expire();
@@ -262,7 +264,8 @@ impl Reading {
             bytes += row.as_ref().map_or(0, Row::size);
             rows.extend(row.filter(|row| is_listed || self.wants(row)));
         };
-        (self.page, self.used) = (self.page + 1, rt::now());
+        self.page += 1;
+        self.used = rt::now();
         Ok((rows, is_full))
     }
 

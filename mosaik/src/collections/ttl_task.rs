@@ -52,11 +52,13 @@ async fn run(store: Store) {
                 let _ = rt::timeout(left, expiry.changed()).await;
             } else {
                 let expired = expire(&store).await;
-                let expired = expired.filter(|_| !expiry.borrow().lacks_time());
-                if expired.is_none() || (knows_time && expired == Some(0)) {
+                let has_learned_time = expired.is_some() && !expiry.borrow().lacks_time();
+                let was_in_vain = knows_time && expired == Some(0);
+                if !has_learned_time || was_in_vain {
+                    // Without progress, the next round would send the same command at once.
                     rt::sleep(PAUSE).await;
                 }
-                knows_time = expired.is_some();
+                knows_time = has_learned_time;
             }
         }
     };

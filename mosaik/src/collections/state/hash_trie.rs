@@ -120,7 +120,8 @@ impl<K: Hash + Ord, T> HashTrie<K, T> {
             return match node {
                 Node::Branch(branch) => {
                     let (child, next) = path.step();
-                    (node, path) = (&branch.children[child], next);
+                    node = &branch.children[child];
+                    path = next;
                     continue;
                 }
                 Node::Small(leaf) => leaf.get(path, key),

@@ -50,7 +50,8 @@
 //!
 //! # async fn run(network: mosaik::Network) -> Result<(), Box<dyn std::error::Error>> {
 //! let accounts = Map::<String, u64>::writer(&network, "accounts");
-//! let (from, to) = ("alice".to_owned(), "bob".to_owned());
+//! let from = "alice".to_owned();
+//! let to = "bob".to_owned();
 //! let moved = accounts
 //!     .transaction(|accounts| {
 //!         let rest = accounts.get(&from)?.checked_sub(10)?;
@@ -205,9 +206,16 @@ async fn attempts(store: &Store, attempt: Attempt<'_>) -> Result<(), GroupError>
             if !std::mem::take(&mut has_waited) {
                 let contention = &store.published().contention;
                 let footprint = proposal.footprint();
-                place = (place.filter(|held| held.is_for(footprint)))
-                    .or_else(|| contention.join(footprint?, has_lost));
-                if let Some(waiting) = place.as_mut().filter(|place| !place.has_turn()) {
+                // A new attempt may touch other items, and then belongs in another queue.
+                place = place.filter(|held| held.is_for(footprint));
+                if place.is_none()
+                    && let Some(footprint) = footprint
+                {
+                    place = contention.join(footprint, has_lost);
+                }
+                if let Some(waiting) = &mut place
+                    && !waiting.has_turn()
+                {
                     waiting.wait(deadline()).await;
                     if !proposal.reads_still_valid(&store.published().load()) {
                         has_waited = true;

@@ -204,8 +204,10 @@ impl<T: Value> VecState<T> {
 
     /// Converts `index` to `usize` if it is below `end`.
     fn place(&self, index: u64, end: u64) -> Result<usize, OutOfBounds> {
-        let place = usize::try_from(index).ok().filter(|_| index < end);
-        place.ok_or(OutOfBounds { len: self.len() })
+        match usize::try_from(index) {
+            Ok(place) if index < end => Ok(place),
+            _ => Err(OutOfBounds { len: self.len() }),
+        }
     }
 
     fn stamped(&mut self, value: T, stamps: &mut Stamps) -> Stamped<T> {

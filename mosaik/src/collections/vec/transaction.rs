@@ -197,7 +197,10 @@ impl<T: Value> VecTransaction<T> {
     pub fn swap(&mut self, one: usize, other: usize) -> Result<(), OutOfBounds> {
         let one = one as u64;
         let other = other as u64;
-        if self.read(one).and(self.read(other)).is_none() {
+        // Both reads are recorded, even if the first index is out of bounds.
+        let has_one = self.read(one).is_some();
+        let has_other = self.read(other).is_some();
+        if !has_one || !has_other {
             return Err(self.out_of_bounds());
         }
         self.draft.write(VecWrite::Swap(one, other));
