@@ -98,8 +98,10 @@ impl Description {
 
     /// Lets a portable client show all datums or all events in the declared type, whichever version has written them.
     pub(crate) fn converter(&self, place: &Place) -> Option<Converter> {
-        let encoded = self.with_defaults.as_ref();
-        let encoded = encoded.filter(|_| self.dialect == Dialect::Portable)?;
+        if self.dialect != Dialect::Portable {
+            return None;
+        }
+        let encoded = self.with_defaults.as_ref()?;
         let full: FullSchema = wire::decode(encoded).ok()?;
         Some(Converter {
             described: self.apply(place, &full.schema),

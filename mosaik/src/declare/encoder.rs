@@ -138,8 +138,10 @@ impl DatumEncoder {
 
     /// See [`Schema::check_exact`].
     pub(crate) fn check_exact(&self, bytes: &[u8]) -> Result<(), String> {
-        let rewrite = self.rewrite.filter(|_| self.is_json);
-        rewrite.map_or(Ok(()), |rewrite| leaf::check_exact_datum(bytes, rewrite))
+        match self.rewrite {
+            Some(rewrite) if self.is_json => leaf::check_exact_datum(bytes, rewrite),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn rules(&self) -> &Rules {
@@ -226,7 +228,10 @@ impl DatumEncoder {
         bytes: &[u8],
         units: u32,
     ) -> Result<(), Unwritable> {
-        let Some(read_back) = self.read_back.filter(|_| self.is_partial || units > 0) else {
+        if !self.is_partial && units == 0 {
+            return Ok(());
+        }
+        let Some(read_back) = self.read_back else {
             return Ok(());
         };
         let write = |rules: &Rules, out: &mut Vec<u8>| wire::write_erased(datum, rules, out);
