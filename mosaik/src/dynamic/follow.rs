@@ -91,10 +91,12 @@ impl Group {
         }
         let schema = schema.described(&self.description);
         let state = schema.state().ok_or_else(|| Error::unreadable(context))?;
-        let bytes = export
-            .before_timers()
-            .filter(|_| !schema.timers().is_empty());
-        let state = state.schema.to_large_json(bytes.unwrap_or(&export.state));
+        let bytes = match export.before_timers() {
+            // In a group without timers, the end of the state can only resemble their trailer.
+            Some(bytes) if !schema.timers().is_empty() => bytes,
+            _ => &export.state[..],
+        };
+        let state = state.schema.to_large_json(bytes);
         let state = state.map_err(|why| Error::unreadable(why).context(context))?;
         let cursor = Cursor::in_charter(Some(export.header.charter), export.header.version);
         Ok((state, cursor))
