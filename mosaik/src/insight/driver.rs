@@ -37,7 +37,9 @@ pub(crate) fn start(
             let mut used = None;
             for round in 0_u64.. {
                 let dir = dir.clone();
-                let known = used.filter(|_| round % ROUNDS_PER_WALK != 0);
+                // Walking the directory is costly, so the other rounds reuse its last result.
+                let is_walk_due = round % ROUNDS_PER_WALK == 0;
+                let known = if is_walk_due { None } else { used };
                 let measured = rt::retry_blocking(move || disk::measure(&dir, known)).await;
                 used = measured.as_ref().ok().map(|disk| disk.used_bytes);
                 insight.set_disk(measured);

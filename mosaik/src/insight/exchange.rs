@@ -124,7 +124,8 @@ async fn describe(
 ) -> Result<Description, String> {
     // Any peer can fetch the schema of a group, which has the defaults.
     let is_public = matches!(kind, Described::Group | Described::Topic);
-    let draft = admitted_draft(insight, kind, name, asker.filter(|_| !is_public)).await?;
+    let asker = if is_public { None } else { asker };
+    let draft = admitted_draft(insight, kind, name, asker).await?;
     Ok(rt::compute(move || draft.finish(kind)).await)
 }
 

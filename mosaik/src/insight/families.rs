@@ -43,7 +43,8 @@ pub(super) struct Names(VecMap<&'static str, VecSet<String>>);
 
 impl Names {
     fn update<'a>(&mut self, label: &'static str, present: impl Iterator<Item = &'a String>) {
-        let (present, own): (VecSet<_>, _) = (present.collect(), self.0.entry(label).or_default());
+        let present: VecSet<_> = present.collect();
+        let own = self.0.entry(label).or_default();
         own.retain(|name| present.contains(name));
         for name in present {
             if own.len() < MAX_NAMES {
@@ -213,15 +214,15 @@ impl Families<'_> {
 
     fn alerts(&mut self, status: &Status, keyed: &KeyedNames) {
         let problems = status.health.problems.iter();
-        for it in problems.filter(|problem| problem.alert != Alert::General) {
-            let name = |kind| match it.subject.kind == kind {
-                true => it.subject.name.as_str(),
+        for problem in problems.filter(|problem| problem.alert != Alert::General) {
+            let name = |kind| match problem.subject.kind == kind {
+                true => problem.subject.name.as_str(),
                 false => "",
             };
             self.at(&[
-                ("alert", &format!("{:?}", it.alert)),
-                ("kind", &it.subject.kind.to_string()),
-                ("severity", &it.severity.to_string()),
+                ("alert", &format!("{:?}", problem.alert)),
+                ("kind", &problem.subject.kind.to_string()),
+                ("severity", &problem.severity.to_string()),
                 ("group", &keyed.line(name(Kind::Group))),
                 ("topic", name(Kind::Topic)),
             ]);
@@ -234,30 +235,30 @@ impl Families<'_> {
     }
 
     fn producers(&mut self, status: &Status) {
-        for it in &status.producers {
-            let lag = it
+        for producer in &status.producers {
+            let lag = producer
                 .channels
                 .iter()
                 .map(|channel| channel.lag)
                 .max()
                 .unwrap_or(0);
-            let is_held = it.channels.iter().any(|channel| channel.holds_back)
-                || it.shares.iter().any(|share| share.holds_back);
-            self.at(&[("topic", &it.topic)]);
+            let is_held = producer.channels.iter().any(|channel| channel.holds_back)
+                || producer.shares.iter().any(|share| share.holds_back);
+            self.at(&[("topic", &producer.topic)]);
             self.add(
                 "mosaik_producer_datums_total",
                 "Datums that the program has sent.",
-                Counter(it.datums),
+                Counter(producer.datums),
             );
             self.add(
                 "mosaik_producer_bytes_total",
                 "Size of the datums that the program has sent.",
-                Counter(it.bytes),
+                Counter(producer.bytes),
             );
             self.add(
                 "mosaik_producer_consumers",
                 "Connected consumers.",
-                Least(connected(&it.channels)),
+                Least(connected(&producer.channels)),
             );
             self.add(
                 "mosaik_producer_lag_datums",
@@ -269,8 +270,8 @@ impl Families<'_> {
                 "1 if a consumer or a share keeps the producer waiting.",
                 Greatest(is_held.into()),
             );
-            for share in &it.shares {
-                self.at(&[("topic", &it.topic), ("share", &share.name)]);
+            for share in &producer.shares {
+                self.at(&[("topic", &producer.topic), ("share", &share.name)]);
                 self.add(
                     "mosaik_share_workers",
                     "Connected workers.",
@@ -296,37 +297,37 @@ impl Families<'_> {
     }
 
     fn consumers(&mut self, status: &Status) {
-        for it in &status.consumers {
-            let unread = it.channels.iter().map(|channel| channel.lag).sum();
-            let behind = it
+        for consumer in &status.consumers {
+            let unread = consumer.channels.iter().map(|channel| channel.lag).sum();
+            let behind = consumer
                 .channels
                 .iter()
                 .map(|channel| channel.behind_ms / 1000)
                 .max()
                 .unwrap_or(0);
             self.at(&[
-                ("topic", &it.topic),
-                ("share", it.share.as_deref().unwrap_or("")),
+                ("topic", &consumer.topic),
+                ("share", consumer.share.as_deref().unwrap_or("")),
             ]);
             self.add(
                 "mosaik_consumer_datums_total",
                 "Datums received.",
-                Counter(it.datums),
+                Counter(consumer.datums),
             );
             self.add(
                 "mosaik_consumer_bytes_total",
                 "Size of the datums received, with framing.",
-                Counter(it.bytes),
+                Counter(consumer.bytes),
             );
             self.add(
                 "mosaik_consumer_missed_datums_total",
                 "Datums that producers have skipped.",
-                Counter(it.missed),
+                Counter(consumer.missed),
             );
             self.add(
                 "mosaik_consumer_producers",
                 "Connected producers.",
-                Least(connected(&it.channels)),
+                Least(connected(&consumer.channels)),
             );
             self.add(
                 "mosaik_consumer_lag_bytes",
@@ -342,36 +343,36 @@ impl Families<'_> {
     }
 
     fn services(&mut self, status: &Status) {
-        for it in &status.servers {
-            self.at(&[("service", &it.service)]);
+        for server in &status.servers {
+            self.at(&[("service", &server.service)]);
             self.add(
                 "mosaik_server_running_calls",
                 "Calls whose handlers run.",
-                Sum(it.running as u64),
+                Sum(server.running as u64),
             );
             self.add(
                 "mosaik_server_queued_calls",
                 "Calls that wait for a handler.",
-                Sum(it.queued as u64),
+                Sum(server.queued as u64),
             );
-            for calls in &it.methods {
+            for calls in &server.methods {
                 self.calls(
-                    ("service", &it.service),
+                    ("service", &server.service),
                     calls,
                     ["mosaik_server_calls_total", "mosaik_server_call_seconds"],
                 );
             }
         }
-        for it in &status.clients {
-            self.at(&[("service", &it.service)]);
+        for client in &status.clients {
+            self.at(&[("service", &client.service)]);
             self.add(
                 "mosaik_client_servers",
                 "Connected servers.",
-                Least(it.servers.len() as u64),
+                Least(client.servers.len() as u64),
             );
-            for calls in &it.methods {
+            for calls in &client.methods {
                 self.calls(
-                    ("service", &it.service),
+                    ("service", &client.service),
                     calls,
                     ["mosaik_client_calls_total", "mosaik_client_call_seconds"],
                 );
@@ -380,75 +381,79 @@ impl Families<'_> {
     }
 
     /// The families of a group that only a node with a replica has.
-    fn replica(&mut self, it: &Group) {
+    fn replica(&mut self, group: &Group) {
         self.add(
             "mosaik_group_is_leader",
             "1 if this node leads the group, and has a quorum.",
-            Sum((it.role == Role::Leader).into()),
+            Sum((group.role == Role::Leader).into()),
         );
         self.add(
             "mosaik_group_term",
             "The Raft term, which rises with each election.",
-            Sum(it.term.unwrap_or(0)),
+            Sum(group.term.unwrap_or(0)),
         );
         self.add(
             "mosaik_group_applied_index",
             "Index of the last applied entry.",
-            Sum(it.applied.unwrap_or(0)),
+            Sum(group.applied.unwrap_or(0)),
         );
         self.add(
             "mosaik_group_committed_index",
             "Index of the last committed entry.",
-            Sum(it.committed.unwrap_or(0)),
+            Sum(group.committed.unwrap_or(0)),
         );
         self.add(
             "mosaik_group_log_bytes",
             "Size of the entries in the log.",
-            Sum(it.log_bytes),
+            Sum(group.log_bytes),
         );
         self.add(
             "mosaik_group_snapshot_bytes",
             "Size of the snapshot on disk.",
-            Sum(it.snapshot_bytes),
+            Sum(group.snapshot_bytes),
         );
-        self.add("mosaik_group_sessions", "Open sessions.", Sum(it.sessions));
+        self.add(
+            "mosaik_group_sessions",
+            "Open sessions.",
+            Sum(group.sessions),
+        );
         self.add(
             "mosaik_group_pending_timers",
             "Timers that have not fired yet.",
-            Sum(it.timers),
+            Sum(group.timers),
         );
         self.add(
             "mosaik_group_timer_lateness_seconds",
             "Time from the earliest due time of a firing until its leader applied it.",
-            Histogram(it.timer_lateness.clone()),
+            Histogram(group.timer_lateness.clone()),
         );
         self.add(
             "mosaik_group_task_turns_total",
             "Turns of leader tasks and lock tasks.",
-            Counter(it.task_turns),
+            Counter(group.task_turns),
         );
         self.add(
             "mosaik_group_task_failures_total",
             "Failures of leader tasks and lock tasks.",
-            Counter(it.task_failures),
+            Counter(group.task_failures),
         );
         self.add(
             "mosaik_group_running_tasks",
             "Leader tasks and lock tasks that run now.",
-            Sum(it.running_tasks),
+            Sum(group.running_tasks),
         );
     }
 
-    fn group(&mut self, it: &Group) {
-        self.at(&[("group", &it.name)]);
+    fn group(&mut self, group: &Group) {
+        self.at(&[("group", &group.name)]);
         self.add(
             "mosaik_group_is_online",
             "1 if the group accepts commands from this node.",
-            Least(it.is_online.into()),
+            Least(group.is_online.into()),
         );
-        if it.role != Role::Client {
-            self.replica(it);
-            if let Some(keys) = it.keys {
+        if group.role != Role::Client {
+            self.replica(group);
+            if let Some(keys) = group.keys {
                 self.add(
                     "mosaik_keyed_hosted_keys",
                     "Keys that this node hosts.",
@@ -467,8 +472,8 @@ impl Families<'_> {
             }
         }
         // Observers and clients do not know the voters, and a zero would raise their alarm.
-        if !matches!(it.role, Role::Client | Role::Observer) {
-            let reachable = it
+        if !matches!(group.role, Role::Client | Role::Observer) {
+            let reachable = group
                 .voters
                 .iter()
                 .filter(|voter| voter.missing.is_none())
@@ -476,7 +481,7 @@ impl Families<'_> {
             self.add(
                 "mosaik_group_voters",
                 "Voters in the membership.",
-                Least(it.voters.len() as u64),
+                Least(group.voters.len() as u64),
             );
             self.add(
                 "mosaik_group_reachable_voters",
@@ -486,12 +491,12 @@ impl Families<'_> {
             self.add(
                 "mosaik_group_spare_voters",
                 "Further failures that the quorum survives.",
-                Least(it.spare.unwrap_or(0) as u64),
+                Least(group.spare.unwrap_or(0) as u64),
             );
         }
-        for calls in [&it.commands, &it.queries] {
+        for calls in [&group.commands, &group.queries] {
             self.calls(
-                ("group", &it.name),
+                ("group", &group.name),
                 calls,
                 ["mosaik_group_calls_total", "mosaik_group_call_seconds"],
             );
@@ -500,49 +505,49 @@ impl Families<'_> {
 
     /// Only the leader has these families. A counter would jump with each election, so all are gauges.
     fn outboxes(&mut self, group: &Group) {
-        for it in &group.outboxes {
-            self.at(&[("group", &group.name), ("outbox", &it.name)]);
+        for outbox in &group.outboxes {
+            self.at(&[("group", &group.name), ("outbox", &outbox.name)]);
             self.add(
                 "mosaik_outbox_is_flowing",
                 "1 if the messages move, or there are none.",
-                Least((it.flow == OutboxFlow::Flowing).into()),
+                Least((outbox.flow == OutboxFlow::Flowing).into()),
             );
             self.add(
                 "mosaik_outbox_sent_messages",
                 "Messages that were ever queued.",
-                Sum(it.sent),
+                Sum(outbox.sent),
             );
             self.add(
                 "mosaik_outbox_backlog_messages",
                 "Messages that the outbox still holds.",
-                Sum(it.backlog),
+                Sum(outbox.backlog),
             );
             self.add(
                 "mosaik_outbox_backlog_bytes",
                 "Size of the messages that the outbox still holds.",
-                Sum(it.backlog_bytes),
+                Sum(outbox.backlog_bytes),
             );
             self.add(
                 "mosaik_outbox_oldest_seconds",
                 "Age of the oldest message that the outbox still holds.",
-                Greatest(it.oldest_millis / 1000),
+                Greatest(outbox.oldest_millis / 1000),
             );
         }
     }
 
     /// Each member reports its files, and only the leader reports the state.
     fn topic(&mut self, group: &Group) {
-        let Some(it) = &group.topic else { return };
+        let Some(topic) = &group.topic else { return };
         self.at(&[("group", &group.name)]);
         self.add(
             "mosaik_topic_missing_segments",
             "Segments that this member lacks.",
-            Sum(it.files.missing),
+            Sum(topic.files.missing),
         );
         self.add(
             "mosaik_topic_damaged_segments_total",
             "Segment files that this member has found damaged or gone.",
-            Counter(it.files.damaged),
+            Counter(topic.files.damaged),
         );
         if group.role != Role::Leader {
             return;
@@ -550,77 +555,78 @@ impl Families<'_> {
         self.add(
             "mosaik_topic_first_offset",
             "Offset of the oldest datum.",
-            Sum(it.first),
+            Sum(topic.first),
         );
         self.add(
             "mosaik_topic_last_offset",
             "Offset of the latest datum.",
-            Sum(it.last),
+            Sum(topic.last),
         );
         self.add(
             "mosaik_topic_segments",
             "Segments of the topic.",
-            Sum(it.segments),
+            Sum(topic.segments),
         );
         self.add(
             "mosaik_topic_size_bytes",
             "Size of the retained datums.",
-            Sum(it.bytes),
+            Sum(topic.bytes),
         );
         self.add(
             "mosaik_topic_needed_bytes",
             "Size of the datums that the slowest named consumer or share still needs.",
-            Sum(it.needed_bytes),
+            Sum(topic.needed_bytes),
         );
         self.add(
             "mosaik_topic_limit_bytes",
             "The topic's retain_bytes.",
-            Sum(it.retain_bytes),
+            Sum(topic.retain_bytes),
         );
-        it.readers
+        topic
+            .readers
             .iter()
             .for_each(|reader| self.reader(&group.name, reader));
     }
 
-    fn reader(&mut self, group: &str, it: &TopicReader) {
-        if !it.is_share {
-            self.at(&[("group", group), ("consumer", &it.name)]);
+    fn reader(&mut self, group: &str, reader: &TopicReader) {
+        if !reader.is_share {
+            self.at(&[("group", group), ("consumer", &reader.name)]);
             self.add(
                 "mosaik_topic_consumer_is_stalled",
                 "Whether a connected consumer has due datums, but makes no progress.",
-                Greatest(it.is_stalled.into()),
+                Greatest(reader.is_stalled.into()),
             );
             return self.add(
                 "mosaik_topic_lag_datums",
                 "Datums that a named consumer has not committed.",
-                Greatest(it.backlog),
+                Greatest(reader.backlog),
             );
         }
-        self.at(&[("group", group), ("share", &it.name)]);
+        self.at(&[("group", group), ("share", &reader.name)]);
         self.add(
             "mosaik_topic_share_is_stalled",
             "Whether a share has workers and due jobs, but makes no progress.",
-            Greatest(it.is_stalled.into()),
+            Greatest(reader.is_stalled.into()),
         );
         self.add(
             "mosaik_topic_workers",
             "Connected workers.",
-            Least(it.workers.unwrap_or(0) as u64),
+            Least(reader.workers.unwrap_or(0) as u64),
         );
         self.add(
             "mosaik_topic_open_jobs",
             "Jobs that are neither acknowledged nor dead letters.",
-            Sum(it.backlog),
+            Sum(reader.backlog),
         );
         self.add(
             "mosaik_topic_dead_letters",
             "Stored dead letters.",
-            Sum(it.dead_letters),
+            Sum(reader.dead_letters),
         );
         self.add(
             "mosaik_topic_missed_jobs",
             "Jobs that were dropped or lost while they were open.",
-            Sum(it.missed),
+            Sum(reader.missed),
         );
     }
 

@@ -46,7 +46,7 @@ impl Inventory {
         let facts = AllGroups::of(&sources.groups, &sources.keys);
         let held = facts.report().groups;
         let names = KeyedNames::of(&facts.keyed(&held, &mut Vec::new()));
-        held.values().any(|it| it.name == group)
+        held.values().any(|handle| handle.name == group)
             || names
                 .families
                 .iter()
@@ -164,7 +164,12 @@ impl Sightings {
                 }
             }
         }
-        let leaving = |sighting: &Sighting| sighting.holder.and(sighting.withdrawn);
+        // A node that withdraws a group and keeps running has left it on purpose, so the group is forgotten.
+        // A stopping node withdraws its groups too, which is why the decision waits for `SHUTDOWN`.
+        let leaving = |sighting: &Sighting| match sighting.holder {
+            Some(_) => sighting.withdrawn,
+            None => None,
+        };
         self.0
             .retain(|_, sighting| leaving(sighting).is_none_or(|since| now - since < SHUTDOWN));
         self.0.values().all(|sighting| leaving(sighting).is_none())

@@ -219,7 +219,7 @@ impl Survey {
         let mut feeds: VecSet<_> = offers
             .flat_map(|offers| offers.produces.iter().chain(&offers.consumes))
             .filter(|name| {
-                crate::status::split_feed(name).is_some_and(|feed| groups.contains_key(feed.0))
+                crate::status::split_feed(name).is_some_and(|(group, _)| groups.contains_key(group))
             })
             .cloned()
             .collect();
@@ -269,7 +269,10 @@ impl Survey {
     /// The best view of each group: that of the latest leader, or else that of the most advanced member.
     pub fn groups(&self) -> BTreeMap<&str, &Group> {
         let weight = |group: &Group| {
-            let leads = group.term.filter(|_| group.role == Role::Leader);
+            let leads = match group.role {
+                Role::Leader => group.term,
+                _ => None,
+            };
             (
                 leads,
                 !group.voters.is_empty(),
@@ -360,7 +363,7 @@ fn fold(
     found: BTreeMap<Problem, Vec<PeerId>>,
 ) -> BTreeMap<Problem, Vec<PeerId>> {
     let mut found = Vec::from_iter(found);
-    names.fold(found.iter_mut().map(|finding| &mut finding.0));
+    names.fold(found.iter_mut().map(|(problem, _)| problem));
     let mut folded: BTreeMap<Problem, Vec<PeerId>> = BTreeMap::new();
     for (problem, mut nodes) in found {
         let known = folded.entry(problem).or_default();
@@ -387,7 +390,10 @@ impl Node {
     }
 
     fn silence_problem(&self) -> Option<Problem> {
-        let silence = self.silence.as_ref().filter(|_| !self.is_alive())?;
+        if self.is_alive() {
+            return None;
+        }
+        let silence = self.silence.as_ref()?;
         let node = Subject::new(Kind::Node, &self.name);
         Some(node.fault(
             Code::NodeSilent,

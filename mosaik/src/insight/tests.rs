@@ -119,7 +119,7 @@ fn names_beyond_the_cap_fold_and_keep_their_place() {
         assert_eq!(sent.series.len(), MAX_NAMES + 1);
         for (topic, value) in expected {
             let found = sent.series.iter().find(|(labels, _)| labels[1].1 == topic);
-            assert_eq!(found.map(|series| series.1), Some(&value), "{topic}");
+            assert_eq!(found.map(|(_, value)| value), Some(&value), "{topic}");
         }
     };
     let mut topics: Vec<_> = (0..MAX_NAMES + 5).map(|n| format!("t{n:03}")).collect();
@@ -166,7 +166,8 @@ fn voter_without_spare_in_any_view_is_needed() {
 fn silent_majority_is_a_fault_before_the_members_notice() {
     let mut survey = members();
     for node in &mut survey.nodes[..2] {
-        (node.status, node.silence) = (None, Some(Silence::TimedOut));
+        node.status = None;
+        node.silence = Some(Silence::TimedOut);
     }
     assert_eq!(
         survey.problems()[0].problem.cause,

@@ -23,7 +23,8 @@ pub(super) fn judge(
     for group in &mut status.groups {
         let subject = Subject::new(Kind::Group, &group.name);
         let is_feed = |topic: &str| {
-            feeds.contains(topic) && split_feed(topic).is_some_and(|feed| feed.0 == subject.name)
+            feeds.contains(topic)
+                && split_feed(topic).is_some_and(|(group, _)| group == subject.name)
         };
         let feeds: Vec<_> = status
             .producers
@@ -55,11 +56,10 @@ pub(super) fn judge(
         for (name, absence) in absent {
             found.push(of_absent_queue(&subject, &name, absence));
         }
-        let slowest = topic
-            .readers
-            .first()
-            .map(|reader| reader.offset)
-            .filter(|_| topic.is_full);
+        let slowest = match topic.readers.first() {
+            Some(reader) if topic.is_full => Some(reader.offset),
+            _ => None,
+        };
         for reader in &mut topic.readers {
             let mut own = Vec::from_iter(of_lag(
                 &subject,
@@ -92,11 +92,10 @@ pub(super) fn judge(
 /// A cause counts its files, so that a further file is a further incident.
 pub(super) fn damaged_files(status: &Status) -> impl Iterator<Item = Problem> {
     status.groups.iter().filter_map(|group| {
-        let count = group
-            .topic
-            .as_ref()
-            .map(|topic| topic.files.damaged)
-            .filter(|count| *count > 0)?;
+        let count = group.topic.as_ref()?.files.damaged;
+        if count == 0 {
+            return None;
+        }
         let cause = format!("{count} segment file(s) were found damaged or gone");
         let subject = Subject::new(Kind::Group, &group.name);
         let verify = suggest("topic verify {}", &[subject.topic()]);

@@ -107,7 +107,9 @@ impl Deleter {
         let holding = self.inspect(group).await?;
         ensure!(!holding.runs, "it runs the group");
         ensure!(holding.logs == logs, "its logs have changed meanwhile");
-        if let Some(eraser) = self.groups().eraser().filter(|_| holding.has_data()) {
+        if let Some(eraser) = self.groups().eraser()
+            && holding.has_data()
+        {
             // Only a node with a secret knows that the request comes from an operator.
             ensure!(holding.has_secret, "it has no operator's secret");
             let erasure = Erasure {

@@ -69,7 +69,9 @@ impl AllGroups {
 impl GroupFacts {
     /// The keyed group of a key.
     pub(super) fn family(&self) -> Option<&str> {
-        let (family, _) = self.placed_for.and(keyed::split(&self.name))?;
+        // A plain group may be named like a key, but only a key is placed.
+        self.placed_for?;
+        let (family, _) = keyed::split(&self.name)?;
         Some(family)
     }
 }

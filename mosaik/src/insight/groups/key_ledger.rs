@@ -54,9 +54,10 @@ impl KeyLedger {
 }
 
 fn count(totals: &mut VecMap<String, Group>, shared: &GroupInner) {
-    let Some((family, _)) =
-        keyed::split(shared.name()).filter(|_| !shared.is_internal.load(Acquire))
-    else {
+    if shared.is_internal.load(Acquire) {
+        return;
+    }
+    let Some((family, _)) = keyed::split(shared.name()) else {
         return;
     };
     let line = totals

@@ -68,7 +68,7 @@ impl AllGroups {
             .node
             .joined
             .iter()
-            .chain(self.node.failed.iter().map(|failed| &failed.1));
+            .chain(self.node.failed.iter().map(|(_, facts)| facts));
         all.filter(|member| member.id == host.directory || member.family() == Some(&host.family))
     }
 

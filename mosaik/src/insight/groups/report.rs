@@ -361,7 +361,11 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
     let status = &facts.status;
     let replica = facts.replica.as_ref();
     let position = facts.position();
-    let applied = facts.version.filter(|_| side == Side::Member);
+    let applied = if side == Side::Member {
+        facts.version
+    } else {
+        None
+    };
     let committed = position.and_then(|position| position.committed);
     // Raft's positions may be some milliseconds old.
     let committed = committed
@@ -370,8 +374,13 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
     let behind = |held| committed.map_or(0, |index| lag(index, held));
     let role = role(status, side);
     let voter = |member: &MemberId| {
-        let leading = position.filter(|_| role == Role::Leader);
-        let matched = leading.and_then(|position| *position.matched.get(member)?);
+        let matched = match position {
+            // Only the leader knows how much of the log the others hold.
+            Some(position) if role == Role::Leader => {
+                position.matched.get(member).copied().flatten()
+            }
+            _ => None,
+        };
         let missing = status.missing.iter().find(|(peer, _)| *peer == member.peer);
         Voter {
             peer: member.peer,
@@ -379,7 +388,11 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
             behind: matched.map(|held| behind(Some(held))),
         }
     };
-    let membership = status.membership.as_ref().filter(|_| position.is_some());
+    let membership = if position.is_some() {
+        status.membership.as_ref()
+    } else {
+        None
+    };
     let voters: BTreeSet<_> = membership
         .iter()
         .flat_map(|membership| membership.configs().flatten())
@@ -402,9 +415,10 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         awaits_founders: awaits_founders(status),
         is_incomplete: status.incomplete.is_some(),
         voters: voters.into_iter().map(voter).collect(),
-        spare: membership
-            .filter(|_| is_online)
-            .and_then(|membership| spare(membership, &status.missing)),
+        spare: match membership {
+            Some(membership) if is_online => spare(membership, &status.missing),
+            _ => None,
+        },
         is_changing: membership
             .is_some_and(|membership| membership.leaving.is_some() || !membership.committed),
         differs: status.open_difference.is_some(),
