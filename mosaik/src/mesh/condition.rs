@@ -72,8 +72,10 @@ impl<W: Watched> Wait<W> {
 
 async fn wait<W: Watched>(watched: W, wanted: W::Wanted, is_negated: bool) {
     // A long wait for the end of a state is normal, so a negated condition does not warn.
-    let tasks = watched.timer_tasks(&wanted).filter(|_| !is_negated);
-    let mut patience = tasks.map(Patience::new);
+    let mut patience = match watched.timer_tasks(&wanted) {
+        Some(tasks) if !is_negated => Some(Patience::new(tasks)),
+        _ => None,
+    };
     loop {
         // Subscribe before the check, so that no change is missed in between.
         let changed = watched.changed(&wanted);
