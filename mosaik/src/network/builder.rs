@@ -606,7 +606,8 @@ impl Builder {
         // The hosts of a simulated world would all get the same values.
         #[cfg(any(test, feature = "sim"))]
         if Fabric::ambient().is_some() {
-            (self.reads_env, self.catches_signals) = (false, Some(false));
+            self.reads_env = false;
+            self.catches_signals = Some(false);
         }
         if self.reads_env {
             env::apply(&mut self, &Vec::from_iter(std::env::vars_os()))?;
@@ -848,8 +849,12 @@ impl Builder {
         discovery::Config {
             bootstrap,
             hosts: (!simulated).then(|| self.hosts()),
-            // A simulation must not depend on the real host.
-            name: (self.name.clone()).or_else(|| (!simulated).then(insight::default_name)),
+            name: match &self.name {
+                Some(name) => Some(name.clone()),
+                // A simulation must not depend on the real host.
+                None if simulated => None,
+                None => Some(insight::default_name()),
+            },
             default_name: insight::default_name(),
             is_command: self.is_command,
             tags: self.tags.clone(),

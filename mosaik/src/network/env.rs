@@ -125,7 +125,10 @@ const VARIABLES: &[(&str, Setter)] = &[
 
 /// Overrides the builder's options with the variables, and warns of probable mistakes.
 pub(super) fn apply(builder: &mut Builder, all: &[(OsString, OsString)]) -> Result<(), BuildError> {
-    let var = |name: &str| Some(&all.iter().find(|variable| variable.0 == name)?.1);
+    let var = |name: &str| {
+        let (_, value) = all.iter().find(|(variable, _)| variable == name)?;
+        Some(value)
+    };
     let is_set = |name: &str| {
         var(name).is_some_and(|value| !variables::counts_as_unset(name, &value.to_string_lossy()))
     };
@@ -314,7 +317,7 @@ mod tests {
     fn with(mut builder: Builder, variables: &[(&str, &str)]) -> Result<Builder, BuildError> {
         let all: Vec<_> = variables
             .iter()
-            .map(|variable| (variable.0.into(), variable.1.into()))
+            .map(|&(name, value)| (name.into(), value.into()))
             .collect();
         apply(&mut builder, &all).map(|()| builder)
     }
@@ -559,7 +562,7 @@ mod tests {
         let others = "GROUP_KEY SIM_SEED SERVICE_HOST SERVICE_PORT SERVICE_PORT_HTTP PORT PORT_4000_UDP \
                       PORT_4000_TCP_ADDR HTTP_PORT HTTP_SERVICE_HOST";
         let others = others.split(' ').map(|suffix| format!("MOSAIK_{suffix}"));
-        for name in others.chain(VARIABLES.iter().map(|variable| variable.0.into())) {
+        for name in others.chain(VARIABLES.iter().map(|&(name, _)| name.into())) {
             assert!(unknown(&name).is_none(), "{name}");
         }
         let _ = doubted("MOSAIK_SECRET", "sesame");

@@ -77,7 +77,8 @@ const KNOWN: &[(&str, Form)] = &[
 ];
 
 fn form(variable: &str) -> Option<Form> {
-    Some(KNOWN.iter().find(|known| known.0 == variable)?.1)
+    let (_, form) = KNOWN.iter().find(|(name, _)| *name == variable)?;
+    Some(*form)
 }
 
 /// Whether the variable names a file whose text counts literally.
@@ -200,9 +201,9 @@ pub(crate) fn unknown((name, value): &(OsString, OsString)) -> Option<Unknown> {
     {
         return None;
     }
-    let known = KNOWN.iter().map(|known| known.0);
+    let known = KNOWN.iter().map(|(name, _)| *name);
     let ranked = known.map(|known| (distance(rest, &known[PREFIX.len()..]), known));
-    let (distance, nearest) = ranked.min_by_key(|candidate| candidate.0)?;
+    let (distance, nearest) = ranked.min_by_key(|(distance, _)| *distance)?;
     let flaw = match word == name {
         true => "is unknown to mosaik",
         false => "has stray characters in its name",
