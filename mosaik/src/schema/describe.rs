@@ -57,7 +57,7 @@ impl Schema {
             known: VecMap::new(),
         };
         let has_members = plain.iter().any(|ty| ty.name().is_some());
-        if let Some(lend) = origin.lend.filter(|_| has_members) {
+        if has_members && let Some(lend) = origin.lend {
             lend(&mut |ty| builder.learn(ty, self, &traces));
         }
         builder.form(Table::ROOT, Table::ROOT);

@@ -66,7 +66,10 @@ impl Format {
             Self::Peer => parse_digits(text),
             Self::Uuid => {
                 let is_grouped = text.split('-').map(str::len).eq(UUID_GROUPS);
-                parse_digits(&text.replace('-', "")).filter(|_| is_grouped)
+                if !is_grouped {
+                    return None;
+                }
+                parse_digits(&text.replace('-', ""))
             }
             Self::Ip => Some(plain_address(text.parse().ok()?, None, is_enum)),
             Self::Socket => match text.parse().ok()? {

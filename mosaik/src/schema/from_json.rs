@@ -167,7 +167,8 @@ impl Schema {
         let bytes = std::mem::take(&mut writer.out);
         // Only the second table knows the fixed lengths.
         if let Some(lengths) = self.lengths() {
-            (writer.table, writer.checks_lengths) = (lengths.table(), true);
+            writer.table = lengths.table();
+            writer.checks_lengths = true;
             steps(&mut writer)?;
         }
         Ok(bytes)
@@ -195,11 +196,14 @@ struct Writer<'a> {
 impl<'a> Writer<'a> {
     fn root(&mut self, path: &str, json: &str) -> Written {
         let root = self.table.get(Table::ROOT);
-        let names = self.argument_names.filter(|_| json.starts_with('{'));
-        match names.and_then(|names| argument_fields(root, names)) {
-            Some(fields) => self.fields(&fields, path, json),
-            None => self.guided(self.guide, Table::ROOT, path, json),
+        if json.starts_with('{')
+            && let Some(names) = self.argument_names
+            && let Some(fields) = argument_fields(root, names)
+        {
+            // A method's arguments are a tuple, but the caller has given them by name.
+            return self.fields(&fields, path, json);
         }
+        self.guided(self.guide, Table::ROOT, path, json)
     }
 
     fn root_variant(&mut self, name: &str, path: &str, fields: &[&str]) -> Written {
@@ -319,8 +323,10 @@ impl<'a> Writer<'a> {
         let is_hex = is_bytes && json.starts_with('"');
         // Portable JSON has a `Vec<u8>` only as an array. The second pass sees no difference between that and bytes.
         let is_hex = is_hex && (!self.is_portable || self.checks_lengths || *ty == Type::Bytes);
-        let Some(format) = guide.format().or(is_hex.then_some(Format::Hex)) else {
-            return Ok(None);
+        let format = match guide.format() {
+            Some(format) => format,
+            None if is_hex => Format::Hex,
+            None => return Ok(None),
         };
         let text = serde_json::from_str::<String>(json);
         let is_enum = matches!(ty, Type::Enum { .. });
@@ -395,7 +401,7 @@ impl<'a> Writer<'a> {
     fn not_finite(&self, json: &str) -> Option<f64> {
         let text = json.strip_prefix('"')?.strip_suffix('"')?;
         let is_taken = self.is_portable && NOT_FINITE.contains(&text);
-        text.parse().ok().filter(|_| is_taken)
+        if is_taken { text.parse().ok() } else { None }
     }
 
     fn body(&mut self, body: &Body, path: &str, json: &str) -> Written {
@@ -422,10 +428,12 @@ impl<'a> Writer<'a> {
         for (index, (field, value)) in fields.iter().zip(values).enumerate() {
             let path = member(path, &field.name);
             let is_optional = matches!(self.table.get(field.ty), Type::Option(_));
-            if is_optional && value.is_none() {
+            let value = if is_optional && value.is_none() {
                 self.guide.note_omitted_option(&field.name);
-            }
-            let value = value.or(is_optional.then_some("null"));
+                Some("null")
+            } else {
+                value
+            };
             match (value, self.guide.default_of(&field.name)) {
                 (Some(value), _) => {
                     self.guided(self.guide.field(index, &field.name), field.ty, &path, value)?;
@@ -538,9 +546,10 @@ fn check_portable(guide: Guide<'_>, ty: &Type, path: &str, json: &str) -> Writte
         .and_then(|rest| rest.strip_suffix('"'));
     let digits = text.unwrap_or(json).trim_start_matches('-');
     let is_exact = text.is_some() || digits.parse().is_ok_and(|number: u64| number <= MAX_EXACT);
-    let format = guide
-        .format()
-        .or((*ty == Type::Bytes).then_some(Format::Hex));
+    let format = match guide.format() {
+        None if *ty == Type::Bytes => Some(Format::Hex),
+        format => format,
+    };
     let is_wide = matches!(ty, Type::I64 | Type::I128 | Type::U64 | Type::U128);
     let is_decimal = digits.bytes().all(|byte| byte.is_ascii_digit());
     let wanted = match format {

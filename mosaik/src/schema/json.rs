@@ -136,8 +136,11 @@ impl<'a> Reader<'a> {
         let plain = self.value(at, depth)?;
         self.guide = outer;
         let is_hex = self.uses_formats && *self.table.get(at) == Type::Bytes;
-        let format = guide.format().or(is_hex.then_some(Format::Hex));
-        let text = format.and_then(|format| format.show(&plain));
+        let text = match guide.format() {
+            Some(format) => format.show(&plain),
+            None if is_hex => Format::Hex.show(&plain),
+            None => None,
+        };
         Ok(text.map_or(plain, Value::String))
     }
 

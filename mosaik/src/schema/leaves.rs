@@ -86,7 +86,9 @@ impl Schema {
 
     /// Why this program's type, or the `T` of a `Json<T>` in it, rejects a value. Fails if the type cannot read that schema.
     pub(crate) fn rejection(&self, written: &Self, bytes: &[u8]) -> Result<Option<String>, String> {
-        if let Some(rewrite) = self.rewrite.filter(|_| written.is_json()) {
+        if let Some(rewrite) = self.rewrite
+            && written.is_json()
+        {
             return Ok(leaf::strictly(&mut || leaf::check_exact_datum(bytes, rewrite)).err());
         }
         let ty = self.origin.as_ref().ok_or("it lacks the type")?.readable;
@@ -101,7 +103,10 @@ impl Schema {
 
     /// The places that hold a string here, and a leaf in `next`.
     pub(super) fn strings_turned_json(&self, next: &Self) -> Vec<String> {
-        let (Some(old), Some(new)) = (self.with_closed_leaves(), next.with_closed_leaves()) else {
+        let Some(old) = self.with_closed_leaves() else {
+            return Vec::new();
+        };
+        let Some(new) = next.with_closed_leaves() else {
             return Vec::new();
         };
         pairs(&old, &new)

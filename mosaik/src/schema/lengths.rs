@@ -109,7 +109,10 @@ pub(super) fn pairs<'a>(
     let mut work = 0;
     let has_json = theirs.iter().any(Type::is_json);
     std::iter::from_fn(move || {
-        let (label, here, there) = queue.pop_front().filter(|_| work < MAX_WORK)?;
+        if work >= MAX_WORK {
+            return None;
+        }
+        let (label, here, there) = queue.pop_front()?;
         let our_type = ours.get(here);
         let their_type = theirs.get(there);
         for (member, here, there) in children((here, our_type), (there, their_type), &mut work) {
@@ -117,7 +120,8 @@ pub(super) fn pairs<'a>(
             // JSON fields share their types, such as `Option<Json<T>>`, and each needs its own label.
             let ty = theirs.get(there);
             let is_shared = has_json && (ty.is_json() || ty.name().is_none());
-            if seen.insert((here, there, member.clone().filter(|_| is_shared))) {
+            let own_label = if is_shared { member.clone() } else { None };
+            if seen.insert((here, there, own_label)) {
                 queue.push_back((member, here, there));
             }
         }
@@ -165,17 +169,20 @@ fn children((here, a): (Ref, &Type), (there, b): (Ref, &Type), work: &mut usize)
 
 fn fields(owner: &str, here: &Body, there: &Body, work: &mut usize) -> Vec<Child> {
     *work += here.types().count() * there.types().count();
-    let (Body::Struct(here), Body::Struct(there)) = (here, there) else {
-        let pairs = here.types().zip(there.types());
-        return pairs.map(|(a, b)| (Some(owner.into()), a, b)).collect();
-    };
-    let matched = here.iter().filter_map(|field| {
-        let other = there
-            .iter()
-            .find(|other| is_same(&field.name, &other.name))?;
-        Some((Some(format!("{owner}.{}", field.name)), field.ty, other.ty))
-    });
-    matched.collect()
+    if let Body::Struct(here) = here
+        && let Body::Struct(there) = there
+    {
+        let matched = here.iter().filter_map(|field| {
+            let other = there
+                .iter()
+                .find(|other| is_same(&field.name, &other.name))?;
+            Some((Some(format!("{owner}.{}", field.name)), field.ty, other.ty))
+        });
+        return matched.collect();
+    }
+    // Without names on both sides, only the position can pair two fields.
+    let pairs = here.types().zip(there.types());
+    pairs.map(|(a, b)| (Some(owner.into()), a, b)).collect()
 }
 
 /// The parts of a type without a name. An array stands for a tuple of equal types.

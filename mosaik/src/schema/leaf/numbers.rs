@@ -29,7 +29,10 @@ pub(super) fn nearest_f64(number: &str) -> Option<String> {
 
 /// Whether `number` is a usual way to print the `f64` in `text`.
 pub(super) fn is_float(text: &str, number: &str) -> bool {
-    let (Ok(float), Some(wanted)) = (text.parse::<f64>(), normal_form(number)) else {
+    let Ok(float) = text.parse::<f64>() else {
+        return false;
+    };
+    let Some(wanted) = normal_form(number) else {
         return false;
     };
     let forms = [

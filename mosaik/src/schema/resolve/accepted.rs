@@ -53,7 +53,10 @@ impl FullSchema {
 
     /// Like `record_values`, for a type that stands for this type.
     pub(crate) fn record_values_of(&mut self, schema: &Schema) {
-        let (Some(origin), Kind::Traced(table)) = (&schema.origin, &schema.kind) else {
+        let Some(origin) = &schema.origin else {
+            return;
+        };
+        let Kind::Traced(table) = &schema.kind else {
             return;
         };
         let ty = origin.readable;
@@ -82,7 +85,10 @@ impl FullSchema {
             lost: Some("a string that is not JSON".into()),
             untried: None,
         });
-        let (Some(old), Some(new)) = (self.values(), next.values()) else {
+        let Some(old) = self.values() else {
+            return Ok(turned.collect());
+        };
+        let Some(new) = next.values() else {
             return Ok(turned.collect());
         };
         let damaged = |why| format!("the saved samples are damaged: {why}");

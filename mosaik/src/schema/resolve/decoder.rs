@@ -253,7 +253,8 @@ impl<'de> Source<'de> for Decoder<'_, 'de> {
             return None;
         }
         // A false length must not cause a large allocation.
-        Some(members.len - members.next).filter(|left| *left <= self.input.len())
+        let left = members.len - members.next;
+        (left <= self.input.len()).then_some(left)
     }
 
     #[inline]

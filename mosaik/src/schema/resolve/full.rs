@@ -119,8 +119,9 @@ impl FullSchema {
 
     /// Converts an encoded value to the bytes that `wire::write_released` gives for the value.
     pub(crate) fn released(&self, bytes: &[u8]) -> Result<Vec<u8>, String> {
-        let Some(table) = self.table().filter(|_| !self.omitted.is_empty()) else {
-            return Ok(bytes.to_vec());
+        let table = match self.table() {
+            Some(table) if !self.omitted.is_empty() => table,
+            _ => return Ok(bytes.to_vec()),
         };
         let spans = spans(table, bytes).map_err(|error| error.to_string())?;
         let omitted = outermost(&spans, |field, range| {
@@ -150,7 +151,9 @@ impl FullSchema {
                     .iter()
                     .flat_map(|field| paths(&owners, ".", &field.name)),
             );
-            members.extend(owners.into_iter().filter(|_| !variant.is_empty()));
+            if !variant.is_empty() {
+                members.extend(owners);
+            }
         }
         members
     }

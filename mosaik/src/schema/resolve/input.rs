@@ -193,14 +193,14 @@ impl<'de> Input<'de> {
     fn skip_body(&mut self, table: &Table, owner: Owner, body: &Body) -> Result<(), Error> {
         for (index, ty) in body.types().enumerate() {
             let start = self.total - self.len();
-            let spans = self
-                .spans
-                .as_mut()
-                .filter(|_| matches!(body, Body::Struct(_)));
-            let place = spans.map(|spans| {
-                spans.push(((owner, index), start..start));
-                spans.len() - 1
-            });
+            let place = match &mut self.spans {
+                Some(spans) if matches!(body, Body::Struct(_)) => {
+                    // The span is listed before those of its inner fields, and gets its end below.
+                    spans.push(((owner, index), start..start));
+                    Some(spans.len() - 1)
+                }
+                _ => None,
+            };
             self.skip(table, [ty])?;
             if let (Some(spans), Some(place)) = (&mut self.spans, place) {
                 spans[place].1.end = self.total - self.bytes.len();

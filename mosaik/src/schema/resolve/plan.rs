@@ -164,7 +164,9 @@ impl Planner<'_> {
         }
         if is_unchanged {
             // Some hand-written visitors accept only sequences.
-            return Ok(Step::ByPosition(steps.iter().map(|step| step.1).collect()));
+            return Ok(Step::ByPosition(
+                steps.iter().map(|(_, step)| *step).collect(),
+            ));
         }
         self.pairs.allow_change(&format!("`{owner}`"))?;
         self.trials.insert(Trial {

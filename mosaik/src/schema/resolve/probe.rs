@@ -265,7 +265,7 @@ impl<'a> Prober<'a> {
         let others = outermost(&found, |(other, index), range| {
             let inner = structs
                 .iter()
-                .find(|owner| owner.0 == other)
+                .find(|(candidate, ..)| *candidate == other)
                 .and_then(|(.., fields)| without_newtypes(table, fields[index].ty));
             let can_be_empty = matches!(
                 inner.map(|at| table.get(at)),
@@ -311,7 +311,12 @@ impl<'a> Prober<'a> {
             values.extend(places.into_iter().map(|range| filled[range].to_vec()));
         }
         values.dedup();
-        values.pop().filter(|_| values.is_empty())
+        // A default that differs between reads, such as the current time, has no value to record.
+        if values.len() == 1 {
+            values.pop()
+        } else {
+            None
+        }
     }
 
     /// Rewrites a value in which `owner` has the `named` fields.

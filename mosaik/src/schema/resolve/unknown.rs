@@ -51,7 +51,7 @@ impl Walk<'_> {
             Step::ByPosition(steps) => self.each(steps, input),
             Step::ByName(fields) => fields
                 .iter()
-                .try_for_each(|field| self.value(field.1, input)),
+                .try_for_each(|(_, step)| self.value(*step, input)),
             Step::Enum(variants) => self.value(input.variant(variants)?.1, input),
             Step::Skip(types) => {
                 let before = input.rest();

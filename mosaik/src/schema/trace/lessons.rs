@@ -480,7 +480,11 @@ impl Lessons {
         let sampled = self.variants.get(key).into_iter().flatten();
         let sampled = sampled.filter_map(|((index, variant), read)| {
             // Several indices may decode to one variant. Prefer the index that `Serialize` uses.
-            let read = read.contains(index).then_some(index).or(read.first())?;
+            let read = if read.contains(index) {
+                index
+            } else {
+                read.first()?
+            };
             Some((*index, *variant, *read))
         });
         Some(Numbering {
@@ -533,8 +537,11 @@ impl Lessons {
             let is_renamed = |field| !more && self.varied.contains(&(*name, *variant, field));
             let mut unread = written.iter().filter(|field| !read.contains(**field));
             let unread = unread.find(|field| !is_renamed(**field));
-            let mut unwritten = read.iter().filter(|_| less);
-            let unwritten = unwritten.find(|field| !written.contains(**field));
+            let unwritten = if less {
+                read.iter().find(|field| !written.contains(**field))
+            } else {
+                None
+            };
             let words = |field: &str, does, does_not, attribute| {
                 format!(
                     "it {does} the field `{field}` of `{name}` and does not {does_not} it: put \

@@ -150,7 +150,9 @@ fn trace_with_tracer(ty: Readable, effort: Effort) -> (Result<Traced, TraceError
             Err(_) => {}
         }
     }
-    if let (Ok(traced), false) = (&mut traced, effort == Effort::Stated) {
+    if effort != Effort::Stated
+        && let Ok(traced) = &mut traced
+    {
         traced.lengths = tracer.measure(ty, &traced.announced);
     }
     (traced, tracer)

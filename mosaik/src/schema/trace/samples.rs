@@ -269,7 +269,11 @@ impl Sample for &'static [u8] {
     }
 
     fn length(self) -> Option<usize> {
-        Some(self.len()).filter(|len| *len > 0)
+        if self.is_empty() {
+            None
+        } else {
+            Some(self.len())
+        }
     }
 
     fn resized(self, len: usize) -> Self {

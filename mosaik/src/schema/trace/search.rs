@@ -91,8 +91,12 @@ impl Scope {
     /// Returns `None` if the member has had all samples.
     fn next_attempt(&self) -> Option<usize> {
         let next = self.attempt.map_or(0, |attempt| attempt + 1);
-        let singles = Some(self.values.min(MAX_SINGLES)).filter(|values| *values > 1);
-        if next < self.samples.max(SINGLE_SAMPLES) + singles.unwrap_or(0) * SINGLE_SAMPLES {
+        let singles = match self.values {
+            // A lone value has already changed alone, when all values changed together.
+            0 | 1 => 0,
+            values => values.min(MAX_SINGLES),
+        };
+        if next < self.samples.max(SINGLE_SAMPLES) + singles * SINGLE_SAMPLES {
             return Some(next);
         }
         let combination = next.saturating_sub(FIRST_GIVEN);
@@ -118,7 +122,9 @@ impl Tracer {
         if error.is_some() && position.names.is_some() {
             self.failed_field.get_or_insert(position);
         }
-        if let (Some((_, field)), Some(_)) = (&mut self.unordered, position.names) {
+        if position.names.is_some()
+            && let Some((_, field)) = &mut self.unordered
+        {
             field.get_or_insert(position);
         }
         let Some(search) = &mut self.search else {
@@ -127,9 +133,15 @@ impl Tracer {
         let Some(scope) = search.scopes.pop() else {
             return Ok(());
         };
-        if let Some(measured) = search.measured.as_mut().filter(|_| scope.is_probed) {
+        if scope.is_probed
+            && let Some(measured) = &mut search.measured
+        {
             let refused = measured.entry(scope.place).or_insert(Some(0));
-            *refused = refused.filter(|_| error.is_some()).map(|count| count + 1);
+            *refused = match *refused {
+                Some(count) if error.is_some() => Some(count + 1),
+                // The member has accepted a second length, so its length is not fixed.
+                _ => None,
+            };
             self.retry = true;
             return Err(TraceError::Refused("only a length was tried".into()));
         }
@@ -223,8 +235,14 @@ impl Search {
             // The member refuses zeros of every length, so they cannot measure it.
             return (sample, None);
         }
-        let (Some(measured), Some(len), Some(_)) = (&self.measured, sample.length(), scope.attempt)
-        else {
+        if scope.attempt.is_none() {
+            // Only a member that has refused a sample is measured.
+            return (sample, None);
+        }
+        let Some(measured) = &self.measured else {
+            return (sample, None);
+        };
+        let Some(len) = sample.length() else {
             return (sample, None);
         };
         let Some(refused) = measured.get(&scope.place).copied().unwrap_or(Some(0)) else {
