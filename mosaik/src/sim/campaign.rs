@@ -151,7 +151,8 @@ impl Campaign {
             let mut fewer = kept.clone();
             fewer.remove(at);
             if let Err(same) = attempt(self.hosts, seed, &schedule.only(&fewer), scenario) {
-                (kept, why) = (fewer, same);
+                kept = fewer;
+                why = same;
             }
         }
         let numbers: Vec<_> = kept.iter().map(ToString::to_string).collect();

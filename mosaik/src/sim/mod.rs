@@ -17,7 +17,8 @@
 //!
 //! let world = World::new(7);
 //! world.run(async {
-//!     let (a, b) = (world.host("a"), world.host("b"));
+//!     let a = world.host("a");
+//!     let b = world.host("b");
 //!     // `builder` gives a node its host's key and address, and peers to start from.
 //!     let one = a.run(a.builder("test", [&b]).build()).await.unwrap().unwrap();
 //!     let other = b.run(b.builder("test", [&a]).build()).await.unwrap().unwrap();
