@@ -121,7 +121,7 @@ impl Counts {
         let counts = Verdict::NAMES
             .into_iter()
             .zip(self.counts)
-            .filter(|counted| counted.1 > 0);
+            .filter(|(_, count)| *count > 0);
         Calls {
             method: method.into(),
             outcomes: counts.map(|(name, count)| (name.into(), count)).collect(),
@@ -141,9 +141,9 @@ impl Timing<'_> {
     /// Counts the call, and returns its duration.
     pub(crate) fn end(&mut self, verdict: Verdict) -> Duration {
         let took = self.began.elapsed();
-        self.tally
-            .take()
-            .inspect(|tally| tally.record(verdict, took));
+        if let Some(tally) = self.tally.take() {
+            tally.record(verdict, took);
+        }
         took
     }
 }

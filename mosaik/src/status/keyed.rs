@@ -80,17 +80,23 @@ impl KeyedNames {
     /// Makes the problems equal that many keys share. The caller then merges equal problems.
     pub(crate) fn fold<'a>(&self, problems: impl IntoIterator<Item = &'a mut Problem>) {
         let mut kinds: VecMap<_, Vec<&mut Problem>> = VecMap::new();
-        for it in problems {
-            let line = self.line(&it.subject.name);
-            if it.subject.kind == Kind::Group && line != it.subject.name {
+        for problem in problems {
+            let line = self.line(&problem.subject.name);
+            if problem.subject.kind == Kind::Group && line != problem.subject.name {
                 // These two alerts stand for many kinds of problems. Without a code, only the remedy tells the kind.
-                let remedy = (it.code == Code::Unknown).then(|| it.remedy.clone());
-                let kind = matches!(it.alert, Alert::General | Alert::Incident)
-                    .then_some((it.code, remedy));
+                let remedy = (problem.code == Code::Unknown).then(|| problem.remedy.clone());
+                let kind = matches!(problem.alert, Alert::General | Alert::Incident)
+                    .then_some((problem.code, remedy));
                 kinds
-                    .entry((line, it.severity, it.alert, it.blocks_readiness, kind))
+                    .entry((
+                        line,
+                        problem.severity,
+                        problem.alert,
+                        problem.blocks_readiness,
+                        kind,
+                    ))
                     .or_default()
-                    .push(it);
+                    .push(problem);
             }
         }
         for ((line, ..), alike) in kinds {
@@ -158,7 +164,9 @@ impl Group {
         counts.offline += u64::from(!key.is_online);
         counts.led += u64::from(key.role == Role::Leader);
         if !key.voters.is_empty() && (self.voters.is_empty() || key.spare < self.spare) {
-            (self.voters, self.spare) = (key.voters.clone(), key.spare);
+            // The line shows the voters of the key that tolerates the fewest failures.
+            self.voters = key.voters.clone();
+            self.spare = key.spare;
         }
         // A sum would change with each new key, which an alert would take for an election.
         self.term = self.term.max(key.term);

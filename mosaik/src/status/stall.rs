@@ -27,7 +27,10 @@ pub(crate) enum Stall {
 impl Stall {
     /// `waited` is the time for which due work has made no progress. A known cause counts at once.
     pub(crate) fn judge(cause: Option<Self>, waited: Duration) -> Option<Self> {
-        cause.or((waited >= STALL_AFTER).then_some(Self::Unexplained))
+        match cause {
+            None if waited >= STALL_AFTER => Some(Self::Unexplained),
+            cause => cause,
+        }
     }
 }
 

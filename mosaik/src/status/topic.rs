@@ -10,7 +10,10 @@ use super::{health::Severity, stall::Stall, suggestion::suggest};
 ///
 /// A plain topic may have such a name too. Only a node with a handle knows the kind.
 pub(crate) fn split_feed(name: &str) -> Option<(&str, &str)> {
-    name.rsplit_once('#').filter(|_| name.starts_with("topic:"))
+    if !name.starts_with("topic:") {
+        return None;
+    }
+    name.rsplit_once('#')
 }
 
 /// A durable topic, as one of its members sees it.
@@ -168,23 +171,23 @@ impl TopicStatus {
                 "  keeps more than this program's `{option}` asks; {limits} lowers a limit"
             )?;
         }
-        for it in &self.readers {
-            match it.is_share {
+        for reader in &self.readers {
+            match reader.is_share {
                 true => write!(
                     f,
-                    "  {it}: {} open job(s), {} dead letter(s)",
-                    it.backlog, it.dead_letters
+                    "  {reader}: {} open job(s), {} dead letter(s)",
+                    reader.backlog, reader.dead_letters
                 )?,
-                false => write!(f, "  {it}: {} datum(s) behind", it.backlog)?,
+                false => write!(f, "  {reader}: {} datum(s) behind", reader.backlog)?,
             }
             writeln!(
                 f,
                 ", {} missed{}",
-                it.missed,
-                if it.is_paused { ", paused" } else { "" }
+                reader.missed,
+                if reader.is_paused { ", paused" } else { "" }
             )?;
-            if let Some(stall) = it.stall {
-                writeln!(f, "  {it} {stall}")?;
+            if let Some(stall) = reader.stall {
+                writeln!(f, "  {reader} {stall}")?;
             }
         }
         let counts = [
@@ -193,7 +196,7 @@ impl TopicStatus {
             (files.damaged, "file(s) were found damaged or gone"),
             (files.foreign, "file(s) in its directory are foreign"),
         ];
-        for (count, fact) in counts.into_iter().filter(|counted| counted.0 > 0) {
+        for (count, fact) in counts.into_iter().filter(|(count, _)| *count > 0) {
             writeln!(f, "  {count} {fact}")?;
         }
         files
