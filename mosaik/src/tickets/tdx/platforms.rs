@@ -130,9 +130,9 @@ impl Reader {
     fn model(&mut self, mut collateral: QuoteCollateralV3) -> Result<Model> {
         // This chain belongs to one machine, and would override the chain in the quotes of all other machines.
         collateral.pck_certificate_chain = None;
-        let it = &collateral;
-        let tcb: TcbInfo = serde_json::from_str(&it.tcb_info).context("`tcb_info`")?;
-        let qe: QeIdentity = serde_json::from_str(&it.qe_identity).context("`qe_identity`")?;
+        let tcb: TcbInfo = serde_json::from_str(&collateral.tcb_info).context("`tcb_info`")?;
+        let qe: QeIdentity =
+            serde_json::from_str(&collateral.qe_identity).context("`qe_identity`")?;
         ensure!(tcb.id == "TDX", "it is for {}, not for TDX", tcb.id);
         ensure!(
             qe.id == "TD_QE",
@@ -144,21 +144,21 @@ impl Reader {
         self.dates
             .push(qe.issue_date.parse()?..qe.next_update.parse()?);
         self.check_text(
-            &it.tcb_info,
-            &it.tcb_info_signature,
-            &it.tcb_info_issuer_chain,
+            &collateral.tcb_info,
+            &collateral.tcb_info_signature,
+            &collateral.tcb_info_issuer_chain,
         )
         .context("`tcb_info` is damaged")?;
         self.check_text(
-            &it.qe_identity,
-            &it.qe_identity_signature,
-            &it.qe_identity_issuer_chain,
+            &collateral.qe_identity,
+            &collateral.qe_identity_signature,
+            &collateral.qe_identity_issuer_chain,
         )
         .context("`qe_identity` is damaged")?;
-        let chain = &it.pck_crl_issuer_chain;
-        self.check_crl(&it.pck_crl, chain)
+        let chain = &collateral.pck_crl_issuer_chain;
+        self.check_crl(&collateral.pck_crl, chain)
             .context("`pck_crl` is damaged")?;
-        self.check_crl(&it.root_ca_crl, chain)
+        self.check_crl(&collateral.root_ca_crl, chain)
             .context("`root_ca_crl` is damaged")?;
         Ok(Model {
             fmspc: tcb.fmspc.to_uppercase(),
