@@ -148,7 +148,9 @@ mod otel {
 
         /// Adds an attribute.
         pub(crate) fn set(&self, key: &'static str, value: impl fmt::Display) {
-            if let Some(open) = self.0.as_ref().filter(|_| self.is_recorded()) {
+            if let Some(open) = &self.0
+                && self.is_recorded()
+            {
                 open.span.set_attribute(key, value.to_string());
             }
         }
