@@ -370,9 +370,10 @@ impl Connection {
     pub(super) fn direct_paths(&self) -> Vec<DirectPath> {
         let paths = self.0.paths();
         let direct = paths.iter().filter_map(|path| {
-            let (&LocalTransportAddr::Ip(ip), &TransportAddr::Ip(remote)) =
-                (path.local_addr(), path.remote_addr())
-            else {
+            let &LocalTransportAddr::Ip(ip) = path.local_addr() else {
+                return None;
+            };
+            let &TransportAddr::Ip(remote) = path.remote_addr() else {
                 return None;
             };
             // A link-local address needs the scope id, which only the remote address has.

@@ -68,7 +68,9 @@ impl Monitor {
             if answers(client).await {
                 return Ok(());
             }
-            (self.client, self.backoff, limit) = (None, BACKOFF, ANSWER_TIMEOUT);
+            self.client = None;
+            self.backoff = BACKOFF;
+            limit = ANSWER_TIMEOUT;
         }
         rt::sleep_until(self.due).await;
         self.due = rt::now() + self.backoff.delay();

@@ -179,7 +179,8 @@ impl Routes {
             _ if !was_silent && !relays.is_empty() => Vec::new(),
             Some(given) => given.clone(),
             // A public relay must not learn of a peer that uses no relay.
-            None => Vec::from_iter(home(endpoint).filter(|_| !addr.relays.is_empty())),
+            None if addr.relays.is_empty() => Vec::new(),
+            None => Vec::from_iter(home(endpoint)),
         };
         relays.extend(own.into_iter().filter(is_usable));
         relays

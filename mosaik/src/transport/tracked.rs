@@ -78,7 +78,8 @@ impl Tracked {
         let is_local = |addr: &SocketAddr| {
             peer.ips.contains(addr) && (is_private(addr.ip()) || addr.ip().is_loopback())
         };
-        let may_be_mapped = |addr: &_| matches!(addr, TransportAddr::Ip(it) if !is_local(it));
+        let may_be_mapped =
+            |addr: &_| matches!(addr, TransportAddr::Ip(socket) if !is_local(socket));
         self.side().is_server()
             && (self.paths().iter())
                 .any(|path| path.is_selected() && may_be_mapped(path.remote_addr()))

@@ -122,14 +122,15 @@ impl Route for TcpRoute {
             listeners,
             ..
         } = self.carrier.clone();
-        let (Some(path), Some(permit), Ok(turn)) = (
-            self.connection
-                .direct_paths()
-                .into_iter()
-                .find(|path| path.is_selected),
-            self.carrier.take_socket(),
-            listeners.try_acquire_owned(),
-        ) else {
+        // Without a direct path, a free socket and a free listener, the stream just stays on QUIC.
+        let paths = self.connection.direct_paths();
+        let Some(path) = paths.into_iter().find(|path| path.is_selected) else {
+            return Ok(None);
+        };
+        let Some(permit) = self.carrier.take_socket() else {
+            return Ok(None);
+        };
+        let Ok(turn) = listeners.try_acquire_owned() else {
             return Ok(None);
         };
         let acceptor = tls::certified(identity.key())

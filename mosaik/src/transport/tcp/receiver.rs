@@ -173,9 +173,12 @@ impl Receiver {
 
     fn dial(&mut self, offer: Offer) {
         self.state = State::Quic;
-        let Some(route) = self.route.as_ref().filter(|_| rt::now() >= self.dial_at) else {
+        let Some(route) = &self.route else {
             return;
         };
+        if rt::now() < self.dial_at {
+            return;
+        }
         self.dial_at = rt::now() + DIAL_INTERVAL;
         match route.dial(offer) {
             Ok(handshake) => self.state = State::Dialing(handshake),

@@ -33,7 +33,9 @@ impl Unconfirmed {
             len -= chunk.len();
             self.written.push_back(chunk);
         }
-        if let Some(chunk) = self.unwritten.front_mut().filter(|_| len > 0) {
+        if len > 0
+            && let Some(chunk) = self.unwritten.front_mut()
+        {
             self.written.push_back(chunk.split_to(len));
         }
     }
