@@ -397,7 +397,8 @@ impl Rules {
 impl Default for Rules {
     fn default() -> Self {
         let mut rules = Self::none();
-        (rules.partial, rules.omits) = (false, false);
+        rules.partial = false;
+        rules.omits = false;
         rules
     }
 }
@@ -423,10 +424,10 @@ impl Numbering {
         let position = self.accepted.iter().position(|name| *name == variant)?;
         // Skipped variants only lower the readers' index, so a higher position must include
         // aliases.
-        let position = u32::try_from(position)
-            .ok()
-            .filter(|position| *position <= index);
-        Some(position.filter(|_| !self.aliased).unwrap_or(index))
+        match u32::try_from(position) {
+            Ok(position) if position <= index && !self.aliased => Some(position),
+            _ => Some(index),
+        }
     }
 }
 

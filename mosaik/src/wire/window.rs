@@ -168,9 +168,11 @@ impl<'a> Window<'a> {
         if self.failure.is_some() || (!is_sound && extra == 0) {
             return Err(DecodeError::Malformed(ENDED));
         }
-        is_sound
-            .then_some(())
-            .ok_or(DecodeError::Trailing { extra })
+        if is_sound {
+            Ok(())
+        } else {
+            Err(DecodeError::Trailing { extra })
+        }
     }
 
     /// The number of unread bytes, which may be an estimate.
@@ -193,7 +195,10 @@ impl<'a> Window<'a> {
         if let Some(error) = &self.failure {
             return Err(error.to_string());
         }
-        let Some(fetch) = self.fetch.as_mut().filter(|_| self.unfetched > 0) else {
+        if self.unfetched == 0 {
+            return Ok(());
+        }
+        let Some(fetch) = &mut self.fetch else {
             return Ok(());
         };
         let bytes = self.bytes.to_mut();
