@@ -233,7 +233,9 @@ fn stored_names(ident: &Ident, serde: &[(Ident, Option<String>)]) -> Vec<String>
         let mut text = String::new();
         let mut last = '_';
         for letter in name.chars() {
-            text.extend((letter.is_uppercase() && last.is_lowercase()).then_some('_'));
+            if letter.is_uppercase() && last.is_lowercase() {
+                text.push('_');
+            }
             text.push(if letter.is_alphanumeric() {
                 letter.to_ascii_lowercase()
             } else {
