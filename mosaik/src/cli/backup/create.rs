@@ -101,7 +101,9 @@ async fn save_all(
                 wanted.len()
             ));
             let export = saver.save_unless_linked(group, true).await?;
-            linked.extend(export.is_none().then(|| group.clone()));
+            if export.is_none() {
+                linked.push(group.clone());
+            }
             saved.insert(group.clone(), export);
         } else if saved.values().any(Option::is_none) || families < search.families.len() {
             families = search.families.len();
@@ -111,7 +113,9 @@ async fn save_all(
             let saving = stream::iter(&keys).map(|group| saver.save_unless_linked(group, false));
             let exports: Vec<_> = saving.buffered(CONCURRENT_KEYS).try_collect().await?;
             for (group, export) in keys.into_iter().zip(exports) {
-                linked.extend(export.is_none().then(|| group.clone()));
+                if export.is_none() {
+                    linked.push(group.clone());
+                }
                 saved.insert(group, export);
             }
             let exports;

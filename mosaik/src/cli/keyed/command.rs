@@ -274,9 +274,13 @@ fn line(network: &Network, family: &str, info: &KeyInfo, json: bool) -> String {
     let mut parts = vec![format!("{}: {phase}", printable(&group))];
     for (role, peers) in [("on", &info.hosts), ("leaving", &info.leaving)] {
         let labels = Vec::from_iter(peers.iter().map(|peer| names.label(*peer)));
-        parts.extend((!labels.is_empty()).then(|| format!("{role} {}", labels.join(", "))));
+        if !labels.is_empty() {
+            parts.push(format!("{role} {}", labels.join(", ")));
+        }
     }
-    parts.extend((!is_hosted).then(|| "no running host holds it".into()));
+    if !is_hosted {
+        parts.push("no running host holds it".into());
+    }
     parts.join("; ")
 }
 

@@ -184,7 +184,9 @@ impl<'a> Row<'a> {
             "(a group)"
         });
         let mut line = format!("{group} {outbox} → {to}: {flow}, {sent} sent, backlog {backlog}");
-        line.extend((*backlog > 0).then(|| format!(", oldest {}s", self.oldest_millis / 1000)));
+        if *backlog > 0 {
+            line += &format!(", oldest {}s", self.oldest_millis / 1000);
+        }
         let cause = self.cause.as_ref().map(|cause| format!("  it {cause}"));
         [line].into_iter().chain(cause).map(|line| escaped(&line))
     }

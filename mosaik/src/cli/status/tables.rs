@@ -94,7 +94,9 @@ pub(super) fn problem_lines(
         .take(MAX_NAMED)
         .map(|peer| survey.name_of(*peer))
         .collect();
-    names.extend((nodes.len() > MAX_NAMED).then(|| format!("{} more", nodes.len() - MAX_NAMED)));
+    if nodes.len() > MAX_NAMED {
+        names.push(format!("{} more", nodes.len() - MAX_NAMED));
+    }
     [
         escaped(&format!(
             "{:5}  {}: {}",

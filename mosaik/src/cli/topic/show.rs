@@ -100,7 +100,9 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
         ("end", view.end.to_string()),
         ("segments", view.segments.to_string()),
     ];
-    rows.extend((!view.lost.is_empty()).then(|| ("lost", offsets(&view.lost))));
+    if !view.lost.is_empty() {
+        rows.push(("lost", offsets(&view.lost)));
+    }
     for consumer in &view.consumers {
         rows.push((
             "consumer",
@@ -253,16 +255,18 @@ fn files(files: &MemberFiles) -> String {
         (0, false) => "is catching up".into(),
         (missing, _) => format!("lacks {missing} segment(s)"),
     };
-    text.extend(
-        (!files.nowhere.is_empty()).then(|| format!("; no member has {}", offsets(&files.nowhere))),
-    );
-    text.extend((files.damaged > 0).then(|| {
-        format!(
+    if !files.nowhere.is_empty() {
+        text += &format!("; no member has {}", offsets(&files.nowhere));
+    }
+    if files.damaged > 0 {
+        text += &format!(
             "; {} file(s) were damaged or gone since its start",
             files.damaged
-        )
-    }));
-    text.extend((files.foreign > 0).then(|| format!("; {} foreign file(s)", files.foreign)));
+        );
+    }
+    if files.foreign > 0 {
+        text += &format!("; {} foreign file(s)", files.foreign);
+    }
     text.extend(
         files
             .trouble

@@ -351,7 +351,9 @@ impl Edge {
             outbox.name.clone(),
             format!("backlog {}", rounded(outbox.backlog as f64)),
         ];
-        label.extend((outbox.flow != OutboxFlow::Flowing).then(|| outbox.flow.to_string()));
+        if outbox.flow != OutboxFlow::Flowing {
+            label.push(outbox.flow.to_string());
+        }
         let is_stopped = !matches!(outbox.flow, OutboxFlow::Flowing | OutboxFlow::Held);
         Self {
             lag: outbox.backlog,
