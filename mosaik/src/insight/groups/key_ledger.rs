@@ -38,7 +38,10 @@ impl KeyLedger {
 
     /// Releases the handles that have ended.
     pub(super) fn sweep(&mut self) {
-        let has_ended = |group: &mut Arc<GroupInner>| matches!(&*group.routes().borrow(), Err(why) if *why != CloseReason::Superseded);
+        let has_ended = |group: &mut Arc<GroupInner>| match &*group.routes().borrow() {
+            Err(why) => *why != CloseReason::Superseded,
+            Ok(_) => false,
+        };
         for shared in self.open.extract_if(.., has_ended) {
             count(&mut self.ended, &shared);
         }
