@@ -3,6 +3,7 @@
 //!
 //! Each test lists all violations with file and line. The tables at the top define the rules.
 
+mod bodies;
 mod book;
 mod cycles;
 mod scanner;

@@ -183,7 +183,7 @@ fn end_of_head(tokens: &[Token], start: usize) -> Option<usize> {
 }
 
 /// The index of the bracket matching `open`, or of the last token if there is no match.
-fn closing(tokens: &[Token], open: usize) -> usize {
+pub(crate) fn closing(tokens: &[Token], open: usize) -> usize {
     let mut depth = 0;
     for (i, token) in tokens.iter().enumerate().skip(open) {
         match token.text.as_str() {
