@@ -83,7 +83,8 @@ impl Hazard {
 
     /// Generates a constant that fails to compile if the state is strict.
     pub(super) fn constant(&self, state: &TokenStream, private: &TokenStream) -> TokenStream {
-        let (conditions, check) = (&self.conditions, self.check(state, private));
+        let conditions = &self.conditions;
+        let check = self.check(state, private);
         quote! {
             #(#conditions)*
             #[allow(deprecated, clippy::all, clippy::pedantic)]
@@ -122,7 +123,8 @@ pub(super) fn take(block: &mut ItemImpl, methods: &[Method]) -> Vec<Hazard> {
         let conditions: Vec<_> = conditions.cloned().collect();
         functions.push((function.sig.ident.clone(), conditions, scan));
     }
-    let (mut hazards, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut hazards = Vec::new();
+    let mut seen = BTreeSet::new();
     for command in methods.iter().filter(|one| one.kind != Kind::Query) {
         let mut open = vec![&command.ident];
         while let Some(called) = open.pop() {
@@ -206,9 +208,11 @@ fn advice(owner: &str, name: &str, has_arguments: bool) -> Option<&'static str> 
     let known = PATHS
         .iter()
         .find(|(known, names, _)| *known == owner && has(names, name));
-    known
-        .map(|(.., advice)| *advice)
-        .or(has(GENERATORS, name).then_some(RANDOM))
+    match known {
+        Some((.., advice)) => Some(*advice),
+        None if has(GENERATORS, name) => Some(RANDOM),
+        None => None,
+    }
 }
 
 fn has(words: &str, word: &str) -> bool {

@@ -26,24 +26,24 @@ pub(super) struct Row {
 pub(super) fn rows(survey: &Survey) -> Vec<Row> {
     let mut rows = Vec::new();
     for (name, group) in survey.lines() {
-        for it in &group.outboxes {
+        for outbox in &group.outboxes {
             let cells = [
-                format!("{name}.{}", it.name),
-                it.to.clone().unwrap_or_else(|| "(effect)".into()),
-                state(it.severity),
-                it.flow.to_string(),
-                it.sent.to_string(),
-                it.backlog.to_string(),
-                match it.backlog {
+                format!("{name}.{}", outbox.name),
+                outbox.to.clone().unwrap_or_else(|| "(effect)".into()),
+                state(outbox.severity),
+                outbox.flow.to_string(),
+                outbox.sent.to_string(),
+                outbox.backlog.to_string(),
+                match outbox.backlog {
                     0 => "-".into(),
-                    _ => format!("{}s", it.oldest_millis / 1000),
+                    _ => format!("{}s", outbox.oldest_millis / 1000),
                 },
             ];
             rows.push(Row {
                 cells,
-                worst: it.severity,
-                sent: it.sent,
-                backlog: it.backlog,
+                worst: outbox.severity,
+                sent: outbox.sent,
+                backlog: outbox.backlog,
             });
         }
     }
@@ -51,11 +51,11 @@ pub(super) fn rows(survey: &Survey) -> Vec<Row> {
 }
 
 pub(super) fn state(worst: Option<Severity>) -> String {
-    worst.map_or_else(|| "ok".into(), |it| it.to_string())
+    worst.map_or_else(|| "ok".into(), |severity| severity.to_string())
 }
 
 /// The rows with problems come first, then the greatest backlogs.
 pub(super) fn ranked(mut rows: Vec<Row>) -> Vec<Row> {
-    rows.order_by_key(|it| (it.worst.is_none(), it.worst, Reverse(it.backlog)));
+    rows.order_by_key(|row| (row.worst.is_none(), row.worst, Reverse(row.backlog)));
     rows
 }

@@ -44,10 +44,8 @@ impl Monitor {
         relay: RelayUrl,
         proxy: Option<RelayUrl>,
     ) -> Option<Self> {
-        let (key, resolver) = (
-            SecretKey::from_bytes(&rt::random_bytes()),
-            endpoint.dns_resolver().ok()?,
-        );
+        let key = SecretKey::from_bytes(&rt::random_bytes());
+        let resolver = endpoint.dns_resolver().ok()?;
         let mut builder = ClientBuilder::new(relay, key, resolver.clone())
             .tls_client_config(endpoint.tls_config().clone());
         let has_proxy = proxy.is_some();
@@ -70,7 +68,9 @@ impl Monitor {
             if answers(client).await {
                 return Ok(());
             }
-            (self.client, self.backoff, limit) = (None, BACKOFF, ANSWER_TIMEOUT);
+            self.client = None;
+            self.backoff = BACKOFF;
+            limit = ANSWER_TIMEOUT;
         }
         rt::sleep_until(self.due).await;
         self.due = rt::now() + self.backoff.delay();

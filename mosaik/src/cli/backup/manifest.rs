@@ -97,7 +97,7 @@ impl Segments {
             count: segments.len(),
             bytes: segments
                 .iter()
-                .map(|it| it.bytes)
+                .map(|segment| segment.bytes)
                 .fold(0, u64::saturating_add),
         }
     }
@@ -248,12 +248,19 @@ impl Saved {
 
     /// The family and the key. The caller checks that the family exists.
     pub(super) fn as_key(&self) -> Option<(&str, &str)> {
-        keyed::split(&self.group).filter(|_| !self.plain)
+        if self.plain {
+            // A plain group may have a name that only looks like a key's.
+            return None;
+        }
+        keyed::split(&self.group)
     }
 
     /// The family of a directory.
     pub(super) fn as_directory(&self) -> Option<&str> {
-        keyed::family_of_directory(&self.group).filter(|_| !self.plain)
+        if self.plain {
+            return None;
+        }
+        keyed::family_of_directory(&self.group)
     }
 
     pub(super) fn folder(&self, dir: &Path) -> Folder {
@@ -271,14 +278,19 @@ impl Saved {
     }
 
     fn line(&self) -> String {
-        let (group, bytes) = (printable(&self.group), HumanBytes(self.bytes));
+        let group = printable(&self.group);
+        let bytes = HumanBytes(self.bytes);
         let stale = match (self.current, self.contradicted) {
             (true, _) => "",
             (false, false) => ", may be stale",
             (false, true) => ", changed by a restart",
         };
-        let segments = self.segments.map_or_else(String::new, |it| {
-            format!(", and {} in {} segment(s)", HumanBytes(it.bytes), it.count)
+        let segments = self.segments.map_or_else(String::new, |segments| {
+            format!(
+                ", and {} in {} segment(s)",
+                HumanBytes(segments.bytes),
+                segments.count
+            )
         });
         format!(
             "{group}: version {}, {bytes}{segments}{stale}",

@@ -50,7 +50,8 @@
 //!
 //! # async fn run(network: mosaik::Network) -> Result<(), Box<dyn std::error::Error>> {
 //! let accounts = Map::<String, u64>::writer(&network, "accounts");
-//! let (from, to) = ("alice".to_owned(), "bob".to_owned());
+//! let from = "alice".to_owned();
+//! let to = "bob".to_owned();
 //! let moved = accounts
 //!     .transaction(|accounts| {
 //!         let rest = accounts.get(&from)?.checked_sub(10)?;
@@ -193,7 +194,9 @@ async fn attempts(store: &Store, attempt: Attempt<'_>) -> Result<(), GroupError>
     let deadline = || store.group().deadline(began);
     // Whether the published snapshot includes every write acknowledged before this call.
     let mut is_fresh = false;
-    let (mut has_lost, mut has_waited, mut place) = (false, false, None::<Place<'_>>);
+    let mut has_lost = false;
+    let mut has_waited = false;
+    let mut place = None::<Place<'_>>;
     loop {
         let snapshot = store.published().load_full();
         let (commits, proposal) = attempt(&snapshot);
@@ -201,10 +204,18 @@ async fn attempts(store: &Store, attempt: Attempt<'_>) -> Result<(), GroupError>
         if commits && proposal.has_writes() {
             // After a wait, one attempt is sent in any case.
             if !std::mem::take(&mut has_waited) {
-                let (contention, footprint) = (&store.published().contention, proposal.footprint());
-                place = (place.filter(|held| held.is_for(footprint)))
-                    .or_else(|| contention.join(footprint?, has_lost));
-                if let Some(waiting) = place.as_mut().filter(|place| !place.has_turn()) {
+                let contention = &store.published().contention;
+                let footprint = proposal.footprint();
+                // A new attempt may touch other items, and then belongs in another queue.
+                place = place.filter(|held| held.is_for(footprint));
+                if place.is_none()
+                    && let Some(footprint) = footprint
+                {
+                    place = contention.join(footprint, has_lost);
+                }
+                if let Some(waiting) = &mut place
+                    && !waiting.has_turn()
+                {
                     waiting.wait(deadline()).await;
                     if !proposal.reads_still_valid(&store.published().load()) {
                         has_waited = true;

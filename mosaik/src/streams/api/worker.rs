@@ -19,7 +19,7 @@ use super::{
 use crate::{
     rt::next_method,
     streams::{
-        consumer::{desk::Desk, receipts::Ticket},
+        consumer::{job_tracker::JobTracker, receipts::Ticket},
         error::RecvError,
         explanation::StreamExplanation,
         info::ChannelInfo,
@@ -35,7 +35,7 @@ use crate::{
 /// A worker is also a [`Stream`].
 pub struct Worker<T> {
     pub(crate) consumer: Consumer<T>,
-    pub(crate) desk: Arc<Desk>,
+    pub(crate) tracker: Arc<JobTracker>,
 }
 
 impl<T: DeserializeOwned> Worker<T> {
@@ -140,7 +140,7 @@ impl<T: DeserializeOwned> Worker<T> {
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event<Job<T>>>> {
         // A drain that begins after the first check must still wake this task.
         self.consumer.subscription().receive_queue().register(cx);
-        while self.desk.ask()
+        while self.tracker.ask()
             && let Some(event) = ready!(self.consumer.poll_event(cx))
         {
             let ticket = self.consumer.job.take();
@@ -153,20 +153,20 @@ impl<T: DeserializeOwned> Worker<T> {
 
     /// Returns `None` if the application must not see the event.
     fn convert(&self, event: Event<T>, ticket: Option<Ticket>) -> Option<Event<Job<T>>> {
-        if let Some(ticket) = ticket.as_ref().filter(|it| it.is_repeat()) {
+        if let Some(ticket) = ticket.as_ref().filter(|ticket| ticket.is_repeat()) {
             ticket.acknowledge();
             return None;
         }
-        if let Some(ticket) = ticket.as_ref().filter(|it| it.is_out_of_order()) {
+        if let Some(ticket) = ticket.as_ref().filter(|ticket| ticket.is_out_of_order()) {
             ticket.give_back(Outcome::Unseen);
             return None;
         }
         Some(match (event, ticket) {
             (Event::Datum(datum), Some(ticket)) if !ticket.header.is_abandoned => {
-                Event::Datum(Job::new(datum, ticket, self.desk.clone()))
+                Event::Datum(Job::new(datum, ticket, self.tracker.clone()))
             }
             (Event::Datum(datum) | Event::Abandoned { datum, .. }, ticket) => {
-                let mut job = Job::new(datum, ticket?, self.desk.clone());
+                let mut job = Job::new(datum, ticket?, self.tracker.clone());
                 job.acknowledge();
                 Event::Abandoned {
                     producer: self.consumer.origin()?,
@@ -179,7 +179,9 @@ impl<T: DeserializeOwned> Worker<T> {
                 return None;
             }
             (Event::Fenced { producer, dropped }, ticket) => {
-                ticket.inspect(|ticket| ticket.give_back(Outcome::Fenced));
+                if let Some(ticket) = ticket {
+                    ticket.give_back(Outcome::Fenced);
+                }
                 Event::Fenced { producer, dropped }
             }
             (Event::Lagged { producer, missed }, None) => Event::Lagged { producer, missed },

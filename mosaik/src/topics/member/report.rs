@@ -1,6 +1,6 @@
 //! Describes a member's replica and files for the node's status.
 
-use super::{declared::has_existed, keeper::Keeper};
+use super::{declared::has_existed, replica::TopicReplica};
 use crate::{
     compact::Order as _,
     rt,
@@ -21,11 +21,11 @@ const MAX_CONSUMERS: usize = 32;
 const LATELY: u64 = 3_600_000;
 
 /// Returns `None` while the state is being restored.
-pub(super) fn status(keeper: &Keeper) -> Option<TopicStatus> {
-    let status = keeper.group.local(|log| describe(log, keeper))?;
-    let holdings = keeper.holdings.borrow();
+pub(super) fn status(replica: &TopicReplica) -> Option<TopicStatus> {
+    let status = replica.group.local(|log| describe(log, replica))?;
+    let holdings = replica.holdings.borrow();
     Some(TopicStatus {
-        name: keeper.access.topic().into(),
+        name: replica.access.topic().into(),
         files: TopicFiles {
             is_complete: holdings.is_complete,
             missing: holdings.missing as u64,
@@ -38,14 +38,14 @@ pub(super) fn status(keeper: &Keeper) -> Option<TopicStatus> {
     })
 }
 
-fn describe(log: &Log, keeper: &Keeper) -> TopicStatus {
-    let program = keeper.program;
+fn describe(log: &Log, replica: &TopicReplica) -> TopicStatus {
+    let program = replica.program;
     let limits = log.declared.map_or(program, |_| log.limits);
-    let unneeded = log.slowest().map_or(u64::MAX, |it| it.0);
+    let unneeded = log.slowest().map_or(u64::MAX, |(offset, ..)| offset);
     let needed_bytes = sizes(log)
         .take_while(|(last, _)| *last > unneeded)
         .last()
-        .map_or(0, |it| it.1);
+        .map_or(0, |(_, bytes)| bytes);
     let lower = [
         ("retain", program.retain_millis < limits.retain_millis),
         ("retain_bytes", program.retain_bytes < limits.retain_bytes),
@@ -62,8 +62,8 @@ fn describe(log: &Log, keeper: &Keeper) -> TopicStatus {
         drops_oldest: !limits.keeps_unread,
         declared_lower: lower
             .iter()
-            .filter(|it| it.1)
-            .map(|it| it.0.into())
+            .filter(|(_, is_lower)| *is_lower)
+            .map(|&(name, _)| name.into())
             .collect(),
         segments: log.segments.len() as u64,
         is_full: limits.keeps_unread
@@ -75,23 +75,23 @@ fn describe(log: &Log, keeper: &Keeper) -> TopicStatus {
             _ => None,
         },
         consumers: log.consumers.len() as u64,
-        readers: readers(log, keeper),
-        absent_queues: absent_queues(log, keeper),
+        readers: readers(log, replica),
+        absent_queues: absent_queues(log, replica),
         ..TopicStatus::default()
     }
 }
 
-fn absent_queues(log: &Log, keeper: &Keeper) -> Vec<(String, QueueAbsence)> {
+fn absent_queues(log: &Log, replica: &TopicReplica) -> Vec<(String, QueueAbsence)> {
     let absence = |name: &str| {
         if log.shares.contains_key(name) {
             None
-        } else if has_existed(keeper, log, name) {
+        } else if has_existed(replica, log, name) {
             Some(QueueAbsence::Removed)
         } else {
             (log.shares.len() >= MAX_SHARES).then_some(QueueAbsence::NoRoom)
         }
     };
-    let names = keeper.queue_options.names.iter();
+    let names = replica.queue_options.names.iter();
     names
         .filter_map(|name| absence(name).map(|cause| (name.clone(), cause)))
         .collect()
@@ -99,15 +99,18 @@ fn absent_queues(log: &Log, keeper: &Keeper) -> Vec<(String, QueueAbsence)> {
 
 /// The open blocks and the segments, the latest first. Each comes as its last offset, and the bytes from its start to the topic's end.
 fn sizes(log: &Log) -> impl Iterator<Item = (u64, u64)> {
-    let sealed = log.segments.back().map_or(0, |it| it.id.end.offset);
+    let sealed = log
+        .segments
+        .back()
+        .map_or(0, |segment| segment.id.end.offset);
     let blocks = log.tail.sizes().into_iter();
     let segments = log
         .segments
         .iter()
         .rev()
-        .map(|it| (it.id.end.offset, it.bytes));
+        .map(|segment| (segment.id.end.offset, segment.bytes));
     blocks
-        .take_while(move |it| it.0 > sealed)
+        .take_while(move |(last, _)| *last > sealed)
         .chain(segments)
         .scan(0, |sum, (last, bytes)| {
             *sum += bytes;
@@ -115,11 +118,12 @@ fn sizes(log: &Log) -> impl Iterator<Item = (u64, u64)> {
         })
 }
 
-fn readers(log: &Log, keeper: &Keeper) -> Vec<TopicReader> {
-    let (limits, end) = (log.limits, log.end.offset);
+fn readers(log: &Log, replica: &TopicReplica) -> Vec<TopicReader> {
+    let limits = log.limits;
+    let end = log.end.offset;
     let far = sizes(log)
-        .find(|it| it.1 > limits.retain_bytes / 2)
-        .map_or(0, |it| it.0);
+        .find(|(_, bytes)| *bytes > limits.retain_bytes / 2)
+        .map_or(0, |(last, _)| last);
     let old = log
         .clock
         .older_than(limits.retain_millis / if limits.keeps_unread { 1 } else { 2 });
@@ -136,11 +140,11 @@ fn readers(log: &Log, keeper: &Keeper) -> Vec<TopicReader> {
         .chain([(0, log.start.offset)])
         .collect();
     let now = rt::now();
-    let stall = |name: &str| rt::lock(&keeper.consumers).stall(log, name, now);
+    let stall = |name: &str| rt::lock(&replica.consumers).stall(log, name, now);
     let mut consumers: Vec<_> = log
         .consumers
         .iter()
-        .map(|(name, it)| (it.position.offset, name))
+        .map(|(name, consumer)| (consumer.position.offset, name))
         .collect();
     consumers.order();
     // The slowest consumer stays listed, since it may fill the topic.
@@ -159,24 +163,28 @@ fn readers(log: &Log, keeper: &Keeper) -> Vec<TopicReader> {
             stall: stall(name),
             ..reader(name, offset)
         });
-    let shares = log.shares.iter().map(|(name, it)| TopicReader {
+    let shares = log.shares.iter().map(|(name, share)| TopicReader {
         is_share: true,
-        backlog: it.open(end),
-        missed: it.missed,
-        has_missed_lately: it.missed > it.missed_at.0
-            || (it.missed > 0 && rt::unix_millis().abs_diff(it.missed_at.1) < LATELY),
-        dead_letters: it.letters.len().saturating_sub(it.queued.len()) as u64,
-        is_paused: it.is_paused(),
-        ..with_queue(reader(name, it.finished_from(0)), keeper, it.is_paused())
+        backlog: share.open(end),
+        missed: share.missed,
+        has_missed_lately: share.missed > share.missed_at.0
+            || (share.missed > 0 && rt::unix_millis().abs_diff(share.missed_at.1) < LATELY),
+        dead_letters: share.letters.len().saturating_sub(share.queued.len()) as u64,
+        is_paused: share.is_paused(),
+        ..with_queue(
+            reader(name, share.finished_from(0)),
+            replica,
+            share.is_paused(),
+        )
     });
     let mut readers: Vec<_> = consumers.chain(shares).collect();
-    readers.order_by_key(|it| it.offset);
+    readers.order_by_key(|reader| reader.offset);
     readers
 }
 
 /// Adds the facts that only the leader has.
-fn with_queue(share: TopicReader, keeper: &Keeper, is_paused: bool) -> TopicReader {
-    let Some(queue) = keeper.queues.report(&share.name) else {
+fn with_queue(share: TopicReader, replica: &TopicReplica, is_paused: bool) -> TopicReader {
+    let Some(queue) = replica.queues.report(&share.name) else {
         return share;
     };
     TopicReader {

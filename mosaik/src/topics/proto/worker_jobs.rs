@@ -34,7 +34,7 @@ pub(crate) enum Urgency {
 }
 
 #[derive(Debug)]
-pub(crate) struct Hand {
+pub(crate) struct WorkerJobs {
     terms: Terms,
     first_delay: Duration,
     pub(crate) id: u64,
@@ -67,7 +67,7 @@ struct Unseen {
     arrived: Duration,
 }
 
-impl Hand {
+impl WorkerJobs {
     pub(crate) fn new(id: u64, terms: Terms, first_delay: Duration) -> Self {
         Self {
             terms,
@@ -108,14 +108,18 @@ impl Hand {
         if self.lease_age(now) >= LEASE - DRIFT {
             self.end(number, Outcome::Unseen);
         }
-        let job = self.running.get_mut(&number);
-        job.map(|(_, since)| *since = now).is_some()
+        let Some((_, since)) = self.running.get_mut(&number) else {
+            return false;
+        };
+        *since = now;
+        true
     }
 
     pub(crate) fn acknowledge(&mut self, number: u64, offset: u64) {
         if let Some((job, _)) = self.running.remove(&number) {
             self.unreported.push((job, End::Done));
         } else if number > self.foreign {
+            // The try has ended already, for example by a time-out. The result can still spare a repetition.
             let job = Try {
                 offset,
                 lane: None,
@@ -235,7 +239,16 @@ impl Hand {
                 running: self.running.values().map(|(job, _)| *job).collect(),
             }
         });
+        // The leader ignores a report whose stamp has not grown, even if our clock has stood still.
         self.stamp = now.max(self.stamp + Duration::from_nanos(1));
+        debug_assert!(
+            !self.is_draining || self.unseen.is_empty(),
+            "a draining worker keeps jobs that it will not start"
+        );
+        debug_assert!(
+            !self.unseen.is_empty() || self.unseen_bytes == 0,
+            "jobs that are gone still fill the window"
+        );
         self.reported = self.demand();
         self.has_more = false;
         let ends = std::mem::take(&mut self.unreported);

@@ -17,7 +17,7 @@ const REST: Millis = 1_000;
 const TRIAL: Millis = 5_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Seat {
+pub(super) struct WorkerView {
     pub(super) presence: Presence,
     /// The time of the last call.
     pub(super) last_call: Millis,
@@ -64,7 +64,7 @@ pub(super) struct Trial {
     pub(super) has_begun: bool,
 }
 
-impl Seat {
+impl WorkerView {
     pub(super) fn is_present(&self) -> bool {
         self.presence == Presence::Present
     }
@@ -113,6 +113,10 @@ impl Seat {
             && trial.batch <= stored_batches
             && (self.held.len() == 1 || now >= trial.since + TRIAL)
         {
+            debug_assert!(
+                self.held.contains(&trial.offset),
+                "a trial has outlived its job"
+            );
             trial.has_begun = true;
             trial.since = now;
             self.unsent.push_back(trial.offset);
