@@ -14,7 +14,7 @@ use super::{
     application::Released,
     emitter::EventType,
     entry::{Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
-    erased_machine::{
+    erased_state::{
         CheckError, CommandError, Encode, FireError, IndependentCalls, Machine, ReadBack, Replace,
         SwitchError,
     },

@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     application::Unencodable,
-    erased_machine::{Encode, ReadBack, RestoreError, dropping, guarded},
+    erased_state::{Encode, ReadBack, RestoreError, dropping, guarded},
     interface::number,
     state_type::{DynImage, Sink, StateType},
 };

@@ -1,7 +1,7 @@
 //! The replicated state machine, to which a group's log entries are applied.
 //!
 //! A user's state implements [`StateMachine`] or has `#[mosaik::group]`. Either makes it an
-//! [`Application`]. A [`StateType`] erases its type, and [`erased_machine`] wraps the state as a
+//! [`Application`]. A [`StateType`] erases its type, and [`erased_state`] wraps the state as a
 //! [`Machine`], whose commands are bytes.
 //!
 //! An [`Applier`] applies log entries to the machine. It also maintains the sessions that
@@ -22,7 +22,7 @@ mod ctx;
 mod decoded;
 mod emitter;
 mod entry;
-pub(crate) mod erased_machine;
+pub(crate) mod erased_state;
 pub(crate) mod event_budget;
 mod event_value;
 mod fatal_error;
@@ -41,6 +41,7 @@ mod program;
 mod recent_panics;
 pub(crate) mod recorder;
 pub(crate) mod replay;
+mod replica_machine;
 pub(crate) mod solo;
 pub(crate) mod state;
 mod state_machine;
@@ -51,7 +52,6 @@ mod stored_state;
 #[cfg(test)]
 pub(super) mod tests;
 pub(crate) mod timers;
-mod translating;
 pub(crate) mod trial;
 mod used_commands;
 
@@ -64,8 +64,8 @@ pub(crate) use entry::{
     Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_CALLS_OUTPUT, MAX_COMMANDS, Outputs,
 };
 #[cfg(test)]
-pub(crate) use erased_machine::ErasedMachine;
-pub(crate) use erased_machine::{CheckError, Machine, QueryError, RestoreError};
+pub(crate) use erased_state::ErasedState;
+pub(crate) use erased_state::{CheckError, Machine, QueryError, RestoreError};
 pub(crate) use fatal_error::FatalError;
 pub(crate) use import::{ImportId, ImportReply, MAX_IMPORT, Step};
 pub(crate) use interface::write_checked;
@@ -77,10 +77,10 @@ pub(crate) use local::{AnyLocal, Local};
 #[doc(hidden)]
 pub use previous::Previous;
 pub(crate) use program::Program;
+pub(crate) use replica_machine::host;
 pub(crate) use state::Superseded;
 pub use state_machine::StateMachine;
 pub(crate) use state_type::{ProgramType, StateType};
-pub(crate) use translating::host;
 pub(crate) use used_commands::UsedCommands;
 #[cfg(test)]
 pub(crate) use {applier::ApplyError, entry::Check, entry::MAX_ITEMS, state::DIGEST_EVERY};

@@ -6,7 +6,7 @@ use super::{
     Application,
     captured::Captured,
     converted::Converted,
-    erased_machine::{ErasedMachine, IntoCurrent, guarded, state_of},
+    erased_state::{ErasedState, IntoCurrent, guarded, state_of},
     layer::{Content, Worth},
     outage::Outage,
     state_type::{DynState, StateType, typed, wrong_type},
@@ -52,7 +52,7 @@ impl PreviousType {
 /// The state of the previous type.
 pub(super) struct PreviousState {
     of: PreviousType,
-    old: ErasedMachine,
+    old: ErasedState,
     current: &'static StateType,
     /// The encoding rules of the current type.
     rules: Arc<Rules>,
@@ -69,7 +69,7 @@ impl PreviousState {
         schemas: Arc<Selector>,
         outage: Arc<Outage>,
     ) -> Self {
-        let mut old = ErasedMachine::of(of.state, old_rules);
+        let mut old = ErasedState::of(of.state, old_rules);
         old.local.outage = outage;
         old.into_current = Some(of.convert);
         let source = old.local.unconverted(Runs::Current);
@@ -90,7 +90,7 @@ impl PreviousState {
     }
 
     /// Returns a machine that shares the state.
-    pub(super) fn machine(&self) -> ErasedMachine {
+    pub(super) fn machine(&self) -> ErasedState {
         self.old.clone()
     }
 

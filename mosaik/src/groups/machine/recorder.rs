@@ -24,7 +24,7 @@ pub(crate) use self::{
     copies::{DigestCopy, HeldCopy, Wish},
     gates::Gates,
 };
-use super::{erased_machine::Machine, state::DIGEST_EVERY};
+use super::{erased_state::Machine, state::DIGEST_EVERY};
 use crate::{
     groups::proto::{
         comparison::{Point, Typed},

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     entry::Check,
-    erased_machine::{ReadBack, Replace, RestoreIn},
+    erased_state::{ReadBack, Replace, RestoreIn},
     import::Imports,
     used_commands::UsedCommands,
 };

@@ -1,7 +1,7 @@
 //! Erases the type of an [`Application`].
 //!
 //! A user's crate compiles the generic code here once for each state. That code therefore only calls
-//! the application. Locks, panics and errors are handled in [`super::erased_machine`].
+//! the application. Locks, panics and errors are handled in [`super::erased_state`].
 
 use std::{
     any::{Any, TypeId, type_name},

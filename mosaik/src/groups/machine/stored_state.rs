@@ -5,7 +5,7 @@ use std::{borrow::Cow, cell::Cell, convert::identity, io, sync::Arc};
 use super::{
     application::Unencodable,
     captured::Captured,
-    erased_machine::{Encode, RestoreError},
+    erased_state::{Encode, RestoreError},
     timers::trailer,
 };
 use crate::{

@@ -2,7 +2,7 @@
 
 use super::{
     entry::{Entry, Item},
-    erased_machine::Machine,
+    erased_state::Machine,
     import::{ImportContext, Imports, Step},
     state::State,
 };

@@ -9,7 +9,7 @@ use crate::{
     groups::{
         machine::{
             captured::{Captured, RoundTrip, check_readable},
-            erased_machine::{Encode, ReadBack, dropping},
+            erased_state::{Encode, ReadBack, dropping},
         },
         proto::log_id::LogId,
     },

@@ -13,7 +13,7 @@ use super::{
     format::{CHUNK, Chunker, check},
 };
 use crate::{
-    groups::machine::erased_machine::Encode,
+    groups::machine::erased_state::Encode,
     id::{GroupId, PeerId},
     rt::{
         self,

@@ -10,7 +10,7 @@ use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use super::{Inner, REST, Recorder};
 use crate::{
     groups::{
-        machine::erased_machine::{FrozenState, Machine, dropping},
+        machine::erased_state::{FrozenState, Machine, dropping},
         proto::comparison::Typed,
     },
     rt::{self, COSTLY_COPY, Instant, lock},

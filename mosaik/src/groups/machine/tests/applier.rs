@@ -370,7 +370,7 @@ fn recorded_digest_is_reported_and_stops_nobody() {
 
 #[test]
 fn machine_validates_batches_and_queries() {
-    let mut erased = ErasedMachine::new::<Tally>();
+    let mut erased = ErasedState::new::<Tally>();
     let add = wire::encode(&Add(1, 5)).unwrap();
     assert_eq!(erased.check(1, &add, &mut |_| ()), Ok(()));
     assert!(matches!(
@@ -384,7 +384,7 @@ fn machine_validates_batches_and_queries() {
     let record = Journal::default().push(vec![open(), batch(0, &[Add(1, 5)])]);
     let mut applier = Applier::new(Box::new(erased.clone()), CHARTER_ID, None).unwrap();
     applier.apply(&record).unwrap();
-    let ask = |erased: &ErasedMachine, query| erased.query(&wire::encode(&query).unwrap());
+    let ask = |erased: &ErasedState, query| erased.query(&wire::encode(&query).unwrap());
     let five = wire::encode(&5u64).unwrap();
     assert_eq!(ask(&erased, Query::Sum(1)), Ok(five.clone()));
     let message = "no answer".into();

@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwn
 
 use crate::{
     groups::machine::{
-        Ctx, ErasedMachine, Machine, Program, StateMachine, Unencodable, applier::Applier,
+        Ctx, ErasedState, Machine, Program, StateMachine, Unencodable, applier::Applier,
         captured::Captured, recorder::Recorder,
     },
     rt::COSTLY_COPY,
@@ -56,10 +56,10 @@ impl<T: Part> StateMachine for Book<T> {
     }
 }
 
-fn machine_with<T: Part>(part: T) -> ErasedMachine {
+fn machine_with<T: Part>(part: T) -> ErasedState {
     let (program, _) = Program::of::<Book<T>>().unwrap();
     assert!(program.rules().reads_back());
-    let machine = ErasedMachine::with::<Book<T>>(program.rules().clone());
+    let machine = ErasedState::with::<Book<T>>(program.rules().clone());
     let prices = (0..50).map(|n| (n, Price::Cents(n.into()))).collect();
     let mut book = Book { prices, part };
     machine.local.shared.write().state.hand_over(&mut book);

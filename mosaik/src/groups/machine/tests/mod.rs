@@ -18,8 +18,8 @@ use rand::RngExt as _;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{
-    Applier, ApplyError, Ctx, ENTRY_FORMAT, Entry, ErasedMachine, FatalError, Item, ItemReply,
-    Local, StateImage, StateMachine,
+    Applier, ApplyError, Ctx, ENTRY_FORMAT, Entry, ErasedState, FatalError, Item, ItemReply, Local,
+    StateImage, StateMachine,
     replay::{self, Records},
     state::State,
 };
@@ -226,7 +226,7 @@ impl<const SKEW: u64> Replica<SKEW> {
     }
 
     fn on(store: SnapshotStore) -> Self {
-        let erased = ErasedMachine::new::<Tally<SKEW>>();
+        let erased = ErasedState::new::<Tally<SKEW>>();
         Self {
             local: erased.local(),
             applier: Applier::new(Box::new(erased), CHARTER_ID, None).unwrap(),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::{CHARTER_ID, Journal, group, open};
 use crate::{
     groups::{
-        machine::{Applier, Ctx, ErasedMachine, Machine, StateMachine, replay},
+        machine::{Applier, Ctx, ErasedState, Machine, StateMachine, replay},
         snapshot::{format::Snapshot, store::SnapshotStore},
     },
     rt::{self, Tasks},
@@ -75,12 +75,12 @@ impl<const STEP: usize> StateMachine for Marked<STEP> {
     }
 }
 
-fn replica(machine: &ErasedMachine) -> Applier {
+fn replica(machine: &ErasedState) -> Applier {
     Applier::new(machine.share(), CHARTER_ID, None).unwrap()
 }
 
 /// Returns a replica that has applied one entry.
-fn started(machine: &ErasedMachine) -> Applier {
+fn started(machine: &ErasedState) -> Applier {
     let mut replica = replica(machine);
     replica
         .apply(&Journal::default().push(vec![open()]))
@@ -89,7 +89,7 @@ fn started(machine: &ErasedMachine) -> Applier {
     replica
 }
 
-async fn snapshot(machine: &ErasedMachine) -> Snapshot {
+async fn snapshot(machine: &ErasedState) -> Snapshot {
     let mut image = started(machine).freeze().unwrap();
     image.read_back = Box::new(|_| Ok(()));
     let store = SnapshotStore::memory(group(), CHARTER_ID);
@@ -98,7 +98,7 @@ async fn snapshot(machine: &ErasedMachine) -> Snapshot {
 
 #[test]
 fn abandoned_restore_leaves_state_of_next_replica() {
-    let machine = ErasedMachine::new::<Marked<DECODING>>();
+    let machine = ErasedState::new::<Marked<DECODING>>();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let snapshot = snapshot(&machine).await;
@@ -117,7 +117,7 @@ fn abandoned_restore_leaves_state_of_next_replica() {
 
 #[tokio::test]
 async fn stop_waits_for_replacement_of_state() {
-    let machine = ErasedMachine::new::<Marked<REPLACING>>();
+    let machine = ErasedState::new::<Marked<REPLACING>>();
     let snapshot = snapshot(&machine).await;
     let mut replica = started(&machine);
     let mut held = Marked::<REPLACING>(Origin::Held);

@@ -11,9 +11,8 @@ use crate::{
         GroupError,
         api::caller::append,
         machine::{
-            Applier, Ctx, ErasedMachine, Interface, Item, ItemReply, Machine, Program,
-            StateMachine,
-            erased_machine::{IndependentCalls, QueryError},
+            Applier, Ctx, ErasedState, Interface, Item, ItemReply, Machine, Program, StateMachine,
+            erased_state::{IndependentCalls, QueryError},
             number,
             state::State,
         },
@@ -69,7 +68,7 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
         wire::write(side, rules, &mut bytes).map(|_| bytes)
     };
     let sides = [Side::Buy, Side::Sell, Side::Cancel];
-    let mut erased = ErasedMachine::with::<Sides>(rules.clone());
+    let mut erased = ErasedState::with::<Sides>(rules.clone());
     for side in &sides {
         let (command, mut output) = (encode(side).unwrap(), Vec::new());
         let applied = erased.apply(&Ctx::example(), 1, &command, &mut output, &mut |_| (), None);
@@ -78,7 +77,7 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
     }
     let mut snapshot = Vec::new();
     (erased.snapshot().encode)(&mut snapshot).unwrap();
-    let mut restored = ErasedMachine::with::<Sides>(rules.clone());
+    let mut restored = ErasedState::with::<Sides>(rules.clone());
     let replace = restored.restore()(&mut wire::Window::of(&snapshot)).unwrap();
     replace();
     let answer = restored.query(&encode(&Side::Cancel).unwrap()).unwrap();
@@ -89,7 +88,7 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
 
 /// Applies `sides` and returns the metadata, which includes the reply digests.
 fn digests(rules: &Arc<Rules>, sides: &[u8]) -> State {
-    let erased = ErasedMachine::with::<Sides>(rules.clone());
+    let erased = ErasedState::with::<Sides>(rules.clone());
     let mut applier = Applier::new(Box::new(erased), CHARTER_ID, None).unwrap();
     let journal = Journal::default();
     let request = |sequence| request(session(0, 0), sequence, sequence);
@@ -129,7 +128,7 @@ fn answers_are_compared_in_released_encoding() {
 
 /// Applies the same batch twice and returns the replies and the metadata.
 fn repeated(rules: &Arc<Rules>) -> (Vec<ItemReply>, State) {
-    let erased = ErasedMachine::with::<Sides>(rules.clone());
+    let erased = ErasedState::with::<Sides>(rules.clone());
     let mut applier = Applier::new(Box::new(erased), CHARTER_ID, None).unwrap();
     let journal = Journal::default();
     let item = Item::Commands {
@@ -190,7 +189,7 @@ impl StateMachine for Timer {
 #[test]
 fn command_with_unsendable_answer_is_applied() {
     let (program, _) = Program::of::<Timer>().unwrap();
-    let mut erased = ErasedMachine::with::<Timer>(program.rules().clone());
+    let mut erased = ErasedState::with::<Timer>(program.rules().clone());
     let mut apply = |commands: &[u8], independent: Option<&mut IndependentCalls>| {
         let (count, mut output) = (commands.len() as u32, Vec::new());
         let ctx = Ctx::example();

@@ -17,7 +17,7 @@ use crate::{
         machine::{
             FatalError, Machine,
             applied_index::AppliedIndex,
-            erased_machine::FrozenState,
+            erased_state::FrozenState,
             recorder::{Capture, Gates, Position, Recorder, Wish},
             stored_panics,
         },

@@ -387,7 +387,7 @@ pub(crate) enum RestoreError {
 pub(super) type IntoCurrent = fn(Box<dyn Any>) -> Box<dyn DynState>;
 
 /// Adapts an [`Application`](super::Application) to [`Machine`]. Clones share the state.
-pub(crate) struct ErasedMachine {
+pub(crate) struct ErasedState {
     of: &'static StateType,
     pub(super) local: AnyLocal,
     /// Set for a `previous` type.
@@ -401,7 +401,7 @@ pub(crate) struct ErasedMachine {
 }
 
 #[cfg(test)]
-impl ErasedMachine {
+impl ErasedState {
     /// Creates the default state, with plain postcard encoding.
     pub(crate) fn new<M: Application>() -> Self {
         Self::with::<M>(Arc::default())
@@ -416,7 +416,7 @@ impl ErasedMachine {
     }
 }
 
-impl ErasedMachine {
+impl ErasedState {
     /// Creates the default state, with the given encoding rules.
     pub(super) fn of(of: &'static StateType, rules: Arc<Rules>) -> Self {
         Self {
@@ -521,7 +521,7 @@ impl ErasedMachine {
     }
 }
 
-impl Machine for ErasedMachine {
+impl Machine for ErasedState {
     fn share(&self) -> Box<dyn Machine> {
         Box::new(self.clone())
     }
@@ -783,7 +783,7 @@ impl Machine for ErasedMachine {
     }
 }
 
-impl Clone for ErasedMachine {
+impl Clone for ErasedState {
     fn clone(&self) -> Self {
         Self {
             of: self.of,
@@ -798,9 +798,9 @@ impl Clone for ErasedMachine {
     }
 }
 
-impl fmt::Debug for ErasedMachine {
+impl fmt::Debug for ErasedState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ErasedMachine").finish_non_exhaustive()
+        f.debug_struct("ErasedState").finish_non_exhaustive()
     }
 }
 

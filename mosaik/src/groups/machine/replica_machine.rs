@@ -7,8 +7,8 @@ use super::{
     application::{Released, Unknown},
     captured::Captured,
     emitter::Emitter,
-    erased_machine::{
-        CheckError, CommandError, ErasedMachine, FireError, FrozenState, IndependentCalls, Machine,
+    erased_state::{
+        CheckError, CommandError, ErasedState, FireError, FrozenState, IndependentCalls, Machine,
         Numbers, QueryError, Replace, Restore, RestoreError, RestoreIn, SwitchError,
     },
     interface::declared_name,
@@ -50,7 +50,7 @@ pub(crate) fn host(
     AnyLocal,
     impl Fn() -> Box<dyn Machine> + Send + Sync + use<>,
 ) {
-    let current = ErasedMachine::of(of, program.rules().clone());
+    let current = ErasedState::of(of, program.rules().clone());
     let mut local = current.local.clone();
     let schemas = program.schemas().clone();
     let emitters = program.emitters.clone();
@@ -82,8 +82,8 @@ struct Translating {
     /// The emitters of the current type and of the previous type.
     emitters: [Option<Arc<Emitter>>; 2],
     schemas: Arc<Selector>,
-    current: ErasedMachine,
-    previous: Option<(ErasedMachine, Arc<PreviousState>)>,
+    current: ErasedState,
+    previous: Option<(ErasedState, Arc<PreviousState>)>,
     /// `None` if neither type has timer methods.
     timers: Option<Arc<SharedTimers>>,
     seated_name: Option<Arc<str>>,
@@ -97,7 +97,7 @@ impl Translating {
     fn boxed(
         schemas: &Arc<Selector>,
         emitters: [Option<Arc<Emitter>>; 2],
-        current: ErasedMachine,
+        current: ErasedState,
         previous: Option<Arc<PreviousState>>,
         timers: Option<Arc<SharedTimers>>,
         seated_name: Option<Arc<str>>,
@@ -114,21 +114,21 @@ impl Translating {
         })
     }
 
-    fn machine(&self, selection: &Selection) -> &ErasedMachine {
+    fn machine(&self, selection: &Selection) -> &ErasedState {
         match &self.previous {
             Some((machine, _)) if selection.runs == Ok(Runs::Previous) => machine,
             _ => &self.current,
         }
     }
 
-    fn running(&mut self) -> &mut ErasedMachine {
+    fn running(&mut self) -> &mut ErasedState {
         match &mut self.previous {
             Some((machine, _)) if self.schemas.get().runs == Ok(Runs::Previous) => machine,
             _ => &mut self.current,
         }
     }
 
-    fn all(&mut self) -> impl Iterator<Item = &mut ErasedMachine> {
+    fn all(&mut self) -> impl Iterator<Item = &mut ErasedState> {
         self.previous
             .iter_mut()
             .map(|(machine, _)| machine)
@@ -194,7 +194,7 @@ impl Translating {
     }
 
     /// Captures the state with `capture`, and the timers. The result writes the group's schema.
-    fn captured(&self, capture: impl FnOnce(&ErasedMachine) -> Captured) -> Captured {
+    fn captured(&self, capture: impl FnOnce(&ErasedState) -> Captured) -> Captured {
         let _in_step = self.timers.as_ref().map(|it| lock(&it.applying));
         let selection = self.schemas.get();
         let timers = self.pending_timers(&selection);
@@ -450,11 +450,11 @@ impl Machine for Translating {
     }
 
     fn snapshot(&self) -> Captured {
-        self.captured(ErasedMachine::snapshot)
+        self.captured(ErasedState::snapshot)
     }
 
     fn export(&self, uptime: u64) -> Captured {
-        let export = |machine: &ErasedMachine| machine.export(uptime);
+        let export = |machine: &ErasedState| machine.export(uptime);
         self.outage()
             .between_undos(u32::MAX, || self.captured(export))
     }
