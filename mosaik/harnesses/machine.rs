@@ -10,8 +10,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    Applier, Ctx, ENTRY_FORMAT, Entry, Item, ItemReply, Outputs, Program, StateMachine, StateType,
-    Step, host,
+    Applier, Ctx, ENTRY_FORMAT, Entry, Item, ItemReply, Machine, Outputs, Program, StateMachine,
+    StateType, Step,
 };
 use crate::{
     ProgramSchemas,
@@ -66,8 +66,8 @@ fn program<M: StateMachine>() -> Program {
 }
 
 fn replica() -> Applier {
-    let (_, machine) = host(StateType::of::<New>(), &program::<New>());
-    Applier::new(machine(), CharterId::from_bytes([5; 16]), None).unwrap()
+    let machine = Machine::new(StateType::of::<New>(), &program::<New>());
+    Applier::new(machine, CharterId::from_bytes([5; 16]), None).unwrap()
 }
 
 /// Applies the entries that follow one another in `bytes`.

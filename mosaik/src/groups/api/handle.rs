@@ -24,7 +24,7 @@ use crate::{
             error::Refusal,
             options::{Durability, Options, ResolvedOptions, setters},
         },
-        machine::{Application, Program, ProgramType, StateMachine, StateType, host},
+        machine::{Application, Machine, Program, ProgramType, StateMachine, StateType},
         member::{driver::Stop, peers::PeerTable},
         remote::{Connected, Purpose},
         schema::{GroupTypes, Selector},
@@ -300,7 +300,7 @@ impl Groups {
         if let Some(relation) = options.relation.0.clone() {
             program.schemas().relate(relation);
         }
-        let (local, hosted) = host(of, &program);
+        let machine = Machine::new(of, &program);
         let dialer = Some(self.inner.dialer(&program, &resolved));
         let shared = self.inner.host(&name, program, &resolved);
         let stop = watch::Sender::new(Stop::No);
@@ -311,7 +311,7 @@ impl Groups {
             stop: stop.clone(),
             dialer,
             node: Arc::downgrade(&self.inner),
-            local: Arc::new(local),
+            local: Arc::new(machine.local()),
         };
         state.joined.insert(id, joined.clone());
         if resolved.durable {
@@ -325,8 +325,8 @@ impl Groups {
             node: self.inner.clone(),
             shared,
             resolved,
-            hosted: Arc::new(hosted),
-            separate: Arc::new(move || host(of, hosting.program()).1()),
+            hosted: Arc::new(move || machine.share()),
+            separate: Arc::new(move || Machine::new(of, hosting.program())),
             stop,
         };
         for task in tasks {

@@ -12,7 +12,7 @@ use crate::{
         client::group_inner::{GroupInner, Setup},
         common::status::Phase,
         machine::{
-            AnyLocal, Application, Program, StateType, host,
+            AnyLocal, Application, Machine, Program, StateType,
             layer::{Layer, Look},
             solo::{Inputs, LEADER, Machines, Solo, TERM},
         },
@@ -201,6 +201,6 @@ fn empty(
         let schemas = program.schemas();
         schemas.set_base(schemas.current_at(revision)?);
     }
-    let (local, machine) = host(of, &program);
-    Ok((program, local, [machine(), machine()]))
+    let machine = Machine::new(of, &program);
+    Ok((program, machine.local(), [machine.share(), machine]))
 }

@@ -515,7 +515,7 @@ mod tests {
     use super::*;
     use crate::groups::{
         machine::{
-            ErasedState, number,
+            Machine, number,
             tests::versions::{Sum, calls},
         },
         proto::{
@@ -528,7 +528,7 @@ mod tests {
     const PEER: PeerId = PeerId::from_bytes([1; 32]);
 
     fn supported() -> SupportedCommands {
-        SupportedCommands::new(PEER, Arc::new(ErasedState::new::<Sum<2>>()))
+        SupportedCommands::new(PEER, Arc::new(Machine::plain::<Sum<2>>()))
     }
 
     /// The gaps for one other voter that knows none of these commands.

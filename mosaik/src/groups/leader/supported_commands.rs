@@ -29,7 +29,7 @@ use crate::{
 pub(crate) struct SupportedCommands {
     me: PeerId,
     /// Used to decode commands.
-    machine: Arc<dyn Machine>,
+    machine: Arc<Machine>,
     /// Whether the state can lack room for a command.
     has_layer: bool,
     has_gaps: AtomicBool,
@@ -61,7 +61,7 @@ pub(crate) struct Admitted {
 
 impl SupportedCommands {
     /// Initially admits all commands that `machine`, the program of `me`, knows.
-    pub(crate) fn new(me: PeerId, machine: Arc<dyn Machine>) -> Self {
+    pub(crate) fn new(me: PeerId, machine: Arc<Machine>) -> Self {
         Self {
             me,
             has_layer: machine.layer().is_some(),

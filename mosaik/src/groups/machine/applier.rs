@@ -10,14 +10,13 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    Ctx, FatalError,
+    Ctx, FatalError, Machine,
     application::Released,
+    captured::{Encode, ReadBack},
     emitter::EventType,
     entry::{Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
-    erased_state::{
-        CheckError, CommandError, Encode, FireError, IndependentCalls, Machine, ReadBack, Replace,
-        SwitchError,
-    },
+    erased_state::{IndependentCalls, Replace},
+    error::{CheckError, CommandError, FireError, SwitchError},
     import::{ImportContext, ImportReply, Step},
     recorder::{Position, Recorded, Recorder},
     state::{Digest, MAX_INDEX, State, Superseded},
@@ -64,7 +63,7 @@ const MAX_LOGGED_PANICS: usize = 256;
 /// applied again. [`replay`](super::replay) drives these steps.
 #[derive(Debug)]
 pub(crate) struct Applier {
-    machine: Box<dyn Machine>,
+    machine: Machine,
     charter_id: CharterId,
     state: State,
     /// The known panics of the last entry.
@@ -136,7 +135,7 @@ impl Applier {
     /// Creates an applier with an empty state. The state is hidden from readers until the committed
     /// entry `known` is applied.
     pub(crate) fn new(
-        machine: Box<dyn Machine>,
+        machine: Machine,
         charter_id: CharterId,
         known: Option<LogId>,
     ) -> Result<Self, FatalError> {
@@ -148,11 +147,7 @@ impl Applier {
 
     /// Creates an applier that is about to restore a peer's snapshot. Readers see the old state until
     /// then. Event followers reset, because the old events may be wrong.
-    pub(crate) fn replacing(
-        machine: Box<dyn Machine>,
-        charter_id: CharterId,
-        known: Option<LogId>,
-    ) -> Self {
+    pub(crate) fn replacing(machine: Machine, charter_id: CharterId, known: Option<LogId>) -> Self {
         let applier = Self::unreset(machine, charter_id, known);
         if let Some(mut journal) = applier.journal() {
             journal.discard();
@@ -161,7 +156,7 @@ impl Applier {
         applier
     }
 
-    fn unreset(machine: Box<dyn Machine>, charter_id: CharterId, known: Option<LogId>) -> Self {
+    fn unreset(machine: Machine, charter_id: CharterId, known: Option<LogId>) -> Self {
         let events = machine.emitter().map(|it| wire::digest(&it.of.schema, &[]));
         Self {
             event_schema: events.and_then(Result::ok).unwrap_or_default(),
@@ -227,7 +222,7 @@ impl Applier {
         if self.has_panicked() {
             self.count_panics(got.index);
         }
-        self.recorder.applied(self.recorded(events), &*self.machine);
+        self.recorder.applied(self.recorded(events), &self.machine);
         Ok(answers.replies)
     }
 
@@ -276,8 +271,8 @@ impl Applier {
         }
     }
 
-    pub(super) fn machine(&mut self) -> &mut dyn Machine {
-        &mut *self.machine
+    pub(super) fn machine(&mut self) -> &mut Machine {
+        &mut self.machine
     }
 
     /// Returns an applier that only fills the place of this applier, while another thread has it.
@@ -644,10 +639,9 @@ impl Applier {
             superseded: state.superseded.is_some(),
             uptime: state.sessions.uptime(),
         };
-        let restore = self.machine.restore();
         let mut is_new = false;
         let taken = state.imports.take(step, context, |bytes| {
-            let restored = restore(&mut Window::of(bytes)).map(|replace| replace());
+            let restored = self.machine.restore(bytes);
             if let Err(error) = &restored {
                 tracing::error!(%error, "a state that was imported cannot be read");
             }
@@ -780,7 +774,7 @@ impl Applier {
     /// Like `freeze`, but captures only the user's state, for an export.
     pub(crate) fn image(&self) -> Option<Image> {
         let last = self.state.last.filter(|_| !self.broken)?;
-        self.recorder.make_room(&*self.machine);
+        self.recorder.make_room(&self.machine);
         let captured = self.machine.export(self.state.sessions.uptime());
         let mut image = Image::of(last, captured);
         image.floor = self.floor();
@@ -848,7 +842,7 @@ impl Applier {
         if self.recorder.has_costly_copy() {
             return self.forget();
         }
-        self.recorder.make_room(&*self.machine);
+        self.recorder.make_room(&self.machine);
         let is_kept = self.recorder.charge(|| self.machine.keep());
         self.kept = is_kept.then(|| self.state.clone());
     }

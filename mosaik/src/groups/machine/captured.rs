@@ -10,11 +10,17 @@ use std::{
 
 use super::{
     application::Unencodable,
-    erased_state::{Encode, ReadBack, RestoreError, dropping, guarded},
+    error::RestoreError,
+    guard::{dropping, guarded},
     interface::number,
     state_type::{DynImage, Sink, StateType},
 };
 use crate::wire::{self, DigestKind, Rules, Unwritable, Window};
+
+/// Writes a captured snapshot. May be called repeatedly.
+pub(crate) type Encode = Box<dyn Fn(&mut dyn io::Write) -> io::Result<()> + Send>;
+/// Checks that this program can restore the bytes that an [`Encode`] wrote.
+pub(crate) type ReadBack = Box<dyn FnOnce(&mut Window<'_>) -> Result<(), String> + Send>;
 
 /// A copy of a state, for a snapshot, an export or a switch.
 pub(crate) struct Captured {

@@ -4,7 +4,7 @@ use std::{
     any::{Any, TypeId},
     fmt,
     marker::PhantomData,
-    sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 
 use super::{
@@ -12,7 +12,7 @@ use super::{
     converted::Converted,
     layer::{AnyState, Look},
     outage::{Outage, StateCopy},
-    state_type::{DynImage, DynState, typed, wrong_type},
+    state_type::{DynState, typed, wrong_type},
 };
 use crate::groups::schema::Runs;
 
@@ -258,18 +258,12 @@ pub(super) struct SharedState<M: ?Sized = dyn DynState> {
 
 pub(super) struct StateSlot<M: ?Sized = dyn DynState> {
     pub(super) torn: bool,
-    /// The checkpoint image. The mutex is needed only because the image may not be `Sync`.
-    kept: Mutex<Option<Box<dyn DynImage>>>,
     pub(super) state: M,
 }
 
 impl<M> SharedState<M> {
     fn holding(state: M) -> Arc<Self> {
-        let slot = StateSlot {
-            torn: false,
-            kept: const { Mutex::new(None) },
-            state,
-        };
+        let slot = StateSlot { torn: false, state };
         Arc::new(Self {
             slot: RwLock::new(slot),
         })
@@ -295,13 +289,6 @@ impl SharedState {
 
     pub(super) fn write(&self) -> RwLockWriteGuard<'_, StateSlot> {
         self.slot.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Replaces the checkpoint, and returns the old checkpoint.
-    pub(super) fn set_kept(&self, kept: Option<Box<dyn DynImage>>) -> Option<Box<dyn DynImage>> {
-        let mut slot = self.write();
-        let slot = slot.kept.get_mut().unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(slot, kept)
     }
 }
 

@@ -1,8 +1,9 @@
 //! The replicated state machine, to which a group's log entries are applied.
 //!
 //! A user's state implements [`StateMachine`] or has `#[mosaik::group]`. Either makes it an
-//! [`Application`]. A [`StateType`] erases its type, and [`erased_state`] wraps the state as a
-//! [`Machine`], whose commands are bytes.
+//! [`Application`]. A [`StateType`] erases its type, and [`erased_state`] runs its code on bytes.
+//! [`live_state`] holds that state beside its timers, and [`stored_state`] encodes and decodes the two. The rest of
+//! the library uses them through the [`Machine`], whose commands are bytes in the group's schema.
 //!
 //! An [`Applier`] applies log entries to the machine. It also maintains the sessions that
 //! deduplicate batches, the group time, and the digests that detect divergence. [`replay`] undoes
@@ -22,16 +23,19 @@ mod ctx;
 mod decoded;
 mod emitter;
 mod entry;
-pub(crate) mod erased_state;
+mod erased_state;
+mod error;
 pub(crate) mod event_budget;
 mod event_value;
 mod fatal_error;
 #[cfg(any(test, fuzzing))]
 #[path = "../../../harnesses/machine.rs"]
 mod fuzz;
+pub(crate) mod guard;
 mod import;
 mod interface;
 pub(crate) mod layer;
+mod live_state;
 mod local;
 pub(crate) mod local_results;
 pub(crate) mod lost_event;
@@ -47,7 +51,7 @@ pub(crate) mod state;
 mod state_machine;
 mod state_type;
 pub(crate) mod stored_panics;
-mod stored_state;
+pub(crate) mod stored_state;
 
 #[cfg(test)]
 pub(super) mod tests;
@@ -63,9 +67,7 @@ pub use ctx::Ctx;
 pub(crate) use entry::{
     Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_CALLS_OUTPUT, MAX_COMMANDS, Outputs,
 };
-#[cfg(test)]
-pub(crate) use erased_state::ErasedState;
-pub(crate) use erased_state::{CheckError, Machine, QueryError, RestoreError};
+pub(crate) use error::{CheckError, QueryError, RestoreError};
 pub(crate) use fatal_error::FatalError;
 pub(crate) use import::{ImportId, ImportReply, MAX_IMPORT, Step};
 pub(crate) use interface::write_checked;
@@ -77,7 +79,7 @@ pub(crate) use local::{AnyLocal, Local};
 #[doc(hidden)]
 pub use previous::Previous;
 pub(crate) use program::Program;
-pub(crate) use replica_machine::host;
+pub(crate) use replica_machine::Machine;
 pub(crate) use state::Superseded;
 pub use state_machine::StateMachine;
 pub(crate) use state_type::{ProgramType, StateType};

@@ -6,7 +6,8 @@ use super::{
     Application,
     captured::Captured,
     converted::Converted,
-    erased_state::{ErasedState, IntoCurrent, guarded, state_of},
+    erased_state::{ErasedState, IntoCurrent, state_of},
+    guard::guarded,
     layer::{Content, Worth},
     outage::Outage,
     state_type::{DynState, StateType, typed, wrong_type},
@@ -52,7 +53,7 @@ impl PreviousType {
 /// The state of the previous type.
 pub(super) struct PreviousState {
     of: PreviousType,
-    old: ErasedState,
+    pub(super) old: ErasedState,
     current: &'static StateType,
     /// The encoding rules of the current type.
     rules: Arc<Rules>,
@@ -69,7 +70,7 @@ impl PreviousState {
         schemas: Arc<Selector>,
         outage: Arc<Outage>,
     ) -> Self {
-        let mut old = ErasedState::of(of.state, old_rules);
+        let mut old = ErasedState::new(of.state, old_rules);
         old.local.outage = outage;
         old.into_current = Some(of.convert);
         let source = old.local.unconverted(Runs::Current);
@@ -87,11 +88,6 @@ impl PreviousState {
             rules,
             converted: Arc::new(Converted::new(schemas, source, Box::new(convert))),
         }
-    }
-
-    /// Returns a machine that shares the state.
-    pub(super) fn machine(&self) -> ErasedState {
-        self.old.clone()
     }
 
     /// Converts a copy of the state to the current type. An error says why the switch fails.

@@ -145,6 +145,15 @@ impl Program {
         }
     }
 
+    /// Returns a program with an empty schema.
+    #[cfg(test)]
+    pub(super) fn with_rules(rules: Arc<Rules>) -> Self {
+        Self {
+            rules,
+            ..Self::default()
+        }
+    }
+
     /// Identifies the code of the commands. One executable may have several types for a group, as in a simulated deployment.
     pub(crate) async fn build(&self) -> Build {
         let mut hasher = DefaultHasher::new();

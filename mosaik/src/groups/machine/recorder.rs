@@ -24,7 +24,7 @@ pub(crate) use self::{
     copies::{DigestCopy, HeldCopy, Wish},
     gates::Gates,
 };
-use super::{erased_state::Machine, state::DIGEST_EVERY};
+use super::{Machine, state::DIGEST_EVERY};
 use crate::{
     groups::proto::{
         comparison::{Point, Typed},
@@ -156,7 +156,7 @@ impl Recorder {
     }
 
     /// Records that an entry was applied. An entry that is applied again, after a panic, adds nothing.
-    pub(super) fn applied(&self, recorded: Recorded, machine: &dyn Machine) {
+    pub(super) fn applied(&self, recorded: Recorded, machine: &Machine) {
         let mut inner = lock(&self.inner);
         let plan = inner.plan(&recorded);
         let mut state = None;
@@ -243,7 +243,7 @@ impl Recorder {
 
     /// Records a point at the current position, which must be `index`. Does nothing if an entry is
     /// applied meanwhile. `machine` must share the replica's state.
-    pub(crate) fn capture(&self, index: u64, machine: Option<&dyn Machine>) {
+    pub(crate) fn capture(&self, index: u64, machine: Option<&Machine>) {
         let (changes, point) = {
             let inner = lock(&self.inner);
             (inner.changes, inner.point)

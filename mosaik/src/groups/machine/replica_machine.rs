@@ -1,138 +1,127 @@
-//! A machine that reads and writes the group's schema, whichever types the program has.
+//! The state machine of a replica, which reads and writes the group's schema whichever types the program has.
+//!
+//! During a deployment, a program may have newer types than its group. The machine then converts each
+//! command to the program's types, and converts outputs and snapshots back, so that all replicas
+//! store the same schema. If the group still has the program's `previous` type, that type runs instead.
 
-use std::{borrow::Cow, fmt, sync::Arc};
+use std::{borrow::Cow, fmt, mem, sync::Arc};
 
 use super::{
     AnyLocal, Ctx, MAX_COMMANDS, Program, StateType,
     application::{Released, Unknown},
     captured::Captured,
     emitter::Emitter,
-    erased_state::{
-        CheckError, CommandError, ErasedState, FireError, FrozenState, IndependentCalls, Machine,
-        Numbers, QueryError, Replace, Restore, RestoreError, RestoreIn, SwitchError,
-    },
+    erased_state::{BatchNotes, BatchOutput, ErasedState, IndependentCalls, Numbers, Replace},
+    error::{CheckError, CommandError, FireError, QueryError, RestoreError, SwitchError},
     interface::declared_name,
     layer::{AnyState, Layer},
+    live_state::LiveState,
     outage::Outage,
-    previous::PreviousState,
     recent_panics::RecentPanics,
-    stored_state::{
-        read_state, read_stored, split_timers, stored, switched_state, unstored_fields,
-    },
-    timers::{Fired, Firing, Scope, SharedTimers, TimerStatus, key_text, trailer},
+    stored_state::{FrozenState, StoredState, read_state, switched_state},
+    timers::{Fired, Firing, Scope, TimerStatus, key_text},
 };
 use crate::{
+    compact::Opaque,
     groups::{
         common::status::TimerPanic,
-        proto::{
-            cursor::Cursor,
-            group_time::Source,
-            journal::Journal,
-            timers::{AnyKey, Timers},
-        },
+        proto::{cursor::Cursor, group_time::Source, journal::Journal, timers::Timers},
         schema::{GroupSchema, Role, Runs, SchemaState, SchemaTag, Selection, Selector, Switch},
     },
     rt::lock,
     schema::Losses,
-    wire::{self, Window},
+    wire::Window,
 };
 
 /// Maximum number of times that a panic makes a check of the whole state start again. Frequent panics
 /// must not starve a slow check.
 const CHECK_RETRIES: u32 = 3;
 
-/// Creates the state of a replica. Returns read access, and a function that makes machines which
-/// share the state.
-pub(crate) fn host(
-    of: &'static StateType,
-    program: &Program,
-) -> (
-    AnyLocal,
-    impl Fn() -> Box<dyn Machine> + Send + Sync + use<>,
-) {
-    let current = ErasedState::of(of, program.rules().clone());
-    let mut local = current.local.clone();
-    let schemas = program.schemas().clone();
-    let emitters = program.emitters.clone();
-    let seated_name = program.seated_name.clone();
-    let recent_panics = program.recent_panics.clone();
-    let previous = (of.program.previous)().map(|previous| {
-        let old_rules = program.previous_rules().clone();
-        let rules = program.rules().clone();
-        let outage = local.outage.clone();
-        let state = PreviousState::new(previous, old_rules, of, rules, schemas.clone(), outage);
-        local.converted = Some(state.converted.clone());
-        Arc::new(state)
-    });
-    let timers = schemas.has_timers().then(Arc::default);
-    (local, move || {
-        Translating::boxed(
-            &schemas,
-            emitters.clone(),
-            current.clone(),
-            previous.clone(),
-            timers.clone(),
-            seated_name.clone(),
-            recent_panics.clone(),
-        )
-    })
-}
-
-struct Translating {
-    /// The emitters of the current type and of the previous type.
-    emitters: [Option<Arc<Emitter>>; 2],
-    schemas: Arc<Selector>,
-    current: ErasedState,
-    previous: Option<(ErasedState, Arc<PreviousState>)>,
-    /// `None` if neither type has timer methods.
-    timers: Option<Arc<SharedTimers>>,
-    seated_name: Option<Arc<str>>,
-    recent_panics: Arc<RecentPanics>,
-}
+/// Decodes a state that was written in the given schema, and changes nothing.
+pub(crate) type RestoreIn =
+    Box<dyn FnOnce(&SchemaState, &mut Window<'_>) -> Result<Replace, RestoreError> + Send>;
 
 /// Commands in the program's types, and their method numbers if they were converted.
 type Commands<'a> = (Cow<'a, [u8]>, Vec<u64>);
 
-impl Translating {
-    fn boxed(
-        schemas: &Arc<Selector>,
-        emitters: [Option<Arc<Emitter>>; 2],
-        current: ErasedState,
-        previous: Option<Arc<PreviousState>>,
-        timers: Option<Arc<SharedTimers>>,
-        seated_name: Option<Arc<str>>,
-        recent_panics: Arc<RecentPanics>,
-    ) -> Box<dyn Machine> {
-        Box::new(Self {
-            emitters,
-            schemas: schemas.clone(),
-            current,
-            previous: previous.map(|state| (state.machine(), state)),
-            timers,
-            seated_name,
-            recent_panics,
-        })
-    }
+/// A state machine whose commands, queries and snapshots are bytes in the group's schema.
+///
+/// A replica has several machines that [share](Self::share) one state. The applier's machine changes
+/// that state. The others check commands, run queries and take exports on other threads.
+///
+/// If a command panics, the state is *torn*. A torn state is hidden from readers until it is
+/// restored and [marked readable](Self::mark_readable). Local readers block meanwhile, so only
+/// [`replay`](super::replay) may apply commands to a state that has readers.
+pub(crate) struct Machine {
+    /// A group's handle owns machines, so each user's crate would otherwise compile the code that drops this field.
+    state: Opaque<Arc<LiveState>>,
+    schemas: Arc<Selector>,
+    /// The emitters of the current type and of the previous type.
+    emitters: [Option<Arc<Emitter>>; 2],
+    seated_name: Option<Arc<str>>,
+    recent_panics: Arc<RecentPanics>,
+    /// The only field that machines do not share.
+    last_batch: BatchNotes,
+}
 
-    fn machine(&self, selection: &Selection) -> &ErasedState {
-        match &self.previous {
-            Some((machine, _)) if selection.runs == Ok(Runs::Previous) => machine,
-            _ => &self.current,
+impl Machine {
+    /// Creates a machine with its own default state.
+    pub(crate) fn new(of: &'static StateType, program: &Program) -> Self {
+        Self {
+            state: Opaque::new(Arc::new(LiveState::new(of, program))),
+            schemas: program.schemas().clone(),
+            emitters: program.emitters.clone(),
+            seated_name: program.seated_name.clone(),
+            recent_panics: program.recent_panics.clone(),
+            last_batch: BatchNotes::default(),
         }
     }
 
-    fn running(&mut self) -> &mut ErasedState {
-        match &mut self.previous {
-            Some((machine, _)) if self.schemas.get().runs == Ok(Runs::Previous) => machine,
-            _ => &mut self.current,
+    /// Returns another machine with the same state.
+    pub(crate) fn share(&self) -> Self {
+        Self {
+            state: self.state.clone(),
+            schemas: self.schemas.clone(),
+            emitters: self.emitters.clone(),
+            seated_name: self.seated_name.clone(),
+            recent_panics: self.recent_panics.clone(),
+            last_batch: BatchNotes::default(),
         }
     }
 
-    fn all(&mut self) -> impl Iterator<Item = &mut ErasedState> {
-        self.previous
-            .iter_mut()
-            .map(|(machine, _)| machine)
-            .chain([&mut self.current])
+    /// Read access to the state, for the group's handles.
+    pub(crate) fn local(&self) -> AnyLocal {
+        self.state.local()
+    }
+
+    /// The kind of clock behind the time that commands see.
+    pub(crate) fn time_source(&self) -> Source {
+        match self.state.current.of.has_steady_time {
+            true => Source::Steady,
+            false => Source::Wall,
+        }
+    }
+
+    /// See [`Application::IS_REBUILT`](super::Application::IS_REBUILT).
+    pub(crate) fn is_rebuilt(&self) -> bool {
+        self.state.current.of.is_rebuilt
+    }
+
+    /// The emitter of the program's newest event type, if the program declares events.
+    pub(crate) fn emitter(&self) -> Option<&Emitter> {
+        self.emitters.iter().find_map(Option::as_deref)
+    }
+
+    /// The layer of the newest type that has one, with the state of that type.
+    pub(crate) fn layer(&self) -> Option<(&'static dyn Layer, &dyn AnyState)> {
+        self.state
+            .current
+            .layer()
+            .or_else(|| self.state.previous.as_ref()?.old.layer())
+    }
+
+    fn running(&self) -> &ErasedState {
+        self.state.running(&self.schemas.get())
     }
 
     fn change_journal(&self, change: fn(&mut Journal)) {
@@ -140,11 +129,164 @@ impl Translating {
             change(&mut lock(&emitter.journal));
         }
     }
+}
 
-    fn changed(&self) {
-        if let Some((_, state)) = &self.previous {
-            state.changed();
+/// Commands, timers and queries.
+impl Machine {
+    /// Applies `count` commands in order and appends their outputs to `out`. If any command is
+    /// unknown, none is applied.
+    ///
+    /// `numbers` is called for each named command. If `independent` is given, the commands are
+    /// independent calls.
+    pub(crate) fn apply(
+        &mut self,
+        ctx: &Ctx,
+        count: u32,
+        commands: &[u8],
+        out: &mut Vec<u8>,
+        numbers: Numbers<'_>,
+        independent: Option<&mut IndependentCalls>,
+    ) -> Result<(), CommandError> {
+        let selection = self.schemas.get();
+        let (commands, methods) = read_commands(&selection, count, commands)?;
+        let ctx = self.context(&selection, ctx);
+        let _in_step = self.state.in_step();
+        let transcoders = methods
+            .into_iter()
+            .map(|method| selection.translation.output(method));
+        // A call that panics among independent calls is sent again alone, and is counted then.
+        let counts_panic = independent.is_none();
+        let mut output = BatchOutput {
+            bytes: out,
+            transcoders: transcoders.collect(),
+            independent,
+            notes: &mut self.last_batch,
+        };
+        let running = self.state.running(&selection);
+        let applied = running.apply(&ctx, count, &commands, numbers, &mut output);
+        if counts_panic && let Err(CommandError::Panicked { command, .. }) = &applied {
+            self.record_panic(&selection, count, &commands, *command);
         }
+        applied
+    }
+
+    /// Takes the last batch's outputs in the released version's encoding, if that encoding differs.
+    /// Replicas then compare these bytes instead.
+    pub(crate) fn released(&mut self) -> Option<Released> {
+        self.last_batch.released.take()
+    }
+
+    /// Whether the last batch has completed an effect that this state has not caused.
+    pub(crate) fn take_stray_completion(&mut self) -> bool {
+        mem::take(&mut self.last_batch.has_stray_completion)
+    }
+
+    /// The value that replicas compare instead of command outputs, if any.
+    pub(crate) fn mark(&self) -> Option<u64> {
+        self.state.current.mark()
+    }
+
+    /// Publishes the state as of entry `applied` to lock-free readers, unless the state is torn.
+    pub(crate) fn publish(&mut self, applied: Cursor) {
+        self.state.current.publish(applied);
+        self.state.changed();
+    }
+
+    /// Runs the timers that are due at the time of `ctx`.
+    pub(crate) fn fire(&mut self, ctx: &Ctx, firing: Firing) -> Result<Fired, FireError> {
+        let selection = self.schemas.get();
+        selection.runs.clone().map_err(CheckError::Schema)?;
+        let mut ctx = self.context(&selection, ctx);
+        let lacking = || CheckError::Schema("this program has no timers".into());
+        let scope = ctx.timers.clone().ok_or_else(lacking)?;
+        let _in_step = self.state.in_step();
+        let running = self.state.running(&selection);
+        scope.fire(ctx.now, firing, |command, timer, key| {
+            ctx.begin_command(command);
+            let ran = running.run_timer(&ctx, timer, key);
+            if let Some(why) = ctx.lost_event.take() {
+                tracing::error!(timer, why, "an event of a timer is lost");
+            }
+            ran.map_err(|message| {
+                let key = scope
+                    .declared(timer)
+                    .and_then(|method| key_text(&method.key, key));
+                let mut message = format!("the timer `{timer}` panicked: {message}");
+                message.extend(key.map(|key| format!(" (key {key})")));
+                let method = timer.into();
+                let panic = TimerPanic { method, message };
+                FireError::Panicked { command, panic }
+            })
+        })
+    }
+
+    /// Returns `None` if the program has no timer methods.
+    pub(crate) fn timers(&self) -> Option<TimerStatus> {
+        let timers = self.state.timers.as_ref()?;
+        let selection = self.schemas.get();
+        let pending = lock(&timers.pending);
+        Some(TimerStatus {
+            pending: pending.len(),
+            next: pending.next(&selection.timers.written),
+            last_firing: *lock(&timers.last_firing),
+        })
+    }
+
+    /// Returns the pending timers, as they are between two items. Returns `None` while the state is torn.
+    pub(crate) fn copy_timers(&self) -> Option<Timers> {
+        self.outage().between_undos(CHECK_RETRIES, || {
+            let _in_step = self.state.in_step();
+            let copy = self
+                .state
+                .capture(&self.schemas.get(), ErasedState::is_hidden);
+            let is_hidden = copy.state;
+            (!is_hidden).then(|| copy.into_timers())
+        })
+    }
+
+    /// Checks that the bytes hold `count` commands that this version knows. `numbers` is called for
+    /// each named command.
+    pub(crate) fn check(
+        &self,
+        count: u32,
+        commands: &[u8],
+        numbers: Numbers<'_>,
+    ) -> Result<(), CheckError> {
+        let selection = self.schemas.get();
+        let (commands, _) = read_commands(&selection, count, commands)?;
+        let running = self.state.running(&selection);
+        if selection.retired.is_empty() {
+            return running.check(count, &commands, numbers);
+        }
+        // The members have no handle of a retired collection, but `mosaik call` can send its writes.
+        let mut refusal = Ok(());
+        running.check(count, &commands, &mut |number| {
+            if selection.retired.contains(&number) {
+                refusal = Err(Unknown::method(number).into());
+            }
+            numbers(number);
+        })?;
+        refusal
+    }
+
+    /// Whether the leader must refuse these commands for now, because the state has no room for them.
+    /// `now` reads the wall clock, in milliseconds since 1970.
+    pub(crate) fn lacks_room(&self, count: u32, commands: &[u8], now: &dyn Fn() -> u64) -> bool {
+        let selection = self.schemas.get();
+        let mut lacks = false;
+        if let (Some((layer, state)), Some(settings)) =
+            (self.state.running(&selection).layer(), &selection.settings)
+        {
+            let commands = || Some(read_commands(&selection, count, commands).ok()?.0);
+            state.look(&mut |state| {
+                lacks = layer.lacks_room(state, settings, count, &commands, now())
+            });
+        }
+        lacks
+    }
+
+    pub(crate) fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError> {
+        self.running().query(query)
     }
 
     /// Notes the panic of the command at `position` for the node's status.
@@ -152,7 +294,8 @@ impl Translating {
     fn record_panic(&self, selection: &Selection, count: u32, commands: &[u8], position: u32) {
         let mut numbers = Vec::new();
         let checked = self
-            .machine(selection)
+            .state
+            .running(selection)
             .check(count, commands, &mut |number| numbers.push(number));
         let number = numbers.get(position as usize).filter(|_| checked.is_ok());
         let method = number.and_then(|number| declared_name(&selection.running, *number));
@@ -166,69 +309,258 @@ impl Translating {
         Ctx {
             members: Some(selection.members.clone()),
             emitter: self.emitters[usize::from(selection.runs == Ok(Runs::Previous))].clone(),
-            timers: self.timers.clone().map(scope),
+            timers: self.state.timers.clone().map(scope),
             settings: selection.settings.clone(),
             seated_name: self.seated_name.clone(),
             ..ctx.of_first_command()
         }
     }
+}
 
-    /// Captures the pending timers, if the group's schema has timer methods.
-    fn pending_timers(&self, selection: &Selection) -> Option<Timers> {
-        let timers = self.timers.as_ref()?;
-        (!selection.timers.written.is_empty()).then(|| lock(&timers.pending).clone())
+/// Snapshots, exports, imports and digests.
+impl Machine {
+    /// Captures a snapshot. Commands are blocked during the capture, but not during encoding.
+    pub(crate) fn snapshot(&self) -> Captured {
+        self.state.encoder(&self.schemas, ErasedState::snapshot)
     }
 
-    fn set_timers(&self, pending: Timers) {
-        if let Some(timers) = &self.timers {
-            *lock(&timers.pending) = pending;
-        }
+    /// Like `snapshot`, for a state that leaves the group at this uptime.
+    pub(crate) fn export(&self, uptime: u64) -> Captured {
+        let export = |running: &ErasedState| running.export(uptime);
+        // A torn state must never leave the group, so these retries have no practical limit.
+        self.outage()
+            .between_undos(u32::MAX, || self.state.encoder(&self.schemas, export))
     }
 
-    /// Returns the timers that are pending after a switch.
-    fn timers_after(&self, switch: &Switch) -> Result<Timers, SwitchError> {
-        let now = self.schemas.get();
-        let pending = self.pending_timers(&now).unwrap_or_default();
-        let after = pending.switched(&now.timers.written, &switch.schema.timers());
-        after.map_err(SwitchError::Failed)
-    }
-
-    /// Captures the state with `capture`, and the timers. The result writes the group's schema.
-    fn captured(&self, capture: impl FnOnce(&ErasedState) -> Captured) -> Captured {
-        let _in_step = self.timers.as_ref().map(|it| lock(&it.applying));
+    /// Clones the state for a digest. Commands are blocked during the clone.
+    pub(crate) fn freeze(&self) -> FrozenState {
         let selection = self.schemas.get();
-        let timers = self.pending_timers(&selection);
-        let own = capture(self.machine(&selection));
-        stored(selection, own, timers)
+        let copy = self.state.capture(&selection, ErasedState::freeze);
+        FrozenState::new(&selection, copy)
     }
 
-    /// Returns a closure that restores a state and its timers, in the schema of any selection.
-    fn restorer(
-        &mut self,
-    ) -> impl FnOnce(&Selection, &mut Window<'_>) -> Result<Replace, RestoreError> + Send + use<>
-    {
-        let restore_of = self.state_restorer();
-        let timers = self.timers.clone();
-        move |selection, window| {
-            let restore = restore_of(selection);
-            let (replace, pending) = read_stored(selection, window, restore, RestoreError::Schema)?;
+    /// Returns a closure that decodes the state of a snapshot. The closure is slow and may run on another
+    /// thread. Its result replaces the state, and sets the schema.
+    pub(crate) fn restore_in(&mut self) -> RestoreIn {
+        let state = Arc::clone(&self.state);
+        let schemas = self.schemas.clone();
+        Box::new(move |schema, window| {
+            let selection = schemas.preview(&schemas.get().base, schema);
+            let decoded = state.decode(&selection, window)?;
+            let schema = schema.clone();
             Ok(Box::new(move || {
-                replace();
-                if let Some(timers) = timers {
-                    *lock(&timers.pending) = pending.unwrap_or_default();
-                }
+                state.install(decoded);
+                schemas.set_state(&schema);
             }))
+        })
+    }
+
+    /// Replaces the state with one that is encoded in the group's present schema. After an error, nothing has changed.
+    pub(crate) fn restore(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
+        let selection = self.schemas.get();
+        let decoded = self.state.decode(&selection, &mut Window::of(bytes))?;
+        self.state.install(decoded);
+        Ok(())
+    }
+
+    /// Notifies the restored state that the entry at `index` imported it into the charter
+    /// `charter_id`.
+    pub(crate) fn imported(&mut self, charter_id: [u8; 16], index: u64) {
+        self.running().imported(charter_id, index);
+        self.change_journal(Journal::lose);
+        let selection = self.schemas.get();
+        if let (Some((layer, state)), Some(settings)) =
+            (self.state.running(&selection).layer(), &selection.settings)
+        {
+            state.change(&mut |state| layer.imported(state, settings, charter_id));
         }
     }
 
-    /// Returns a closure that picks the restore function of the type that runs in a selection.
-    fn state_restorer(&mut self) -> impl FnOnce(&Selection) -> Restore + Send + use<> {
-        let current = self.current.restore();
-        let previous = self.previous.as_mut().map(|(machine, _)| machine.restore());
-        move |selection| {
-            let previous = previous.filter(|_| selection.runs == Ok(Runs::Previous));
-            previous.unwrap_or(current)
+    /// Checks that `bytes` is a valid state by decoding it.
+    pub(crate) fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
+        let selection = self.schemas.get();
+        let stored = StoredState::split(&selection, bytes)?;
+        let own = read_state(&selection, stored.state).map_err(RestoreError::Schema)?;
+        self.state.running(&selection).check_state(&own)
+    }
+
+    /// Converts an exported state from an older schema to the current types, as a switch does.
+    pub(crate) fn convert_export(&self, from: &Selection, bytes: &[u8]) -> Result<Vec<u8>, String> {
+        let stored = StoredState::split(from, bytes).map_err(|error| error.to_string())?;
+        let state = match &self.state.previous {
+            Some(previous) if from.runs == Ok(Runs::Previous) => {
+                let converted = previous.convert_encoded(stored.state)?;
+                encoded(converted).map_err(|error| error.to_string())?
+            }
+            _ => read_state(from, stored.state)?.into_owned(),
+        };
+        let schema = &self.schemas.current().schema;
+        self.check_retired(schema, Some(&state))?;
+        let converted = stored.with(state).switched(from, schema)?;
+        converted.join().map_err(|error| error.to_string())
+    }
+
+    /// Adapts an exported state to this group's time and uptime. Returns `None` if the state can be
+    /// imported as it is.
+    pub(crate) fn rebase(
+        &self,
+        bytes: &[u8],
+        now: (u64, u64),
+    ) -> Result<Option<Captured>, RestoreError> {
+        self.outage().between_undos(CHECK_RETRIES, || {
+            let selection = self.schemas.get();
+            let stored = StoredState::split(&selection, bytes)?;
+            let own = read_state(&selection, stored.state).map_err(RestoreError::Schema)?;
+            let rebased = self.state.running(&selection).rebase(&own, now)?;
+            Ok(rebased.map(|state| stored.with(state).encoder(selection)))
+        })
+    }
+}
+
+/// Hiding the state from readers, and undoing a panic.
+impl Machine {
+    pub(crate) fn outage(&self) -> &Arc<Outage> {
+        &self.state.current.local.outage
+    }
+
+    /// Resets to the default state, which is hidden from readers until `mark_readable` is called.
+    pub(crate) fn reset(&mut self) -> Result<(), RestoreError> {
+        self.set_aside()?;
+        self.state.reset()?;
+        self.change_journal(Journal::abort);
+        self.set_schema(&SchemaState::default());
+        Ok(())
+    }
+
+    /// Leaves a readable state to local readers until `mark_readable` is called, and puts a hidden
+    /// default state in its place.
+    pub(crate) fn set_aside(&mut self) -> Result<(), RestoreError> {
+        self.running().set_aside()?;
+        self.hide();
+        Ok(())
+    }
+
+    /// Hides the state from readers until `mark_readable` is called.
+    pub(crate) fn hide(&mut self) {
+        self.change_journal(Journal::abort);
+        self.state.all().for_each(ErasedState::hide);
+        self.state.changed();
+    }
+
+    /// Makes the state readable again.
+    pub(crate) fn mark_readable(&mut self) {
+        // The first call ends the outage, and the released readers need the running type.
+        self.running().mark_readable();
+        self.state.all().for_each(ErasedState::mark_readable);
+    }
+
+    /// Keeps an in-memory checkpoint to [roll back](Self::roll_back) to. Returns whether that
+    /// succeeded.
+    pub(crate) fn keep(&mut self) -> bool {
+        self.state.keep(&self.schemas.get())
+    }
+
+    /// Restores the checkpoint and retains it. Returns `false` if there is no usable checkpoint.
+    pub(crate) fn roll_back(&mut self) -> bool {
+        self.state.roll_back(&self.schemas.get())
+    }
+
+    /// Drops the checkpoint, from any thread. A later [`roll_back`](Self::roll_back) then returns `false`.
+    pub(crate) fn forget(&self) {
+        self.state.forget();
+    }
+
+    /// Frees a state that a panic has torn, so that the undo does not hold two states.
+    pub(crate) fn drop_torn_state(&mut self) -> Result<(), RestoreError> {
+        self.running().reset()
+    }
+}
+
+/// The group's schema, and the switch to a new schema.
+impl Machine {
+    /// The schema of the commands that this machine accepts now.
+    pub(crate) fn schema(&self) -> SchemaTag {
+        self.schemas.get().state.tag
+    }
+
+    /// Sets the schema of all further commands, outputs and snapshots.
+    pub(crate) fn set_schema(&mut self, schema: &SchemaState) {
+        let ran = self.schemas.get().runs.clone();
+        self.schemas.set_state(schema);
+        self.state.changed();
+        // Once the previous type has stopped running, its state only takes memory.
+        if let Some(previous) = &self.state.previous
+            && ran == Ok(Runs::Previous)
+            && self.schemas.get().runs != ran
+            && let Err(error) = previous.old.reset()
+        {
+            tracing::warn!(%error, "the previous state stays in memory");
         }
+    }
+
+    /// Counts the values in the state that the group's schema lacks. Encodes the whole state.
+    pub(crate) fn early_values(&self) -> Result<Losses, String> {
+        self.outage().between_undos(CHECK_RETRIES, || {
+            let selection = self.schemas.get();
+            let Some(writer) = selection.early_value_finder() else {
+                return Ok(Losses::new());
+            };
+            writer.losses(&self.state.current.snapshot().unchecked())
+        })
+    }
+
+    /// Whether a snapshot would omit values that a replay restores. Before a switch, this encodes the whole state.
+    pub(crate) fn has_early_values(&self) -> bool {
+        // If the state cannot be encoded, the snapshot fails and reports that.
+        self.early_values().is_ok_and(|losses| !losses.is_empty())
+    }
+
+    /// The slots of the collections that are not empty, in a state that this program has encoded, or else in the running state.
+    pub(crate) fn filled_slots(&self, encoded: Option<&[u8]>) -> Result<Vec<usize>, RestoreError> {
+        self.state.current.filled_slots(encoded)
+    }
+
+    /// Checks that a switch would succeed, and changes nothing.
+    pub(crate) fn check_switch(&self, switch: &Switch) -> Result<(), SwitchError> {
+        self.outage().between_undos(CHECK_RETRIES, || {
+            self.timers_after(switch)?;
+            let (_, Some(state)) = self.prepare(switch, &mut Losses::new())? else {
+                return Ok(());
+            };
+            self.state
+                .current
+                .check_state(&state)
+                .map_err(|error| SwitchError::Failed(error.to_string()))
+        })
+    }
+
+    /// Converts the state for a switch. The caller then sets the schema.
+    pub(crate) fn switch(&mut self, switch: &Switch) -> Result<(), SwitchError> {
+        let mut reset = Losses::new();
+        let (next, state) = self.prepare(switch, &mut reset)?;
+        let timers = self.timers_after(switch)?;
+        let replace: Replace = match state {
+            Some(state) => read_state(&next, &state)
+                .map_err(RestoreError::Schema)
+                .and_then(|own| self.state.running(&next).decode(&mut Window::of(&own)))
+                .map_err(|error| SwitchError::Failed(error.to_string()))?,
+            // The state stays as it is, and only its timers change.
+            None => Box::new(|| {}),
+        };
+        self.state.install(timers.with(replace));
+        for (path, count) in reset {
+            tracing::warn!(count, "the switch has reset the early values of `{path}`");
+        }
+        Ok(())
+    }
+
+    /// Returns the timers that are pending after a switch, still without a state.
+    fn timers_after(&self, switch: &Switch) -> Result<StoredState<()>, SwitchError> {
+        let now = self.schemas.get();
+        let before = self.state.capture(&now, |_| ());
+        before
+            .switched(&now, &switch.schema)
+            .map_err(SwitchError::Failed)
     }
 
     /// Returns the selection after a switch, and the state in the new schema if the state must be
@@ -250,10 +582,11 @@ impl Translating {
         let is_target = next.translation.is_identity();
         if switch.converts {
             let previous = self
+                .state
                 .previous
                 .as_ref()
                 .filter(|_| runs == Runs::Previous && is_target);
-            let (_, previous) = previous.ok_or_else(|| {
+            let previous = previous.ok_or_else(|| {
                 SwitchError::Unfit("it lacks the conversion from the previous type".into())
             })?;
             let state = previous.convert().map_err(SwitchError::Failed)?;
@@ -274,9 +607,10 @@ impl Translating {
             .is_none_or(|forward| !forward.changes().rewrites)
             || (switch.schema.is_store() && switch.schema.state() == next.running.schema.state());
         if runs == Runs::Current && is_target && is_uniform {
+            // The state in memory already has the new type, and holds nothing that the switch must reset.
             return Ok((next, None));
         }
-        let own = encoded(self.machine(&now).snapshot())?;
+        let own = encoded(self.state.running(&now).snapshot())?;
         let (mut state, lost) =
             switched_state(&now, own, forward.as_ref()).map_err(SwitchError::Failed)?;
         *reset = lost;
@@ -298,6 +632,12 @@ impl Translating {
             &filled.map_err(|error| error.to_string())?,
             encoded.is_some(),
         )
+    }
+}
+
+impl fmt::Debug for Machine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Machine").finish_non_exhaustive()
     }
 }
 
@@ -323,384 +663,15 @@ fn encoded(state: Captured) -> Result<Vec<u8>, SwitchError> {
     bytes.map_err(|error| SwitchError::Failed(error.to_string()))
 }
 
-impl Machine for Translating {
-    fn share(&self) -> Box<dyn Machine> {
-        Self::boxed(
-            &self.schemas,
-            self.emitters.clone(),
-            self.current.clone(),
-            self.previous.as_ref().map(|(_, state)| state.clone()),
-            self.timers.clone(),
-            self.seated_name.clone(),
-            self.recent_panics.clone(),
-        )
+#[cfg(test)]
+impl Machine {
+    /// Creates a machine with plain postcard encoding, and does not trace the types of `M`.
+    pub(crate) fn plain<M: super::Application>() -> Self {
+        Self::with::<M>(Arc::default())
     }
 
-    fn outage(&self) -> &Arc<Outage> {
-        self.current.outage()
-    }
-
-    fn apply(
-        &mut self,
-        ctx: &Ctx,
-        count: u32,
-        commands: &[u8],
-        out: &mut Vec<u8>,
-        numbers: Numbers<'_>,
-        independent: Option<&mut IndependentCalls>,
-    ) -> Result<(), CommandError> {
-        let selection = self.schemas.get();
-        let (commands, methods) = read_commands(&selection, count, commands)?;
-        let ctx = self.context(&selection, ctx);
-        let _in_step = ctx.timers.as_ref().map(|it| lock(&it.shared.applying));
-        let machine = self.running();
-        machine.convert_outputs(
-            methods
-                .into_iter()
-                .map(|method| selection.translation.output(method))
-                .collect(),
-        );
-        // A call that panics among independent calls is sent again alone, and is counted then.
-        let counts_panic = independent.is_none();
-        let applied = machine.apply(&ctx, count, &commands, out, numbers, independent);
-        if counts_panic && let Err(CommandError::Panicked { command, .. }) = &applied {
-            self.record_panic(&selection, count, &commands, *command);
-        }
-        applied
-    }
-
-    fn run_timer(&mut self, ctx: &Ctx, method: &str, key: &AnyKey) -> Result<(), String> {
-        self.running().run_timer(ctx, method, key)
-    }
-
-    fn fire(&mut self, ctx: &Ctx, firing: Firing) -> Result<Fired, FireError> {
-        let selection = self.schemas.get();
-        selection.runs.clone().map_err(CheckError::Schema)?;
-        let mut ctx = self.context(&selection, ctx);
-        let lacking = || CheckError::Schema("this program has no timers".into());
-        let scope = ctx.timers.clone().ok_or_else(lacking)?;
-        let _in_step = lock(&scope.shared.applying);
-        scope.fire(ctx.now, firing, |command, timer, key| {
-            ctx.begin_command(command);
-            let ran = self.run_timer(&ctx, timer, key);
-            if let Some(why) = ctx.lost_event.take() {
-                tracing::error!(timer, why, "an event of a timer is lost");
-            }
-            ran.map_err(|message| {
-                let key = scope.declared(timer).and_then(|it| key_text(&it.key, key));
-                let mut message = format!("the timer `{timer}` panicked: {message}");
-                message.extend(key.map(|key| format!(" (key {key})")));
-                let method = timer.into();
-                let panic = TimerPanic { method, message };
-                FireError::Panicked { command, panic }
-            })
-        })
-    }
-
-    fn timers(&self) -> Option<TimerStatus> {
-        let timers = self.timers.as_ref()?;
-        let selection = self.schemas.get();
-        let pending = lock(&timers.pending);
-        Some(TimerStatus {
-            pending: pending.len(),
-            next: pending.next(&selection.timers.written),
-            last_firing: *lock(&timers.last_firing),
-        })
-    }
-
-    fn copy_timers(&self) -> Option<Timers> {
-        self.outage().between_undos(CHECK_RETRIES, || {
-            let _in_step = self.timers.as_ref().map(|it| lock(&it.applying));
-            let selection = self.schemas.get();
-            let pending = self.pending_timers(&selection);
-            self.machine(&selection)
-                .copy_timers()
-                .map(|none| pending.unwrap_or(none))
-        })
-    }
-
-    fn check(&self, count: u32, commands: &[u8], numbers: Numbers<'_>) -> Result<(), CheckError> {
-        let selection = self.schemas.get();
-        let (commands, _) = read_commands(&selection, count, commands)?;
-        let machine = self.machine(&selection);
-        if selection.retired.is_empty() {
-            return machine.check(count, &commands, numbers);
-        }
-        // The members have no handle of a retired collection, but `mosaik call` can send its writes.
-        let mut refusal = Ok(());
-        machine.check(count, &commands, &mut |number| {
-            if selection.retired.contains(&number) {
-                refusal = Err(Unknown::method(number).into());
-            }
-            numbers(number);
-        })?;
-        refusal
-    }
-
-    fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError> {
-        self.machine(&self.schemas.get()).query(query)
-    }
-
-    fn time_source(&self) -> Source {
-        self.current.time_source()
-    }
-
-    fn is_rebuilt(&self) -> bool {
-        self.current.is_rebuilt()
-    }
-
-    fn snapshot(&self) -> Captured {
-        self.captured(ErasedState::snapshot)
-    }
-
-    fn export(&self, uptime: u64) -> Captured {
-        let export = |machine: &ErasedState| machine.export(uptime);
-        self.outage()
-            .between_undos(u32::MAX, || self.captured(export))
-    }
-
-    fn convert_export(&self, from: &Selection, bytes: &[u8]) -> Result<Vec<u8>, String> {
-        let (state, timers) = split_timers(from, bytes).map_err(|error| error.to_string())?;
-        let mut state = match &self.previous {
-            Some((_, previous)) if from.runs == Ok(Runs::Previous) => {
-                encoded(previous.convert_encoded(state)?).map_err(|error| error.to_string())?
-            }
-            _ => read_state(from, state)?.into_owned(),
-        };
-        self.check_retired(&self.schemas.current().schema, Some(&state))?;
-        let methods = self.schemas.current().schema.timers();
-        let timers = timers
-            .unwrap_or_default()
-            .switched(&from.timers.written, &methods)?;
-        if !methods.is_empty() {
-            trailer::write(&timers, &mut state).map_err(|error| error.to_string())?;
-        }
-        Ok(state)
-    }
-
-    fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Captured>, RestoreError> {
-        self.outage().between_undos(CHECK_RETRIES, || {
-            let selection = self.schemas.get();
-            let (bytes, timers) = split_timers(&selection, bytes)?;
-            let bytes = read_state(&selection, bytes).map_err(RestoreError::Schema)?;
-            let rebased = self.machine(&selection).rebase(&bytes, now)?;
-            Ok(rebased.map(|own| stored(selection, own, timers)))
-        })
-    }
-
-    fn freeze(&self) -> FrozenState {
-        let selection = self.schemas.get();
-        let mut frozen = self.machine(&selection).freeze();
-        frozen.timers = self.pending_timers(&selection);
-        let Some(running) = selection.running.schema.state() else {
-            return frozen;
-        };
-        frozen.ignored = unstored_fields(&selection);
-        // Strings and bytes always have a digest.
-        let schema = wire::digest(&(running.schema.encode(), &frozen.ignored), &[]);
-        frozen.schema = schema.unwrap_or_default();
-        frozen
-    }
-
-    fn restore(&mut self) -> Restore {
-        let restore = self.restorer();
-        let selection = self.schemas.get();
-        Box::new(move |window| restore(&selection, window))
-    }
-
-    fn restore_in(&mut self) -> RestoreIn {
-        let restore = self.restorer();
-        let schemas = self.schemas.clone();
-        Box::new(move |state, window| {
-            let replace = restore(&schemas.preview(&schemas.get().base, state), window)?;
-            let state = state.clone();
-            Ok(Box::new(move || {
-                replace();
-                schemas.set_state(&state);
-            }))
-        })
-    }
-
-    fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
-        let selection = self.schemas.get();
-        let (bytes, _) = split_timers(&selection, bytes)?;
-        self.machine(&selection)
-            .check_state(&read_state(&selection, bytes).map_err(RestoreError::Schema)?)
-    }
-
-    fn imported(&mut self, charter_id: [u8; 16], index: u64) {
-        self.running().imported(charter_id, index);
-        self.change_journal(Journal::lose);
-        let selection = self.schemas.get();
-        if let (Some((layer, state)), Some(settings)) =
-            (self.machine(&selection).layer(), &selection.settings)
-        {
-            state.change(&mut |state| layer.imported(state, settings, charter_id));
-        }
-    }
-
-    fn layer(&self) -> Option<(&'static dyn Layer, &dyn AnyState)> {
-        self.current
-            .layer()
-            .or_else(|| self.previous.as_ref()?.0.layer())
-    }
-
-    fn lacks_room(&self, count: u32, commands: &[u8], now: &dyn Fn() -> u64) -> bool {
-        let selection = self.schemas.get();
-        let mut lacks = false;
-        if let (Some((layer, state)), Some(settings)) =
-            (self.machine(&selection).layer(), &selection.settings)
-        {
-            let commands = || Some(read_commands(&selection, count, commands).ok()?.0);
-            state.look(&mut |state| {
-                lacks = layer.lacks_room(state, settings, count, &commands, now())
-            });
-        }
-        lacks
-    }
-
-    fn take_stray_completion(&mut self) -> bool {
-        self.all().any(|machine| machine.take_stray_completion())
-    }
-
-    fn emitter(&self) -> Option<&Emitter> {
-        self.emitters.iter().find_map(Option::as_deref)
-    }
-
-    fn reset(&mut self) -> Result<(), RestoreError> {
-        self.set_aside()?;
-        self.all().try_for_each(|machine| machine.reset())?;
-        self.set_timers(Timers::default());
-        self.change_journal(Journal::abort);
-        self.set_schema(&SchemaState::default());
-        Ok(())
-    }
-
-    fn set_aside(&mut self) -> Result<(), RestoreError> {
-        self.running().set_aside()?;
-        self.hide();
-        Ok(())
-    }
-
-    fn mark_readable(&mut self) {
-        // The first call ends the outage, and the released readers need the running type.
-        self.running().mark_readable();
-        self.all().for_each(|machine| machine.mark_readable());
-    }
-
-    fn hide(&mut self) {
-        self.change_journal(Journal::abort);
-        self.all().for_each(|machine| machine.hide());
-        self.changed();
-    }
-
-    fn mark(&self) -> Option<u64> {
-        self.current.mark()
-    }
-
-    fn filled_slots(&self, encoded: Option<&[u8]>) -> Result<Vec<usize>, RestoreError> {
-        self.current.filled_slots(encoded)
-    }
-
-    fn released(&mut self) -> Option<Released> {
-        self.running().released()
-    }
-
-    fn publish(&mut self, applied: Cursor) {
-        self.current.publish(applied);
-        self.changed();
-    }
-
-    fn keep(&mut self) -> bool {
-        if let Some(timers) = &self.timers {
-            *lock(&timers.kept) = lock(&timers.pending).clone();
-        }
-        self.running().keep()
-    }
-
-    fn roll_back(&mut self) -> bool {
-        if let Some(timers) = &self.timers {
-            let kept = lock(&timers.kept).clone();
-            self.set_timers(kept);
-        }
-        self.running().roll_back()
-    }
-
-    fn forget(&mut self) {
-        if let Some(timers) = &self.timers {
-            *lock(&timers.kept) = Timers::default();
-        }
-        self.all().for_each(|machine| machine.forget());
-    }
-
-    fn drop_torn_state(&mut self) -> Result<(), RestoreError> {
-        self.running().drop_torn_state()
-    }
-
-    fn drop_kept_state(&self) {
-        self.machine(&self.schemas.get()).drop_kept_state();
-    }
-
-    fn schema(&self) -> SchemaTag {
-        self.schemas.get().state.tag
-    }
-
-    fn set_schema(&mut self, schema: &SchemaState) {
-        let ran = self.schemas.get().runs.clone();
-        self.schemas.set_state(schema);
-        self.changed();
-        if let Some((machine, _)) = &mut self.previous
-            && ran == Ok(Runs::Previous)
-            && self.schemas.get().runs != ran
-            && let Err(error) = machine.reset()
-        {
-            tracing::warn!(%error, "the previous state stays in memory");
-        }
-    }
-
-    fn early_values(&self) -> Result<Losses, String> {
-        self.outage().between_undos(CHECK_RETRIES, || {
-            let selection = self.schemas.get();
-            let Some(writer) = selection.early_value_finder() else {
-                return Ok(Losses::new());
-            };
-            writer.losses(&self.current.snapshot().unchecked())
-        })
-    }
-
-    fn check_switch(&self, switch: &Switch) -> Result<(), SwitchError> {
-        self.outage().between_undos(CHECK_RETRIES, || {
-            self.timers_after(switch)?;
-            let (_, Some(state)) = self.prepare(switch, &mut Losses::new())? else {
-                return Ok(());
-            };
-            self.current
-                .check_state(&state)
-                .map_err(|error| SwitchError::Failed(error.to_string()))
-        })
-    }
-
-    fn switch(&mut self, switch: &Switch) -> Result<(), SwitchError> {
-        let mut reset = Losses::new();
-        let (next, state) = self.prepare(switch, &mut reset)?;
-        let timers = self.timers_after(switch)?;
-        if let Some(state) = state {
-            let restore = self.state_restorer()(&next);
-            let state = read_state(&next, &state).map_err(RestoreError::Schema);
-            let restored = state.and_then(|state| restore(&mut Window::of(&state)));
-            let replace = restored.map_err(|error| SwitchError::Failed(error.to_string()))?;
-            replace();
-        }
-        self.set_timers(timers);
-        for (path, count) in reset {
-            tracing::warn!(count, "the switch has reset the early values of `{path}`");
-        }
-        Ok(())
-    }
-}
-
-impl fmt::Debug for Translating {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Translating").finish_non_exhaustive()
+    /// Like `plain`, with the given encoding rules.
+    pub(crate) fn with<M: super::Application>(rules: Arc<crate::wire::Rules>) -> Self {
+        Self::new(StateType::of::<M>(), &Program::with_rules(rules))
     }
 }

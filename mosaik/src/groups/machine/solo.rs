@@ -63,7 +63,7 @@ pub(crate) struct Inputs {
 }
 
 /// Two machines that share one state. The first applies entries, and the second reads.
-pub(crate) type Machines = [Box<dyn Machine>; 2];
+pub(crate) type Machines = [Machine; 2];
 
 pub(crate) struct Solo {
     inputs: Arc<Mutex<Inputs>>,
@@ -303,7 +303,7 @@ impl fmt::Debug for Solo {
 
 struct Replica {
     applier: Applier,
-    reader: Box<dyn Machine>,
+    reader: Machine,
     /// Stays empty, because storing a snapshot needs a runtime. The applier's checkpoint serves instead.
     snapshots: SnapshotStore,
 }

@@ -6,10 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    entry::Check,
-    erased_state::{ReadBack, Replace, RestoreIn},
-    import::Imports,
-    used_commands::UsedCommands,
+    captured::ReadBack, entry::Check, erased_state::Replace, import::Imports,
+    replica_machine::RestoreIn, used_commands::UsedCommands,
 };
 use crate::{
     groups::{

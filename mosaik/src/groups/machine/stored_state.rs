@@ -1,59 +1,296 @@
-//! Converts between the program's state and its stored form, which has the group's schema and ends with the timers.
+//! A copy of the user's state together with its timers, and the only encoder and decoder of that pair.
+//!
+//! Whenever a state leaves or enters a replica, its pending timers must go with it. So snapshots,
+//! exports, imports, schema migrations, digests and the checkpoint that undoes a panic all pass a
+//! [`StoredState`]. They can change its state, but only this file can take its [`Trailer`] apart.
+//! Further data that must travel with a state therefore becomes a field of the trailer.
+//!
+//! The encoding is the state in the group's schema, followed by the [timers](trailer) if that schema has
+//! timer methods. During a deployment the program's types may be newer than the group's schema, and
+//! the state is then converted while it is written or read.
 
 use std::{borrow::Cow, cell::Cell, convert::identity, io, sync::Arc};
 
 use super::{
     application::Unencodable,
-    captured::Captured,
-    erased_state::{Encode, RestoreError},
-    timers::trailer,
+    captured::{Captured, Encode},
+    erased_state::{Digest, Replace},
+    error::RestoreError,
+    guard::guarded,
+    timers::{SharedTimers, trailer},
 };
 use crate::{
     groups::{
-        proto::timers::Timers,
-        schema::{Selection, Translation},
+        proto::{comparison::Typed, timers::Timers},
+        schema::{GroupSchema, Selection, Translation},
     },
+    rt::lock,
     schema::{Conversion, Dropped, Losses, PART, Transcoder},
-    wire::Window,
+    wire::{self, Window},
 };
 
 const UNFIT_STATE: &str = "the state does not fit the group's schema";
 const UNREADABLE_TIMERS: &str = "the timers of the state cannot be read";
 const EARLY_COLLECTION: &str = "a new collection was written before the switch";
 
-/// Gives `read` the user's state in the program's types. Returns its result, and the timers that follow that state.
-pub(super) fn read_stored<T, E>(
-    selection: &Selection,
-    window: &mut Window<'_>,
-    read: impl FnOnce(&mut Window<'_>) -> Result<T, E>,
-    unfit: fn(String) -> E,
-) -> Result<(T, Option<Timers>), E> {
-    let reader = state_reader(selection).map_err(unfit)?;
-    let gained = selection.translation.gained_len();
-    let has_timers = !selection.timers.written.is_empty();
-    if reader.is_none() && gained == 0 {
-        if has_timers {
-            window.expect_trailer(trailer::is_alone);
+/// The user's state and its timers, as they were at one place in the log.
+///
+/// `S` is the form that the state has at the moment. For example, a snapshot begins as a [`Captured`]
+/// copy, and decodes to the [`Replace`] that installs the state.
+pub(super) struct StoredState<S> {
+    pub(super) state: S,
+    trailer: Trailer,
+}
+
+impl<S> StoredState<S> {
+    /// Copies a replica's timers, and then its state with `copy`.
+    pub(super) fn capture(
+        selection: &Selection,
+        timers: Option<&SharedTimers>,
+        copy: impl FnOnce() -> S,
+    ) -> Self {
+        let timers = timers
+            .filter(|_| has_timers(selection))
+            .map(|timers| lock(&timers.pending).clone());
+        Self {
+            state: copy(),
+            trailer: Trailer { timers },
         }
-        let value = read(window)?;
-        let trailer = trailer::read(window.rest().map_err(unfit)?);
-        return Ok((value, trailer.map(|(_, timers)| timers)));
     }
-    let len = window.remaining();
-    let conversion = reader.map(|reader| reader.begin(Dropped::MustBeDefault, len));
-    let mut converter = Converter {
-        stored: window,
-        conversion: conversion.transpose().map_err(unfit)?,
-        gained,
-        has_timers,
-        timers: None,
-    };
-    let mut fetch = |_, out: &mut Vec<u8>| converter.fetch(out).map_err(io::Error::other);
-    let mut converted = Window::fetching(len.max(1) as u64, &mut fetch);
-    let result = read(&mut converted);
-    match converted.into_failure() {
-        Some(why) => Err(unfit(why.to_string())),
-        None => result.map(|value| (value, converter.timers)),
+
+    /// Decodes a stored state, with only a part of its bytes in memory.
+    ///
+    /// `read` gets the user's state in the program's types, and must read it to its end. `unfit` wraps
+    /// all other errors.
+    pub(super) fn decode<E>(
+        selection: &Selection,
+        window: &mut Window<'_>,
+        read: impl FnOnce(&mut Window<'_>) -> Result<S, E>,
+        unfit: fn(String) -> E,
+    ) -> Result<Self, E> {
+        let reader = state_reader(selection).map_err(unfit)?;
+        let gained = selection.translation.gained_len();
+        let has_timers = has_timers(selection);
+        if reader.is_none() && gained == 0 {
+            // Nothing needs a conversion, so `read` gets the stored bytes, and must tolerate the trailer.
+            if has_timers {
+                window.expect_trailer(Trailer::is_alone);
+            }
+            let state = read(window)?;
+            let trailer = Trailer::read(window, has_timers).map_err(unfit)?;
+            return Ok(Self { state, trailer });
+        }
+        let len = window.remaining();
+        let conversion = reader.map(|reader| reader.begin(Dropped::MustBeDefault, len));
+        let mut converter = Converter {
+            stored: window,
+            conversion: conversion.transpose().map_err(unfit)?,
+            gained,
+            has_timers,
+            trailer: Trailer::default(),
+        };
+        let mut fetch = |_, out: &mut Vec<u8>| converter.fetch(out).map_err(io::Error::other);
+        let mut converted = Window::fetching(len.max(1) as u64, &mut fetch);
+        let result = read(&mut converted);
+        match converted.into_failure() {
+            // To `read`, a failed conversion looks like an early end, so its error would mislead.
+            Some(why) => Err(unfit(why.to_string())),
+            None => Ok(Self {
+                state: result?,
+                trailer: converter.trailer,
+            }),
+        }
+    }
+
+    /// Replaces the state with another form of it, and keeps the timers.
+    pub(super) fn with<T>(self, state: T) -> StoredState<T> {
+        StoredState {
+            state,
+            trailer: self.trailer,
+        }
+    }
+
+    /// Like [`with`](Self::with), for a conversion that consumes the state.
+    pub(super) fn try_map<T, E>(
+        self,
+        convert: impl FnOnce(S) -> Result<T, E>,
+    ) -> Result<StoredState<T>, E> {
+        Ok(StoredState {
+            state: convert(self.state)?,
+            trailer: self.trailer,
+        })
+    }
+
+    /// Adapts the timers to the schema `to`. The caller converts the state.
+    ///
+    /// # Errors
+    /// Fails if `to` lacks the method of a timer that a command has set.
+    pub(super) fn switched(mut self, from: &Selection, to: &GroupSchema) -> Result<Self, String> {
+        let methods = to.timers();
+        let before = self.trailer.timers.unwrap_or_default();
+        let after = before.switched(&from.timers.written, &methods)?;
+        self.trailer.timers = (!methods.is_empty()).then_some(after);
+        Ok(self)
+    }
+
+    /// The pending timers, for an operator who lists them.
+    pub(super) fn into_timers(self) -> Timers {
+        self.trailer.timers.unwrap_or_default()
+    }
+}
+
+impl<'a> StoredState<&'a [u8]> {
+    /// Decodes only the trailer. The state stays encoded in the group's schema, and [`read_state`] converts it.
+    pub(super) fn split(selection: &Selection, bytes: &'a [u8]) -> Result<Self, RestoreError> {
+        let unreadable = || RestoreError::Schema(UNREADABLE_TIMERS.into());
+        let (state, trailer) = match has_timers(selection) {
+            true => Trailer::split(bytes).ok_or_else(unreadable)?,
+            false => (bytes, Trailer::default()),
+        };
+        Ok(Self { state, trailer })
+    }
+}
+
+impl StoredState<Vec<u8>> {
+    /// The inverse of `split`: appends the trailer to a state that is already encoded.
+    pub(super) fn join(mut self) -> io::Result<Vec<u8>> {
+        self.trailer.write(&mut self.state)?;
+        Ok(self.state)
+    }
+}
+
+impl StoredState<Captured> {
+    /// Returns a capture that writes the stored form, and reads that form back.
+    pub(super) fn encoder(self, selection: Arc<Selection>) -> Captured {
+        let Self {
+            state: own,
+            trailer,
+        } = self;
+        let writing = selection.clone();
+        let round_trip = Arc::downgrade(&own.round_trip);
+        Captured {
+            encode: Box::new(move |to| {
+                let losses = write_converted(&writing, &own.encode, to)?;
+                if let Some(round_trip) = round_trip.upgrade().filter(|_| !losses.is_empty()) {
+                    round_trip.keep_unconverted(&own.encode)?;
+                }
+                trailer.write(to)
+            }),
+            read_back: Box::new(move |window| {
+                StoredState::decode(&selection, window, own.read_back, identity).map(drop)
+            }),
+            round_trip: own.round_trip,
+        }
+    }
+}
+
+impl StoredState<Replace> {
+    /// Replaces a replica's state and its timers.
+    pub(super) fn install(self, timers: Option<&SharedTimers>) {
+        (self.state)();
+        if let Some(timers) = timers {
+            *lock(&timers.pending) = self.trailer.timers.unwrap_or_default();
+        }
+    }
+}
+
+/// The data that is stored after the user's state.
+#[derive(Default)]
+struct Trailer {
+    /// `None` if the group's schema has no timer methods. The trailer then has no bytes.
+    timers: Option<Timers>,
+}
+
+impl Trailer {
+    fn write(&self, to: &mut dyn io::Write) -> io::Result<()> {
+        match &self.timers {
+            Some(timers) => trailer::write(timers, to),
+            None => Ok(()),
+        }
+    }
+
+    /// Decodes the trailer at the end of `bytes`, and also returns the bytes before it.
+    fn split(bytes: &[u8]) -> Option<(&[u8], Self)> {
+        let (state, timers) = trailer::read(bytes)?;
+        let timers = Some(timers);
+        Some((state, Self { timers }))
+    }
+
+    /// Decodes the rest of a window that has passed the user's state.
+    fn read(window: &mut Window<'_>, has_timers: bool) -> Result<Self, String> {
+        if !has_timers {
+            window.end()?;
+            return Ok(Self::default());
+        }
+        match Self::split(window.rest()?) {
+            Some(([], trailer)) => Ok(trailer),
+            _ => Err(UNREADABLE_TIMERS.into()),
+        }
+    }
+
+    /// Whether the bytes are a sound trailer and nothing else.
+    fn is_alone(bytes: &[u8]) -> bool {
+        matches!(Self::split(bytes), Some(([], _)))
+    }
+
+    /// Extends the digest of the user's state.
+    fn digest(&self, of_state: u64) -> Result<u64, String> {
+        match &self.timers {
+            Some(timers) => {
+                wire::digest(&(of_state, timers), &[]).map_err(|error| error.to_string())
+            }
+            None => Ok(of_state),
+        }
+    }
+}
+
+/// Returns the user's state if the bytes end like a trailer. This is for readers of an export who lack its schema.
+pub(crate) fn before_trailer(bytes: &[u8]) -> Option<&[u8]> {
+    trailer::split(bytes).map(|(state, _)| state)
+}
+
+fn has_timers(selection: &Selection) -> bool {
+    !selection.timers.written.is_empty()
+}
+
+/// A clone of a state, to be compared with the states of other replicas.
+pub(crate) struct FrozenState {
+    /// Identifies the state's type and the ignored fields.
+    schema: u64,
+    /// The fields that the group's schema lacks. A restored replica has no values in these fields.
+    ignored: Vec<String>,
+    copy: StoredState<Digest>,
+}
+
+impl FrozenState {
+    pub(super) fn new(selection: &Selection, copy: StoredState<Digest>) -> Self {
+        let ignored = unstored_fields(selection);
+        let schema = selection.running.schema.state().map_or(0, |running| {
+            // Strings and bytes always have a digest.
+            wire::digest(&(running.schema.encode(), &ignored), &[]).unwrap_or_default()
+        });
+        Self {
+            schema,
+            ignored,
+            copy,
+        }
+    }
+
+    pub(crate) fn digest(&self) -> Result<Typed, String> {
+        self.typed(false)
+    }
+
+    /// The digest of the state after it was encoded and decoded.
+    pub(crate) fn digest_of_copy(&self) -> Result<Typed, String> {
+        self.typed(true)
+    }
+
+    fn typed(&self, is_copied: bool) -> Result<Typed, String> {
+        let of_state = guarded(|| (self.copy.state)(&self.ignored, is_copied)).flatten()?;
+        Ok(Typed {
+            schema: self.schema,
+            digest: self.copy.trailer.digest(of_state)?,
+        })
     }
 }
 
@@ -65,7 +302,8 @@ struct Converter<'a, 'w> {
     /// See [`Translation::gained_len`].
     gained: usize,
     has_timers: bool,
-    timers: Option<Timers>,
+    /// Set once the whole state has been fetched.
+    trailer: Trailer,
 }
 
 impl Converter<'_, '_> {
@@ -89,19 +327,13 @@ impl Converter<'_, '_> {
         if !is_done {
             return Ok(self.stored.remaining().max(1) as u64);
         }
-        if self.has_timers {
-            let trailer = trailer::read(self.stored.rest()?);
-            let trailer = trailer.filter(|(extra, _)| extra.is_empty());
-            self.timers = Some(trailer.ok_or(UNREADABLE_TIMERS)?.1);
-        } else {
-            self.stored.end()?;
-        }
+        self.trailer = Trailer::read(self.stored, self.has_timers)?;
         out.resize(out.len() + self.gained, 0);
         Ok(0)
     }
 }
 
-/// Like [`read_stored`], for a state without its timers that is in memory anyway.
+/// Converts an encoded state, without its trailer, from the group's schema to the program's types.
 pub(super) fn read_state<'a>(
     selection: &Selection,
     bytes: &'a [u8],
@@ -122,42 +354,8 @@ fn state_reader(selection: &Selection) -> Result<Option<&Arc<Transcoder>>, Strin
     translation.map_or(Ok(None), Translation::state_reader)
 }
 
-/// Returns the user's state, and the timers if the group's schema has timer methods.
-pub(super) fn split_timers<'a>(
-    selection: &Selection,
-    bytes: &'a [u8],
-) -> Result<(&'a [u8], Option<Timers>), RestoreError> {
-    if selection.timers.written.is_empty() {
-        return Ok((bytes, None));
-    }
-    let missing = || RestoreError::Schema(UNREADABLE_TIMERS.into());
-    let (state, timers) = trailer::read(bytes).ok_or_else(missing)?;
-    Ok((state, Some(timers)))
-}
-
-/// Makes a captured state write and read the stored form.
-pub(super) fn stored(selection: Arc<Selection>, own: Captured, timers: Option<Timers>) -> Captured {
-    let writing = selection.clone();
-    let round_trip = Arc::downgrade(&own.round_trip);
-    Captured {
-        encode: Box::new(move |to| {
-            let losses = write_converted(&writing, &own.encode, to)?;
-            if let Some(round_trip) = round_trip.upgrade().filter(|_| !losses.is_empty()) {
-                round_trip.keep_unconverted(&own.encode)?;
-            }
-            timers
-                .as_ref()
-                .map_or(Ok(()), |timers| trailer::write(timers, to))
-        }),
-        read_back: Box::new(move |window| {
-            read_stored(&selection, window, own.read_back, identity).map(drop)
-        }),
-        round_trip: own.round_trip,
-    }
-}
-
 /// The fields of the program's state that the group's schema lacks. A restored state has no values in these fields.
-pub(super) fn unstored_fields(selection: &Selection) -> Vec<String> {
+fn unstored_fields(selection: &Selection) -> Vec<String> {
     let Some(running) = selection.running.schema.state() else {
         return Vec::new();
     };

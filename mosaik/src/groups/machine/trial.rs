@@ -1,8 +1,8 @@
 //! Decodes the values of a snapshot and a log, and applies none of them.
 
 use super::{
+    Machine,
     entry::{Entry, Item},
-    erased_state::Machine,
     import::{ImportContext, Imports, Step},
     state::State,
 };
@@ -11,16 +11,13 @@ const SWITCHED: &str = "the data holds a switch to other types";
 
 /// Checks that a machine can read stored data in its base schema.
 pub(crate) struct Trial {
-    machine: Box<dyn Machine>,
+    machine: Machine,
     imports: Imports,
 }
 
 impl Trial {
     /// Checks the content of the snapshot, if there is one.
-    pub(crate) fn begin(
-        machine: Box<dyn Machine>,
-        snapshot: Option<&[u8]>,
-    ) -> Result<Self, String> {
+    pub(crate) fn begin(machine: Machine, snapshot: Option<&[u8]>) -> Result<Self, String> {
         let mut imports = Imports::default();
         if let Some(content) = snapshot {
             let (state, rest) = State::decode(content).map_err(|error| error.to_string())?;

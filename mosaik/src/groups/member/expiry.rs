@@ -46,7 +46,7 @@ pub(crate) enum Kept {
 /// The parts of a replica that a removal needs.
 pub(super) struct Expiry {
     pub(super) recorder: Arc<Recorder>,
-    pub(super) checker: Arc<dyn Machine>,
+    pub(super) checker: Arc<Machine>,
     pub(super) store: SnapshotStore,
     pub(super) log: GroupLog,
     pub(super) node: Option<Node>,

@@ -34,12 +34,7 @@ const PAUSE_PER_COST: u32 = 50;
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Takes a snapshot after a panic, after a failed snapshot, and once commands are old. Runs until Raft stops.
-pub(super) async fn run(
-    node: Node,
-    applied: Applied,
-    store: SnapshotStore,
-    checker: Arc<dyn Machine>,
-) {
+pub(super) async fn run(node: Node, applied: Applied, store: SnapshotStore, checker: Arc<Machine>) {
     let recorder = applied.recorder();
     let mut progress = applied.watch();
     loop {

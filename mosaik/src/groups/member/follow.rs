@@ -693,7 +693,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::{
         groups::{
-            machine::{Ctx, ErasedState, StateMachine},
+            machine::{Ctx, Machine, StateMachine},
             proto::compaction::Length,
             storage::{Kind as RecordKind, Storage},
         },
@@ -741,7 +741,7 @@ pub(crate) mod tests {
         let storage = Storage::volatile(&Tasks::new(tracing::Span::none()));
         let log = storage.open_group(group).await.unwrap();
         let store = SnapshotStore::memory(group, charter_id);
-        let machine = Box::new(ErasedState::new::<Nothing>());
+        let machine = Machine::plain::<Nothing>();
         let machine = RaftMachine::new(machine, store.clone(), log.clone(), Arc::default());
         let (mut machine, _) = machine.unwrap();
         let mut snapshots = 0;

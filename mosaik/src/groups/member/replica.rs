@@ -65,7 +65,7 @@ pub(crate) struct Replica {
     progress: Arc<AppliedIndex>,
     applied: Applied,
     /// Answers queries from other nodes.
-    checker: Arc<dyn Machine>,
+    checker: Arc<Machine>,
     comparison: Arc<Comparison>,
     panics: Arc<PanicPoll>,
     gate: Arc<SupportedCommands>,
@@ -81,7 +81,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) store: SnapshotStore,
     pub(crate) applied: Applied,
     pub(crate) progress: Arc<AppliedIndex>,
-    pub(crate) checker: Arc<dyn Machine>,
+    pub(crate) checker: Arc<Machine>,
     pub(crate) comparison: Arc<Comparison>,
     pub(crate) panics: Arc<PanicPoll>,
     pub(crate) clocks: Clocks,
@@ -394,7 +394,7 @@ impl Replica {
         is_member: impl Fn() -> bool,
     ) -> Result<(), SubmitError> {
         if conn.operator.is_missing() {
-            let right = rights::needed(item, guarded, &*self.checker);
+            let right = rights::needed(item, guarded, &self.checker);
             if !rights::is_granted(right, conn, self.charter_id, is_member) {
                 let action = rights::action(item, guarded);
                 conn.operator

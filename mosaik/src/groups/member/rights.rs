@@ -14,7 +14,7 @@ use crate::{
 /// The right that an item needs on a node with an operator's secret.
 ///
 /// A batch of several commands with a guarded command needs an operator. After that refusal, a caller sends each of its calls alone.
-pub(super) fn needed(item: &Item, guarded: &[GuardedCommand], machine: &dyn Machine) -> Right {
+pub(super) fn needed(item: &Item, guarded: &[GuardedCommand], machine: &Machine) -> Right {
     let Some(batch) = item.batch() else {
         return match item {
             Item::Import(_) => Right::Operator,

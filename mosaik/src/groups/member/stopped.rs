@@ -32,7 +32,7 @@ pub(crate) struct Stopped {
     /// The snapshots, or the reason why they cannot be read.
     pub(crate) store: Result<SnapshotStore, String>,
     /// Makes a machine with a state of its own.
-    pub(crate) machine: Arc<dyn Fn() -> Box<dyn Machine> + Send + Sync>,
+    pub(crate) machine: Arc<dyn Fn() -> Machine + Send + Sync>,
     /// Held during an export, because all machines of a program share the selected schema.
     pub(crate) exporting: Mutex<()>,
 }

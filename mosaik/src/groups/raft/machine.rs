@@ -106,7 +106,7 @@ impl RaftMachine {
     /// The state is hidden from readers until all entries that the log marks as committed are
     /// applied. A reused machine therefore never appears to go backwards.
     pub(crate) fn new(
-        machine: Box<dyn Machine>,
+        machine: Machine,
         store: SnapshotStore,
         log: GroupLog,
         index: Arc<applied_index::AppliedIndex>,
@@ -118,7 +118,7 @@ impl RaftMachine {
     /// Like `new`, after a peer's snapshot was put into `store`. Readers see the old state until that
     /// snapshot is restored.
     pub(crate) fn replacing(
-        machine: Box<dyn Machine>,
+        machine: Machine,
         store: SnapshotStore,
         log: GroupLog,
         index: Arc<applied_index::AppliedIndex>,

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     groups::{
-        machine::timers::trailer,
+        machine::stored_state::before_trailer,
         proto::{fencing, founding::charter::CharterId},
     },
     wire,
@@ -197,7 +197,7 @@ impl Export {
 
     /// The user's state, if timers follow it.
     pub(crate) fn before_timers(&self) -> Option<&[u8]> {
-        trailer::split(&self.state).map(|(state, _)| state)
+        before_trailer(&self.state)
     }
 }
 

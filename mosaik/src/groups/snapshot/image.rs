@@ -8,8 +8,8 @@ use super::scratch::{Scratch, ScratchPlace};
 use crate::{
     groups::{
         machine::{
-            captured::{Captured, RoundTrip, check_readable},
-            erased_state::{Encode, ReadBack, dropping},
+            captured::{Captured, Encode, ReadBack, RoundTrip, check_readable},
+            guard::dropping,
         },
         proto::log_id::LogId,
     },

@@ -13,7 +13,7 @@ use super::{
     format::{CHUNK, Chunker, check},
 };
 use crate::{
-    groups::machine::erased_state::Encode,
+    groups::machine::captured::Encode,
     id::{GroupId, PeerId},
     rt::{
         self,

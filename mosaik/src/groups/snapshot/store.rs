@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     groups::{
-        machine::{applier::StateImage, captured::check_readable, erased_state::dropping},
+        machine::{applier::StateImage, captured::check_readable, guard::dropping},
         proto::{founding::charter::CharterId, log_id::LogId},
         storage::{
             GroupLog, Op, OpenError, ReadError, WriteError,

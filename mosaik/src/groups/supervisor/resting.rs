@@ -8,7 +8,8 @@ use tracing::warn;
 use crate::{
     groups::{
         machine::{
-            AnyLocal, Application, Applier, Program, StateType, applier::ApplyError, host, replay,
+            AnyLocal, Application, Applier, Machine, Program, StateType, applier::ApplyError,
+            replay,
         },
         member::driver::stored_schemas,
         proto::founding::message::Record,
@@ -95,8 +96,9 @@ impl RestingLog {
         }
         schemas.set_base(stored.base.clone());
         schemas.set_state(&stored.state);
-        let (local, machine) = host(of, &program);
-        let mut applier = Applier::new(machine(), charter, None)?;
+        let machine = Machine::new(of, &program);
+        let local = machine.local();
+        let mut applier = Applier::new(machine, charter, None)?;
         match self.snapshot().await? {
             Some(snapshot) => replay::restore(&mut applier, &snapshot).await?,
             None => ensure!(self.state.purged.is_none(), "the snapshot is missing"),

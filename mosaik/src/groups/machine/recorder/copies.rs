@@ -10,7 +10,7 @@ use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use super::{Inner, REST, Recorder};
 use crate::{
     groups::{
-        machine::erased_state::{FrozenState, Machine, dropping},
+        machine::{Machine, guard::dropping, stored_state::FrozenState},
         proto::comparison::Typed,
     },
     rt::{self, COSTLY_COPY, Instant, lock},
@@ -175,9 +175,9 @@ impl Recorder {
     }
 
     /// Drops the checkpoint of a costly state. It only speeds up the undo of a further panic, and must not be a second copy.
-    pub(crate) fn make_room(&self, machine: &dyn Machine) {
+    pub(crate) fn make_room(&self, machine: &Machine) {
         if self.copy_budget().is_costly() {
-            machine.drop_kept_state();
+            machine.forget();
         }
     }
 
@@ -190,7 +190,7 @@ impl Recorder {
     }
 
     /// Copies the state for a digest.
-    pub(crate) fn freeze(&self, machine: &dyn Machine) -> Arc<DigestCopy> {
+    pub(crate) fn freeze(&self, machine: &Machine) -> Arc<DigestCopy> {
         self.make_room(machine);
         // A replay or an operator may need the next digest before the comparison has got to the last copy.
         self.digest_waiting_copy();

@@ -370,36 +370,36 @@ fn recorded_digest_is_reported_and_stops_nobody() {
 
 #[test]
 fn machine_validates_batches_and_queries() {
-    let mut erased = ErasedState::new::<Tally>();
+    let mut machine = Machine::plain::<Tally>();
     let add = wire::encode(&Add(1, 5)).unwrap();
-    assert_eq!(erased.check(1, &add, &mut |_| ()), Ok(()));
+    assert_eq!(machine.check(1, &add, &mut |_| ()), Ok(()));
     assert!(matches!(
-        erased.check(2, &add, &mut |_| ()),
+        machine.check(2, &add, &mut |_| ()),
         Err(CheckError::Unknown(_))
     ));
     assert!(matches!(
-        erased.check(u32::MAX, &add, &mut |_| ()),
+        machine.check(u32::MAX, &add, &mut |_| ()),
         Err(CheckError::TooMany { .. })
     ));
     let record = Journal::default().push(vec![open(), batch(0, &[Add(1, 5)])]);
-    let mut applier = Applier::new(Box::new(erased.clone()), CHARTER_ID, None).unwrap();
+    let mut applier = Applier::new(machine.share(), CHARTER_ID, None).unwrap();
     applier.apply(&record).unwrap();
-    let ask = |erased: &ErasedState, query| erased.query(&wire::encode(&query).unwrap());
+    let ask = |machine: &Machine, query| machine.query(&wire::encode(&query).unwrap());
     let five = wire::encode(&5u64).unwrap();
-    assert_eq!(ask(&erased, Query::Sum(1)), Ok(five.clone()));
+    assert_eq!(ask(&machine, Query::Sum(1)), Ok(five.clone()));
     let message = "no answer".into();
     assert_eq!(
-        ask(&erased, Query::Panic),
+        ask(&machine, Query::Panic),
         Err(QueryError::Panicked { message })
     );
-    assert!(matches!(erased.query(&[9]), Err(QueryError::Unknown(_))));
+    assert!(matches!(machine.query(&[9]), Err(QueryError::Unknown(_))));
     // Queries do not change the state. A torn state answers no queries.
-    assert_eq!(ask(&erased, Query::Sum(1)), Ok(five));
-    erased.reset().unwrap();
-    assert_eq!(ask(&erased, Query::Sum(1)), Err(QueryError::Restoring));
-    assert_eq!(erased.local::<Tally>().read(Clone::clone), None);
-    erased.mark_readable();
-    assert_eq!(ask(&erased, Query::Sum(1)), Ok(vec![0]));
+    assert_eq!(ask(&machine, Query::Sum(1)), Ok(five));
+    machine.reset().unwrap();
+    assert_eq!(ask(&machine, Query::Sum(1)), Err(QueryError::Restoring));
+    assert_eq!(machine.local().typed::<Tally>().read(Clone::clone), None);
+    machine.mark_readable();
+    assert_eq!(ask(&machine, Query::Sum(1)), Ok(vec![0]));
 }
 
 proptest! {

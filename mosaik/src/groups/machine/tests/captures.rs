@@ -11,8 +11,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwn
 
 use crate::{
     groups::machine::{
-        Ctx, ErasedState, Machine, Program, StateMachine, Unencodable, applier::Applier,
-        captured::Captured, recorder::Recorder,
+        Ctx, Machine, Program, StateMachine, Unencodable, applier::Applier, captured::Captured,
+        recorder::Recorder,
     },
     rt::COSTLY_COPY,
     wire::Window,
@@ -56,13 +56,13 @@ impl<T: Part> StateMachine for Book<T> {
     }
 }
 
-fn machine_with<T: Part>(part: T) -> ErasedState {
+fn machine_with<T: Part>(part: T) -> Machine {
     let (program, _) = Program::of::<Book<T>>().unwrap();
     assert!(program.rules().reads_back());
-    let machine = ErasedState::with::<Book<T>>(program.rules().clone());
+    let machine = Machine::with::<Book<T>>(program.rules().clone());
     let prices = (0..50).map(|n| (n, Price::Cents(n.into()))).collect();
     let mut book = Book { prices, part };
-    machine.local.shared.write().state.hand_over(&mut book);
+    machine.local().shared.write().state.hand_over(&mut book);
     machine
 }
 
@@ -229,7 +229,7 @@ fn costly_copy_is_digested_before_a_further_copy() {
     assert_eq!(DIGESTS.load(Relaxed), 2);
 
     // The decoding of a snapshot makes a copy too.
-    let mut applier = Applier::new(Box::new(machine), super::CHARTER_ID, None).unwrap();
+    let mut applier = Applier::new(machine, super::CHARTER_ID, None).unwrap();
     let _waiting = applier.recorder().clone().freeze(applier.machine());
     let restore = applier.restoring();
     DIGESTS.store(0, Relaxed);

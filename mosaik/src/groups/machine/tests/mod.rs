@@ -18,7 +18,7 @@ use rand::RngExt as _;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{
-    Applier, ApplyError, Ctx, ENTRY_FORMAT, Entry, ErasedState, FatalError, Item, ItemReply, Local,
+    Applier, ApplyError, Ctx, ENTRY_FORMAT, Entry, FatalError, Item, ItemReply, Local, Machine,
     StateImage, StateMachine,
     replay::{self, Records},
     state::State,
@@ -226,10 +226,10 @@ impl<const SKEW: u64> Replica<SKEW> {
     }
 
     fn on(store: SnapshotStore) -> Self {
-        let erased = ErasedState::new::<Tally<SKEW>>();
+        let machine = Machine::plain::<Tally<SKEW>>();
         Self {
-            local: erased.local(),
-            applier: Applier::new(Box::new(erased), CHARTER_ID, None).unwrap(),
+            local: machine.local().typed(),
+            applier: Applier::new(machine, CHARTER_ID, None).unwrap(),
             store,
         }
     }

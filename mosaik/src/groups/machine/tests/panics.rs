@@ -7,7 +7,7 @@ use crate::groups::{
     machine::{
         application::MAX_OUTPUT,
         entry::{MAX_CALLS_OUTPUT, Outputs},
-        erased_state::MAX_MESSAGE,
+        guard::MAX_MESSAGE,
     },
     snapshot::format::Snapshot,
 };

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::{CHARTER_ID, Journal, group, open};
 use crate::{
     groups::{
-        machine::{Applier, Ctx, ErasedState, Machine, StateMachine, replay},
+        machine::{Applier, Ctx, Machine, StateMachine, replay},
         snapshot::{format::Snapshot, store::SnapshotStore},
     },
     rt::{self, Tasks},
@@ -75,12 +75,12 @@ impl<const STEP: usize> StateMachine for Marked<STEP> {
     }
 }
 
-fn replica(machine: &ErasedState) -> Applier {
+fn replica(machine: &Machine) -> Applier {
     Applier::new(machine.share(), CHARTER_ID, None).unwrap()
 }
 
 /// Returns a replica that has applied one entry.
-fn started(machine: &ErasedState) -> Applier {
+fn started(machine: &Machine) -> Applier {
     let mut replica = replica(machine);
     replica
         .apply(&Journal::default().push(vec![open()]))
@@ -89,7 +89,7 @@ fn started(machine: &ErasedState) -> Applier {
     replica
 }
 
-async fn snapshot(machine: &ErasedState) -> Snapshot {
+async fn snapshot(machine: &Machine) -> Snapshot {
     let mut image = started(machine).freeze().unwrap();
     image.read_back = Box::new(|_| Ok(()));
     let store = SnapshotStore::memory(group(), CHARTER_ID);
@@ -98,7 +98,7 @@ async fn snapshot(machine: &ErasedState) -> Snapshot {
 
 #[test]
 fn abandoned_restore_leaves_state_of_next_replica() {
-    let machine = ErasedState::new::<Marked<DECODING>>();
+    let machine = Machine::plain::<Marked<DECODING>>();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let snapshot = snapshot(&machine).await;
@@ -111,17 +111,17 @@ fn abandoned_restore_leaves_state_of_next_replica() {
     MEETINGS[DECODING].wait();
     // The runtime waits for its blocking threads.
     drop(runtime);
-    let local = machine.local::<Marked<DECODING>>();
+    let local = machine.local().typed::<Marked<DECODING>>();
     assert!(local.read(|state| state.0 == Origin::Default).unwrap());
 }
 
 #[tokio::test]
 async fn stop_waits_for_replacement_of_state() {
-    let machine = ErasedState::new::<Marked<REPLACING>>();
+    let machine = Machine::plain::<Marked<REPLACING>>();
     let snapshot = snapshot(&machine).await;
     let mut replica = started(&machine);
     let mut held = Marked::<REPLACING>(Origin::Held);
-    machine.local.shared.write().state.hand_over(&mut held);
+    machine.local().shared.write().state.hand_over(&mut held);
     let tasks = Tasks::new(tracing::Span::none());
     let (running, ended) = tokio::sync::oneshot::channel::<()>();
     tasks.spawn(async move {

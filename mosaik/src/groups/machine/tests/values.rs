@@ -11,10 +11,8 @@ use crate::{
         GroupError,
         api::caller::append,
         machine::{
-            Applier, Ctx, ErasedState, Interface, Item, ItemReply, Machine, Program, StateMachine,
-            erased_state::{IndependentCalls, QueryError},
-            number,
-            state::State,
+            Applier, Ctx, Interface, Item, ItemReply, Machine, Program, QueryError, StateMachine,
+            erased_state::IndependentCalls, number, state::State,
         },
     },
     schema::Schema,
@@ -68,18 +66,17 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
         wire::write(side, rules, &mut bytes).map(|_| bytes)
     };
     let sides = [Side::Buy, Side::Sell, Side::Cancel];
-    let mut erased = ErasedState::with::<Sides>(rules.clone());
+    let mut machine = Machine::with::<Sides>(rules.clone());
     for side in &sides {
         let (command, mut output) = (encode(side).unwrap(), Vec::new());
-        let applied = erased.apply(&Ctx::example(), 1, &command, &mut output, &mut |_| (), None);
+        let applied = machine.apply(&Ctx::example(), 1, &command, &mut output, &mut |_| (), None);
         applied.unwrap();
         assert_eq!(wire::decode(&output), Ok(side.clone()));
     }
     let mut snapshot = Vec::new();
-    (erased.snapshot().encode)(&mut snapshot).unwrap();
-    let mut restored = ErasedState::with::<Sides>(rules.clone());
-    let replace = restored.restore()(&mut wire::Window::of(&snapshot)).unwrap();
-    replace();
+    (machine.snapshot().encode)(&mut snapshot).unwrap();
+    let mut restored = Machine::with::<Sides>(rules.clone());
+    restored.restore(&snapshot).unwrap();
     let answer = restored.query(&encode(&Side::Cancel).unwrap()).unwrap();
     let expected = [&sides[..], &[Side::Cancel]].concat();
     assert_eq!(wire::decode(&answer), Ok(expected));
@@ -88,8 +85,8 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
 
 /// Applies `sides` and returns the metadata, which includes the reply digests.
 fn digests(rules: &Arc<Rules>, sides: &[u8]) -> State {
-    let erased = ErasedState::with::<Sides>(rules.clone());
-    let mut applier = Applier::new(Box::new(erased), CHARTER_ID, None).unwrap();
+    let machine = Machine::with::<Sides>(rules.clone());
+    let mut applier = Applier::new(machine, CHARTER_ID, None).unwrap();
     let journal = Journal::default();
     let request = |sequence| request(session(0, 0), sequence, sequence);
     let (count, commands) = (sides.len() as u32, bytes::Bytes::copy_from_slice(sides));
@@ -128,8 +125,8 @@ fn answers_are_compared_in_released_encoding() {
 
 /// Applies the same batch twice and returns the replies and the metadata.
 fn repeated(rules: &Arc<Rules>) -> (Vec<ItemReply>, State) {
-    let erased = ErasedState::with::<Sides>(rules.clone());
-    let mut applier = Applier::new(Box::new(erased), CHARTER_ID, None).unwrap();
+    let machine = Machine::with::<Sides>(rules.clone());
+    let mut applier = Applier::new(machine, CHARTER_ID, None).unwrap();
     let journal = Journal::default();
     let item = Item::Commands {
         request: request(session(0, 0), 0, 0),
@@ -189,13 +186,13 @@ impl StateMachine for Timer {
 #[test]
 fn command_with_unsendable_answer_is_applied() {
     let (program, _) = Program::of::<Timer>().unwrap();
-    let mut erased = ErasedState::with::<Timer>(program.rules().clone());
+    let mut machine = Machine::with::<Timer>(program.rules().clone());
     let mut apply = |commands: &[u8], independent: Option<&mut IndependentCalls>| {
         let (count, mut output) = (commands.len() as u32, Vec::new());
         let ctx = Ctx::example();
-        let applied = erased.apply(&ctx, count, commands, &mut output, &mut |_| (), independent);
+        let applied = machine.apply(&ctx, count, commands, &mut output, &mut |_| (), independent);
         applied.unwrap();
-        let released = erased.released().map(|released| released.bytes);
+        let released = machine.released().map(|released| released.bytes);
         (output, released)
     };
     assert_eq!(apply(&[3], None), (vec![3, 0], None));
@@ -211,7 +208,7 @@ fn command_with_unsendable_answer_is_applied() {
         (vec![3, 0, 5, 0], Some(vec![3, 0, 5, 0]))
     );
     assert_eq!(independent.ends, [2, 2, 4]);
-    assert!(matches!(erased.query(&[0]), Err(QueryError::Answer(_))));
+    assert!(matches!(machine.query(&[0]), Err(QueryError::Answer(_))));
 }
 
 #[test]

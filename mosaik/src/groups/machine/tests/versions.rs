@@ -81,7 +81,7 @@ pub(in crate::groups) fn calls(sequence: u64, calls: &[(&str, u64)]) -> Item {
 }
 
 fn applier<const VERSION: u8>() -> Applier {
-    let machine = Box::new(ErasedState::new::<Sum<VERSION>>());
+    let machine = Machine::plain::<Sum<VERSION>>();
     Applier::new(machine, CHARTER_ID, None).unwrap()
 }
 

@@ -22,11 +22,6 @@ pub(crate) fn read(bytes: &[u8]) -> Option<(&[u8], Timers)> {
     Some((state, postcard::from_bytes(timers).ok()?))
 }
 
-/// Whether the bytes are a sound trailer and nothing else.
-pub(crate) fn is_alone(bytes: &[u8]) -> bool {
-    read(bytes).is_some_and(|(state, _)| state.is_empty())
-}
-
 /// Like `read`, and leaves the timers encoded.
 pub(crate) fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (both, len) = bytes.strip_suffix(&MAGIC)?.split_last_chunk()?;

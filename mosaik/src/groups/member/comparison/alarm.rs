@@ -171,7 +171,7 @@ pub(super) fn describe_undone(last: u64) -> String {
 pub(super) async fn commands(
     difference: &Difference,
     log: &GroupLog,
-    checker: &Arc<dyn Machine>,
+    checker: &Arc<Machine>,
     names: &Names,
 ) -> Vec<String> {
     let end = difference.last + 1;

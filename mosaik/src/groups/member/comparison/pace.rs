@@ -50,7 +50,7 @@ impl Turns {
 pub(super) struct Pace {
     recorder: Arc<Recorder>,
     /// Shares the replica's state.
-    checker: Arc<dyn Machine>,
+    checker: Arc<Machine>,
     /// The last applied index, and when the review first saw it.
     seen: (Option<u64>, Instant),
     /// The indices of the last point and of the last attempt to digest the state.
@@ -65,7 +65,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub(super) fn new(recorder: Arc<Recorder>, checker: Arc<dyn Machine>, turns: Turns) -> Self {
+    pub(super) fn new(recorder: Arc<Recorder>, checker: Arc<Machine>, turns: Turns) -> Self {
         let now = rt::now();
         Self {
             recorder,

@@ -17,9 +17,9 @@ use crate::{
         machine::{
             FatalError, Machine,
             applied_index::AppliedIndex,
-            erased_state::FrozenState,
             recorder::{Capture, Gates, Position, Recorder, Wish},
             stored_panics,
+            stored_state::FrozenState,
         },
         proto::{
             comparison::{
@@ -55,7 +55,7 @@ pub(crate) struct ReviewParts {
     pub(crate) me: MemberId,
     pub(crate) recorder: Arc<Recorder>,
     /// Shares the replica's state.
-    pub(crate) checker: Arc<dyn Machine>,
+    pub(crate) checker: Arc<Machine>,
     pub(crate) log: GroupLog,
     pub(crate) progress: Arc<AppliedIndex>,
     pub(crate) names: Names,

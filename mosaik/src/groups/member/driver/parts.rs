@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Makes the state machine's erased form, which shares its state with the handles.
-pub(crate) type MakeMachine = Arc<dyn Fn() -> Box<dyn Machine> + Send + Sync>;
+pub(crate) type MakeMachine = Arc<dyn Fn() -> Machine + Send + Sync>;
 
 /// The dependencies of a driver.
 pub(crate) struct DriverParts {

@@ -22,8 +22,8 @@ use crate::{
     compact::VecMap,
     groups::{
         machine::{
-            Ctx, DIGEST_EVERY, ENTRY_FORMAT, Entry, ErasedState, FatalError, Item, ItemReply,
-            Local, MAX_ITEMS, StateMachine, applied_index::AppliedIndex,
+            Ctx, DIGEST_EVERY, ENTRY_FORMAT, Entry, FatalError, Item, ItemReply, Local, MAX_ITEMS,
+            Machine, StateMachine, applied_index::AppliedIndex,
         },
         proto::{
             founding::charter::CharterId,
@@ -161,9 +161,9 @@ fn me() -> MemberId {
 }
 
 impl Member {
-    async fn start(storage: &Storage, store: &SnapshotStore, hosted: &ErasedState) -> Self {
+    async fn start(storage: &Storage, store: &SnapshotStore, hosted: &Machine) -> Self {
         let log = storage.open_group(store.group()).await.unwrap();
-        let machine = Box::new(hosted.clone());
+        let machine = hosted.share();
         let (machine, applied) =
             RaftMachine::new(machine, store.clone(), log.clone(), Arc::default()).unwrap();
         let config = Config {
@@ -190,7 +190,7 @@ impl Member {
             raft,
             applied,
             log,
-            local: hosted.local(),
+            local: hosted.local().typed(),
         }
     }
 
@@ -325,13 +325,13 @@ async fn second_run(member: &Member, session: SessionId) {
 async fn restart_in_memory_restores_state() {
     let storage = Storage::volatile(&tasks());
     let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
-    let hosted = ErasedState::new::<Sums>();
+    let hosted = Machine::plain::<Sums>();
     let member = Member::start(&storage, &store, &hosted).await;
     let session = first_run(&member).await;
     member.raft.shutdown().await.unwrap();
     // Readers never see the state go backwards.
     let log = storage.open_group(store.group()).await.unwrap();
-    let machine = Box::new(hosted.clone());
+    let machine = hosted.share();
     drop(RaftMachine::new(machine, store.clone(), log, Arc::default()).unwrap());
     assert_eq!(member.local.read(Clone::clone), None);
     let member = Member::start(&storage, &store, &hosted).await;
@@ -350,14 +350,14 @@ async fn storage_in(dir: &Path) -> (Storage, SnapshotStore) {
 async fn restart_on_disk_restores_state() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, store) = storage_in(dir.path()).await;
-    let member = Member::start(&storage, &store, &ErasedState::new::<Sums>()).await;
+    let member = Member::start(&storage, &store, &Machine::plain::<Sums>()).await;
     let session = first_run(&member).await;
     member.raft.shutdown().await.unwrap();
     storage.close().await;
     drop((member, store));
     for life in 0..2 {
         let (storage, store) = storage_in(dir.path()).await;
-        let member = Member::start(&storage, &store, &ErasedState::new::<Sums>()).await;
+        let member = Member::start(&storage, &store, &Machine::plain::<Sums>()).await;
         if life == 0 {
             second_run(&member, session).await;
         } else {
@@ -372,7 +372,7 @@ async fn restart_on_disk_restores_state() {
 async fn unknown_entry_format_is_fatal() {
     let storage = Storage::volatile(&tasks());
     let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
-    let member = Member::start(&storage, &store, &ErasedState::new::<Sums>()).await;
+    let member = Member::start(&storage, &store, &Machine::plain::<Sums>()).await;
     let newer = Proposal {
         format: ENTRY_FORMAT + 1,
         bytes: Default::default(),
@@ -389,7 +389,7 @@ async fn unknown_entry_format_is_fatal() {
 async fn queued_slow_commands_become_visible_one_by_one() {
     let storage = Storage::volatile(&tasks());
     let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
-    let member = Member::start(&storage, &store, &ErasedState::new::<Sums>()).await;
+    let member = Member::start(&storage, &store, &Machine::plain::<Sums>()).await;
     SLOW_REPLICA.set(member.applied.clone()).unwrap();
     let (opened, _) = member.write(vec![Item::Open { peer: me().peer }]).await;
     let session = SessionId(opened * MAX_ITEMS as u64);
@@ -419,7 +419,7 @@ fn full_disk_delays_snapshot() {
     simulated(1, async |disk| {
         let dir = Path::new("d");
         let (storage, store) = storage_in(dir).await;
-        let member = Member::start(&storage, &store, &ErasedState::new::<Sums>()).await;
+        let member = Member::start(&storage, &store, &Machine::plain::<Sums>()).await;
         let session = first_run(&member).await;
         let before = store.current().unwrap().header().last;
         member.write(vec![batch(session, 200, &[])]).await;
@@ -454,7 +454,7 @@ fn full_disk_delays_snapshot() {
 async fn unencodable_state_keeps_the_log_and_says_why() {
     let storage = Storage::volatile(&tasks());
     let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
-    let member = Member::start(&storage, &store, &ErasedState::new::<Sums>()).await;
+    let member = Member::start(&storage, &store, &Machine::plain::<Sums>()).await;
     let (index, _) = member.write(vec![Item::Open { peer: me().peer }]).await;
     let session = SessionId(index * MAX_ITEMS as u64);
     let add = Command::Add(UNENCODABLE, 1);
@@ -482,7 +482,7 @@ async fn unencodable_state_keeps_the_log_and_says_why() {
 fn snapshot_write_error_is_reported_and_retried() {
     simulated(1, async |disk| {
         let (storage, store) = storage_in("d".as_ref()).await;
-        let member = Member::start(&storage, &store, &ErasedState::new::<Sums>()).await;
+        let member = Member::start(&storage, &store, &Machine::plain::<Sums>()).await;
         first_run(&member).await;
         // The panic of the first run has asked for a snapshot too.
         member.applied.recorder().snapshot_wanted().await;
@@ -518,8 +518,8 @@ impl BareReplica {
         let storage = Storage::volatile(&tasks());
         let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
         let log = storage.open_group(store.group()).await.unwrap();
-        let hosted = Box::new(ErasedState::new::<Sums>());
-        let local = hosted.local::<Sums>();
+        let hosted = Machine::plain::<Sums>();
+        let local = hosted.local().typed::<Sums>();
         let progress = Arc::<AppliedIndex>::default();
         let opened = RaftMachine::new(hosted, store.clone(), log.clone(), progress.clone());
         let (machine, applied) = opened.unwrap();
