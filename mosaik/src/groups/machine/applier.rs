@@ -157,7 +157,9 @@ impl Applier {
     }
 
     fn unreset(machine: Machine, charter_id: CharterId, known: Option<LogId>) -> Self {
-        let events = machine.emitter().map(|it| wire::digest(&it.of.schema, &[]));
+        let events = machine
+            .emitter()
+            .map(|emitter| wire::digest(&emitter.of.schema, &[]));
         Self {
             event_schema: events.and_then(Result::ok).unwrap_or_default(),
             machine,
@@ -185,7 +187,8 @@ impl Applier {
     /// After [`ApplyError::Panicked`] the applier must be rewound. After [`ApplyError::Fatal`] it is
     /// unusable.
     pub(crate) fn apply(&mut self, record: &Record) -> Result<Vec<ItemReply>, ApplyError> {
-        let (last, got) = (self.state.last, record.id);
+        let last = self.state.last;
+        let got = record.id;
         let follows = last.is_none_or(|last| got.index == last.index + 1 && got.term >= last.term);
         if !follows || got.index >= MAX_INDEX || self.broken {
             return Err(FatalError::Order { last, got }.into());
@@ -258,7 +261,8 @@ impl Applier {
     }
 
     fn recorded(&self, events: Option<Typed>) -> Recorded {
-        let (index, schema) = (self.state.last.map(|last| last.index), &self.state.schema);
+        let index = self.state.last.map(|last| last.index);
+        let schema = &self.state.schema;
         Recorded {
             position: Position {
                 index,
@@ -302,6 +306,7 @@ impl Applier {
         {
             self.recorder.contradicts_check(check.at);
         }
+        // A new leader's clock may be behind, but the time that commands see never goes back.
         self.state.now = self.state.now.max(entry.now.min(MAX_TIME));
         for session in self.state.sessions.elapse(entry.uptime) {
             tracing::debug!(?session, "a session expired");
@@ -376,7 +381,9 @@ impl Applier {
                 ..
             }) => match self.begin(id.index, request)? {
                 Some(reply) => reply,
+                // The batch was encoded for another schema, so its bytes could decode to other values.
                 None if schema != self.state.schema.tag => {
+                    // The sender has seen a switch succeed that this replica has not made.
                     if schema.number > self.state.schema.tag.number {
                         self.recorder.schema_is_used(schema.number);
                     }
@@ -426,6 +433,7 @@ impl Applier {
         if state.superseded.is_some() || !state.schema.allows(switch) {
             return Ok(false);
         }
+        // A failed attempt counts too, because a later program might replay it with another result.
         state.schema.switched_at = Some(index);
         match self.machine.switch(switch) {
             Ok(()) => {}
@@ -441,6 +449,7 @@ impl Applier {
             }
         }
         state.schema = state.schema.after(switch);
+        // The chunks of an unfinished import are encoded in the old schema.
         state.imports.abandon();
         // The log before the switch is dropped, so no member needs its commands.
         state.used = UsedCommands::default();
@@ -494,12 +503,14 @@ impl Applier {
         };
         let used = &mut self.state.used;
         self.last_command = Some(index);
-        let panicked = self.panicked.iter().find(|it| it.place.item == place);
+        let panicked = self.panicked.iter().find(|panic| panic.place.item == place);
         // For independent calls, the commands before the panic are still applied.
-        let most = panicked.map_or(count, |it| it.place.command);
+        let most = panicked.map_or(count, |panic| panic.place.command);
         if let Some(panic) = panicked.filter(|_| !independent) {
             // The batch has no effect, but it is in the log, so its commands count as used.
-            let checked = self.machine.check(count, commands, &mut |n| used.add(n));
+            let checked = self
+                .machine
+                .check(count, commands, &mut |number| used.add(number));
             checked.map_err(unknown)?;
             return Ok(ItemReply::Panicked {
                 command: panic.place.command,
@@ -513,7 +524,8 @@ impl Applier {
         let used = &mut self.state.used;
         let outputs = &mut self.scratch;
         let numbers = &mut |number| used.add(number);
-        let (machine, ends) = (&mut self.machine, Vec::new());
+        let machine = &mut self.machine;
+        let ends = Vec::new();
         let mut calls = independent.then_some(IndependentCalls { most, ends });
         let applied = machine.apply(&ctx, count, commands, outputs, numbers, calls.as_mut());
         if machine.take_stray_completion() {
@@ -557,11 +569,12 @@ impl Applier {
         if self.state.superseded.is_some() {
             return Ok(ItemReply::Superseded);
         }
-        let (ctx, index) = (&self.context(id, place, leader), id.index);
+        let ctx = &self.context(id, place, leader);
+        let index = id.index;
         self.last_command = Some(index);
-        let panicked = self.panicked.iter().find(|it| it.place.item == place);
+        let panicked = self.panicked.iter().find(|panic| panic.place.item == place);
         let firing = Firing {
-            most: panicked.map_or(most, |it| it.place.command),
+            most: panicked.map_or(most, |panic| panic.place.command),
             drops_next: panicked.is_some(),
             is_fair,
         };
@@ -614,7 +627,7 @@ impl Applier {
             charter_id: self.charter_id,
             index: id.index,
             term: id.term,
-            membership: self.state.membership_at.map_or(0, |it| it.index),
+            membership: self.state.membership_at.map_or(0, |entry| entry.index),
             now: self.state.now,
             uptime: self.state.sessions.uptime(),
             caller,
@@ -839,6 +852,7 @@ impl Applier {
     /// Keeps an in-memory checkpoint to roll back to. This is only an optimization, so failure is
     /// ignored.
     pub(super) fn keep(&mut self) {
+        // A large state must not have a second copy in memory. The next undo reads the snapshot instead.
         if self.recorder.has_costly_copy() {
             return self.forget();
         }
@@ -993,9 +1007,12 @@ impl EntryReplies {
         let released = released.map_err(|error| FatalError::malformed(index, &error))?;
         let released = released.as_ref().map(&mut encode).transpose()?;
         match (&reply, compared.mark) {
+            // The message of a panic may differ between builds, so replicas compare only its position.
             (ItemReply::Panicked { command, .. }, _) => {
-                let (command, message) = (*command, String::new());
-                let without_message = ItemReply::Panicked { command, message };
+                let without_message = ItemReply::Panicked {
+                    command: *command,
+                    message: String::new(),
+                };
                 self.digest.add(&encode(&without_message)?);
             }
             (ItemReply::Applied(_), Some(mark)) => self.digest.add(&mark.to_le_bytes()),

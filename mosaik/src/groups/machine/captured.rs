@@ -112,7 +112,7 @@ fn encode(
     write: &mut dyn io::Write,
 ) -> io::Result<()> {
     let mut sink = Sink { write, error: None };
-    let encoded = guarded(|| match round_trip.filter(|it| !it.is_compared()) {
+    let encoded = guarded(|| match round_trip.filter(|trip| !trip.is_compared()) {
         Some(round_trip) => round_trip.write_and_digest(image, &mut sink),
         None => image.write_to(rules, &mut sink).map(drop),
     });

@@ -206,7 +206,7 @@ impl Ctx {
     fn timer_scope(&self, method: &str, key_type: Option<&str>) -> &Scope {
         let has_method = |scope: &&Scope| {
             let declared = scope.declared(method);
-            declared.is_some_and(|it| key_type.is_none_or(|key| it.key == key))
+            declared.is_some_and(|method| key_type.is_none_or(|key| method.key == key))
         };
         let scope = self.timers.as_deref().filter(has_method);
         scope.unwrap_or_else(|| panic!("this group has no timer `{method}`"))

@@ -90,10 +90,8 @@ impl EventType {
     }
 
     fn plan_for(&self, written: &[u8]) -> Option<Plan> {
-        let (own, written) = (
-            Schema::decode(&self.schema).ok()?,
-            Schema::decode(written).ok()?,
-        );
+        let own = Schema::decode(&self.schema).ok()?;
+        let written = Schema::decode(written).ok()?;
         (self.resolve)(&own, &written).ok()
     }
 }
@@ -132,7 +130,8 @@ impl Emitter {
 
     /// A failure must not panic, because a member with an older program may not emit the event.
     pub(super) fn emit<E: Serialize + 'static>(&self, event: &E) -> Result<(), String> {
-        let (of, mut bytes) = (&self.of, Vec::new());
+        let of = &self.of;
+        let mut bytes = Vec::new();
         let write = |rules: &Rules, out: &mut Vec<u8>| match TypeId::of::<E>() == of.id {
             true => wire::write(event, rules, out).map_err(|error| error.to_string()),
             false => rt::caught(|| {
@@ -195,7 +194,8 @@ mod tests {
             resolve: Schema::resolve::<u32>,
             is_readable: EventType::is_readable::<Lucky>,
         };
-        let (mut journal, charter) = (Journal::default(), CharterId::from_bytes([1; 16]));
+        let mut journal = Journal::default();
+        let charter = CharterId::from_bytes([1; 16]);
         for (index, number) in (1..).zip([1_u16, 1313, 3, 4]) {
             journal.emit(&old, &wire::encode(&number).unwrap());
             journal.commit(charter, index);

@@ -201,7 +201,8 @@ impl<'a> Outputs<'a> {
     }
 
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &'a [u8]> {
-        let (bytes, mut begin) = (self.bytes, 0);
+        let bytes = self.bytes;
+        let mut begin = 0;
         self.ends.iter().map(move |end| {
             let output = bytes.get(begin..*end).unwrap_or_default();
             begin = *end;
@@ -422,7 +423,8 @@ mod tests {
             sequence: 0,
             unanswered: 0,
         };
-        let (count, commands) = (0, Bytes::new());
+        let count = 0;
+        let commands = Bytes::new();
         let items = [
             (0, entry(1).items.remove(0)),
             (1, Item::Close { session }),

@@ -331,6 +331,7 @@ impl ErasedState {
     /// Leaves a readable state to local readers until `mark_readable` is called, and puts a hidden
     /// default state in its place.
     pub(super) fn set_aside(&self) -> Result<(), RestoreError> {
+        // A hidden state may be torn or half restored, so readers must not get it.
         if self.local.shared.read().torn {
             return Ok(());
         }

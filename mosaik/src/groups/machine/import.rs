@@ -178,6 +178,7 @@ impl Imports {
         | Step::Chunk { id, .. }
         | Step::Finish { id }
         | Step::Abandon { id }) = step;
+        // The importer may have missed the reply, and its retry must not replace the state again.
         if self.done == Some(id) {
             return ImportReply::Imported;
         }
@@ -257,6 +258,7 @@ impl Imports {
         let Some(incoming) = self.incoming.take() else {
             return ImportReply::Unknown;
         };
+        // A command may have been applied since the import began.
         if context.commands && !incoming.replace {
             return ImportReply::HasCommands;
         }

@@ -110,6 +110,7 @@ impl<M> Local<M> {
             if accepts_former && let Some(former) = self.outage.former() {
                 return Some(Held::Copy(former));
             }
+            // This waits for an undo. If no outage has begun or ended, a further try would find no state either.
             if !self.outage.has_changed(&mut seen) {
                 return None;
             }

@@ -75,7 +75,7 @@ impl Outage {
     pub(super) fn has_changed(&self, seen: &mut Option<u64>) -> bool {
         let inner = self
             .undone
-            .wait_while(lock(&self.inner), |it| it.is_undoing);
+            .wait_while(lock(&self.inner), |inner| inner.is_undoing);
         let changes = Some(inner.unwrap_or_else(PoisonError::into_inner).changes);
         std::mem::replace(seen, changes) != changes
     }

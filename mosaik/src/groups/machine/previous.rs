@@ -122,7 +122,7 @@ fn contents(of: &StateType, state: &dyn DynState) -> Vec<Content> {
 }
 
 fn check_kept(old: &[Content], mut new: Vec<Content>) -> Result<(), String> {
-    let declared = Vec::from_iter(new.iter().map(|it| it.field));
+    let declared = Vec::from_iter(new.iter().map(|content| content.field));
     for Content {
         field,
         what,
@@ -131,7 +131,7 @@ fn check_kept(old: &[Content], mut new: Vec<Content>) -> Result<(), String> {
     } in old
     {
         let is_declared = declared.contains(field);
-        match new.iter().position(|it| it.facts == *facts) {
+        match new.iter().position(|content| content.facts == *facts) {
             Some(at) => drop(new.remove(at)),
             None if *worth == Worth::Always || (*worth == Worth::WhileDeclared && is_declared) => {
                 return Err(format!(

@@ -85,7 +85,8 @@ impl Program {
         current: &Traced,
         previous: Option<&Traced>,
     ) -> Result<(Self, [u8; 32]), InterfaceError> {
-        let (interface, schema) = (&current.0, current.1.clone()?);
+        let interface = &current.0;
+        let schema = current.1.clone()?;
         let old = previous.map(|previous| previous.1.clone()).transpose()?;
         if let Some(old) = &old {
             let count = schema
@@ -134,7 +135,8 @@ impl Program {
         interface.event::<()>();
         let journal = Arc::default();
         let names = schema.methods();
-        let names = names.filter_map(|it| Some((it.number?, it.name.to_owned().into())));
+        let names =
+            names.filter_map(|method| Some((method.number?, method.name.to_owned().into())));
         Self {
             named: schema.is_named,
             names: names.collect(),

@@ -63,8 +63,7 @@ struct Inner {
     position: Position,
     /// The digests at `position`, without the state.
     point: Option<Point>,
-    /// The number of changes to the state that have begun, and whether the last is still in progress.
-    changes: (u64, bool),
+    changes: Changes,
     captures: Vec<Capture>,
     /// The future indices at which to record a point.
     wanted: BTreeMap<u64, Wish>,
@@ -83,6 +82,14 @@ struct Inner {
     stray_completion: Option<u64>,
     imported: Option<u64>,
     panics: Panics,
+}
+
+/// Lets another thread notice that the state has changed while that thread copied it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Changes {
+    /// The number of changes to the state that have begun.
+    begun: u64,
+    is_in_progress: bool,
 }
 
 /// How far a replica is.
@@ -152,7 +159,7 @@ impl Recorder {
 
     /// Whether the state is exactly at the [position](Self::position).
     pub(crate) fn is_at_rest(&self) -> bool {
-        !lock(&self.inner).changes.1
+        !lock(&self.inner).changes.is_in_progress
     }
 
     /// Records that an entry was applied. An entry that is applied again, after a panic, adds nothing.
@@ -160,7 +167,7 @@ impl Recorder {
         let mut inner = lock(&self.inner);
         let plan = inner.plan(&recorded);
         let mut state = None;
-        if plan.is_some_and(|it| it.has_state) {
+        if plan.is_some_and(|plan| plan.has_state) {
             // A clone may be slow, and must not block the threads of other tasks.
             drop(inner);
             state = Some(self.freeze(machine));
@@ -200,7 +207,8 @@ impl Recorder {
     pub(crate) fn copying(&self) {
         self.drop_answers();
         let mut inner = lock(&self.inner);
-        (inner.is_copied, inner.point) = (true, None);
+        inner.is_copied = true;
+        inner.point = None;
         inner.captures.clear();
         inner.stray_completion = None;
         self.news.notify_one();
@@ -248,11 +256,13 @@ impl Recorder {
             let inner = lock(&self.inner);
             (inner.changes, inner.point)
         };
-        let Some(point) = point.filter(|point| point.index == index && !changes.1) else {
+        let Some(point) = point.filter(|point| point.index == index && !changes.is_in_progress)
+        else {
             return;
         };
         let state = machine.map(|machine| self.freeze(machine));
         let mut inner = lock(&self.inner);
+        // The lock was free during the copy, which may therefore hold a later entry.
         if inner.changes == changes && inner.point == Some(point) {
             inner.push(Capture {
                 point,
@@ -317,7 +327,8 @@ impl Recorder {
 
 impl Inner {
     fn begin(&mut self) {
-        self.changes = (self.changes.0 + 1, true);
+        self.changes.begun += 1;
+        self.changes.is_in_progress = true;
     }
 
     /// Decides whether an entry gets a point. Call this once for each entry, before `advance`.
@@ -339,10 +350,12 @@ impl Inner {
     fn advance(&mut self, recorded: Recorded, has_events: bool) -> Option<Point> {
         let index = recorded.position.index?;
         // While a panic is undone, the state is behind the position.
-        self.changes.1 = Some(index) < self.position.index;
+        self.changes.is_in_progress = Some(index) < self.position.index;
         if Some(index) <= self.position.index {
             return None;
         }
+        // The digest of the events begins anew after each multiple, so that a replica which has skipped
+        // entries can be compared again.
         let is_first = index == 0 || index % DIGEST_EVERY == 1;
         let before = self.point.and_then(|point| point.events);
         let before = is_first.then_some(0).or(before.map(|events| events.digest));
@@ -356,7 +369,8 @@ impl Inner {
             }),
             state: None,
         };
-        (self.position, self.point) = (recorded.position, Some(point));
+        self.position = recorded.position;
+        self.point = Some(point);
         Some(point)
     }
 
@@ -377,6 +391,7 @@ impl Inner {
         let now = rt::now();
         let since = self.last_multiple.replace(now);
         let between = since.map_or(Duration::ZERO, |since| now.duration_since(since));
+        // For example, each eighth multiple may spend the budget of eight intervals.
         let multiples = 1 << (index / DIGEST_EVERY).trailing_zeros().min(u32::BITS - 1);
         let is_idle = self.captures.iter().all(|held| held.state.is_none());
         is_idle

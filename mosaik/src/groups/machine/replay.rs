@@ -167,7 +167,11 @@ async fn undo_aside(
     log: &GroupLog,
 ) -> Result<Vec<ItemReply>, FatalError> {
     let mut backoff = UNDO_BACKOFF;
-    let has_sound_snapshot = || store.current().is_some_and(|it| !it.is_damaged());
+    let has_sound_snapshot = || {
+        store
+            .current()
+            .is_some_and(|snapshot| !snapshot.is_damaged())
+    };
     loop {
         let record = record.clone();
         let store = store.clone();
@@ -237,6 +241,8 @@ fn rewind(
                 }
                 goal = end;
             }
+            // An earlier entry has panicked this time. Take a checkpoint just before it, so that a further
+            // panic in that entry needs no long replay.
             Some(panicked) => {
                 go_back(applier, end, store)?;
                 goal = panicked;

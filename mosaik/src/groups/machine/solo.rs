@@ -156,7 +156,9 @@ impl Solo {
     /// Returns the answer, and the state's cursor if the group has events.
     pub(crate) fn query(&self, query: &[u8]) -> Result<(Bytes, Option<Cursor>), GroupError> {
         let machine = &lock(&self.history).replica.reader;
-        let cursor = machine.emitter().and_then(|it| lock(&it.journal).settled);
+        let cursor = machine
+            .emitter()
+            .and_then(|emitter| lock(&emitter.journal).settled);
         match machine.query(query) {
             Ok(answer) => Ok((answer.into(), cursor)),
             Err(QueryError::Panicked { message }) => Err(GroupError::QueryPanicked(message)),
@@ -183,11 +185,10 @@ impl Solo {
 
     /// Fires the due timers. Stops at a timer that panics, and at a loop.
     pub(crate) fn fire(&self) -> Result<(), String> {
-        let (mut history, mut repeats) = (lock(&self.history), 0);
-        let (now, panics) = (
-            lock(&self.inputs).now,
-            history.replica.applier.timer_panics().0,
-        );
+        let mut history = lock(&self.history);
+        let mut repeats = 0;
+        let now = lock(&self.inputs).now;
+        let panics = history.replica.applier.timer_panics().0;
         while history
             .replica
             .applier
@@ -241,7 +242,8 @@ impl Solo {
             )
         };
         // The twin has the states that the first replica has left behind.
-        let (mut other, mut twin) = (fresh()?, fresh()?);
+        let mut other = fresh()?;
+        let mut twin = fresh()?;
         let interval = log.len().div_ceil(MAX_SNAPSHOTS);
         for (at, (record, expected)) in log.iter().zip(points).enumerate() {
             let (_, point) = other.apply(record, log)?;
@@ -253,7 +255,7 @@ impl Solo {
             }
             twin.apply(record, log)?;
             let precedes_delivery = !is_order(record, program)
-                && log.get(at + 1).is_some_and(|it| is_order(it, program));
+                && log.get(at + 1).is_some_and(|next| is_order(next, program));
             let is_due = precedes_delivery || at.is_multiple_of(log.len().div_ceil(MAX_DIGESTS));
             if is_due && other.digest()? != twin.digest()? {
                 return Err(format!(
@@ -272,7 +274,8 @@ impl Solo {
     }
 
     fn append(&self, history: &mut History, items: Vec<Item>) -> Result<Vec<ItemReply>, String> {
-        let (now, index) = (lock(&self.inputs).now, history.log.len() as u64);
+        let now = lock(&self.inputs).now;
+        let index = history.log.len() as u64;
         let uptime = now - std::mem::replace(&mut history.now, now);
         let entry = Entry {
             now,
@@ -383,12 +386,12 @@ fn describe(record: &Record, program: &Program) -> String {
 
 fn first_command(record: &Record, program: &Program) -> String {
     let items = Entry::decode(&record.payload)
-        .map(|it| it.items)
+        .map(|entry| entry.items)
         .unwrap_or_default();
     match items
         .iter()
         .find_map(Item::batch)
-        .map(|it| Unknown::number(it.commands))
+        .map(|batch| Unknown::number(batch.commands))
     {
         Some(Ok((number, _))) if program.is_named() => format!("`{}`", program.name(number)),
         Some(_) => "a command".into(),

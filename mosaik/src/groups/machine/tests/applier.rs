@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::groups::{
-    machine::{Check, CheckError, DIGEST_EVERY, MAX_COMMANDS, Machine as _, QueryError},
+    machine::{Check, CheckError, DIGEST_EVERY, MAX_COMMANDS, QueryError},
     proto::{
         founding::charter::{Charter, Terms},
         session::{EXPIRY, WINDOW},
@@ -38,8 +38,10 @@ fn charter(charter_id: CharterId) -> Box<Charter> {
 
 #[test]
 fn batch_is_applied_once() {
-    let (journal, mut replica) = (Journal::default(), fresh());
-    let (a, b) = (session(0, 0), session(0, 1));
+    let journal = Journal::default();
+    let mut replica = fresh();
+    let a = session(0, 0);
+    let b = session(0, 1);
     let five = applied(&[Output::Number(5)]);
     let nobody = session(7, 0);
     let table = [
@@ -85,7 +87,8 @@ fn batch_is_applied_once() {
 
 #[test]
 fn withdraw_cancels_only_unapplied_batch() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let mut apply = |item| replica.apply(&journal.push(vec![item])).unwrap().remove(0);
     apply(open());
     let a = session(0, 0);
@@ -115,7 +118,8 @@ fn withdraw_cancels_only_unapplied_batch() {
 
 #[test]
 fn sessions_expire_by_uptime() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let mut apply = |uptime, item| {
         let record = journal.push_entry(&entry(0, uptime, vec![item]));
         replica.apply(&record).unwrap().remove(0)
@@ -129,7 +133,8 @@ fn sessions_expire_by_uptime() {
 #[test]
 fn superseded_state_does_not_change() {
     let loser = |commands: &[Command]| {
-        let (journal, mut replica) = (Journal::default(), fresh());
+        let journal = Journal::default();
+        let mut replica = fresh();
         let ours = Item::Verdict {
             winner: charter(CHARTER_ID),
         };
@@ -170,7 +175,8 @@ fn superseded_state_does_not_change() {
 
 #[test]
 fn ended_charter_resumes_with_its_state() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let winner = || charter(CharterId::from_bytes([1; 16]));
     let end = |empty| Item::End {
         winner: winner(),
@@ -191,7 +197,8 @@ fn ended_charter_resumes_with_its_state() {
 
 #[test]
 fn charter_stopped_by_the_first_release_resumes() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let mut apply = |items| replica.apply(&journal.push(items)).unwrap();
     let winner = charter(CharterId::from_bytes([1; 16]));
     apply(vec![
@@ -206,7 +213,8 @@ fn charter_stopped_by_the_first_release_resumes() {
 
 #[test]
 fn empty_charter_ends_and_can_dissolve() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let winner = charter(CharterId::from_bytes([1; 16]));
     let end = Item::End {
         winner,
@@ -218,7 +226,8 @@ fn empty_charter_ends_and_can_dissolve() {
 
 #[test]
 fn time_does_not_go_back() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     replica.apply(&journal.push(vec![open()])).unwrap();
     let last = 253_402_300_799_999;
     let table = [
@@ -301,7 +310,8 @@ fn undecodable_entry_stops_replica() {
         ("nothing", (1, Bytes::new()), &is_malformed),
     ];
     for (name, (format, payload), expected) in table {
-        let (journal, mut replica) = (Journal::default(), fresh());
+        let journal = Journal::default();
+        let mut replica = fresh();
         let record = journal.push_record(Kind::Commands { format }, payload);
         let fatal = replica.apply(&record).unwrap_err();
         assert!(expected(&fatal), "{name}: {fatal}");
@@ -333,7 +343,9 @@ fn entries_are_applied_in_order() {
 #[test]
 fn recorded_digest_is_reported_and_stops_nobody() {
     let journal = Journal::default();
-    let (mut leader, mut same, mut other) = (fresh(), fresh(), Replica::<1>::new());
+    let mut leader = fresh();
+    let mut same = fresh();
+    let mut other = Replica::<1>::new();
     let check = |journal: &Journal, check| {
         journal.push_entry(&Entry {
             check,
@@ -412,7 +424,8 @@ proptest! {
 
     #[test]
     fn arbitrary_commands_do_not_panic(count in 0u32..4, commands: Vec<u8>) {
-        let (journal, mut replica) = (Journal::default(), fresh());
+        let journal = Journal::default();
+        let mut replica = fresh();
         replica.apply(&journal.push(vec![open()])).unwrap();
         let item = Item::Commands { request: request(session(0, 0), 0, 0), count, commands: commands.into() };
         let record = journal.push(vec![item]);

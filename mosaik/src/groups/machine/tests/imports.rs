@@ -93,7 +93,8 @@ async fn import_is_atomic_and_survives_replay() {
 
 #[tokio::test]
 async fn unreadable_import_changes_nothing() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let steps = steps(b"no state of this machine, of which more follows");
     let replies = replica.apply(&journal.push(steps)).unwrap();
     let last = replies.last().unwrap();

@@ -47,7 +47,8 @@ async fn others(journal: &Journal, from: Option<Snapshot>) -> Vec<Replica> {
 
 #[tokio::test]
 async fn only_panicked_item_is_undone() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let entries = [
         (vec![open()], vec![ItemReply::Opened(session(0, 0))]),
         (
@@ -97,7 +98,8 @@ async fn only_panicked_item_is_undone() {
 
 #[tokio::test(start_paused = true)]
 async fn undo_beside_costly_copy_makes_no_checkpoint() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let record = journal.push(vec![open(), batch(0, &[Add(1, 5)])]);
     replica.apply_any(&record, &journal).await;
     snapshot(&mut replica).await;
@@ -133,7 +135,8 @@ fn calls(sequence: u64, commands: &[Command]) -> Item {
 
 /// The reply to independent calls whose applied prefix returned `outputs`.
 fn first(outputs: &[Output]) -> ItemReply {
-    let (mut ends, mut bytes) = (Vec::new(), Vec::new());
+    let mut ends = Vec::new();
+    let mut bytes = Vec::new();
     for output in outputs {
         bytes.extend(wire::encode(output).unwrap());
         ends.push(bytes.len());
@@ -143,7 +146,8 @@ fn first(outputs: &[Output]) -> ItemReply {
 
 #[tokio::test]
 async fn independent_calls_before_panic_are_applied() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let number = Output::Number;
     let items = vec![
         open(),
@@ -170,7 +174,8 @@ async fn independent_calls_before_panic_are_applied() {
 
 #[test]
 fn independent_calls_stop_at_output_limit() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let third = u32::try_from(MAX_CALLS_OUTPUT / 3).unwrap();
     // Nearly the maximum output of a single call.
     let most = u32::try_from(MAX_OUTPUT - 100).unwrap();
@@ -189,7 +194,8 @@ fn independent_calls_stop_at_output_limit() {
 
 #[tokio::test]
 async fn duplicate_of_panicked_item_returns_panic() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let session = session(0, 0);
     let item = || commands_of(request(session, 0, 0), &[panic("no")]);
     let record = journal.push(vec![open(), item(), item()]);
@@ -201,7 +207,8 @@ async fn duplicate_of_panicked_item_returns_panic() {
 /// output.
 #[tokio::test]
 async fn cached_panic_reply_has_no_partial_output() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let session = session(0, 0);
     let opening = journal.push(vec![open()]);
     replica.apply_any(&opening, &journal).await;
@@ -232,7 +239,8 @@ async fn undo_restores_from_snapshot() {
         if n == 0 { vec![open()] } else { item }
     };
     for at in 0..20 {
-        let (journal, mut replica) = (Journal::default(), fresh());
+        let journal = Journal::default();
+        let mut replica = fresh();
         let mut taken = None;
         for n in 0..20 {
             let record = journal.push(entry(n));
@@ -249,7 +257,8 @@ async fn undo_restores_from_snapshot() {
 
 #[tokio::test]
 async fn panic_during_replay_is_undone() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let entries = [
         vec![open()],
         vec![
@@ -280,7 +289,8 @@ async fn panic_during_replay_is_undone() {
 
 #[tokio::test]
 async fn unencodable_output_counts_as_panic() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let half = u32::try_from(MAX_OUTPUT / 2).unwrap();
     let long = "é".repeat(MAX_MESSAGE);
     let items = vec![
@@ -305,11 +315,14 @@ async fn unencodable_output_counts_as_panic() {
 
 #[tokio::test]
 async fn panic_message_does_not_affect_digest() {
-    let (journal, mut one, mut other) = (Journal::default(), fresh(), Replica::<1>::new());
+    let journal = Journal::default();
+    let mut one = fresh();
+    let mut other = Replica::<1>::new();
     journal.push(vec![open(), batch(0, &[panic("no")])]);
     one.catch_up(&journal).await;
     other.catch_up(&journal).await;
-    let (one, other) = (one.contents().0, other.contents().0);
+    let one = one.contents().0;
+    let other = other.contents().0;
     assert_ne!(one.sessions, other.sessions, "sessions cache the message");
     assert_eq!(one.digests, other.digests);
 }
@@ -346,7 +359,8 @@ impl Records for Watched<'_> {
 
 #[tokio::test]
 async fn state_is_hidden_during_restore() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     replica
         .apply_any(&journal.push(vec![open()]), &journal)
         .await;
@@ -360,7 +374,8 @@ async fn state_is_hidden_during_restore() {
 /// Entries before the previous panic are not replayed again.
 #[tokio::test]
 async fn later_panic_replays_from_checkpoint() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     let log = Watched::new(&journal, &replica);
     let mut read = Vec::new();
     for n in 0..100 {
@@ -378,7 +393,8 @@ async fn later_panic_replays_from_checkpoint() {
 
 #[tokio::test]
 async fn undo_over_purged_entries_needs_snapshot() {
-    let (journal, mut replica) = (Journal::default(), fresh());
+    let journal = Journal::default();
+    let mut replica = fresh();
     for n in 0..4 {
         let items = vec![if n == 0 {
             open()

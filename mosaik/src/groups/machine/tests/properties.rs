@@ -53,7 +53,8 @@ impl Model {
 }
 
 async fn live(steps: Vec<Step>) -> Result<(), TestCaseError> {
-    let (journal, mut model) = (Journal::default(), Model::default());
+    let journal = Journal::default();
+    let mut model = Model::default();
     let mut replica = fresh();
     let tasks = crate::rt::Tasks::new(tracing::Span::none());
     let storage = crate::groups::storage::Storage::volatile(&tasks);

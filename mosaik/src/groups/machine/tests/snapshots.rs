@@ -261,14 +261,10 @@ async fn begin(store: &SnapshotStore, snapshot: &Snapshot) -> Receiving {
 }
 
 async fn resume(dir: Option<&Path>) {
-    let (there, home) = (
-        StoreFixture::open(None).await.unwrap(),
-        StoreFixture::open(dir).await.unwrap(),
-    );
-    let (first, second) = (
-        there.write(5, 3 * CHUNK).await,
-        there.write(6, 3 * CHUNK).await,
-    );
+    let there = StoreFixture::open(None).await.unwrap();
+    let home = StoreFixture::open(dir).await.unwrap();
+    let first = there.write(5, 3 * CHUNK).await;
+    let second = there.write(6, 3 * CHUNK).await;
     let parts = chunks(&first).await;
     let mut receiving = begin(&home.store, &first).await;
     // A wrong chunk is refused without affecting the transfer.
@@ -333,7 +329,8 @@ async fn transfer_resumes_in_files() {
 
 async fn replace(dir: Option<&Path>) {
     let home = StoreFixture::open(dir).await.unwrap();
-    let (old, new) = (home.write(5, 300).await, home.write(9, 300).await);
+    let old = home.write(5, 300).await;
+    let new = home.write(9, 300).await;
     let current = home.store.publish(&home.log, new.clone()).await.unwrap();
     assert_eq!(current.header(), new.header());
     let note = home.log.state().metadata[&SNAPSHOT_KEY].clone();
@@ -443,7 +440,10 @@ async fn events_live_as_long_as_their_snapshot() {
     let files = || {
         let files = fs::list(dir.path()).unwrap().into_iter();
         files
-            .filter(|path| path.extension().is_some_and(|it| it == "events"))
+            .filter(|path| {
+                path.extension()
+                    .is_some_and(|extension| extension == "events")
+            })
             .count()
     };
     let with_events = |index| StateImage {

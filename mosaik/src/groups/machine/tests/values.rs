@@ -68,7 +68,8 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
     let sides = [Side::Buy, Side::Sell, Side::Cancel];
     let mut machine = Machine::with::<Sides>(rules.clone());
     for side in &sides {
-        let (command, mut output) = (encode(side).unwrap(), Vec::new());
+        let command = encode(side).unwrap();
+        let mut output = Vec::new();
         let applied = machine.apply(&Ctx::example(), 1, &command, &mut output, &mut |_| (), None);
         applied.unwrap();
         assert_eq!(wire::decode(&output), Ok(side.clone()));
@@ -89,7 +90,8 @@ fn digests(rules: &Arc<Rules>, sides: &[u8]) -> State {
     let mut applier = Applier::new(machine, CHARTER_ID, None).unwrap();
     let journal = Journal::default();
     let request = |sequence| request(session(0, 0), sequence, sequence);
-    let (count, commands) = (sides.len() as u32, bytes::Bytes::copy_from_slice(sides));
+    let count = sides.len() as u32;
+    let commands = bytes::Bytes::copy_from_slice(sides);
     let together = Item::Commands {
         request: request(0),
         count,
@@ -113,10 +115,8 @@ fn answers_are_compared_in_released_encoding() {
     let (program, _) = Program::of::<Sides>().unwrap();
     // Variant indices as the deserializer numbers them: `Buy`, `Sell`, `Buy`, `Cancel`.
     let sides = [0, 1, 0, 2];
-    let (ours, released) = (
-        digests(program.rules(), &sides),
-        digests(&Arc::default(), &sides),
-    );
+    let ours = digests(program.rules(), &sides);
+    let released = digests(&Arc::default(), &sides);
     assert_eq!(ours.digests, released.digests);
     assert_eq!(ours.sessions, released.sessions, "cached replies differ");
     let other = digests(program.rules(), &[0, 1, 0, 1]);
@@ -188,7 +188,8 @@ fn command_with_unsendable_answer_is_applied() {
     let (program, _) = Program::of::<Timer>().unwrap();
     let mut machine = Machine::with::<Timer>(program.rules().clone());
     let mut apply = |commands: &[u8], independent: Option<&mut IndependentCalls>| {
-        let (count, mut output) = (commands.len() as u32, Vec::new());
+        let count = commands.len() as u32;
+        let mut output = Vec::new();
         let ctx = Ctx::example();
         let applied = machine.apply(&ctx, count, commands, &mut output, &mut |_| (), independent);
         applied.unwrap();

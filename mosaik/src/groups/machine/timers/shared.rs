@@ -91,7 +91,10 @@ impl Scope {
 
     /// Finds a timer method of the running type.
     pub(crate) fn declared(&self, name: &str) -> Option<&TimerMethod> {
-        self.methods.running.iter().find(|it| it.name == name)
+        self.methods
+            .running
+            .iter()
+            .find(|method| method.name == name)
     }
 
     /// Whether the group's schema has the timer method.
@@ -100,7 +103,10 @@ impl Scope {
     }
 
     fn position(&self, name: &str) -> Option<usize> {
-        self.methods.written.iter().position(|it| it.name == name)
+        self.methods
+            .written
+            .iter()
+            .position(|method| method.name == name)
     }
 
     /// Sets a timer if the group's schema has its method.
@@ -125,11 +131,12 @@ impl Scope {
 
     /// Records a timer that a firing makes due at once. Returns the due time to store.
     fn note_repeat(&self, method: &'static str, position: usize, due: u64) -> u64 {
-        let Some(running) = lock(&self.running).filter(|it| due <= it.now) else {
+        let Some(running) = lock(&self.running).filter(|running| due <= running.now) else {
             return due;
         };
         if lock(&self.shared.chains).add(running.method, position) {
-            let (mut last, behind) = (lock(&self.shared.last_firing), running.now - due);
+            let mut last = lock(&self.shared.last_firing);
+            let behind = running.now - due;
             last.repeat = last.repeat.max(Some(Repeat { behind, method }));
         }
         if running.is_fair { running.now } else { due }
