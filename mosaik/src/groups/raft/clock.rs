@@ -240,7 +240,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn changed_timing_changes_rate_without_jump() {
-        let (fast, second) = (Timing::default(), Duration::from_secs(1));
+        let fast = Timing::default();
+        let second = Duration::from_secs(1);
         let clock = RaftClock::new(fast);
         for factor in [1, 4, 20, 1] {
             let before = clock.now();

@@ -57,7 +57,10 @@ pub(super) async fn compact(
             .as_ref()
             .map(|replica| replica.recorder().copy_budget());
         compaction.set_copy_early(copies.is_some_and(|budget| !budget.allows_copy()));
-        let snapshot_bytes = server.store.current().map_or(0, |it| it.header().bytes);
+        let snapshot_bytes = server
+            .store
+            .current()
+            .map_or(0, |snapshot| snapshot.header().bytes);
         compaction.keep_from(server.store.transfers().first_needed(), snapshot_bytes);
         compaction.set_slowest_follower(server.backlogs.first_needed());
         let is_due = server

@@ -101,11 +101,14 @@ mod tests {
 
     #[test]
     fn one_candidate_is_granted_at_a_time() {
-        let (began, favourite) = (rt::now(), Favourite::default());
+        let began = rt::now();
+        let favourite = Favourite::default();
         let at = |millis| began + Duration::from_millis(millis);
         let asks = |millis, candidate| favourite.grant(candidate, at(millis), WINDOW);
         let campaigns = |millis, me| favourite.campaign(me, at(millis), WINDOW);
-        let (first, second, me) = (candidate(2, 5, 1), candidate(3, 6, 2), candidate(2, 5, 3));
+        let first = candidate(2, 5, 1);
+        let second = candidate(3, 6, 2);
+        let me = candidate(2, 5, 3);
         assert!(asks(0, first));
         assert!(!asks(1, second) && !campaigns(1, me));
         // The same member asks again, in a later term.
@@ -124,7 +127,8 @@ mod tests {
             (candidate(2, 6, 2), candidate(3, 5, 1)),
         ] {
             for (me, other, granted) in [(worse, better, true), (better, worse, false)] {
-                let (now, favourite) = (rt::now(), Favourite::default());
+                let now = rt::now();
+                let favourite = Favourite::default();
                 assert!(favourite.campaign(me, now, WINDOW));
                 assert_eq!(favourite.grant(other, now, WINDOW), granted);
                 assert_eq!(favourite.campaign(me, now, WINDOW), !granted);

@@ -269,9 +269,11 @@ pub(super) async fn run_heartbeats(
             return;
         }
         let term = status.borrow().term;
-        let (mut began, mut last) = (rt::now(), rt::now());
+        let mut began = rt::now();
+        let mut last = rt::now();
         loop {
-            let (now, timing) = (rt::now(), heartbeat.timing());
+            let now = rt::now();
+            let timing = heartbeat.timing();
             // A leader that has stalled has asked nobody, so the missing answers prove nothing.
             if now.duration_since(std::mem::replace(&mut last, now)) > timing.election_min {
                 began = now;
@@ -351,7 +353,8 @@ pub(super) async fn run_election_backoff(
     mut status: watch::Receiver<Status>,
     heartbeat: Arc<Heartbeat>,
 ) {
-    let (mut failed, mut last) = (0_u32, rt::now());
+    let mut failed = 0_u32;
+    let mut last = rt::now();
     loop {
         let term = status.borrow().term;
         heartbeat.campaigned.notified().await;

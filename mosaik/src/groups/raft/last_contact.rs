@@ -49,7 +49,8 @@ impl<T: Copy + Ord> LastContact<T> {
 
     /// Removes former members, so that the map stays bounded.
     pub(super) fn forget_others(&self, membership: &Membership) {
-        lock(&self.last).retain(|it, _| membership.votes(it) || membership.learners.contains(it));
+        lock(&self.last)
+            .retain(|member, _| membership.votes(member) || membership.learners.contains(member));
     }
 }
 
@@ -128,7 +129,8 @@ mod tests {
             voters: set(voters),
             learners: BTreeSet::new(),
         };
-        let (last_contact, acked_heartbeats) = (LastContact::default(), LastContact::default());
+        let last_contact = LastContact::default();
+        let acked_heartbeats = LastContact::default();
         let sent_at = |term, millis| SentAt {
             term,
             at: at(millis),

@@ -155,6 +155,7 @@ impl RaftLogReader<Types> for RaftLog {
                 };
                 led()?;
                 let entries = log.next_entries(start, end).await?;
+                // A new leader may have replaced these entries during the read.
                 led()?;
                 Ok(entries)
             }

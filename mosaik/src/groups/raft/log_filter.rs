@@ -42,8 +42,8 @@ pub(super) struct Quiet(Option<Dispatch>);
 impl Quiet {
     /// The filter under which the caller runs.
     pub(super) fn inherited() -> Self {
-        Self(dispatcher::get_default(|it| {
-            it.is::<WithoutOpenraft>().then(|| it.clone())
+        Self(dispatcher::get_default(|dispatch| {
+            dispatch.is::<WithoutOpenraft>().then(|| dispatch.clone())
         }))
     }
 

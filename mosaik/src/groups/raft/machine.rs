@@ -348,6 +348,7 @@ impl RaftMachine {
             .recorder()
             .panics(|panics| panics.last_unheard(&runs, build));
         let contradicted = taken.stray_completion.max(unheard);
+        // An import replaces the whole state, so only a contradiction after the last import counts.
         if contradicted > taken.imported {
             also.push(log_metadata::contradicts(contradicted));
         }
@@ -493,7 +494,12 @@ impl Drop for RaftMachine {
         let Some(receiver) = self.applied.take_last_image_wish() else {
             return;
         };
-        let covered = self.store.current().map(|it| it.header().last.index);
+        let covered = self
+            .store
+            .current()
+            .map(|snapshot| snapshot.header().last.index);
+        // The last snapshot replaces the log. So it must shorten the next replay, and its state must be whole,
+        // undisputed, and without values that only a replay restores.
         if self.applier.last_command().max(self.applier.unrepeatable()) > covered
             && !self.halted
             && recorder.is_at_rest()

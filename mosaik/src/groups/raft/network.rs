@@ -375,7 +375,8 @@ impl RaftNetworkV2<Types> for Client {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        let (shared, target) = (self.shared.clone(), self.target);
+        let shared = self.shared.clone();
+        let target = self.target;
         let limit = self.limit(&option);
         let asked = rt::timeout(limit, self.ask(rpc)).await;
         let asked = asked.unwrap_or(Err(CallError::Late(limit)));
@@ -393,7 +394,8 @@ impl RaftNetworkV2<Types> for Client {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        let (shared, target) = (self.shared.clone(), self.target);
+        let shared = self.shared.clone();
+        let target = self.target;
         Box::pin(async move {
             let named = {
                 let shared = shared.clone();
@@ -452,7 +454,8 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let (vote, last) = (types::vote(&rpc.vote), ours(rpc.last_log_id.as_ref()));
+        let vote = types::vote(&rpc.vote);
+        let last = ours(rpc.last_log_id.as_ref());
         let checked = self.check_caution(last);
         checked.map_err(|error| error.of(&self.shared, self.target, RPCTypes::Vote))?;
         let me = Candidate {
@@ -460,10 +463,8 @@ impl RaftNetworkV2<Types> for Client {
             last,
             member: self.shared.me,
         };
-        let (heartbeat, lease) = (
-            &self.shared.heartbeat,
-            self.shared.heartbeat.timing().election_max,
-        );
+        let heartbeat = &self.shared.heartbeat;
+        let lease = self.shared.heartbeat.timing().election_max;
         let outrun = || CallError::Outrun.of(&self.shared, self.target, RPCTypes::Vote);
         if heartbeat.elections.yields(vote.term, heartbeat.timing()) {
             return Err(CallError::Yields.of(&self.shared, self.target, RPCTypes::Vote));
@@ -507,7 +508,8 @@ impl RaftNetworkV2<Types> for Client {
             to: *req.to_node_id(),
             last: ours(req.last_log_id()),
         };
-        let (action, limit) = (RPCTypes::TransferLeader, self.limit(&option));
+        let action = RPCTypes::TransferLeader;
+        let limit = self.limit(&option);
         match self.call(call, action, limit).await? {
             CallAnswer::Accepted => Ok(Ok(())),
             CallAnswer::VoteChanged(actual) => Ok(Err(TransferLeaderError::VoteChanged {

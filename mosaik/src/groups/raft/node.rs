@@ -201,7 +201,8 @@ impl Node {
         SM: RaftStateMachine<Types, SnapshotData = Snapshot> + SnapshotSource,
     {
         let raft_config = Arc::new(config.raft()?);
-        let (me, timing) = (config.me, config.timing);
+        let me = config.me;
+        let timing = config.timing;
         let may_lack_entries = config.is_after_power_cut && log.last().is_some();
         let caution = Arc::new(Caution::new(may_lack_entries));
         let heartbeat = Arc::new(Heartbeat::new(timing));
@@ -376,7 +377,8 @@ impl Node {
         if self.inner.heartbeat.is_silent() {
             return Err(ReadError::NotConfirmed);
         }
-        let (since, limit) = (rt::now(), self.confirmation_limit());
+        let since = rt::now();
+        let limit = self.confirmation_limit();
         let longest = limit.saturating_mul(SLOW_CONFIRMATION);
         let longest = self.inner.heartbeat.clock.raft_duration(longest);
         let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(longest);
@@ -394,7 +396,8 @@ impl Node {
                     // The id has the term in which this member led at the time of the read, even if
                     // leadership has changed since.
                     let upto = types::log_id(read.log_id());
-                    let (term, at) = (upto.term, since);
+                    let term = upto.term;
+                    let at = since;
                     if self.is_acked_since(SentAt { term, at }) {
                         self.inner.heartbeat.confirmed();
                         return Ok(upto);
@@ -417,7 +420,8 @@ impl Node {
 
     /// Whether this member leads, and a majority has answered within the lease, if only to say that it works.
     fn is_answered(&self) -> bool {
-        let (status, lease) = (self.inner.status.borrow(), self.timing().election_max);
+        let status = self.inner.status.borrow();
+        let lease = self.timing().election_max;
         let answers = |member: &MemberId| {
             *member == self.server().me
                 || self
@@ -428,14 +432,14 @@ impl Node {
             && status
                 .membership
                 .as_ref()
-                .is_some_and(|it| it.is_quorum(answers))
+                .is_some_and(|membership| membership.is_quorum(answers))
     }
 
     /// Waits until the commit index reaches the index of `upto`, and returns the last committed
     /// entry. Fails if this member stops leading in `term`.
     async fn committed_in(&self, term: u64, upto: LogId) -> Result<LogId, ReadError> {
-        let (mut positions, mut role_metrics) =
-            (self.core().positions(), self.core().role_metrics());
+        let mut positions = self.core().positions();
+        let mut role_metrics = self.core().role_metrics();
         loop {
             let committed = positions.borrow_and_update().local_committed;
             let committed = committed.as_ref().map(types::log_id);
@@ -467,7 +471,8 @@ impl Node {
     /// openraft's own check is not enough, because it also counts the answer to an offered snapshot. A follower that
     /// needs no snapshot answers from its published vote, which may be outdated.
     fn is_acked_since(&self, since: SentAt) -> bool {
-        let (me, acked_heartbeats) = (self.inner.server.me, &self.inner.heartbeat.acked_heartbeats);
+        let me = self.inner.server.me;
+        let acked_heartbeats = &self.inner.heartbeat.acked_heartbeats;
         let status = self.inner.status.borrow();
         let membership = status.membership.as_ref();
         membership.is_some_and(|among| acked_heartbeats.is_majority_since(among, me, since))
@@ -657,7 +662,8 @@ impl Node {
         write: impl Future<Output = bool>,
     ) -> bool {
         let ready = async {
-            let (is_written, last) = (write.await, self.server().log.last());
+            let is_written = write.await;
+            let last = self.server().log.last();
             let has_stored = |status: &Status| {
                 status.replication.get(member).copied().flatten() >= last.map(|last| last.index)
             };

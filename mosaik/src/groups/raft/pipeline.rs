@@ -91,6 +91,7 @@ impl AppendStream {
         let mut out = Outgoing::default();
         let mut sent = VecDeque::new();
         let sent_at = sent_at(&append);
+        // If the caller cancels during the write, the stream may end within a frame, and must not be reused.
         self.busy = true;
         loop {
             let part = out.append(&mut append)?;
@@ -99,7 +100,8 @@ impl AppendStream {
                 break;
             }
         }
-        let (before, mut last_sent) = (self.asked, sent_at.at);
+        let before = self.asked;
+        let mut last_sent = sent_at.at;
         self.asked += sent.len() as u64;
         while let Some(mut step) = out.step() {
             self.tx.write_chunks(&mut step).await?;
@@ -111,6 +113,7 @@ impl AppendStream {
                 continue;
             }
             self.answered += 1;
+            // Answers come in order, so the first `before` answers belong to earlier requests.
             if self.answered > before {
                 let part = sent.pop_front().ok_or(ProtocolViolation::Answer)?;
                 self.rx.note(&answer, sent_at);
@@ -152,7 +155,9 @@ impl AppendStream {
             }
             let mut out = Outgoing::default();
             out.append(&mut encode(request.clone())?)?;
-            (self.busy, self.asked, *last_sent) = (true, self.asked + 1, rt::now());
+            self.busy = true;
+            self.asked += 1;
+            *last_sent = rt::now();
             while let Some(mut step) = out.step() {
                 self.tx.write_chunks(&mut step).await?;
             }
@@ -350,7 +355,8 @@ where
     S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 {
     let mut out = Outgoing::default();
-    let (mut input, mut delay) = (input.fuse(), CommitDelay::default());
+    let mut input = input.fuse();
+    let mut delay = CommitDelay::default();
     let mut more = true;
     while more {
         let next = async {

@@ -98,7 +98,7 @@ impl Caution {
 
     /// Describes the restriction, if there is one. `own` is the end of the local log.
     pub(super) fn describe(&self, own: Option<LogId>) -> Option<String> {
-        if let Some(lost) = lock(&self.lost).filter(|it| own < Some(*it)) {
+        if let Some(lost) = lock(&self.lost).filter(|lost| own < Some(*lost)) {
             return Some(format!(
                 "this member has lost entry {lost}, and votes only for a log that reaches it"
             ));
@@ -125,7 +125,8 @@ pub(super) async fn survey<F: Future<Output = Option<Option<LogId>>> + Send>(
     ask: impl Fn(MemberId) -> F,
 ) {
     let mut answered = BTreeSet::from([me]);
-    let (mut longest, mut since) = (None, None::<Instant>);
+    let mut longest = None;
+    let mut since = None::<Instant>;
     while caution.stance() != Stance::Unrestricted {
         let membership = status.borrow().membership.clone();
         let voters = membership
@@ -178,7 +179,8 @@ mod tests {
     #[test]
     fn restriction_follows_answers_and_ends_in_time() {
         let id = |term, index| LogId { term, index };
-        let (own, longer) = (id(2, 10), id(2, 11));
+        let own = id(2, 10);
+        let longer = id(2, 11);
         for (is_complete, waited, longest, expected) in [
             (false, Duration::ZERO, None, Stance::Abstains),
             (false, WAIT / 2, Some(longer), Stance::Abstains),

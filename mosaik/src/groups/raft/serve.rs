@@ -127,7 +127,7 @@ impl Server {
         metrics
             .membership_config
             .voter_ids()
-            .any(|it| it == self.me)
+            .any(|voter| voter == self.me)
     }
 
     /// This member's persisted vote.
@@ -387,7 +387,7 @@ impl<'s> Entries<'s> {
         let resumes = std::mem::take(&mut self.is_new)
             && append
                 .prev
-                .is_some_and(|it| it.term == append.vote.term && it.term == held.term)
+                .is_some_and(|prev| prev.term == append.vote.term && prev.term == held.term)
             && self.server.is_voter();
         if (self.purpose == Purpose::Heartbeat || resumes)
             && self.follows
@@ -450,7 +450,8 @@ impl<'s> Entries<'s> {
         answer: Option<Result<AppendResult<Types>, Fatal<Types>>>,
         frames: &mut Vec<u8>,
     ) -> Result<bool, ServeError> {
-        let (mut next, mut commits) = (Some(answer), None);
+        let mut next = Some(answer);
+        let mut commits = None;
         while let Some(answer) = next {
             let answer = answer.ok_or(ServeError::Stopped)?.map_err(stopped)?;
             let waiting = self.waiting.pop_front().ok_or(ServeError::Stopped)?;
@@ -472,6 +473,7 @@ impl<'s> Entries<'s> {
                 self.waiting.clear();
                 return Ok(false);
             }
+            // The latest commit implies the earlier ones, so one notification is enough.
             commits = waiting.commits.or(commits);
             let more = !self.waiting.is_empty();
             next = more.then(|| self.answers.next().now_or_never()).flatten();

@@ -112,7 +112,8 @@ async fn transfer(
 }
 
 async fn send_chunk(half: &mut SendHalf, chunk: Bytes) -> Result<(), CallError> {
-    let (len, limit) = (chunk.len(), MAX_FRAME);
+    let len = chunk.len();
+    let limit = MAX_FRAME;
     let header = u32::try_from(len).map_err(|_| EncodeError::TooLarge { len, limit })?;
     let mut frame = [Bytes::copy_from_slice(&header.to_le_bytes()), chunk];
     debug_assert_eq!(frame[0].len(), HEADER_LEN);

@@ -111,7 +111,10 @@ impl RaftSnapshotBuilder<Types> for Builder {
 
 fn classify(error: &io::Error) -> SnapshotFailure {
     let why = error.to_string();
-    if error.get_ref().is_some_and(|it| it.is::<Unencodable>()) {
+    if error
+        .get_ref()
+        .is_some_and(|cause| cause.is::<Unencodable>())
+    {
         SnapshotFailure::State(why)
     } else if is_full(error.kind()) {
         SnapshotFailure::NoRoom(why)

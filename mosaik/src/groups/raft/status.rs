@@ -122,7 +122,7 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
         now.contradiction = *contradiction.borrow_and_update();
         instants
             .0
-            .retain(|it, _| *it == server.me || now.last_contact.contains_key(it));
+            .retain(|member, _| *member == server.me || now.last_contact.contains_key(member));
         fresh_until = rt::now() + STALE;
         status.send_if_changed(now);
     }

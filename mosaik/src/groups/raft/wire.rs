@@ -177,7 +177,8 @@ impl Outgoing {
             suffices: append.suffices,
             entries: entries.iter().map(EntryHead::of).collect(),
         })?;
-        let (len, limit) = (head.len() + payloads, MAX_FRAME);
+        let len = head.len() + payloads;
+        let limit = MAX_FRAME;
         let header = u32::try_from(len).map_err(|_| EncodeError::TooLarge { len, limit })?;
         if len > limit {
             return Err(EncodeError::TooLarge { len, limit });
@@ -586,8 +587,8 @@ mod tests {
         for (append, held) in fine {
             assert_eq!(append.check(LEADER, held), Ok(()), "{append:?} {held:?}");
         }
-        let (mut uncommitted, mut foreign) =
-            (append(3, None, &[], None), append(3, None, &[], None));
+        let mut uncommitted = append(3, None, &[], None);
+        let mut foreign = append(3, None, &[], None);
         uncommitted.vote.committed = false;
         foreign.vote.candidate.boot = 2;
         let wrong: [(Append, TermAndCommit); 14] = [

@@ -164,13 +164,15 @@ impl World {
                 accept.spawn(async move { drop(Pool::accept(&[pool], incoming).await) });
             }
         });
-        let (serving, spawn) = (node.clone(), tasks.clone());
+        let serving = node.clone();
+        let spawn = tasks.clone();
         let panics = self.panics.clone();
         let ended_appends = Arc::<AtomicUsize>::default();
         let ended = ended_appends.clone();
         tasks.spawn(async move {
             while let Some(connection) = fresh.recv().await {
-                let (panics, each) = (panics.clone(), spawn.clone());
+                let panics = panics.clone();
+                let each = spawn.clone();
                 spawn.spawn(answer(
                     me,
                     serving.clone(),
@@ -315,7 +317,8 @@ async fn answer(
     ended_appends: Arc<AtomicUsize>,
 ) {
     while let Ok(halves) = connection.accept_bi().await {
-        let (node, panics) = (node.clone(), panics.clone());
+        let node = node.clone();
+        let panics = panics.clone();
         let peer = connection.peer();
         let ended_appends = ended_appends.clone();
         tasks.spawn(async move {
@@ -362,7 +365,8 @@ impl MemberConnections for PoolConnections {
         purpose: Purpose,
     ) -> futures::future::BoxFuture<'static, Result<(SendHalf, RecvHalf), OpenStreamError>> {
         self.opened.fetch_add(1, Ordering::Relaxed);
-        let (pool, from) = (self.pool.clone(), self.me);
+        let pool = self.pool.clone();
+        let from = self.me;
         let addr = lock(&self.book).get(&to.peer).cloned();
         Box::pin(async move {
             let addr = addr.ok_or(OpenStreamError::Down)?;

@@ -470,7 +470,8 @@ fn session_survives_stalled_sockets() {
     with_stalling_sockets(async |(send, (recv, _)), far| {
         let follower = async {
             let Link { tx, mut rx } = Link::<Answer, ()>::resume(far, MAX_FRAME);
-            let (mut tx, done) = (tx.into_half(), encode_frame(&Answer::Done, 8).unwrap());
+            let mut tx = tx.into_half();
+            let done = encode_frame(&Answer::Done, 8).unwrap();
             loop {
                 tokio::select! {
                     biased;
@@ -480,7 +481,8 @@ fn session_survives_stalled_sockets() {
             }
         };
         let leader = async {
-            let (heartbeat, mut contacts) = (Arc::<Heartbeat>::default(), 0);
+            let heartbeat = Arc::<Heartbeat>::default();
+            let mut contacts = 0;
             let mut append_stream = AppendStream::new((send, recv), FOLLOWER, heartbeat.clone());
             let (mut requests, input) = futures::channel::mpsc::channel(1);
             let mut session = session(&mut append_stream, input, IDLE_TIMEOUT);

@@ -283,7 +283,8 @@ struct DirectClient {
 impl DirectClient {
     /// Traces a message, waits for the latency, and returns the receiver.
     async fn carry(&self, what: String) -> Result<Raft<Types, Applied>, Unreachable<Types>> {
-        let (from, to) = (self.from.boot, self.to.boot);
+        let from = self.from.boot;
+        let to = self.to.boot;
         self.cluster.note(format!("{from} to {to}: {what}"));
         rt::sleep(rt::jitter(LATENCY)).await;
         let members = lock(&self.cluster.members);
@@ -292,7 +293,8 @@ impl DirectClient {
     }
 
     async fn answered(&self, what: String) {
-        let (from, to) = (self.from.boot, self.to.boot);
+        let from = self.from.boot;
+        let to = self.to.boot;
         rt::sleep(rt::jitter(LATENCY)).await;
         self.cluster.note(format!("{to} answers {from}: {what}"));
     }

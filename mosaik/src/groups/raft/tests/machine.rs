@@ -488,7 +488,10 @@ fn snapshot_write_error_is_reported_and_retried() {
         member.applied.recorder().snapshot_wanted().await;
         disk.disk().set_faults(|faults| faults.opens_left = Some(0));
         member.raft.trigger().snapshot().await.unwrap();
-        let failed = seen(member.applied.watch(), |it| it.snapshot_failure.is_some()).await;
+        let failed = seen(member.applied.watch(), |progress| {
+            progress.snapshot_failure.is_some()
+        })
+        .await;
         assert_eq!(failed.halted, None);
         let retried = member.applied.recorder().snapshot_wanted();
         rt::timeout(Duration::from_secs(60), retried).await.unwrap();
@@ -742,7 +745,8 @@ async fn snapshot_has_state_at_builder_creation() {
 
 #[tokio::test]
 async fn reply_digest_survives_snapshot_transfer() {
-    let (mut one, mut other) = (BareReplica::new().await, BareReplica::new().await);
+    let mut one = BareReplica::new().await;
+    let mut other = BareReplica::new().await;
     one.apply_to(DIGEST_EVERY + 1).await;
     build(one.machine.get_snapshot_builder().await).await;
     other.install(&one).await.unwrap();

@@ -498,7 +498,8 @@ async fn follower_stop_mid_replication_is_harmless() {
 async fn single_voter_sends_heartbeats_to_learners() {
     let (world, mut hosts) = World::founded(Options::default(), 1).await;
     hosts.push(world.join().await);
-    let (leads, learner) = (&hosts[0], &hosts[1]);
+    let leads = &hosts[0];
+    let learner = &hosts[1];
     let membership = leads.until(|s| s.membership.is_some()).await.membership;
     let change = Change {
         based_on: membership.unwrap().log_id,

@@ -46,10 +46,11 @@ async fn large_entries_trigger_snapshot_and_purge() {
         assert!(snapshot.index - purged.index <= 4, "{purged}, {snapshot}");
     }
     // The snapshot holds the purged start of the log, for members that join later.
-    let (all, (_, state)) = (leads.machine.payloads(), {
+    let all = leads.machine.payloads();
+    let (_, state) = {
         let snapshot = lock(&leads.machine.state).snapshot.clone();
         snapshot.unwrap()
-    });
+    };
     let kept: Vec<Bytes> = wire::decode(&state.content().await.unwrap()).unwrap();
     assert_eq!(all[..kept.len()], kept);
 }

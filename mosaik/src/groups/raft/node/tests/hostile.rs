@@ -41,7 +41,8 @@ pub(super) async fn pre_vote(host: &Host, to: MemberId) -> Result<bool, RPCError
 #[tokio::test(start_paused = true)]
 async fn unreachable_member_grants_no_pre_vote() {
     let world = World::new(Options::default());
-    let (asks, asked) = (world.join().await, world.join().await);
+    let asks = world.join().await;
+    let asked = world.join().await;
     assert_eq!(pre_vote(&asks, asked.me).await, Ok(true));
     let other_boot = MemberId {
         boot: 2,
@@ -71,7 +72,8 @@ fn number(random: &mut StdRng) -> u64 {
 }
 
 fn id(random: &mut StdRng) -> Option<LogId> {
-    let (term, index) = (number(random), number(random));
+    let term = number(random);
+    let index = number(random);
     random.random_bool(0.8).then_some(LogId { term, index })
 }
 
@@ -85,7 +87,8 @@ fn vote(random: &mut StdRng, from: MemberId) -> Vote {
 }
 
 fn call(random: &mut StdRng, from: MemberId) -> Call {
-    let (vote, last) = (vote(random, from), id(random));
+    let vote = vote(random, from);
+    let last = id(random);
     match random.random_range(0..3) {
         0 => Call::Vote {
             vote,

@@ -93,7 +93,8 @@ async fn offered(leads: &Host, to: &Host, offer: &Offer) -> Sender {
 #[tokio::test(start_paused = true)]
 async fn receiver_requests_only_missing_chunks() {
     let (_world, hosts) = behind().await;
-    let (leads, learner) = (leader(&hosts[..3]).await, &hosts[3]);
+    let leads = leader(&hosts[..3]).await;
+    let learner = &hosts[3];
     let (offer, snapshot) = offer(leads);
     let chunks = offer.header.chunks;
     assert!(chunks > 5);
@@ -130,7 +131,8 @@ async fn receiver_requests_only_missing_chunks() {
 #[tokio::test(start_paused = true)]
 async fn later_offer_supersedes_earlier() {
     let (_world, hosts) = behind().await;
-    let (leads, learner) = (leader(&hosts[..3]).await, &hosts[3]);
+    let leads = leader(&hosts[..3]).await;
+    let learner = &hosts[3];
     let (offer, _) = offer(leads);
     let mut links = Vec::new();
     for _ in 0..2 {
@@ -146,7 +148,8 @@ async fn later_offer_supersedes_earlier() {
 #[tokio::test(start_paused = true)]
 async fn invalid_offers_are_refused() {
     let (_world, hosts) = behind().await;
-    let (leads, learner) = (leader(&hosts[..3]).await, &hosts[3]);
+    let leads = leader(&hosts[..3]).await;
+    let learner = &hosts[3];
     let (sound, _) = offer(leads);
     let spoilt: [fn(&mut Offer); 7] = [
         |offer| offer.vote.committed = false,
@@ -196,10 +199,12 @@ fn uncommitted(from: MemberId, prev: Option<LogId>, ids: &[LogId]) -> Vec<u8> {
 #[tokio::test(start_paused = true)]
 async fn snapshot_replaces_entries_of_later_terms() {
     let (world, hosts) = behind().await;
-    let (leads, learner) = (leader(&hosts[..3]).await, &hosts[3]);
+    let leads = leader(&hosts[..3]).await;
+    let learner = &hosts[3];
     let (mut offer, snapshot) = offer(leads);
     let last = offer.header.last;
-    let (deposed, later) = (world.join().await, last.term + 1);
+    let deposed = world.join().await;
+    let later = last.term + 1;
     let id = |term, index| LogId { term, index };
     let ids = [id(last.term, 0), id(later, 1), id(later, 2)];
     let (mut send, recv) = deposed.open(learner.me, Purpose::Append).await;
