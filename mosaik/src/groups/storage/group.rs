@@ -332,7 +332,7 @@ impl LogView {
                     for record in records {
                         self.sizes.append(record.id.index, record.size());
                     }
-                    first = first.min(records.first().map_or(u64::MAX, |r| r.id.index));
+                    first = first.min(records.first().map_or(u64::MAX, |record| record.id.index));
                 }
                 Op::Truncate(after) => {
                     let next = after.map_or(0, |after| after.index + 1);

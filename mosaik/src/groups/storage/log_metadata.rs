@@ -127,10 +127,8 @@ mod tests {
 
     #[test]
     fn yield_record_round_trips() {
-        let (ours, other) = (
-            CharterId::from_bytes([1; 16]),
-            CharterId::from_bytes([2; 16]),
-        );
+        let ours = CharterId::from_bytes([1; 16]);
+        let other = CharterId::from_bytes([2; 16]);
         let Op::SetMetadata(number, Some(bytes)) = yields(ours, other) else {
             panic!("expected a metadata write");
         };

@@ -41,7 +41,9 @@ impl TailCache {
     }
 
     pub(super) fn append(&mut self, records: &[Record]) {
-        if let (true, Some(first)) = (self.records.is_empty(), records.first()) {
+        if self.records.is_empty()
+            && let Some(first) = records.first()
+        {
             self.first = first.id.index;
         }
         self.bytes += records.iter().map(Record::size).sum::<usize>();
@@ -64,7 +66,7 @@ impl TailCache {
         while self
             .records
             .front()
-            .is_some_and(|r| r.id.index <= upto.index)
+            .is_some_and(|record| record.id.index <= upto.index)
         {
             self.drop_first();
         }
@@ -74,6 +76,8 @@ impl TailCache {
     /// Registers an in-flight write. Entries from `first` on stay cached until the write is
     /// [done](Self::done).
     pub(super) fn begin(&mut self, first: u64) {
+        // After a truncation, the engine has stale entries from `first` on until this write is done. So the
+        // completion of an earlier write must not evict their replacements.
         for pending in self.pending.iter_mut().rev() {
             if *pending <= first {
                 break;
@@ -186,7 +190,9 @@ mod tests {
         #[test]
         #[ignore = "long"]
         fn cache_extends_to_end_of_log(steps in prop::collection::vec((0u8..5, 0u64..40), 0..100)) {
-            let (mut recent, mut purged, mut next) = (TailCache::new(0), 0, 0u64);
+            let mut recent = TailCache::new(0);
+            let mut purged = 0;
+            let mut next = 0u64;
             for (step, n) in steps {
                 match step {
                     0 | 1 => {

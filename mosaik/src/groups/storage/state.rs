@@ -120,6 +120,7 @@ impl GroupState {
 
     fn apply_one(&mut self, op: &Op) -> Result<(), Refusal> {
         match op {
+            // The index after this entry would overflow.
             Op::Truncate(Some(id)) | Op::Purge(id) if id.index == u64::MAX => {
                 return Err(Refusal::LastIndex(*id));
             }
@@ -138,6 +139,7 @@ impl GroupState {
             }
             Op::SetMetadata(number, None) => drop(self.metadata.remove(number)),
             Op::Erase { boot } => {
+                // The incarnation survives, so that older handles stay fenced.
                 let incarnation = self.incarnation;
                 *self = Self::new(*boot);
                 self.incarnation = incarnation;
@@ -208,16 +210,20 @@ impl GroupState {
     /// Within a term, the vote may only change to the leader that a majority has elected.
     fn set_vote(&mut self, vote: Vote) -> Result<(), Refusal> {
         if let Some(held) = self.vote {
-            let fine = if held.term == vote.term {
-                match (held.candidate == vote.candidate, held.committed) {
-                    (true, was) => vote.committed || !was,
-                    (false, was) => vote.committed && !was,
+            let is_allowed = if held.term == vote.term {
+                if held.candidate == vote.candidate {
+                    // An elected leader never becomes a candidate of the same term again.
+                    vote.committed || !held.committed
+                } else {
+                    // Our candidate may lose, but a term has only one leader.
+                    vote.committed && !held.committed
                 }
             } else {
                 held.term < vote.term
             };
-            if !fine {
-                let (held, got) = (held.term, vote.term);
+            if !is_allowed {
+                let held = held.term;
+                let got = vote.term;
                 return Err(Refusal::Vote { held, got });
             }
         }

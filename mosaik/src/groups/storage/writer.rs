@@ -299,9 +299,11 @@ impl WriterTask {
         }
         let failed = self.failed.borrow().clone();
         let (jobs, outcomes) = match failed {
+            // After a failed commit the content of the files is unknown, so nothing more is written.
             Some(failure) => (jobs, Err(failure)),
             None => {
-                let (engine, counters) = (self.engine.clone(), self.counters.clone());
+                let engine = self.engine.clone();
+                let counters = self.counters.clone();
                 rt::blocking(move || {
                     let changes: Vec<_> = jobs.iter().map(|(job, _)| &job.change).collect();
                     let began = rt::now();

@@ -38,7 +38,8 @@ const MAX_FOLDERS: u32 = 16;
 /// Fails on a disk error, or if snapshots show that the database is missing.
 pub(crate) fn prepare(dir: &Path) -> Result<bool, OpenError> {
     let fails = |error: io::Error| OpenError::io(dir, &error);
-    let (snapshots, path) = (dir.join(SNAPSHOTS), dir.join(DATABASE));
+    let snapshots = dir.join(SNAPSHOTS);
+    let path = dir.join(DATABASE);
     fs::create_dir_all(&snapshots).map_err(fails)?;
     finish_move(dir).map_err(fails)?;
     if let Some(other) = fs::list(&snapshots).map_err(fails)?.into_iter().next() {
@@ -140,7 +141,8 @@ fn finish_move(dir: &Path) -> io::Result<()> {
             fs::rename(&dir.join(name), &folder.join(name))?;
         }
     }
-    let (snapshots, kept) = (dir.join(SNAPSHOTS), folder.join(SNAPSHOTS));
+    let snapshots = dir.join(SNAPSHOTS);
+    let kept = folder.join(SNAPSHOTS);
     for path in fs::list(&snapshots)? {
         fs::rename(&path, &kept.join(path.file_name().unwrap_or_default()))?;
     }

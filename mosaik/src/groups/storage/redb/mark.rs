@@ -105,7 +105,8 @@ impl CommitMark {
         if sequence > self.sequence {
             let slot = encode(self.format, self.id, sequence);
             self.file.write_at(SLOTS[self.next], &slot)?;
-            (self.sequence, self.is_unsynced) = (sequence, true);
+            self.sequence = sequence;
+            self.is_unsynced = true;
         }
         Ok(())
     }
@@ -114,7 +115,8 @@ impl CommitMark {
     pub(super) fn sync(&mut self) -> io::Result<()> {
         if self.is_unsynced {
             self.file.sync_data()?;
-            (self.next, self.is_unsynced) = (1 - self.next, false);
+            self.next = 1 - self.next;
+            self.is_unsynced = false;
         }
         Ok(())
     }
@@ -125,7 +127,8 @@ impl CommitMark {
         if format != self.format {
             store(dir, &self.path, &encode(format, self.id, self.sequence))?;
             self.file = File::open(&self.path)?;
-            (self.format, self.is_unsynced) = (format, false);
+            self.format = format;
+            self.is_unsynced = false;
         }
         Ok(())
     }

@@ -334,7 +334,8 @@ impl LogEngine for Redb {
         self.with(|database| {
             let txn = database.begin_read()?;
             let table = txn.open_table(tables::RECORDS)?;
-            let (start, end) = (key(group, range.start), key(group, range.end));
+            let start = key(group, range.start);
+            let end = key(group, range.end);
             let mut records = Vec::new();
             let mut used = 0;
             for row in table.range::<&[u8; 40]>(&start..&end)? {
@@ -358,7 +359,8 @@ impl LogEngine for Redb {
         self.with(|database| {
             let txn = database.begin_read()?;
             let table = txn.open_table(tables::RECORDS)?;
-            let (start, end) = (key(group, first), key(group, u64::MAX));
+            let start = key(group, first);
+            let end = key(group, u64::MAX);
             let mut sizes = LogSizeIndex::new(first);
             for row in table.range::<&[u8; 40]>(&start..&end)? {
                 let (key, sealed) = row?;
@@ -409,7 +411,8 @@ fn write_changes(txn: &WriteTransaction, changes: &[Change]) -> Result<(), Error
 /// Applies `op` to the table of entries.
 fn write(records: &mut Records<'_>, group: GroupId, op: &Op) -> Result<(), Error> {
     let mut remove = |from: u64, to: u64| {
-        let (from, to) = (key(group, from), key(group, to));
+        let from = key(group, from);
+        let to = key(group, to);
         records.retain_in::<&[u8; 40], _>(&from..=&to, |_, _| false)
     };
     match op {

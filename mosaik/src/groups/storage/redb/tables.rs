@@ -76,9 +76,11 @@ pub(super) struct Contents {
 /// Loads everything except the entries, and checks that the stored entries match the group states.
 pub(super) fn load(path: &Path, txn: &ReadTransaction) -> Result<Contents, OpenError> {
     let damaged = |error: ::redb::Error| OpenError::damaged(path, error);
-    let numbers = txn.open_table(NUMBERS).map_err(|e| damaged(e.into()))?;
+    let numbers = txn
+        .open_table(NUMBERS)
+        .map_err(|error| damaged(error.into()))?;
     let number = |name: &str| {
-        let held = numbers.get(name).map_err(|e| damaged(e.into()))?;
+        let held = numbers.get(name).map_err(|error| damaged(error.into()))?;
         let held = held.map(|held| held.value());
         held.ok_or_else(|| OpenError::damaged(path, format!("it has no {name}")))
     };
@@ -94,9 +96,11 @@ pub(super) fn load(path: &Path, txn: &ReadTransaction) -> Result<Contents, OpenE
         }
     };
     let mut states = VecMap::new();
-    let table = txn.open_table(STATES).map_err(|e| damaged(e.into()))?;
-    for row in table.iter().map_err(|e| damaged(e.into()))? {
-        let (group, bytes) = row.map_err(|e| damaged(e.into()))?;
+    let table = txn
+        .open_table(STATES)
+        .map_err(|error| damaged(error.into()))?;
+    for row in table.iter().map_err(|error| damaged(error.into()))? {
+        let (group, bytes) = row.map_err(|error| damaged(error.into()))?;
         let state = decode_state(path, bytes.value())?;
         states.insert(GroupId::from_bytes(*group.value()), state);
     }
@@ -134,16 +138,24 @@ fn verify(
     states: &VecMap<GroupId, GroupState>,
 ) -> Result<(), OpenError> {
     let damaged = |error: ::redb::Error| OpenError::damaged(path, error);
-    let records = txn.open_table(RECORDS).map_err(|e| damaged(e.into()))?;
+    let records = txn
+        .open_table(RECORDS)
+        .map_err(|error| damaged(error.into()))?;
     let mut promised = 0;
     for (group, state) in states {
         let log = key(*group, 0)..=key(*group, u64::MAX);
         let mut log = records
             .range::<&[u8; KEY_LEN]>(log.start()..=log.end())
-            .map_err(|e| damaged(e.into()))?;
-        let first = log.next().transpose().map_err(|e| damaged(e.into()))?;
+            .map_err(|error| damaged(error.into()))?;
+        let first = log
+            .next()
+            .transpose()
+            .map_err(|error| damaged(error.into()))?;
         let first = first.map(|(key, value)| (*key.value(), value.value().to_vec()));
-        let last = log.next_back().transpose().map_err(|e| damaged(e.into()))?;
+        let last = log
+            .next_back()
+            .transpose()
+            .map_err(|error| damaged(error.into()))?;
         let last = last.map(|(key, value)| (*key.value(), value.value().to_vec()));
         let last = last.or_else(|| first.clone());
         let ends = first.as_ref().zip(last.as_ref());
@@ -163,7 +175,7 @@ fn verify(
         }
         promised += state.len();
     }
-    let held = records.len().map_err(|e| damaged(e.into()))?;
+    let held = records.len().map_err(|error| damaged(error.into()))?;
     if held != promised {
         let text = format!("it has {held} entries, and should have {promised}");
         return Err(OpenError::damaged(path, text));

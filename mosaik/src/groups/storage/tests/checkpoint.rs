@@ -15,7 +15,8 @@ use crate::{
 #[test]
 fn reads_match_memory_engine_and_rarely_checkpoint() {
     simulated(1, async |_| {
-        let (disk, memory) = (Redb::open(Path::new(DIR)).unwrap(), Volatile::new());
+        let disk = Redb::open(Path::new(DIR)).unwrap();
+        let memory = Volatile::new();
         let commit = |change| assert_eq!(disk.commit(&[&change]), memory.commit(&[&change]));
         let mut history = History::new("g", 1);
         let group = history.group;

@@ -124,7 +124,8 @@ async fn missing_file_is_named_in_error() {
 #[tokio::test]
 async fn rolled_back_database_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let (database, copy) = (dir.path().join("groups.redb"), dir.path().join("copy"));
+    let database = dir.path().join("groups.redb");
+    let copy = dir.path().join("copy");
     written(dir.path(), 3).await;
     fs::copy(&database, &copy).unwrap();
     written(dir.path(), 3).await;

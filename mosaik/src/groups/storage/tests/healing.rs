@@ -68,7 +68,8 @@ fn writes_after_failed_sync_survive_power_cut() {
 #[test]
 fn failed_sync_leaves_only_durable_data_in_the_cache() {
     simulated(1, async |machine| {
-        let (disk, database) = (machine.disk(), Path::new("d/groups.redb"));
+        let disk = machine.disk();
+        let database = Path::new("d/groups.redb");
         let (run, log) = open().await;
         append(&log, 20_000).await.unwrap();
         disk.set_faults(|faults| faults.sync_error = Some(io::ErrorKind::Other));
@@ -83,7 +84,8 @@ fn failed_sync_leaves_only_durable_data_in_the_cache() {
 
 #[test]
 fn move_keeps_files_and_ban_at_every_power_cut() {
-    let (dir, mark) = (Path::new(DIR), Path::new("d/groups.mark"));
+    let dir = Path::new(DIR);
+    let mark = Path::new("d/groups.mark");
     for after in 0.. {
         let is_complete = simulated(after, async |machine| {
             aside::prepare(dir).unwrap();

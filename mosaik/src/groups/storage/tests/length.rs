@@ -20,7 +20,8 @@ async fn longest(payload: usize) -> u64 {
     let run = Run::open(dir.path()).await.unwrap();
     let log = run.storage.open_group(group("g")).await.unwrap();
     let mut compaction = Compaction::new(Limits::default());
-    let (mut covered, mut most) = (0, 0);
+    let mut covered = 0;
+    let mut most = 0;
     for index in 0..300 * MIB / payload as u64 {
         let entry = record(1, index, vec![7; payload]);
         log.write(vec![Op::Append(vec![entry])]).await.unwrap();

@@ -95,7 +95,8 @@ impl History {
             let ops = self.next_ops();
             self.state.apply(&ops).unwrap();
             self.ops.push(ops.clone());
-            let (n, acked) = (self.ops.len(), self.acked.clone());
+            let n = self.ops.len();
+            let acked = self.acked.clone();
             let (result_tx, result_rx) = tokio::sync::oneshot::channel();
             let lazy = matches!(ops[..], [Op::Committed(_)]);
             log.submit(ops, !lazy, move |result| {

@@ -201,7 +201,8 @@ fn groups_share_a_sync() {
         };
         join_all((0..64).map(client)).await;
         let after = run.storage.counts();
-        let (commits, writes) = (after.commits - before.commits, after.writes - before.writes);
+        let commits = after.commits - before.commits;
+        let writes = after.writes - before.writes;
         assert_eq!(writes, 64 * 51);
         // During a sync, the other writes queue for the next sync: two commits per round.
         assert!(commits <= 110, "{writes} writes took {commits} commits");
@@ -263,7 +264,8 @@ fn full_disk_stops_all_groups_and_names_file() {
     simulated(1, async |machine| {
         let run = Run::open(Path::new(DIR)).await.unwrap();
         let [a, b] = ["a", "b"].map(|name| run.storage.open_group(group(name)));
-        let (a, b) = (a.await.unwrap(), b.await.unwrap());
+        let a = a.await.unwrap();
+        let b = b.await.unwrap();
         machine
             .disk()
             .set_faults(|faults| faults.capacity = Some(4 << 20));
