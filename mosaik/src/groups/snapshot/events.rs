@@ -91,7 +91,8 @@ mod tests {
             ([2, 2], false),
             ([2, 0], false),
         ] {
-            let (floor, run) = (1_u64, indexes.map(|index: u64| (index, "event")).to_vec());
+            let floor = 1_u64;
+            let run = indexes.map(|index: u64| (index, "event")).to_vec();
             let events = wire::encode(&(floor, vec![("schema", run)])).unwrap();
             write(&snapshot, &wire::decode(&events).unwrap()).unwrap();
             assert_eq!(read(&snapshot).is_ok(), is_read, "{indexes:?}");
@@ -104,7 +105,8 @@ mod tests {
         let snapshot = dir.path().join("group.1.snapshot");
         assert_eq!(read(&snapshot).unwrap(), None);
 
-        let (mut journal, charter) = (Journal::default(), CharterId::from_bytes([1; 16]));
+        let mut journal = Journal::default();
+        let charter = CharterId::from_bytes([1; 16]);
         journal.emit(&Bytes::from_static(b"schema"), b"event");
         journal.commit(charter, 1);
         let events = journal.save(charter, 1).unwrap();

@@ -85,7 +85,8 @@ impl Header {
             return Err(HeaderError::Format { found });
         }
         if (self.group, self.charter_id) != (group, charter_id) {
-            let (group, charter_id) = (self.group, self.charter_id);
+            let group = self.group;
+            let charter_id = self.charter_id;
             return Err(HeaderError::Foreign { group, charter_id });
         }
         if self.bytes > MAX_SNAPSHOT {

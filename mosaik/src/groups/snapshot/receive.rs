@@ -49,6 +49,7 @@ impl Receiving {
             io::Error::new(io::ErrorKind::ResourceBusy, text)
         })?;
         let partial = store.state().partial.take();
+        // The header holds the digest of all chunks, so an equal header means equal bytes, whoever sends them.
         let incoming = match partial.filter(|partial| partial.header == header) {
             Some(partial) => partial,
             None => Incoming::begin(store, header).await?,
@@ -83,7 +84,12 @@ impl Receiving {
     /// Fails if chunks are missing, if the chunks do not match the header's digest, or on a disk
     /// error.
     pub(crate) async fn finish(mut self) -> io::Result<Snapshot> {
-        if self.next() < self.incoming.as_ref().map_or(0, |i| i.header.chunks) {
+        if self.next()
+            < self
+                .incoming
+                .as_ref()
+                .map_or(0, |incoming| incoming.header.chunks)
+        {
             let text = format!("a snapshot ends before chunk {}", self.next());
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
         }
@@ -108,7 +114,8 @@ impl Incoming {
     async fn begin(store: &Arc<SnapshotStoreInner>, header: Header) -> io::Result<Self> {
         store.sweep().await;
         let location = if let Some(dir) = store.dir.clone() {
-            let (group, stale_files) = (store.group, store.stale_files.clone());
+            let group = store.group;
+            let stale_files = store.stale_files.clone();
             let create = move || Draft::create(&dir, group, &stale_files);
             Partial::File(Arc::new(rt::retry_blocking(create).await?))
         } else {

@@ -343,6 +343,7 @@ impl SnapshotStore {
         let Current { snapshot, pointer } = {
             let _one = self.shared.replacing.lock().await;
             let current = self.shared.offer(snapshot)?;
+            // Even if the offer has changed nothing, a cancelled call may have left the log with the older pointer.
             if log.state().metadata.get(&SNAPSHOT_KEY) != Some(&current.pointer) {
                 let mut ops = Vec::new();
                 if purge {
@@ -432,7 +433,7 @@ impl SnapshotStoreInner {
         if state
             .current
             .as_ref()
-            .is_some_and(|c| c.pointer == *pointer)
+            .is_some_and(|current| current.pointer == *pointer)
         {
             state.replaced.clear();
         }
