@@ -150,7 +150,8 @@ impl GroupTypes {
 
     /// Describes the deployment over `deployed`. An error says why the members would be refused.
     pub(crate) fn replacing(&self, deployed: &Self) -> Result<String, String> {
-        let (old, new) = (&deployed.current, &self.current);
+        let old = &deployed.current;
+        let new = &self.current;
         let previous = self.previous.as_deref();
         let runs = runs(new, previous, old)?;
         runs.in_revision(revisions(new), previous.map(revisions), old.revision())?;

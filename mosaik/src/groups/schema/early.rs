@@ -43,7 +43,9 @@ impl EarlyValues {
 
 impl fmt::Display for EarlyValues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (count, path, peer) = (self.count, self.path.escape_debug(), self.peer.short());
+        let count = self.count;
+        let path = self.path.escape_debug();
+        let peer = self.peer.short();
         let plural = if count == 1 { "" } else { "s" };
         write!(f, "{count} early value{plural} of `{path}` on {peer}")
     }

@@ -52,13 +52,14 @@ pub(crate) fn runs(
     current.check_slots(written)?;
     // Members tell two programs apart by digests, so a changed length alone cannot start a conversion.
     let mut changes = current.replicated_differences(written);
-    let (timers, written_timers) = (current.timers(), written.timers());
+    let timers = current.timers();
+    let written_timers = written.timers();
     let has_other_types = current.clauses_besides_revision() != written.clauses_besides_revision()
         || changes.any(|(_, new, old)| new.full.schema != old.full.schema);
     if has_other_types && previous.is_some_and(|old| !old.differs_besides_revision(written)) {
         return Ok(Runs::Previous);
     }
-    if let Some(lost) = written_timers.iter().find(|it| !it.is_among(&timers)) {
+    if let Some(lost) = written_timers.iter().find(|timer| !timer.is_among(&timers)) {
         let lost = lost.clause();
         return Err(format!(
             "this program lacks the group's {}; only `previous` can remove a timer or change its key",
@@ -69,7 +70,7 @@ pub(crate) fn runs(
     if let Some(lost) = written
         .settings()
         .iter()
-        .find(|it| it.among(&settings).is_none())
+        .find(|setting| setting.among(&settings).is_none())
     {
         return Err(format!(
             "this program lacks the group's `{} {}`; only `previous` can remove or change that declaration",
@@ -180,7 +181,8 @@ mod tests {
         role: Role,
         words: &str,
     ) {
-        let (old, new) = (schema::<Old>(role), schema::<New>(role));
+        let old = schema::<Old>(role);
+        let new = schema::<New>(role);
         let verdict = runs(&new, None, &old).err().unwrap_or("fits".into());
         assert!(verdict.contains(words), "{verdict}");
         assert_eq!(runs(&new, Some(&old), &old), Ok(Runs::Previous));

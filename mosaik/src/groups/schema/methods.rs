@@ -43,9 +43,9 @@ impl GroupSchema {
                 returns: &self.parts.get(&(result, number))?.full.schema,
             })
         });
-        all.filter(move |it| wanted.is_none_or(|name| name == it.name))
-            .filter(move |it| !(has_layer && it.name.contains('.')))
-            .filter(|it| !self.is_retired(it.name))
+        all.filter(move |method| wanted.is_none_or(|name| name == method.name))
+            .filter(move |method| !(has_layer && method.name.contains('.')))
+            .filter(|method| !self.is_retired(method.name))
     }
 
     /// The kinds and keys of a store's collections.

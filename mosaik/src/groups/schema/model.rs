@@ -99,7 +99,7 @@ impl GroupSchema {
                 let commands = self
                     .collections
                     .iter()
-                    .take_while(|it| !it.starts_with(RETIRED));
+                    .take_while(|line| !line.starts_with(RETIRED));
                 &self.collections[..commands.count()]
             }
         }

@@ -340,7 +340,8 @@ impl Versions {
     }
 
     fn select(&self, base: Arc<GroupSchema>, state: SchemaState) -> Arc<Selection> {
-        let (current, previous) = (&self.current, self.previous.as_ref());
+        let current = &self.current;
+        let previous = self.previous.as_ref();
         let written = state.over(&base);
         let revision = written.revision();
         let previous_revisions = previous.map(|old| old.revisions);

@@ -29,7 +29,7 @@ impl Setting {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (kind, rest) = text.strip_prefix("with ")?.split_once(' ')?;
         let (names, values) = rest.split_once(" = ").unwrap_or((rest, ""));
-        let values = values.split_whitespace().map(|it| it.parse().ok());
+        let values = values.split_whitespace().map(|value| value.parse().ok());
         Some(Self {
             kind: kind.into(),
             names: names.split(' ').map(Into::into).collect(),
@@ -47,8 +47,8 @@ impl Setting {
 
     /// Finds the version of this setting that another program has. Its values may differ.
     pub(crate) fn among<'a>(&self, others: &'a [Self]) -> Option<&'a Self> {
-        let mut others = others.iter().filter(|it| it.kind == self.kind);
-        others.find(|other| self.names.iter().any(|it| other.names.contains(it)))
+        let mut others = others.iter().filter(|other| other.kind == self.kind);
+        others.find(|other| self.names.iter().any(|name| other.names.contains(name)))
     }
 }
 
@@ -116,7 +116,7 @@ mod tests {
             "with remember new old = 7 8",
             "with outbox old",
         ];
-        let [written, renamed, added] = texts.map(|it| Setting::parse(it).unwrap());
+        let [written, renamed, added] = texts.map(|text| Setting::parse(text).unwrap());
         assert_eq!([&written, &renamed, &added].map(Setting::clause), texts);
         let ids = [renamed.id(), added.id()];
         let settings = Settings::new(&[renamed, added], &[written], 1, &Arc::default()).unwrap();

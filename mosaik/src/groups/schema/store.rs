@@ -92,7 +92,10 @@ impl GroupSchema {
     /// Checks that this program has each collection of `written` in its slot.
     pub(crate) fn check_slots(&self, written: &Self) -> Result<(), String> {
         let stored = written.store_commands();
-        if let Some(lost) = stored.iter().find(|it| self.slot_of(it).is_none()) {
+        if let Some(lost) = stored
+            .iter()
+            .find(|command| self.slot_of(command).is_none())
+        {
             return Err(format!(
                 "this program lacks {}; give a renamed field `#[collection(name = \"{}\")]`, and keep an \
                  unwanted field in its place with `#[collection(retired)]`",
@@ -123,7 +126,9 @@ impl GroupSchema {
     }
 
     fn slot_of(&self, command: &str) -> Option<usize> {
-        self.store_commands().iter().position(|it| it == command)
+        self.store_commands()
+            .iter()
+            .position(|known| known == command)
     }
 
     /// Whether a store that writes this schema has no value of the part's type.
@@ -148,7 +153,11 @@ impl GroupSchema {
         }
         // The stamps precede the collections.
         let mut is_copied = vec![false];
-        is_copied.extend(self.store_commands().iter().map(|it| self.is_retired(it)));
+        is_copied.extend(
+            self.store_commands()
+                .iter()
+                .map(|command| self.is_retired(command)),
+        );
         Transcoder::of_list(from, to, &is_copied)
     }
 

@@ -107,6 +107,7 @@ impl SchemaState {
             },
             schema: Some(switch.schema.clone()),
             retired,
+            // A switch ends the hold, unless it only refreshes a placer's record.
             is_held: self.is_held && is_refresh,
             switched_at: self.switched_at,
         }

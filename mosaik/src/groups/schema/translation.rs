@@ -47,7 +47,8 @@ pub(crate) struct Untranslatable {
 
 impl Translation {
     pub(crate) fn new(program: &Arc<ProgramSchema>, group: &GroupSchema, tag: SchemaTag) -> Self {
-        let (mut inbound, mut outbound) = (VecMap::new(), VecMap::new());
+        let mut inbound = VecMap::new();
+        let mut outbound = VecMap::new();
         for (key, own, written) in program.schema.differences(group) {
             let plan = |from, to| {
                 group
@@ -242,7 +243,8 @@ impl Walk<'_> {
             if self.program.schema.is_named {
                 let number = self.rest.first_chunk().copied().map(u64::from_le_bytes);
                 // The program's decoder reports an unknown method.
-                let Some(number) = number.filter(|n| self.program.skips.contains_key(&(role, *n)))
+                let Some(number) =
+                    number.filter(|number| self.program.skips.contains_key(&(role, *number)))
                 else {
                     break;
                 };
