@@ -55,6 +55,7 @@ impl Version {
         if selection.state.tag != SchemaTag::default() || self.named != program.is_named() {
             return Err(Refusal::Machine);
         }
+        // Without names, single methods cannot be compared, so all types must be equal.
         if !self.named {
             let same = selection.translation.is_identity()
                 && self.fingerprint.0 == selection.running.schema.fingerprint();

@@ -393,7 +393,7 @@ impl Standing {
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        self.zone.as_ref().is_none_or(|it| it.len() <= MAX_ZONE)
+        self.zone.as_ref().is_none_or(|zone| zone.len() <= MAX_ZONE)
     }
 }
 
