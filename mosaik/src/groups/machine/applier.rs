@@ -523,6 +523,7 @@ impl Applier {
         let ctx = self.context(id, place, caller);
         let used = &mut self.state.used;
         let outputs = &mut self.scratch;
+        debug_assert!(outputs.is_empty(), "an earlier reply has left bytes behind");
         let numbers = &mut |number| used.add(number);
         let machine = &mut self.machine;
         let ends = Vec::new();
@@ -661,6 +662,10 @@ impl Applier {
             is_new = restored.is_ok();
             is_new
         });
+        debug_assert!(
+            state.imports.is_sound(),
+            "a restore would reject this partial import"
+        );
         if is_new {
             self.machine.imported(*self.charter_id.as_bytes(), index);
             self.recorder.imported(index);
@@ -852,6 +857,7 @@ impl Applier {
     /// Keeps an in-memory checkpoint to roll back to. This is only an optimization, so failure is
     /// ignored.
     pub(super) fn keep(&mut self) {
+        debug_assert!(!self.broken, "a checkpoint must hold only whole entries");
         // A large state must not have a second copy in memory. The next undo reads the snapshot instead.
         if self.recorder.has_costly_copy() {
             return self.forget();

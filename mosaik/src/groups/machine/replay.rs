@@ -201,6 +201,7 @@ fn undo(
     let _readers = WaitingReaders(applier.machine().outage().clone());
     loop {
         rewind(applier, record.id.index, store, log)?;
+        debug_assert!(applier.is_hidden(), "readers must not see a rewound state");
         // Readers may have seen the first items of this entry, so they wait for the whole entry.
         match applier.apply(record) {
             Ok(replies) => {

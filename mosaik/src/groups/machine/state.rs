@@ -177,6 +177,10 @@ impl Digests {
                 at: index,
                 digest: self.running,
             });
+            debug_assert!(
+                self.remembered.len() <= DIGESTS,
+                "a restore would reject these digests"
+            );
         }
     }
 

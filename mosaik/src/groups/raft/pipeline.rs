@@ -443,6 +443,10 @@ impl SendWindow {
 
     /// Encodes `append` into `out`, and records its frames as in flight.
     fn send(&self, append: Option<Append>, out: &mut Outgoing) -> Result<(), EncodeError> {
+        debug_assert!(
+            self.has_room(),
+            "only the last request may exceed the window"
+        );
         let Some(mut append) = append else {
             return Ok(());
         };

@@ -437,6 +437,10 @@ impl<'s> Entries<'s> {
     ) -> Result<(), ServeError> {
         self.bytes += waiting.size;
         self.waiting.push_back(waiting);
+        debug_assert!(
+            self.waiting.len() <= MAX_IN_FLIGHT,
+            "requests must not pile up"
+        );
         let feed = self.feed.as_ref().ok_or(ServeError::Stopped)?;
         // The channel has capacity for all pending requests.
         feed.try_send(Box::new(request))

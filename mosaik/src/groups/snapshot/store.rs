@@ -423,6 +423,12 @@ impl SnapshotStoreInner {
         let pointer = Pointer::new(snapshot.header(), snapshot.name())?.encode()?;
         let current = Current { snapshot, pointer };
         let replaced = state.current.replace(current.clone());
+        debug_assert!(
+            replaced
+                .as_ref()
+                .is_none_or(|old| old.snapshot.header().last.index <= last.index),
+            "an older snapshot must never become current"
+        );
         state.replaced.extend(replaced);
         Ok(current)
     }

@@ -48,6 +48,12 @@ impl TailCache {
         }
         self.bytes += records.iter().map(Record::size).sum::<usize>();
         self.records.extend(records.iter().cloned());
+        debug_assert!(
+            self.records
+                .back()
+                .is_none_or(|last| last.id.index + 1 == self.first + self.records.len() as u64),
+            "the cached entries must be consecutive"
+        );
     }
 
     /// Removes all entries that follow `after`.
@@ -85,6 +91,10 @@ impl TailCache {
             *pending = first;
         }
         self.pending.push_back(first);
+        debug_assert!(
+            self.pending.iter().is_sorted(),
+            "the oldest write must protect the entries of all later writes"
+        );
     }
 
     /// Completes the oldest in-flight write, and evicts durable entries that exceed the limits.

@@ -93,6 +93,10 @@ impl Wal {
         if frame.len() > free {
             return Ok(false);
         }
+        debug_assert!(
+            self.next.is_multiple_of(ALIGNMENT),
+            "recovery would miss this frame"
+        );
         self.file.write_at(self.next as u64, &frame)?;
         self.file.sync_data()?;
         self.next += frame.len().next_multiple_of(ALIGNMENT);
