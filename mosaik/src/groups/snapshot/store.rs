@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     groups::{
-        machine::{applier::StateImage, captured::check_readable, erased_machine::dropping},
+        machine::{applier::StateImage, captured::check_readable, guard::dropping},
         proto::{founding::charter::CharterId, log_id::LogId},
         storage::{
             GroupLog, Op, OpenError, ReadError, WriteError,
@@ -343,6 +343,7 @@ impl SnapshotStore {
         let Current { snapshot, pointer } = {
             let _one = self.shared.replacing.lock().await;
             let current = self.shared.offer(snapshot)?;
+            // Even if the offer has changed nothing, a cancelled call may have left the log with the older pointer.
             if log.state().metadata.get(&SNAPSHOT_KEY) != Some(&current.pointer) {
                 let mut ops = Vec::new();
                 if purge {
@@ -422,6 +423,12 @@ impl SnapshotStoreInner {
         let pointer = Pointer::new(snapshot.header(), snapshot.name())?.encode()?;
         let current = Current { snapshot, pointer };
         let replaced = state.current.replace(current.clone());
+        debug_assert!(
+            replaced
+                .as_ref()
+                .is_none_or(|old| old.snapshot.header().last.index <= last.index),
+            "an older snapshot must never become current"
+        );
         state.replaced.extend(replaced);
         Ok(current)
     }
@@ -432,7 +439,7 @@ impl SnapshotStoreInner {
         if state
             .current
             .as_ref()
-            .is_some_and(|c| c.pointer == *pointer)
+            .is_some_and(|current| current.pointer == *pointer)
         {
             state.replaced.clear();
         }

@@ -41,11 +41,19 @@ impl TailCache {
     }
 
     pub(super) fn append(&mut self, records: &[Record]) {
-        if let (true, Some(first)) = (self.records.is_empty(), records.first()) {
+        if self.records.is_empty()
+            && let Some(first) = records.first()
+        {
             self.first = first.id.index;
         }
         self.bytes += records.iter().map(Record::size).sum::<usize>();
         self.records.extend(records.iter().cloned());
+        debug_assert!(
+            self.records
+                .back()
+                .is_none_or(|last| last.id.index + 1 == self.first + self.records.len() as u64),
+            "the cached entries must be consecutive"
+        );
     }
 
     /// Removes all entries that follow `after`.
@@ -64,7 +72,7 @@ impl TailCache {
         while self
             .records
             .front()
-            .is_some_and(|r| r.id.index <= upto.index)
+            .is_some_and(|record| record.id.index <= upto.index)
         {
             self.drop_first();
         }
@@ -74,6 +82,8 @@ impl TailCache {
     /// Registers an in-flight write. Entries from `first` on stay cached until the write is
     /// [done](Self::done).
     pub(super) fn begin(&mut self, first: u64) {
+        // After a truncation, the engine has stale entries from `first` on until this write is done. So the
+        // completion of an earlier write must not evict their replacements.
         for pending in self.pending.iter_mut().rev() {
             if *pending <= first {
                 break;
@@ -81,6 +91,10 @@ impl TailCache {
             *pending = first;
         }
         self.pending.push_back(first);
+        debug_assert!(
+            self.pending.iter().is_sorted(),
+            "the oldest write must protect the entries of all later writes"
+        );
     }
 
     /// Completes the oldest in-flight write, and evicts durable entries that exceed the limits.
@@ -186,7 +200,9 @@ mod tests {
         #[test]
         #[ignore = "long"]
         fn cache_extends_to_end_of_log(steps in prop::collection::vec((0u8..5, 0u64..40), 0..100)) {
-            let (mut recent, mut purged, mut next) = (TailCache::new(0), 0, 0u64);
+            let mut recent = TailCache::new(0);
+            let mut purged = 0;
+            let mut next = 0u64;
             for (step, n) in steps {
                 match step {
                     0 | 1 => {
