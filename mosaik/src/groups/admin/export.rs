@@ -19,6 +19,7 @@ use crate::{
     groups::{
         Groups,
         common::{error::Refusal, options},
+        machine::recorder::{Cause, Gates},
         member::{
             local_member::LocalMember, peers::PeerConnection, replica::Replica, stopped::Stopped,
         },
@@ -590,8 +591,8 @@ impl Chunks {
             let image = image.ok_or(ExportRefused::NoState)?;
             let version = image.last().index;
             // The review may lag behind the image. After the time limit, the state counts as unconfirmed.
-            let _ = rt::timeout(CATCH_UP_TIMEOUT, recorder.until(|gates| !gates.is_unjudged)).await;
-            let assurance = if recorder.gates().is_contradicted {
+            let _ = rt::timeout(CATCH_UP_TIMEOUT, recorder.until(Gates::is_judged)).await;
+            let assurance = if recorder.gates().has(Cause::Contradicted) {
                 Assurance::Contradicted
             } else if has_caught_up && recorder.is_certain() {
                 Assurance::Current

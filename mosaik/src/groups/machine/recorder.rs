@@ -7,6 +7,7 @@
 
 mod answers;
 mod copies;
+mod doubt;
 mod gates;
 mod panics;
 
@@ -22,6 +23,7 @@ use tokio::sync::Notify;
 use self::copies::{CopyBudget, Room};
 pub(crate) use self::{
     copies::{DigestCopy, HeldCopy, Wish},
+    doubt::Cause,
     gates::Gates,
 };
 use super::{erased_machine::Machine, state::DIGEST_EVERY};

@@ -4,7 +4,10 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use crate::{
     groups::{
-        machine::{Machine, recorder::Recorder},
+        machine::{
+            Machine,
+            recorder::{Gates, Recorder},
+        },
         raft::Node,
         snapshot::store::SnapshotStore,
         storage::GroupLog,
@@ -87,7 +90,7 @@ impl Expiry {
         // A snapshot would bind a group without commands to its types.
         if !self.log.is_volatile() && self.recorder.position().has_history {
             // After a crash, a member is online before it has digested its replay. If the wait fails, `check` says why.
-            let judged = self.recorder.until(|gates| !gates.is_unjudged);
+            let judged = self.recorder.until(Gates::is_judged);
             _ = rt::timeout(VERDICT, judged).await;
             self.check_voters()?;
             self.check().await?;

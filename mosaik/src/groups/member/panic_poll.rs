@@ -15,7 +15,11 @@ use super::{comparison::Comparison, peers::PeerConnection};
 use crate::{
     compact::VecMap,
     groups::{
-        machine::{FatalError, recorder::Recorder, stored_panics},
+        machine::{
+            FatalError,
+            recorder::{Gates, Recorder},
+            stored_panics,
+        },
         message::peer::{GroupHeader, Header, Kind},
         proto::{
             founding::charter::CharterId,
@@ -134,7 +138,7 @@ impl PanicPoll {
                 return;
             }
             // The verdict depends on whether the replay is contradicted.
-            recorder.until(|gates| !gates.is_unjudged).await;
+            recorder.until(Gates::is_judged).await;
             let Some(question) = recorder.panics(Panics::question) else {
                 tokio::select! {
                     biased;
@@ -315,7 +319,7 @@ impl PanicPoll {
     async fn answer_soon(&self, question: &Question) -> Answer {
         let reached = async {
             let recorder = self.recorder();
-            recorder.until(|gates| !gates.is_unjudged).await;
+            recorder.until(Gates::is_judged).await;
             let has_result = |panics: &Panics| panics.answer(question, true) != Answer::Behind;
             recorder.until_applied(&has_result).await;
         };
@@ -332,8 +336,7 @@ impl PanicPoll {
     }
 
     fn answer(&self, question: &Question) -> Answer {
-        let gates = self.recorder().gates();
-        let is_sound = !gates.is_out && !gates.is_contradicted && gates.failed_switch.is_none();
+        let is_sound = self.recorder().gates().may_testify();
         self.recorder()
             .panics(|panics| panics.answer(question, is_sound))
     }

@@ -286,8 +286,7 @@ impl Replica {
 
     /// Whether the state will be replaced with the state of a peer. Its answers and events may have been wrong.
     pub(crate) fn is_disowned(&self) -> bool {
-        let gates = self.comparison.recorder().gates();
-        gates.is_out || gates.is_replaced
+        self.comparison.recorder().gates().is_disowned()
     }
 
     /// Returns an image of the state, which may already hold some entries after its last entry. Returns

@@ -108,7 +108,7 @@ impl Turn {
                 biased;
                 () = revoked.cancelled() => {}
                 () = deposed => {}
-                () = own.comparison().recorder().until(|it| it.is_contradicted) => {}
+                () = own.comparison().recorder().until(Gates::ends_turn) => {}
                 () = watch_lead(&watched, other) => {}
             }
         }

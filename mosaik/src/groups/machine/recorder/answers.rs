@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, fmt};
 
-use super::{Gates, Recorder};
+use super::{Gates, Recorder, doubt::Action};
 use crate::rt::lock;
 
 /// Makes some entries visible, and answers their callers.
@@ -22,7 +22,7 @@ impl Recorder {
         if gates.withholds() {
             return;
         }
-        if gates.delays_from.is_some() {
+        if gates.forbids(Action::Publish) {
             delayed.0.push_back((applied, Box::new(deliver)));
             return;
         }

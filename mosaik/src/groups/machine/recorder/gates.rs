@@ -1,33 +1,23 @@
 //! Withholds a replica that is in doubt, and keeps its log.
+//!
+//! The applier and the review record the causes here. Other tasks ask what the replica may do, and
+//! the [table of causes](super::doubt) decides.
 
-use super::{Inner, Recorder};
+use super::{
+    Inner, Recorder,
+    doubt::{Action, Cause, Causes},
+};
 use crate::{groups::proto::comparison::FailedSwitch, rt::lock};
 
-/// The reasons to withhold a replica or to keep its log.
+/// The current causes for doubting a replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gates {
-    /// A switch that has failed here, until it is known to have failed everywhere.
+    /// The causes that carry no data. The next two fields stand for the others.
+    plain_causes: Causes,
+    /// The switch that has failed here, while [`Cause::FailedSwitch`] holds.
     pub(crate) failed_switch: Option<FailedSwitch>,
-    /// Whether the replica is out of service until it is repaired.
-    pub(crate) is_out: bool,
-    /// Whether the replica stops to take the state of a peer.
-    pub(crate) is_replaced: bool,
-    /// Whether a panic has torn the state, and the undo cannot read its snapshot.
-    pub(crate) is_torn: bool,
-    /// Whether the log is needed to restore results that a replay has changed.
-    pub(crate) keeps_log: bool,
-    /// Whether the replica has passed a panic without a verdict, or is overruled.
-    doubts_panic: bool,
-    /// The first entry without a verdict, while the replica runs ahead.
+    /// The first entry without a verdict, while [`Cause::RunsAhead`] holds.
     pub(super) delays_from: Option<u64>,
-    /// Whether the log has a panic that a rollback to a version before 0.1.4 may turn into a success.
-    has_unaware_panic: bool,
-    /// Whether the replay has yet to be compared with the stored digests and the logged completions.
-    pub(crate) is_unjudged: bool,
-    /// Whether that comparison has failed.
-    pub(crate) is_contradicted: bool,
-    /// Whether the results or the state differ from those of a peer.
-    pub(crate) differs: bool,
     /// The applied index that was not published because the replica is withheld or runs ahead.
     unpublished: Option<u64>,
 }
@@ -35,22 +25,73 @@ pub(crate) struct Gates {
 impl Gates {
     /// Whether the replica must answer nothing.
     pub(crate) fn withholds(&self) -> bool {
-        self.is_out || self.is_torn || self.failed_switch.is_some() || self.doubts_panic
+        self.forbids(Action::Answer)
     }
 
     /// Whether a snapshot may replace the log.
     pub(crate) fn allows_snapshot(&self) -> bool {
-        !self.withholds() && !self.keeps_log && self.delays_from.is_none()
+        !self.forbids(Action::Snapshot)
     }
 
     /// Whether leader tasks and outboxes may act on the state.
     pub(crate) fn is_trusted(&self) -> bool {
-        !self.withholds() && !self.is_unjudged && !self.is_contradicted
+        !self.forbids(Action::RunTasks)
+    }
+
+    /// Whether running leader tasks must stop, even if the member still leads.
+    pub(crate) fn ends_turn(&self) -> bool {
+        self.forbids(Action::KeepTurn)
     }
 
     /// Whether a snapshot may be taken that the length of the log does not call for.
     pub(crate) fn allows_extra_snapshot(&self) -> bool {
-        self.allows_snapshot() && self.is_trusted() && !self.differs && !self.has_unaware_panic
+        !self.forbids(Action::ExtraSnapshot)
+    }
+
+    /// Whether the member should tell its peers that it is failing, so that another member leads.
+    pub(crate) fn avoids_lead(&self) -> bool {
+        self.forbids(Action::Lead)
+    }
+
+    /// Whether the replica counts as sound when a peer asks about a panic.
+    pub(crate) fn may_testify(&self) -> bool {
+        !self.forbids(Action::Testify)
+    }
+
+    /// Whether the replica's earlier answers and events may have been wrong.
+    pub(crate) fn is_disowned(&self) -> bool {
+        self.forbids(Action::Vouch)
+    }
+
+    /// Whether the review has finished checking the replay, with either result.
+    pub(crate) fn is_judged(&self) -> bool {
+        !self.has(Cause::Unjudged)
+    }
+
+    /// Whether one cause holds. Use this to name the cause to a user, and the methods above to
+    /// decide what the replica may do.
+    pub(crate) fn has(&self, cause: Cause) -> bool {
+        self.causes().contains(cause)
+    }
+
+    /// Adds or removes a cause that carries no data.
+    pub(crate) fn set(&mut self, cause: Cause, holds: bool) {
+        debug_assert!(
+            !matches!(cause, Cause::FailedSwitch | Cause::RunsAhead),
+            "{cause:?} is set through its own field"
+        );
+        self.plain_causes.set(cause, holds);
+    }
+
+    pub(super) fn forbids(&self, action: Action) -> bool {
+        self.causes().forbids(action)
+    }
+
+    fn causes(&self) -> Causes {
+        let mut causes = self.plain_causes;
+        causes.set(Cause::FailedSwitch, self.failed_switch.is_some());
+        causes.set(Cause::RunsAhead, self.delays_from.is_some());
+        causes
     }
 }
 
@@ -86,7 +127,7 @@ impl Recorder {
     pub(super) fn reopen_gates(&self, change: impl FnOnce(&mut Gates)) -> Option<u64> {
         self.change_gates(|gates| {
             change(gates);
-            gates.doubts_panic = false;
+            gates.set(Cause::UnsettledPanic, false);
             gates.delays_from = None;
             lock(&self.inner).close(gates);
         })
@@ -101,7 +142,7 @@ impl Recorder {
     pub(super) fn note_applied(&self, applied: Option<u64>) -> Gates {
         let mut current = Gates::default();
         self.gates.send_if_modified(|gates| {
-            let is_closed = gates.withholds() || gates.delays_from.is_some();
+            let is_closed = gates.forbids(Action::Publish);
             gates.unpublished = applied.filter(|_| is_closed);
             current = *gates;
             false
@@ -109,9 +150,9 @@ impl Recorder {
         current
     }
 
-    /// Sets [`Gates::is_torn`]. The applier publishes its index after the entry.
+    /// Sets or clears [`Cause::Torn`]. The applier publishes its index after the entry.
     pub(crate) fn set_torn(&self, is_torn: bool) {
-        self.change_gates(|gates| gates.is_torn = is_torn);
+        self.change_gates(|gates| gates.set(Cause::Torn, is_torn));
         self.wake();
     }
 
@@ -136,10 +177,15 @@ impl Recorder {
 
 impl Inner {
     fn close(&self, gates: &mut Gates) {
-        gates.doubts_panic |= self.panics.withholds();
+        if self.panics.withholds() {
+            gates.set(Cause::UnsettledPanic, true);
+        }
         gates.delays_from = gates.delays_from.or(self.panics.delays_from());
-        gates.has_unaware_panic = self.panics.has_unaware_panic();
-        gates.is_unjudged |= self.stray_completion.is_some();
-        gates.keeps_log |= self.stray_completion.is_some();
+        gates.set(Cause::UnawarePanic, self.panics.has_unaware_panic());
+        if self.stray_completion.is_some() {
+            // The review has yet to see this completion, which may contradict the replay.
+            gates.set(Cause::Unjudged, true);
+            gates.set(Cause::NeedsLog, true);
+        }
     }
 }

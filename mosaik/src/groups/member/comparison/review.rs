@@ -18,7 +18,7 @@ use crate::{
             FatalError, Machine,
             applied_index::AppliedIndex,
             erased_machine::FrozenState,
-            recorder::{Capture, Gates, Position, Recorder, Wish},
+            recorder::{Capture, Cause, Gates, Position, Recorder, Wish},
             stored_panics,
         },
         proto::{
@@ -155,8 +155,8 @@ impl Review {
             .recorder
             .review_panics(|panics| panics.set_confirmed(memory.confirmed_end()));
         parts.recorder.change_gates(|gates| {
-            gates.keeps_log = !judge.has_passed();
-            gates.is_unjudged = !judge.has_passed();
+            gates.set(Cause::NeedsLog, !judge.has_passed());
+            gates.set(Cause::Unjudged, !judge.has_passed());
         });
         Box::new(Self {
             pace: Pace::new(
@@ -304,7 +304,9 @@ impl Review {
         }
         let parts = &self.parts;
         if difference.is_outvoted {
-            parts.recorder.change_gates(|gates| gates.is_out = true);
+            parts
+                .recorder
+                .change_gates(|gates| gates.set(Cause::OutOfService, true));
         }
         let commands = alarm::commands(&difference, &parts.log, &parts.checker, &parts.names).await;
         let text = alarm::describe(&difference, &commands);
@@ -389,18 +391,21 @@ impl Review {
         let is_contradicted = self.contradiction.is_some();
         let difference = self.difference.as_ref();
         self.change_gates(|gates| {
-            gates.is_out = self.out.is_some();
-            gates.keeps_log = !has_passed && self.marked.is_none();
-            gates.is_unjudged = !has_passed && !is_contradicted;
-            gates.is_contradicted = is_contradicted;
-            gates.differs = difference.is_some_and(|(it, _)| it.aspect != Aspect::Events);
+            gates.set(Cause::OutOfService, self.out.is_some());
+            gates.set(Cause::NeedsLog, !has_passed && self.marked.is_none());
+            gates.set(Cause::Unjudged, !has_passed && !is_contradicted);
+            gates.set(Cause::Contradicted, is_contradicted);
+            gates.set(
+                Cause::Differs,
+                difference.is_some_and(|(it, _)| it.aspect != Aspect::Events),
+            );
         });
     }
 
     /// Why the replica answers nothing, although it is not out of service.
     fn doubt(&self) -> Option<String> {
         let gates = self.parts.recorder.gates();
-        if gates.is_torn {
+        if gates.has(Cause::Torn) {
             return Some(
                 "this member cannot read its snapshot to undo a panic, and keeps trying".into(),
             );
@@ -422,7 +427,7 @@ impl Review {
     fn is_missed_switch(&self, difference: &Difference, peers: &Reports) -> bool {
         let schema = self.parts.recorder.position().schema;
         let is_before = |member: &MemberId| peers.get(member).is_some_and(|it| it.schema < schema);
-        self.parts.recorder.gates().failed_switch.is_some()
+        self.parts.recorder.gates().has(Cause::FailedSwitch)
             || !difference.is_outvoted && difference.peers.iter().all(is_before)
     }
 
@@ -488,9 +493,9 @@ impl Review {
             let is_outvoted = self.difference.as_ref().is_some_and(|it| it.0.is_outvoted);
             let gates = self.parts.recorder.gates();
             let has_stray = self.judge.has_stray() || self.parts.recorder.has_stray();
-            let result = if is_outvoted || gates.failed_switch.is_some() {
+            let result = if is_outvoted || gates.has(Cause::FailedSwitch) {
                 Err("it is out of service, and repairs itself from the other members".into())
-            } else if gates.is_torn {
+            } else if gates.has(Cause::Torn) {
                 Err("it has no state until it has undone a panic; try again".into())
             } else if has_stray && !runs_effects {
                 Err(alarm::REPEATS_EFFECTS.into())

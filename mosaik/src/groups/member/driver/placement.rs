@@ -24,9 +24,9 @@ const TRANSFER: Duration = Duration::from_secs(2);
 pub(super) fn share_standing(host: &Host) -> bool {
     let (member, spreading) = (host.member(), host.peer_table().spreading());
     let mut wishes = *host.shared().wishes().borrow();
-    // A contradicted member runs no leader task, and a torn replica answers nothing.
-    let gates = host.replica().map(|it| it.comparison().recorder().gates());
-    wishes.is_failing |= gates.is_some_and(|it| it.is_contradicted || it.is_torn);
+    if let Some(replica) = host.replica() {
+        wishes.is_failing |= replica.comparison().recorder().gates().avoids_lead();
+    }
     let standing = Standing {
         is_retiring: member.is_retiring(),
         spreads: spreading.is_enabled(),

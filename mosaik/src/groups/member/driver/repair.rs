@@ -27,6 +27,7 @@ use super::{
 use crate::{
     groups::{
         common::{error::Unavailable, note::Note, status::GroupStatus},
+        machine::recorder::Cause,
         member::{
             comparison::{Finding, RepairOrder, forget_past},
             local_member::PeerSession,
@@ -362,7 +363,7 @@ impl Repair {
         let restart = match host.running() {
             Some(running) => {
                 let recorder = running.replica().comparison().recorder();
-                recorder.change_gates(|gates| gates.is_replaced = true);
+                recorder.change_gates(|gates| gates.set(Cause::Replaced, true));
                 running.restart()
             }
             None => Request::StartRaft(self.damaged.clone()?.0),
