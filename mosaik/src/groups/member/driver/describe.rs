@@ -1,6 +1,9 @@
 //! Decides whether a member is online, and begins the status that the concerns then add to.
 
-use super::{catch_up::CatchUp, data_loss::DataLoss, health::Checkup, host::Host, repair::Repair};
+use super::{
+    catch_up::CatchUp, data_loss::DataLoss, health::Checkup, host::Host, phase::ReplicaPhase,
+    repair::Repair,
+};
 use crate::{
     groups::{
         common::{
@@ -45,13 +48,13 @@ pub(super) fn begin(
     let online = unavailable.is_none() && is_current && !superseded;
     // The driver's first turn has replayed the log by now, unless a damaged snapshot has kept the replica from starting.
     let was_loading = host.shared().status().borrow().is_loading;
-    let is_loading = was_loading && running.is_none() && repair.is_needed();
+    let is_loading = was_loading && host.damage().is_some();
     // A log without values may be the mere beginning of a copy.
     let has_replayed = was_loading && applied.is_some() && host.schemas().upgrade().has_values;
     let had_state = host.shared().status().borrow().has_state;
     GroupStatus {
         me: Some(me),
-        phase: phase(host, data_loss, repair, votes),
+        phase: phase(host, data_loss, votes),
         online,
         is_loading,
         has_state: had_state || has_replayed || online,
@@ -82,7 +85,7 @@ fn is_schema_in_force(host: &Host, is_online: bool) -> bool {
     is_known && selection.runs.is_ok() && !selection.is_pending()
 }
 
-fn phase(host: &Host, data_loss: &DataLoss, repair: &Repair, votes: bool) -> Phase {
+fn phase(host: &Host, data_loss: &DataLoss, votes: bool) -> Phase {
     match host.member().status() {
         Some(Founding::Superseded { .. }) => return Phase::Superseded,
         Some(Founding::Established { .. } | Founding::Joining { .. }) | None => {}
@@ -91,19 +94,19 @@ fn phase(host: &Host, data_loss: &DataLoss, repair: &Repair, votes: bool) -> Pha
             return Phase::Founding(ban.unwrap_or_else(|| status.to_string()));
         }
     }
-    match host.running() {
-        Some(running) if !running.has_raft() => {
+    match host.phase() {
+        ReplicaPhase::Running(running) if !running.has_raft() => {
             let source = running.followed().source;
-            return Phase::Following { source };
+            Phase::Following { source }
         }
-        None if data_loss.is_excluded() => return Phase::RolledBack,
-        None if !host.is_suspended() && !repair.is_needed() => {
-            let waits = "no member that holds the state is known yet";
-            return Phase::Founding(waits.into());
+        _ if host.running().is_none() && data_loss.is_excluded() => Phase::RolledBack,
+        ReplicaPhase::Stopped => {
+            Phase::Founding("no member that holds the state is known yet".into())
         }
-        _ => {}
+        // A member keeps its place in the group while its replica is suspended or damaged.
+        _ if votes => Phase::Voter,
+        _ => Phase::Learner,
     }
-    if votes { Phase::Voter } else { Phase::Learner }
 }
 
 fn why_unavailable(

@@ -10,6 +10,7 @@ use tracing::warn;
 use super::{
     orphan,
     parts::{DriverExit, DriverParts, Stop},
+    phase::{Damage, ReplicaPhase, Suspension},
     power_cut,
     running::{Request, Running},
 };
@@ -55,9 +56,7 @@ pub(super) struct Host {
     parts: DriverParts,
     member: Arc<LocalMember>,
     log: GroupLog,
-    running: Option<Running>,
-    /// The charter and membership of a replica that recovery has stopped, so that another member can found.
-    suspended: Option<(CharterId, Membership)>,
+    phase: ReplicaPhase,
     /// The snapshots of a group without a disk. Like the log, they outlive the replica that made them.
     snapshots: Option<SnapshotStore>,
     /// The charter that this node prefers: the last charter under which it was online, unless that
@@ -162,8 +161,26 @@ impl Host {
         self.announced.is_some()
     }
 
+    pub(super) fn phase(&self) -> &ReplicaPhase {
+        &self.phase
+    }
+
+    pub(super) fn suspension(&self) -> Option<&Suspension> {
+        match &self.phase {
+            ReplicaPhase::Suspended(suspension) => Some(suspension),
+            _ => None,
+        }
+    }
+
     pub(super) fn is_suspended(&self) -> bool {
-        self.suspended.is_some()
+        self.suspension().is_some()
+    }
+
+    pub(super) fn damage(&self) -> Option<&Damage> {
+        match &self.phase {
+            ReplicaPhase::Damaged(damage) => Some(damage),
+            _ => None,
+        }
     }
 
     pub(super) fn kept(&self) -> Option<CharterId> {
@@ -175,7 +192,10 @@ impl Host {
     }
 
     pub(super) fn running(&self) -> Option<&Running> {
-        self.running.as_ref()
+        match &self.phase {
+            ReplicaPhase::Running(running) => Some(running),
+            _ => None,
+        }
     }
 
     pub(super) fn replica(&self) -> Option<&Arc<Replica>> {
@@ -198,7 +218,11 @@ impl Host {
 
     /// The charter of the running or suspended replica.
     pub(super) fn own_charter(&self) -> Option<CharterId> {
-        self.charter_id().or(self.suspended.as_ref().map(|it| it.0))
+        match &self.phase {
+            ReplicaPhase::Running(running) => Some(running.charter().charter_id),
+            ReplicaPhase::Suspended(suspension) => Some(suspension.lost.charter.charter_id),
+            ReplicaPhase::Stopped | ReplicaPhase::Damaged(_) => None,
+        }
     }
 
     pub(super) fn leader(&self) -> Option<MemberId> {
@@ -211,9 +235,10 @@ impl Host {
 
     /// The last membership that is known.
     pub(super) fn membership(&self) -> Option<Membership> {
-        match &self.running {
-            Some(running) => running.membership(),
-            None => self.suspended.as_ref().map(|it| it.1.clone()),
+        match &self.phase {
+            ReplicaPhase::Running(running) => running.membership(),
+            ReplicaPhase::Suspended(suspension) => Some(suspension.lost.membership.clone()),
+            ReplicaPhase::Stopped | ReplicaPhase::Damaged(_) => None,
         }
     }
 
@@ -273,8 +298,7 @@ impl Host {
             parts,
             member,
             log,
-            running: None,
-            suspended: None,
+            phase: ReplicaPhase::Stopped,
             snapshots: None,
             kept: None,
             retired,
@@ -292,12 +316,12 @@ impl Host {
     }
 
     pub(super) fn running_mut(&mut self) -> Option<&mut Running> {
-        self.running.as_mut()
+        self.phase.running_mut()
     }
 
     /// The sources of events that the loop waits for at the same time.
     pub(super) fn events(&mut self) -> (&mut watch::Receiver<Stop>, Option<&mut Running>) {
-        (&mut self.parts.stop, self.running.as_mut())
+        (&mut self.parts.stop, self.phase.running_mut())
     }
 
     pub(super) fn keep(&mut self, charter_id: Option<CharterId>) {
@@ -308,7 +332,7 @@ impl Host {
     /// Takes a new replica, calls `prepare`, and then lets the replica serve requests.
     pub(super) fn serve(&mut self, running: Running, prepare: impl FnOnce(&Self)) {
         let replica = running.replica().clone();
-        self.running = Some(running);
+        self.phase.enter(ReplicaPhase::Running(Box::new(running)));
         prepare(self);
         self.member.serving().send_replace(Some(replica));
     }
@@ -319,17 +343,25 @@ impl Host {
         self.parts.shared.set_route(None);
     }
 
-    /// Stops the replica, or ends its suspension.
+    /// Returns to [`ReplicaPhase::Stopped`] from any phase, and waits for the replica's tasks.
     pub(super) async fn stop_replica(&mut self) {
-        self.suspended = None;
-        if let Some(mut running) = self.running.take() {
+        if let ReplicaPhase::Running(mut running) = std::mem::take(&mut self.phase) {
             running.stop().await;
         }
     }
 
     /// Keeps this member in the charter of its stopped replica.
-    pub(super) fn suspend(&mut self, charter_id: CharterId, membership: Membership) {
-        self.suspended = Some((charter_id, membership));
+    pub(super) fn suspend(&mut self, suspension: Box<Suspension>) {
+        self.phase.enter(ReplicaPhase::Suspended(suspension));
+    }
+
+    /// Records that the stopped replica cannot start from its snapshot.
+    pub(super) fn mark_damaged(&mut self, charter: Charter, error: &OpenError) {
+        let damage = Damage {
+            charter,
+            why: error.to_string(),
+        };
+        self.phase.enter(ReplicaPhase::Damaged(Box::new(damage)));
     }
 
     /// Verifies the snapshot, and replaces it if it is damaged. Call this before the state in memory
@@ -350,7 +382,8 @@ impl Host {
     /// Reads the replica's status and passes changes to the founding protocol and the handles.
     pub(super) fn refresh(&mut self) -> Result<Option<Request>, DriverExit> {
         let reaches_quorum = self.reaches_quorum();
-        let Some(running) = &mut self.running else {
+        let Some(running) = self.phase.running_mut() else {
+            // A suspended member still holds its charter, and may resume it.
             if !self.is_suspended() {
                 self.announce(None);
             }
@@ -379,7 +412,7 @@ impl Host {
         if std::mem::replace(&mut self.announced_import, machine.import) != machine.import {
             self.parts.peer_table.announce();
         }
-        if let Some(running) = &self.running {
+        if let Some(running) = self.running() {
             running.route(&self.member, &machine, &self.parts.tasks);
         }
         Ok(None)
@@ -534,6 +567,7 @@ impl Host {
 
     /// Opens the log again. The replica must have stopped.
     pub(super) async fn reopen_log(&mut self) -> Result<(), DriverExit> {
+        debug_assert!(self.phase.is_stopped());
         let opened = self.parts.storage.open_group(self.group()).await;
         self.log = opened.map_err(DriverExit::storage)?;
         Ok(())
@@ -573,6 +607,7 @@ impl Host {
     /// Erases the log and becomes a new incarnation. The new member prefers to join the charter
     /// `kept` or a descendant of it. The replica must have stopped.
     pub(super) async fn replace_boot(&mut self, kept: Option<CharterId>) -> Result<(), DriverExit> {
+        debug_assert!(self.phase.is_stopped());
         let before = self.member.me();
         let me = MemberId {
             boot: rt::random_u64(),
@@ -622,6 +657,7 @@ impl Host {
         &mut self,
         snapshot: Option<LogId>,
     ) -> Result<(), DriverExit> {
+        debug_assert!(self.phase.is_stopped());
         self.write(vec![Op::SetMetadata(log_metadata::FOUNDING_KEY, None)])
             .await?;
         let committed = self.log.committed().max(self.log.ends().0).max(snapshot);
@@ -652,6 +688,7 @@ impl Host {
         charter: &Charter,
         mut also: Vec<Op>,
     ) -> Result<(), DriverExit> {
+        debug_assert!(self.phase.is_stopped());
         let unnamed = || DriverExit::halted("the log does not name its charter");
         let ancestor = self.log_charter().ok_or_else(unnamed)?;
         if ancestor == charter.charter_id {

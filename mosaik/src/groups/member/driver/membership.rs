@@ -379,7 +379,7 @@ fn own_facts(host: &Host, repair: &Repair, status: &Status) -> Facts {
         matched: status.last.map(|last| last.index),
         silent_for: Duration::ZERO,
         superseded: false,
-        departed: host.is_stopping() || repair.is_needed(),
+        departed: host.is_stopping() || repair.is_needed(host),
         leaving: leave::resigns(host),
         preference: host.member().standing().preference,
         is_unfit: false,

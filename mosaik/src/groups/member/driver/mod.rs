@@ -25,6 +25,7 @@ mod membership;
 mod memory;
 mod orphan;
 mod parts;
+mod phase;
 mod placement;
 mod power_cut;
 mod promotion;

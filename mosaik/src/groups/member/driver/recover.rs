@@ -35,6 +35,7 @@ use super::{
     founding::new_charter_id,
     host::{Host, founding_note},
     parts::DriverExit,
+    phase::{LostCharter, Suspension},
     rivals::Rivals,
 };
 use crate::{
@@ -83,7 +84,6 @@ pub(super) struct Recovery {
     /// The operators' requests.
     asked: watch::Receiver<RecoveryRequests>,
     loss: Option<OngoingLoss>,
-    bound: Option<Bound>,
     /// The last report sent, and its time.
     reported: Option<(Instant, Report)>,
     /// A status message that says what recovery is waiting for.
@@ -99,7 +99,7 @@ pub(super) struct Recovery {
 /// The change of the replica that recovery asks for.
 pub(super) enum RecoveryRequest {
     /// Stop the replica, then call [`Recovery::bind`].
-    Bind(Box<Bound>),
+    Bind(Box<Suspension>),
     /// Start Raft again, because no descendant has appeared.
     Resume(Charter),
     /// Discard the replica, and join this descendant.
@@ -145,30 +145,12 @@ enum Step {
     Proceed(MemberId),
 }
 
-/// Raft is stopped, so that another member can found.
-#[derive(Debug)]
-pub(super) struct Bound {
-    lost: LostCharter,
-    founder: MemberId,
-    unfenced: BTreeSet<MemberId>,
-    since: Instant,
-}
-
-/// A charter without a quorum, and this member's replica of it.
-#[derive(Clone, Debug)]
-struct LostCharter {
-    charter: Charter,
-    membership: Membership,
-    replica: Replica,
-}
-
 impl Recovery {
     /// Restores the persisted part of the state after a restart.
     pub(super) fn restore(state: &GroupState, asked: watch::Receiver<RecoveryRequests>) -> Self {
         Self {
             asked,
             loss: None,
-            bound: None,
             reported: None,
             waits: None,
             refounded: 0,
@@ -189,25 +171,6 @@ impl Recovery {
 
     pub(super) fn is_lost(&self) -> bool {
         self.loss.is_some()
-    }
-
-    /// The stranded writer for which all survivors have stopped. Such a writer receives no reports.
-    pub(super) fn defers_to(&self, host: &Host) -> Option<MemberId> {
-        let Bound {
-            lost,
-            founder,
-            since,
-            ..
-        } = self.bound.as_ref()?;
-        let is_bound = |it: &Report| it.bound && it.names == Some(*founder);
-        let is_ready =
-            since.elapsed() < BOUND_REPORTS && reports(host, lost).values().all(is_bound);
-        (is_ready && !lost.membership.members().contains(founder)).then_some(*founder)
-    }
-
-    /// Clears the bound state when the replica is stopped or replaced.
-    pub(super) fn release(&mut self) {
-        self.bound = None;
     }
 
     /// Restarts the timeout for automatic recovery.
@@ -268,8 +231,8 @@ impl Recovery {
         rivals: &Rivals,
         is_leaving: bool,
     ) -> Result<Option<RecoveryRequest>, DriverExit> {
-        if self.bound.is_some() {
-            return Ok(self.stay_bound(host, rivals));
+        if let Some(suspension) = host.suspension() {
+            return Ok(self.stay_bound(host, rivals, suspension));
         }
         let lost = match lost(host, is_leaving) {
             Ok(lost) => lost,
@@ -329,7 +292,7 @@ impl Recovery {
         self.waits = None;
         let unfenced = loss.unfenced();
         Ok(if founder != host.me() {
-            Some(RecoveryRequest::Bind(Box::new(Bound {
+            Some(RecoveryRequest::Bind(Box::new(Suspension {
                 lost,
                 founder,
                 unfenced,
@@ -432,39 +395,50 @@ impl Recovery {
 
     /// Tells the founder that Raft has stopped. If the log has grown meanwhile, returns the charter whose
     /// Raft must start again.
-    pub(super) fn bind(&mut self, host: &mut Host, mut bound: Bound) -> Option<Charter> {
-        let (lost, founder) = (&bound.lost, bound.founder);
+    pub(super) fn bind(
+        &mut self,
+        host: &mut Host,
+        mut suspension: Box<Suspension>,
+    ) -> Option<Charter> {
+        let lost = &suspension.lost;
+        let founder = suspension.founder;
         let (purged, last) = host.log().ends();
         if last.or(purged) != Some(lost.replica.last) {
             // A write was still in flight, and the founder must learn of it first.
-            return Some(bound.lost.charter);
+            return Some(suspension.lost.charter);
         }
         info!(%founder, "stopping Raft so that a descendant charter can be founded");
         self.lasting(lost.charter.charter_id).stopped_for = Some(founder);
         self.report(host, lost, Some(founder), true);
-        host.suspend(lost.charter.charter_id, lost.membership.clone());
-        bound.since = rt::now();
-        self.bound = Some(bound);
+        // Stopping Raft may have taken a while, and the promise counts from this report.
+        suspension.since = rt::now();
+        host.suspend(suspension);
         None
     }
 
     /// Waits for the descendant. Restarts Raft if no descendant appears in time.
-    fn stay_bound(&mut self, host: &Host, rivals: &Rivals) -> Option<RecoveryRequest> {
-        let bound = self.bound.as_ref()?;
-        let (lost, founder) = (bound.lost.clone(), bound.founder);
+    fn stay_bound(
+        &mut self,
+        host: &Host,
+        rivals: &Rivals,
+        suspension: &Suspension,
+    ) -> Option<RecoveryRequest> {
+        let lost = &suspension.lost;
+        let founder = suspension.founder;
         if let Some(descendant) =
             self.descendant(rivals, &lost.charter, Some(founder), self.is_asked())
         {
-            let unfenced = bound.unfenced.clone();
+            let unfenced = suspension.unfenced.clone();
             return Some(self.give_up(&descendant, unfenced));
         }
-        let bound_for = rt::now().duration_since(bound.since);
+        let bound_for = rt::now().duration_since(suspension.since);
         if bound_for >= BOUND_FOR {
             warn!(%founder, "no descendant charter was founded in time, restarting Raft");
-            return Some(RecoveryRequest::Resume(lost.charter));
+            return Some(RecoveryRequest::Resume(lost.charter.clone()));
         }
+        // The last report must expire before Raft restarts, or the founder would still rely on it.
         if bound_for < BOUND_REPORTS {
-            self.report(host, &lost, Some(founder), true);
+            self.report(host, lost, Some(founder), true);
         }
         self.waits = Some(format!("stopped, so that {founder} can found a descendant"));
         None
@@ -597,6 +571,19 @@ impl Recovery {
         // The driver's own update must not wake it.
         self.asked.mark_unchanged();
     }
+}
+
+/// The stranded writer for which all survivors have stopped. Such a writer receives no reports.
+pub(super) fn defers_to(host: &Host) -> Option<MemberId> {
+    let Suspension {
+        lost,
+        founder,
+        since,
+        ..
+    } = host.suspension()?;
+    let is_bound = |report: &Report| report.bound && report.names == Some(*founder);
+    let is_ready = since.elapsed() < BOUND_REPORTS && reports(host, lost).values().all(is_bound);
+    (is_ready && !lost.membership.members().contains(founder)).then_some(*founder)
 }
 
 /// The founding record of the only founder of a descendant.

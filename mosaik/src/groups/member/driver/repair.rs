@@ -3,6 +3,10 @@
 //!
 //! Raft runs while the snapshot arrives, unless the local snapshot is damaged. The replica then restarts
 //! from the new snapshot, and is compared again.
+//!
+//! A repair is needed if the comparison has taken the replica out of service, if an operator orders
+//! one, or if the replica is [damaged](ReplicaPhase::Damaged). Each attempt then passes through the
+//! variants of [`Step`], and a failed attempt is repeated with back-off.
 
 use std::{
     future::pending,
@@ -22,6 +26,7 @@ use tracing::{info, warn};
 use super::{
     host::Host,
     parts::DriverExit,
+    phase::ReplicaPhase,
     running::{Request, header},
 };
 use crate::{
@@ -60,34 +65,62 @@ pub(super) struct Repair {
     /// Watches the comparison of the running replica.
     findings: Option<watch::Receiver<Finding>>,
     finding: Finding,
-    /// The number of alarms of all replicas, and the text of the last alarm.
+    step: Step,
+    /// The operator's order that the current attempt serves. An automatic repair has none.
+    order: Option<RepairOrder>,
+    retries: Retries,
+    exports: Exports,
+    history: History,
+    /// Whether the next replica starts from a peer's snapshot, while readers still see the old state.
+    /// This is no step, because that start can find the snapshot damaged and begin another attempt.
+    is_replacing: bool,
+}
+
+/// The progress of one attempt. Going back to `Idle` cancels the attempt.
+#[derive(Default)]
+enum Step {
+    /// No repair is needed, or the next attempt is not due yet.
+    #[default]
+    Idle,
+    /// The local state is being saved, or the peer's snapshot is on its way.
+    Fetching(BoxFuture<'static, Fetched>),
+    /// The transfer has ended. A leader stays here for up to [`HAND_OVER`].
+    Fetched { result: Box<Fetched>, at: Instant },
+}
+
+/// Paces the attempts. It outlasts a repair, so a state that keeps diverging is copied less and less often.
+#[derive(Default)]
+struct Retries {
+    attempts: usize,
+    /// The earliest time of the next attempt, and the pause before that time.
+    next: Option<(Instant, Duration)>,
+    /// Why the last attempt has failed.
+    failure: Option<String>,
+}
+
+/// Counts the states that were saved before their repair, to keep within [`MAX_SAVED`].
+#[derive(Default)]
+struct Exports {
+    /// The number of finished repairs that have saved a state.
+    finished: u32,
+    /// Whether an attempt of the current repair has saved the state.
+    has_current: Arc<AtomicBool>,
+}
+
+/// What has happened to all replicas of this driver. Only the status reads it.
+#[derive(Default)]
+struct History {
+    /// The number of alarms, and the text of the last alarm.
     alarms: (u32, String),
     /// Like `alarms`, without the alarms that a missed switch has caused.
     harmful: (u32, String),
     /// The number of snapshots that a start has found damaged.
     damages: u32,
-    /// The number of repairs before the latest damage. Each retry finds that damage again.
+    /// The number of repairs before the latest damage.
     damaged_after: Option<u32>,
-    /// The number of repairs.
     repairs: u32,
     /// Set once a majority has outvoted this member. Holds the reason.
     outvoted: Option<String>,
-    /// The charter whose snapshot is damaged, and the error.
-    damaged: Option<(Charter, String)>,
-    order: Option<RepairOrder>,
-    fetch: Option<BoxFuture<'static, Fetched>>,
-    /// A snapshot that has arrived, and when.
-    fetched: Option<(Fetched, Instant)>,
-    /// The earliest time of the next attempt, and the pause before that time.
-    next: Option<(Instant, Duration)>,
-    attempts: usize,
-    /// The number of finished repairs that have saved a state.
-    saved: u32,
-    /// Whether an attempt of the current repair has saved the state.
-    has_saved: Arc<AtomicBool>,
-    failure: Option<String>,
-    /// Whether the next replica starts from a peer's snapshot, while readers still see the old state.
-    is_replacing: bool,
 }
 
 /// The change of the replica that a repair asks for.
@@ -111,36 +144,40 @@ pub(super) struct Replacement {
 impl Repair {
     /// Called when a replica starts or stops. An operator's order fails.
     pub(super) fn reset(&mut self, findings: Option<watch::Receiver<Finding>>) {
-        (self.findings, self.finding) = (findings, Finding::default());
-        (self.damaged, self.order, self.fetch, self.fetched) = (None, None, None, None);
+        self.findings = findings;
+        self.finding = Finding::default();
+        self.order = None;
+        self.step = Step::Idle;
     }
 
-    /// Waits for a finding, a snapshot or the end of a pause. This method is cancel safe.
-    pub(super) async fn news(&mut self) {
-        let is_needed = self.is_needed() && self.fetch.is_none();
-        let next = self.next.filter(|(at, _)| is_needed && *at > rt::now());
-        let fetched = OptionFuture::from(self.fetch.as_mut());
+    /// Waits for a finding or a snapshot, and for the end of a pause if a repair `is_needed`. This
+    /// method is cancel safe.
+    pub(super) async fn news(&mut self, is_needed: bool) {
+        let fetch = match &mut self.step {
+            Step::Fetching(fetch) => Some(fetch),
+            Step::Idle | Step::Fetched { .. } => None,
+        };
+        let awaits_retry = is_needed && fetch.is_none();
+        let retry_at = self.retries.paused_until().filter(|_| awaits_retry);
+        let fetched = OptionFuture::from(fetch);
         let found = OptionFuture::from(self.findings.as_mut().map(watch::Receiver::changed));
-        let paused = OptionFuture::from(next.map(|(at, _)| rt::sleep_until(at)));
-        let fetched = tokio::select! {
+        let paused = OptionFuture::from(retry_at.map(rt::sleep_until));
+        let result = tokio::select! {
             biased;
-            Some(fetched) = fetched => fetched,
+            Some(result) = fetched => result,
             Some(Ok(())) = found => return,
             Some(()) = paused => return,
             else => pending().await,
         };
-        (self.fetch, self.fetched) = (None, Some((fetched, rt::now())));
+        self.step = Step::Fetched {
+            result: Box::new(result),
+            at: rt::now(),
+        };
     }
 
     /// Whether the state must be replaced, so that this member should not lead.
-    pub(super) fn is_needed(&self) -> bool {
-        self.damaged.is_some() || self.order.is_some() || self.finding.sources.is_some()
-    }
-
-    /// Whether the member waits for a snapshot of this charter in place of a damaged snapshot.
-    pub(super) fn is_damaged(&self, charter_id: CharterId) -> bool {
-        let damaged = self.damaged.as_ref();
-        damaged.is_some_and(|(charter, _)| charter.charter_id == charter_id)
+    pub(super) fn is_needed(&self, host: &Host) -> bool {
+        host.damage().is_some() || self.order.is_some() || self.finding.sources.is_some()
     }
 
     /// Whether a peer is out of service.
@@ -149,42 +186,38 @@ impl Repair {
     }
 
     /// Adds the alarms, the repairs and their notes to a status.
-    pub(super) fn describe(&self, status: &mut GroupStatus) {
-        (status.differences, status.repairs) = (self.alarms.clone(), self.repairs);
-        status.harmful_differences = self.harmful.clone();
+    pub(super) fn describe(&self, host: &Host, status: &mut GroupStatus) {
+        let history = &self.history;
+        status.differences = history.alarms.clone();
+        status.repairs = history.repairs;
+        status.harmful_differences = history.harmful.clone();
         status.was_outvoted =
-            self.harmful.0 > 0 && (self.outvoted.is_some() || self.finding.sources.is_some());
-        status.damaged_snapshots = self.damages;
+            history.harmful.0 > 0 && (history.outvoted.is_some() || self.finding.sources.is_some());
+        status.damaged_snapshots = history.damages;
         status.open_difference = self.finding.open_difference.clone();
-        let (notes, outvoted) = (&mut status.membership_notes, self.outvoted.iter());
-        notes.extend(
-            outvoted.map(|why| Note::Repaired.encode(&format!(", after this alarm: {why}"))),
-        );
+
+        let notes = &mut status.membership_notes;
+        if let Some(why) = &history.outvoted {
+            notes.push(Note::Repaired.encode(&format!(", after this alarm: {why}")));
+        }
         notes.extend_from_slice(&self.finding.notes);
-        let failure = self.failure.iter().filter(|_| self.is_needed());
-        notes.extend(failure.map(|why| format!("the repair waits: {why}")));
+        if let Some(why) = &self.retries.failure
+            && self.is_needed(host)
+        {
+            notes.push(format!("the repair waits: {why}"));
+        }
     }
 
-    fn pause(&mut self) {
-        let [first, longest] = BACKOFF;
-        let longest = match self.damaged {
-            Some(_) => MAX_DAMAGED_PAUSE,
-            None => longest,
-        };
-        let recent = self.next.filter(|(at, _)| at.elapsed() < BACKOFF[1]);
-        let pause = recent.map_or(first, |(_, pause)| (pause * 2).min(longest));
-        self.next = Some((rt::now() + pause, pause));
-    }
-
+    /// Ends an attempt. An operator's order gets only one, so it fails too.
     fn fail(&mut self, why: String) {
         if let Some(order) = self.order.take() {
             // The operator may have given up.
             drop(order.done.send(Err(why.clone())));
         }
-        if self.failure.as_ref() != Some(&why) {
+        if self.retries.failure.as_ref() != Some(&why) {
             warn!(%why, "this member cannot be repaired yet");
         }
-        self.failure = Some(why);
+        self.retries.failure = Some(why);
     }
 
     /// Returns whether the replica that starts now replaces a state that readers still see.
@@ -192,20 +225,20 @@ impl Repair {
         std::mem::take(&mut self.is_replacing)
     }
 
-    /// Records that no replica can start until a peer has sent its snapshot.
-    pub(super) fn on_damaged_snapshot(&mut self, charter: Charter, error: &OpenError) {
-        if self.attempts == 0 {
+    /// Logs and counts a snapshot that has kept the replica from starting.
+    pub(super) fn on_damaged_snapshot(&mut self, error: &OpenError) {
+        if self.retries.attempts == 0 {
             warn!(%error, "the snapshot is damaged, so this member fetches one from a peer");
         }
-        if self.damaged_after.replace(self.repairs) != Some(self.repairs) {
-            self.damages = self.damages.saturating_add(1);
-        }
-        self.damaged = Some((charter, error.to_string()));
+        self.history.count_damage();
     }
 
     /// Why the replica answers nothing until it is repaired.
     pub(super) fn why_withheld(&self, host: &Host) -> Option<Unavailable> {
-        if let (Some((_, why)), Some(dir)) = (&self.damaged, &host.parts().dir) {
+        if let Some(damage) = host.damage()
+            && let Some(dir) = &host.parts().dir
+        {
+            let why = &damage.why;
             return Some(Unavailable::Storage {
                 dir: dir.clone(),
                 why: format!("{why}; this member waits for the snapshot of a peer"),
@@ -218,40 +251,51 @@ impl Repair {
     /// Reads the comparison's finding. Returns whether a repair is needed.
     pub(super) fn update(&mut self, host: &mut Host, has_new_peers: bool) -> bool {
         self.read_finding(host, has_new_peers);
-        if !self.is_needed() {
-            (self.fetch, self.fetched) = (None, None);
+        let is_needed = self.is_needed(host);
+        if !is_needed {
+            // An operator may have chosen this state as the right one during an attempt.
+            self.step = Step::Idle;
         }
-        self.is_needed()
+        is_needed
     }
 
     /// Advances a repair that is needed.
     pub(super) fn advance(&mut self, host: &Host) -> Option<RepairRequest> {
-        let is_early = |(_, at): &(Fetched, Instant)| at.elapsed() < HAND_OVER;
-        if self.fetched.as_ref().is_some_and(is_early) && host.leads() {
+        match &self.step {
+            Step::Fetching(_) => return None,
+            // Restarting a leader costs the group an election, so give it time to hand over.
+            Step::Fetched { at, .. } if at.elapsed() < HAND_OVER && host.leads() => return None,
+            Step::Idle | Step::Fetched { .. } => {}
+        }
+        if let Step::Fetched { result, .. } = std::mem::take(&mut self.step) {
+            match *result {
+                Ok((store, snapshot)) => return self.replace(host, store, snapshot),
+                Err(why) => self.fail(why),
+            }
+        }
+        // An operator is waiting for the answer, so an order skips the back-off.
+        if self.retries.paused_until().is_some() && self.order.is_none() {
             return None;
         }
-        match self.fetched.take() {
-            Some((Ok((store, snapshot)), _)) => return self.replace(host, store, snapshot),
-            Some((Err(why), _)) => self.fail(why),
-            None => {}
-        }
-        let is_due = self.next.is_none_or(|(at, _)| at <= rt::now());
-        if self.fetch.is_some() || !is_due && self.order.is_none() {
-            return None;
-        }
-        self.attempts += 1;
+        self.begin_attempt(host)
+    }
+
+    fn begin_attempt(&mut self, host: &Host) -> Option<RepairRequest> {
+        debug_assert!(matches!(self.step, Step::Idle), "an attempt is under way");
+        self.retries.attempts += 1;
         if let Some((charter_id, source)) = self.source(host) {
-            self.pause();
-            self.fetch = Some(self.fetch(host, charter_id, source));
+            self.retries.back_off(host.damage().is_some());
+            self.step = Step::Fetching(self.fetch(host, charter_id, source));
             return None;
         }
         let repair = suggest("group repair --from PEER {}", &[host.shared().name()]);
         let why =
             format!("no member with the right state is connected; start one, or see {repair}");
         self.fail(why);
-        self.next = Some((rt::now() + MAX_DAMAGED_PAUSE, BACKOFF[0]));
-        let (charter, _) = self.damaged.clone()?;
-        Some(RepairRequest::Reopen(charter))
+        // Looking for a source costs the peers nothing, so the pause does not grow.
+        self.retries.next = Some((rt::now() + MAX_DAMAGED_PAUSE, BACKOFF[0]));
+        let damage = host.damage()?;
+        Some(RepairRequest::Reopen(damage.charter.clone()))
     }
 
     /// Passes the peers to the comparison, and takes its finding.
@@ -272,41 +316,33 @@ impl Repair {
         }
         if let Some(findings) = &mut self.findings {
             let finding = findings.borrow_and_update().clone();
-            let new = finding.alarms.0.saturating_sub(self.finding.alarms.0);
-            if new > 0 {
-                let count = self.alarms.0.saturating_add(new);
-                self.alarms = (count, finding.alarms.1.clone());
-                let missed = finding
-                    .missed_switches
-                    .saturating_sub(self.finding.missed_switches);
-                if new > missed {
-                    let count = self.harmful.0.saturating_add(new - missed);
-                    self.harmful = (count, finding.alarms.1.clone());
-                }
-            }
+            self.history.count_alarms(&self.finding, &finding);
             self.finding = finding;
         }
         if self.order.is_none() {
             self.order = comparison.next_order();
             if self.order.is_some() {
-                (self.fetch, self.fetched) = (None, None);
+                // An automatic attempt may be copying from another peer than the operator chose.
+                self.step = Step::Idle;
             }
         }
     }
 
     /// Chooses the member to copy from. Attempts take the candidates in turn.
     fn source(&self, host: &Host) -> Option<(CharterId, PeerSession)> {
-        let charter = match &self.damaged {
-            Some((charter, _)) => charter,
-            None => host.running()?.charter(),
+        let charter = match host.phase() {
+            ReplicaPhase::Running(running) => running.charter(),
+            ReplicaPhase::Damaged(damage) => &damage.charter,
+            ReplicaPhase::Stopped | ReplicaPhase::Suspended(_) => return None,
         };
         let mut sessions = host.member().peer_sessions();
         sessions.retain(|session| match (&self.order, &self.finding.sources) {
             (Some(order), _) => session.member.peer == order.from,
             (None, Some(sources)) => sources.contains(&session.member),
+            // A damaged replica compares nothing, so any member of its charter will do.
             (None, None) => session.announces() == Some(charter.charter_id),
         });
-        let place = self.attempts.checked_rem(sessions.len())?;
+        let place = self.retries.attempts.checked_rem(sessions.len())?;
         Some((charter.charter_id, sessions.swap_remove(place)))
     }
 
@@ -323,8 +359,10 @@ impl Repair {
         let least = applied.and_then(|it| it.index).max(purged).unwrap_or(0);
         let kind = Kind::Snapshot { least };
         let header = header(host.member(), id, source.member, kind);
-        let (is_ordered, has_saved) = (self.order.is_some(), self.has_saved.clone());
-        let saves = is_ordered || self.saved < MAX_SAVED && !has_saved.load(Ordering::Relaxed);
+        let is_ordered = self.order.is_some();
+        let has_saved = self.exports.has_current.clone();
+        // No majority backs an order, so the state that it replaces is always saved.
+        let saves = is_ordered || self.exports.is_due();
         let image = replica.filter(|_| saves).and_then(|it| it.image());
         let saving = image.map(|image| host.parts().save_state(id, image));
         let store = SnapshotStore::fresh(host.parts().dir.as_deref(), host.group(), id);
@@ -360,13 +398,15 @@ impl Repair {
         store: SnapshotStore,
         snapshot: Snapshot,
     ) -> Option<RepairRequest> {
-        let restart = match host.running() {
-            Some(running) => {
+        let restart = match host.phase() {
+            ReplicaPhase::Running(running) => {
                 let recorder = running.replica().comparison().recorder();
                 recorder.change_gates(|gates| gates.set(Cause::Replaced, true));
                 running.restart()
             }
-            None => Request::StartRaft(self.damaged.clone()?.0),
+            ReplicaPhase::Damaged(damage) => Request::StartRaft(damage.charter.clone()),
+            // Stopping the replica cancels the attempt, so no snapshot arrives in these phases.
+            ReplicaPhase::Stopped | ReplicaPhase::Suspended(_) => return None,
         };
         let replacement = Replacement {
             store,
@@ -397,14 +437,81 @@ impl Repair {
             found.map_err(DriverExit::storage)?;
             info!(index = last.index, "copied the state of a peer");
             host.replace_snapshots(new.store);
-            (self.is_replacing, self.failure) = (new.was_readable, None);
-            self.saved += u32::from(self.has_saved.swap(false, Ordering::Relaxed));
-            self.repairs = self.repairs.saturating_add(1);
-            self.outvoted = new.why.or(self.outvoted.take()).filter(|_| !is_ordered);
+            self.is_replacing = new.was_readable;
+            self.retries.failure = None;
+            self.exports.finish_repair();
+            self.history.count_repair(new.why, is_ordered);
         }
         let late = || "its log has moved past the snapshot; try again".to_owned();
         let (order, result) = (new.order, is_installed.then_some(()).ok_or_else(late));
         // The operator may have given up.
         Ok(move || drop(order.map(|order| order.done.send(result))))
+    }
+}
+
+impl Retries {
+    /// The time of the next attempt, unless that attempt is already due.
+    fn paused_until(&self) -> Option<Instant> {
+        let (at, _) = self.next?;
+        (at > rt::now()).then_some(at)
+    }
+
+    /// Schedules the attempt after the one that begins now.
+    fn back_off(&mut self, is_damaged: bool) {
+        let [first, longest] = BACKOFF;
+        let limit = if is_damaged {
+            MAX_DAMAGED_PAUSE
+        } else {
+            longest
+        };
+        let pause = match self.next {
+            Some((at, pause)) if at.elapsed() < longest => (pause * 2).min(limit),
+            // No attempt was needed for a long time, so this is a new fault.
+            _ => first,
+        };
+        self.next = Some((rt::now() + pause, pause));
+    }
+}
+
+impl Exports {
+    /// Whether an automatic attempt should save the state first.
+    fn is_due(&self) -> bool {
+        self.finished < MAX_SAVED && !self.has_current.load(Ordering::Relaxed)
+    }
+
+    fn finish_repair(&mut self) {
+        self.finished += u32::from(self.has_current.swap(false, Ordering::Relaxed));
+    }
+}
+
+impl History {
+    /// Adds the alarms that one replica has raised between two of its findings.
+    fn count_alarms(&mut self, before: &Finding, now: &Finding) {
+        let (count, text) = &now.alarms;
+        let raised = count.saturating_sub(before.alarms.0);
+        if raised > 0 {
+            self.alarms = (self.alarms.0.saturating_add(raised), text.clone());
+        }
+        let missed = now.missed_switches.saturating_sub(before.missed_switches);
+        if raised > missed {
+            self.harmful = (self.harmful.0.saturating_add(raised - missed), text.clone());
+        }
+    }
+
+    fn count_damage(&mut self) {
+        // Each retry finds the same damage again, so only a repair in between makes it a new one.
+        if self.damaged_after.replace(self.repairs) != Some(self.repairs) {
+            self.damages = self.damages.saturating_add(1);
+        }
+    }
+
+    fn count_repair(&mut self, why_withheld: Option<String>, is_ordered: bool) {
+        self.repairs = self.repairs.saturating_add(1);
+        if is_ordered {
+            // An operator has dealt with the difference, so the status need not mention it any more.
+            self.outvoted = None;
+        } else if why_withheld.is_some() {
+            self.outvoted = why_withheld;
+        }
     }
 }

@@ -57,6 +57,7 @@ use super::{
     memory::{self, Memory, MemoryRequest},
     orphan,
     parts::{DriverExit, DriverParts, Stop},
+    phase::ReplicaPhase,
     placement, power_cut,
     promotion::Promotion,
     quiesce::{self, Quiescence},
@@ -310,6 +311,7 @@ impl Driver {
         let until = deadlines.into_iter().flatten().fold(tick, Instant::min);
         let mut failure = self.host.parts().storage.failure();
         let member = self.host.member().clone();
+        let needs_repair = self.repair.is_needed(&self.host);
         let (stop, running) = self.host.events();
         tokio::select! {
             biased;
@@ -321,7 +323,7 @@ impl Driver {
             () = self.base.news() => {}
             () = self.upgrading.news() => {}
             () = self.catch_up.changed() => {}
-            () = self.repair.news() => {}
+            () = self.repair.news(needs_repair) => {}
             () = member.news() => {}
             Ok(()) = self.restore_stage.changed() => {}
             Ok(()) = self.wishes.changed() => rt::sleep(PACE).await,
@@ -508,7 +510,8 @@ impl Driver {
                 }
             }
             // Every turn already checks whether to follow a different charter.
-            Notice::Announced(_) if self.host.running().is_some() || self.repair.is_needed() => {}
+            Notice::Announced(_)
+                if self.host.running().is_some() || self.repair.is_needed(&self.host) => {}
             Notice::Announced(charter) => {
                 let first = self.host.member().joins_first(self.host.log_charter());
                 self.observe(first.unwrap_or(charter)).await?;
@@ -551,7 +554,10 @@ impl Driver {
         if is_released {
             retired::mark(self.host.parts()).await?;
         }
-        let running = self.host.running().filter(|_| !self.repair.is_needed());
+        let running = self
+            .host
+            .running()
+            .filter(|_| !self.repair.is_needed(&self.host));
         let running = running.map(|it| (it.charter().clone(), it.replica().clone()));
         match running {
             Some((_, replica)) if replica.node().is_none() => member.stop_writing(),
@@ -705,10 +711,10 @@ impl Driver {
         let (host, is_leaving) = (&mut self.host, self.leaving.is_some());
         let request = self.recovery.advance(host, &self.rivals, is_leaving);
         match request.await? {
-            Some(RecoveryRequest::Bind(bound)) => {
+            Some(RecoveryRequest::Bind(suspension)) => {
                 self.host.secure_snapshot().await;
                 self.stop_replica().await;
-                if let Some(charter) = self.recovery.bind(&mut self.host, *bound) {
+                if let Some(charter) = self.recovery.bind(&mut self.host, suspension) {
                     self.start_raft(charter, None).await?;
                 }
             }
@@ -778,7 +784,7 @@ impl Driver {
             ballot,
             follows: self.memory.follows(),
             stranded: self.memory.stranded(),
-            defers_to: self.recovery.defers_to(host),
+            defers_to: recover::defers_to(host),
             ended: self.tokens.ended(),
             distance: self.measured.stretch().distance(),
             is_withheld: host.shared().holds_calls()
@@ -794,7 +800,7 @@ impl Driver {
     fn publish_status(&mut self) -> Result<(), DriverExit> {
         let (host, repair, health) = (&self.host, &self.repair, &self.health);
         let mut status = describe::begin(host, &self.data_loss, repair, health, &mut self.catch_up);
-        repair.describe(&mut status);
+        repair.describe(host, &mut status);
         status.membership_notes.extend(self.changes.notes());
         health.describe(host, &mut status);
         let notes = &mut status.membership_notes;
@@ -866,7 +872,9 @@ impl Driver {
         self.host.name_log(charter.charter_id, Some(run)).await?;
         let store = match self.host.open_store(charter.charter_id).await {
             Err(error @ OpenError::Damaged { .. }) => {
-                self.repair.on_damaged_snapshot(charter, &error);
+                // The log and the vote are intact, so a peer's snapshot is all that is missing.
+                self.repair.on_damaged_snapshot(&error);
+                self.host.mark_damaged(charter, &error);
                 return Ok(());
             }
             opened => opened.map_err(DriverExit::halted)?,
@@ -937,7 +945,6 @@ impl Driver {
 
     /// Stops the replica and waits for all its tasks to finish.
     async fn stop_replica(&mut self) {
-        self.recovery.release();
         self.repair.reset(None);
         self.host.stop_serving();
         // Wake the quiesced members, which may have to elect another leader.
@@ -950,8 +957,14 @@ impl Driver {
         self.quiescence = None;
     }
 
+    /// Stops the replica if it runs this charter, or waits for a snapshot of it.
     async fn stop_charter(&mut self, charter_id: CharterId) {
-        if self.host.charter_id() == Some(charter_id) || self.repair.is_damaged(charter_id) {
+        let charter = match self.host.phase() {
+            ReplicaPhase::Running(running) => running.charter(),
+            ReplicaPhase::Damaged(damage) => &damage.charter,
+            ReplicaPhase::Stopped | ReplicaPhase::Suspended(_) => return,
+        };
+        if charter.charter_id == charter_id {
             self.stop_replica().await;
         }
     }
