@@ -552,9 +552,14 @@ impl Host {
         self.dormant
     }
 
+    /// The charter of the log, if this writer remembers that charter.
+    pub(super) fn remembered_log(&self) -> Option<CharterId> {
+        orphan::logged_charter(&self.log).filter(|logged| self.held() == Some(*logged))
+    }
+
     /// Keeps the log of the stopped replica, if it is of a remembered charter. Returns whether it is.
     pub(super) fn make_dormant(&mut self) -> bool {
-        self.dormant = orphan::logged_charter(&self.log).filter(|it| self.held() == Some(*it));
+        self.dormant = self.remembered_log();
         self.dormant.is_some()
     }
 }

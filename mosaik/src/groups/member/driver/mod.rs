@@ -6,7 +6,8 @@
 //! the handles.
 //!
 //! Read [`run`] first. It holds the loop, and gives the order of the steps. [`host`] owns the log and the
-//! replica. Most other files hold one concern each.
+//! replica, [`phase`] lists the states of that replica, and [`erase`] the reasons to erase the log. Most other
+//! files hold one concern each.
 
 mod arbiter;
 mod assent;
@@ -15,6 +16,7 @@ mod catch_up;
 mod data_loss;
 mod declarations;
 mod describe;
+mod erase;
 mod founding;
 mod goals;
 mod health;

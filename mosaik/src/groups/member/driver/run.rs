@@ -49,6 +49,7 @@ use super::{
     data_loss::{DataLoss, Rescue},
     declarations::{self, Census},
     describe,
+    erase::EraseReason,
     founding::Founding,
     health::Checkup,
     host::{Host, founding_note},
@@ -405,7 +406,7 @@ impl Driver {
         self.publish_status()?;
         if replica.node().is_none() {
             // The state is saved, and no quorum counts on a replica without Raft.
-            return self.replace_boot(Some(charter_id)).await;
+            return self.erase(EraseReason::Contradicted(charter_id)).await;
         }
         // The log stays until a leader with a quorum of other voters removes this incarnation.
         self.host.present_rolled_back();
@@ -438,8 +439,8 @@ impl Driver {
             Output::StopRaft(charter_id) => {
                 info!(%charter_id, "left the charter, stopping Raft");
                 self.stop_charter(charter_id).await;
-                // Founding stops only a charter that this member never saw established, or that has yielded without commands.
-                self.host.erase_keeping_boot().await?;
+                self.erase(EraseReason::CharterAbandoned(charter_id))
+                    .await?;
             }
             Output::Join { .. } if self.host.dormant().is_some() => {}
             Output::Join {
@@ -460,10 +461,11 @@ impl Driver {
                     None => info!(%charter_id, "no longer joining the charter"),
                 }
                 self.stop_charter(charter_id).await;
-                match self.host.make_dormant() {
-                    true => self.memory = Memory::after_leaving(&self.host),
-                    // The log is of no charter that this writer remembers, and that charter has lost, or has no announcer left.
-                    false => self.replace_boot(self.host.kept()).await?,
+                if self.host.make_dormant() {
+                    // The log may be the last copy of its charter, so it stays until a successor serves.
+                    self.memory = Memory::after_leaving(&self.host);
+                } else {
+                    self.erase(EraseReason::JoinCancelled).await?;
                 }
             }
             Output::Supersede { winner } => {
@@ -538,8 +540,7 @@ impl Driver {
             self.retire(true).await?;
         } else if member.writer() || self.data_loss.is_excluded() {
             info!("removed from the membership, rejoining");
-            // After the removal, no quorum counts on this log.
-            self.replace_boot(self.host.log_charter()).await?;
+            self.erase(EraseReason::Removed).await?;
         }
         Ok(())
     }
@@ -577,8 +578,7 @@ impl Driver {
                 self.stop_replica().await;
                 self.builds.announce_stop(&self.host);
                 member.stop_writing();
-                // The leader has released this writer, or no charter has bound it. So no quorum counts on this log.
-                self.replace_boot(self.host.kept()).await?;
+                self.erase(EraseReason::Retired { is_released }).await?;
             }
         }
         self.host.peer_table().present_again(&member);
@@ -670,8 +670,7 @@ impl Driver {
             }
             self.host.forget().await?;
             self.rivals = Rivals::default();
-            // An operator has ordered this loss, and the arbiter has accepted the order.
-            self.replace_boot(None).await?;
+            self.erase(EraseReason::EndedByOperator).await?;
             // An operator that has disconnected can check the group's status later.
             let _ = operator.send(Ok(()));
         }
@@ -687,8 +686,9 @@ impl Driver {
             .advance(&mut self.host, &mut self.recovery, has_stranger)
             .await?
         {
-            // The dormant log is outside the membership. Unless its own charter still runs, it has been through `export`.
-            Some(MemoryRequest::Join(charter_id)) => self.replace_boot(charter_id).await?,
+            Some(MemoryRequest::Join(next)) => {
+                self.erase(EraseReason::DormantReplaced(next)).await?
+            }
             Some(MemoryRequest::Refound(charter, unfenced)) => {
                 self.stop_replica().await;
                 Box::pin(self.recovery.refound(&mut self.host, &charter, unfenced)).await?;
@@ -721,8 +721,7 @@ impl Driver {
             Some(RecoveryRequest::Resume(charter)) => self.start_raft(charter, None).await?,
             Some(RecoveryRequest::Join(descendant)) => {
                 (self.rivals, self.arbiter) = Default::default();
-                // The descendant is established from its founder's whole log, and replaces this history.
-                self.replace_boot(Some(descendant)).await?;
+                self.erase(EraseReason::Descendant(descendant)).await?;
                 self.recovery.answer(&self.host, None);
             }
             Some(RecoveryRequest::Refound(charter, unfenced)) => {
@@ -841,8 +840,7 @@ impl Driver {
             Some(Request::StartRaft(charter)) => self.start_raft(charter, None).await,
             Some(Request::Follow(charter)) => self.follow(charter).await,
             Some(Request::Observe(charter)) => self.observe(charter).await,
-            // Only an observer or a learner that was never admitted asks for this. Neither has a vote.
-            Some(Request::Rejoin(charter_id)) => self.replace_boot(Some(charter_id)).await,
+            Some(Request::Rejoin(charter_id)) => self.erase(EraseReason::Rejoin(charter_id)).await,
             Some(Request::Rebuild(charter, reason)) => {
                 self.host.count_rebuild(&reason)?;
                 self.stop_replica().await;
@@ -890,9 +888,7 @@ impl Driver {
     async fn observe(&mut self, charter: Charter) -> Result<(), DriverExit> {
         let before = self.host.charter_id();
         if before.is_some_and(|before| before != charter.charter_id) {
-            // The local log belongs to another charter. Even a descendant starts a new log, from
-            // its founder's state.
-            self.replace_boot(self.host.kept()).await?;
+            self.erase(EraseReason::ObserverMoves).await?;
         }
         self.stop_replica().await;
         self.join(charter, false).await
@@ -900,14 +896,14 @@ impl Driver {
 
     /// Joins an established charter as a new member. Data from a rolled-back disk is erased first.
     async fn join(&mut self, charter: Charter, fresh_boot: bool) -> Result<(), DriverExit> {
-        if fresh_boot || self.data_loss.is_excluded() {
-            // The charter may count on promises that this log does not hold. A new incarnation has made none, and
-            // copies the state from the established members.
-            self.replace_boot(self.host.kept()).await?;
+        // After an erasure, an announcement of the charter makes the new incarnation join it.
+        if fresh_boot {
+            self.erase(EraseReason::FormerFounder(&charter)).await
+        } else if self.data_loss.is_excluded() {
+            self.erase(EraseReason::Excluded).await
         } else {
-            self.follow(charter).await?;
+            self.follow(charter).await
         }
-        Ok(())
     }
 
     /// Follows the log of an established charter.
@@ -969,8 +965,31 @@ impl Driver {
         }
     }
 
-    /// Stops the replica, erases the log and becomes a new incarnation. See [`Host::replace_boot`].
-    async fn replace_boot(&mut self, kept: Option<CharterId>) -> Result<(), DriverExit> {
+    /// Erases the log. For all reasons but one, this also stops the replica and makes the member a
+    /// [new incarnation](Host::replace_boot).
+    async fn erase(&mut self, reason: EraseReason<'_>) -> Result<(), DriverExit> {
+        debug_assert!(
+            reason.holds(&self.host, &self.data_loss),
+            "the log of a {} replica must not be erased for {reason:?}",
+            self.host.phase().name()
+        );
+        // The charter that the new incarnation prefers, if several are announced.
+        let kept = match reason {
+            // Founding goes on, and may already have accepted another charter as this incarnation.
+            EraseReason::CharterAbandoned(_) => return self.host.erase_keeping_boot().await,
+            EraseReason::Contradicted(charter_id)
+            | EraseReason::Descendant(charter_id)
+            | EraseReason::Rejoin(charter_id) => Some(charter_id),
+            EraseReason::DormantReplaced(next) => next,
+            EraseReason::Removed => self.host.log_charter(),
+            EraseReason::EndedByOperator => None,
+            // These reasons choose no charter, so the earlier preference stands.
+            EraseReason::JoinCancelled
+            | EraseReason::FormerFounder(_)
+            | EraseReason::Excluded
+            | EraseReason::Retired { .. }
+            | EraseReason::ObserverMoves => self.host.kept(),
+        };
         self.stop_replica().await;
         self.host.replace_boot(kept).await?;
         self.founding.clear_timers();
