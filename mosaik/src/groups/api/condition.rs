@@ -185,7 +185,7 @@ impl Requirement {
                 membership.is_some_and(|m| m.leaving.is_none() && m.voters.len() >= count)
             }
             Self::Reaches(version) => reached >= Some(version.0),
-            Self::Loaded => status.has_state || status.online,
+            Self::Loaded => status.local_state.has_state() || status.online,
             Self::SchemaInForce => status.is_schema_in_force,
             Self::Ended => matches!(status.phase, Phase::Ended(_)),
         }

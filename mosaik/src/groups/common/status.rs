@@ -45,10 +45,7 @@ pub(crate) struct GroupStatus {
     pub(crate) phase: Phase,
     /// Whether commands can be applied and queries answered.
     pub(crate) online: bool,
-    /// Whether this durable member has yet to load its files for the first time, so that local reads see an empty state.
-    pub(crate) is_loading: bool,
-    /// Whether this member has had the group's state since its start, from its own files or from a peer.
-    pub(crate) has_state: bool,
+    pub(crate) local_state: LocalState,
     /// Whether the group is known to use this program's types. The value outlasts an outage.
     pub(crate) is_schema_in_force: bool,
     pub(crate) leader: Option<MemberId>,
@@ -138,6 +135,32 @@ pub(crate) struct GroupStatus {
     pub(crate) lost_commands: (u32, String),
     /// The number of timers that have panicked, and the latest panic.
     pub(crate) timer_panics: (u32, TimerPanic),
+}
+
+/// How far a member has come since its start in getting the group's state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LocalState {
+    /// A durable member has yet to load its files, so local reads see an empty state.
+    Loading,
+    /// The first load has applied entries, and has then met a damaged snapshot. It ends with the repair.
+    Interrupted,
+    /// There is nothing to load, so the state must come from a founding or from a peer.
+    #[default]
+    Empty,
+    /// The member has had the state, from its own files or from a peer. An outage does not undo this.
+    Loaded,
+}
+
+impl LocalState {
+    /// Whether the node's handlers and tasks must still wait for this member's files.
+    pub(crate) fn is_loading(self) -> bool {
+        matches!(self, Self::Loading | Self::Interrupted)
+    }
+
+    /// Whether the member has had a state of the group at any time since its start.
+    pub(crate) fn has_state(self) -> bool {
+        matches!(self, Self::Interrupted | Self::Loaded)
+    }
 }
 
 /// A member may lack files that another member has.

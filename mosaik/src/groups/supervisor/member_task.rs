@@ -68,7 +68,7 @@ impl MemberTask {
                 } else {
                     token.get_or_insert_with(|| loading.begin());
                 }
-                !status.is_loading || matches!(status.phase, Phase::Ended(_))
+                !status.local_state.is_loading() || matches!(status.phase, Phase::Ended(_))
             };
             // A closed channel also means that the member has ended.
             tokio::select! {

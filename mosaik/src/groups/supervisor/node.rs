@@ -30,7 +30,7 @@ use crate::{
             error::{Refusal, Unavailable},
             hooks::Placer,
             options::{Names, Options, ResolvedOptions},
-            status::{GroupStatus, Phase},
+            status::{GroupStatus, LocalState, Phase},
         },
         machine::event_budget::EventBudget,
         machine::{AnyLocal, Program},
@@ -291,7 +291,9 @@ impl Node {
         let shared = self.open(name, setup, &self.tasks);
         shared.status().send_modify(|status| {
             status.durable = resolved.durable;
-            status.is_loading = resolved.durable;
+            if resolved.durable {
+                status.local_state = LocalState::Loading;
+            }
         });
         // The member before this one may have stopped.
         self.peer_table.set_sickness(shared.id(), None);

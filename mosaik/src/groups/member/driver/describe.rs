@@ -8,7 +8,7 @@ use crate::{
     groups::{
         common::{
             error::{Unavailable, peers},
-            status::{GroupStatus, Phase},
+            status::{GroupStatus, LocalState, Phase},
         },
         proto::{
             founding::{charter::CharterId, status::Status as Founding},
@@ -46,18 +46,11 @@ pub(super) fn begin(
     let votes = membership.as_ref().is_some_and(|it| it.votes(&me));
     let machine = running.map(|running| running.machine()).unwrap_or_default();
     let online = unavailable.is_none() && is_current && !superseded;
-    // The driver's first turn has replayed the log by now, unless a damaged snapshot has kept the replica from starting.
-    let was_loading = host.shared().status().borrow().is_loading;
-    let is_loading = was_loading && host.damage().is_some();
-    // A log without values may be the mere beginning of a copy.
-    let has_replayed = was_loading && applied.is_some() && host.schemas().upgrade().has_values;
-    let had_state = host.shared().status().borrow().has_state;
     GroupStatus {
         me: Some(me),
         phase: phase(host, data_loss, votes),
         online,
-        is_loading,
-        has_state: had_state || has_replayed || online,
+        local_state: local_state(host, applied, online),
         is_schema_in_force: is_schema_in_force(host, online),
         leader,
         term,
@@ -74,6 +67,25 @@ pub(super) fn begin(
         snapshot_failure: machine.snapshot_failure,
         timer_panics: machine.timer_panics,
         ..GroupStatus::default()
+    }
+}
+
+fn local_state(host: &Host, applied: Option<u64>, is_online: bool) -> LocalState {
+    let before = host.shared().status().borrow().local_state;
+    // A log without values may be the mere beginning of a copy.
+    let has_replayed = || applied.is_some() && host.schemas().upgrade().has_values;
+    // The driver's first turn has replayed the log by now, unless a damaged snapshot has kept the replica from starting.
+    let is_damaged = host.damage().is_some();
+    match before {
+        _ if is_online => LocalState::Loaded,
+        LocalState::Loading => match (has_replayed(), is_damaged) {
+            (true, false) => LocalState::Loaded,
+            (true, true) => LocalState::Interrupted,
+            (false, true) => LocalState::Loading,
+            (false, false) => LocalState::Empty,
+        },
+        LocalState::Interrupted if !is_damaged => LocalState::Loaded,
+        LocalState::Interrupted | LocalState::Empty | LocalState::Loaded => before,
     }
 }
 
