@@ -1,19 +1,27 @@
-//! Queues admin requests to end or resume the charter that this member runs.
+//! The operators' orders to end or resume the charter that this member runs, or to recover from its lost quorum.
+//!
+//! These [orders](crate::groups::common::orders) belong to the group's handles, so they survive a restart of the driver.
 
-use std::{collections::VecDeque, sync::Mutex, time::Duration};
+use std::time::Duration;
 
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 
 use crate::{
-    groups::{common::error::CharterError, proto::founding::charter::CharterId},
-    rt::{self, lock},
+    groups::{
+        common::{
+            error::{CharterError, RecoverError},
+            orders::{Order, OrderQueue},
+        },
+        proto::founding::charter::CharterId,
+    },
+    rt,
 };
 
 /// Time limit for a recovery that an operator requested. Survivors that pause for a descendant
 /// charter resume sooner than this if none is founded.
 pub(crate) const RECOVERY: Duration = Duration::from_secs(30);
 
-/// Maximum number of queued requests.
+/// Maximum number of queued requests to end or resume a charter.
 const MAX_WAITING: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,20 +32,20 @@ pub(crate) enum CharterRequest {
     Resume,
 }
 
-/// A queued request and the channel for its result.
+/// A request to end or resume a charter.
 #[derive(Debug)]
 pub(crate) struct QueuedRequest {
     pub(crate) order: CharterRequest,
     /// The target charter. The member may run a different charter by the time it handles the
     /// request.
     pub(crate) charter: CharterId,
-    pub(crate) operator: oneshot::Sender<Result<(), CharterError>>,
 }
 
 /// The requests that wait for the driver.
 #[derive(Debug, Default)]
 pub(crate) struct CharterRequests {
-    waiting: Mutex<VecDeque<QueuedRequest>>,
+    changes: OrderQueue<QueuedRequest, Result<(), CharterError>>,
+    recoveries: OrderQueue<(), Result<(), RecoverError>>,
     news: Notify,
 }
 
@@ -48,19 +56,10 @@ impl CharterRequests {
         order: CharterRequest,
         charter: CharterId,
     ) -> Result<(), CharterError> {
-        let (operator, outcome) = oneshot::channel();
-        {
-            let mut waiting = lock(&self.waiting);
-            waiting.retain(|ordered| !ordered.operator.is_closed());
-            if waiting.len() >= MAX_WAITING {
-                return Err(CharterError::TimedOut);
-            }
-            waiting.push_back(QueuedRequest {
-                order,
-                charter,
-                operator,
-            });
-        }
+        let request = QueuedRequest { order, charter };
+        let Some(outcome) = self.changes.try_submit(request, MAX_WAITING) else {
+            return Err(CharterError::TimedOut);
+        };
         self.news.notify_one();
         match rt::timeout(RECOVERY, outcome).await {
             Ok(Ok(outcome)) => outcome,
@@ -71,14 +70,40 @@ impl CharterRequests {
     }
 
     /// Takes the next request whose caller is still waiting.
-    pub(crate) fn next(&self) -> Option<QueuedRequest> {
-        let mut waiting = lock(&self.waiting);
-        waiting.retain(|ordered| !ordered.operator.is_closed());
-        waiting.pop_front()
+    pub(crate) fn next(&self) -> Option<Order<QueuedRequest, Result<(), CharterError>>> {
+        self.changes.next_awaited()
     }
 
-    /// Waits until a request is queued.
+    /// Asks the driver to recover from a lost quorum. The request holds until it is answered, or this future is dropped.
+    pub(super) async fn recover(&self) -> Result<(), RecoverError> {
+        // The driver tells the other survivors whether an operator waits, so a withdrawal must wake it too.
+        let _wake = WakeOnDrop(&self.news);
+        let result = self.recoveries.submit(());
+        self.news.notify_one();
+        result.await.unwrap_or(Err(RecoverError::Closed))
+    }
+
+    pub(crate) fn is_recovery_awaited(&self) -> bool {
+        self.recoveries.is_awaited()
+    }
+
+    /// Sends the result of one recovery to all operators that wait for it.
+    pub(crate) fn finish_recovery(&self, result: &Result<(), RecoverError>) {
+        for order in self.recoveries.take_all() {
+            order.reply(result.clone());
+        }
+    }
+
+    /// Waits until a request is queued, or a request to recover has ended.
     pub(crate) async fn news(&self) {
         self.news.notified().await;
+    }
+}
+
+struct WakeOnDrop<'a>(&'a Notify);
+
+impl Drop for WakeOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.notify_one();
     }
 }

@@ -60,7 +60,6 @@ pub(crate) struct GroupInner {
     tasks: Tasks,
     route: watch::Sender<Result<Option<LeaderRoute>, CloseReason>>,
     status: watch::Sender<GroupStatus>,
-    asked: watch::Sender<RecoveryRequests>,
     wishes: watch::Sender<Wishes>,
     /// Used to find out why the group is unavailable.
     discovery: Option<Discovery>,
@@ -72,7 +71,7 @@ pub(crate) struct GroupInner {
     /// The time of the last warning about a wait, and whether that warning included a cause.
     reported: Mutex<Option<(Instant, bool)>>,
     unfit_call: Mutex<Option<UnfitCall>>,
-    charter_requests: CharterRequests,
+    charter_requests: Arc<CharterRequests>,
     founding_delay: FoundingDelay,
     pub(crate) commands: Tally,
     pub(crate) queries: Tally,
@@ -132,44 +131,6 @@ struct UnfitCall {
     method: u64,
     schema: Option<SchemaTag>,
     at: Instant,
-}
-
-/// Recovery requests from operators to the driver.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RecoveryRequests {
-    /// The number of unanswered requests.
-    pub(crate) waiting: u32,
-    /// The number of results that the driver has published, and the error of the latest result.
-    pub(crate) answered: (u64, Option<RecoverError>),
-}
-
-/// Counts as a waiting recovery request until it is dropped.
-struct RecoveryWaiter<'a> {
-    asked: &'a watch::Sender<RecoveryRequests>,
-    /// The number of results that were published before this request.
-    seen: u64,
-}
-
-impl<'a> RecoveryWaiter<'a> {
-    fn new(asked: &'a watch::Sender<RecoveryRequests>) -> Self {
-        let mut seen = 0;
-        asked.send_modify(|asked| {
-            asked.waiting = asked.waiting.saturating_add(1);
-            seen = asked.answered.0;
-        });
-        Self { asked, seen }
-    }
-}
-
-impl Drop for RecoveryWaiter<'_> {
-    fn drop(&mut self) {
-        self.asked.send_modify(|asked| {
-            // An answered request has already been removed from the count.
-            if asked.answered.0 == self.seen {
-                asked.waiting = asked.waiting.saturating_sub(1);
-            }
-        });
-    }
 }
 
 /// Why a group no longer accepts commands from this node.
@@ -235,7 +196,6 @@ impl GroupInner {
             tasks: tasks.clone(),
             route,
             status: watch::Sender::default(),
-            asked: watch::Sender::default(),
             wishes: watch::Sender::default(),
             discovery: setup.discovery,
             fail_fast: setup.fail_fast,
@@ -243,7 +203,7 @@ impl GroupInner {
             awaits_check: AtomicBool::new(false),
             reported: Mutex::default(),
             unfit_call: Mutex::default(),
-            charter_requests: CharterRequests::default(),
+            charter_requests: Arc::default(),
             founding_delay: FoundingDelay::new(),
             commands: Tally::default(),
             queries: Tally::default(),
@@ -620,13 +580,9 @@ impl GroupInner {
         });
     }
 
-    /// Admin requests to end or resume the local charter.
-    pub(crate) fn charter_requests(&self) -> &CharterRequests {
+    /// Admin requests to end, resume or recover the local charter.
+    pub(crate) fn charter_requests(&self) -> &Arc<CharterRequests> {
         &self.charter_requests
-    }
-
-    pub(crate) fn asked(&self) -> &watch::Sender<RecoveryRequests> {
-        &self.asked
     }
 
     /// Asks the driver to found a descendant charter, and waits until there is one.
@@ -641,12 +597,8 @@ impl GroupInner {
         let is_decided =
             |it: &GroupStatus| !matches!(it.unavailable, Some(Unavailable::NoProgress(_)));
         drop(rt::timeout(CONNECTION_IDLE * 3 / 2, status.wait_for(is_decided)).await);
-        let mut asked = self.asked.subscribe();
-        let asking = RecoveryWaiter::new(&self.asked);
-        let answered = asked.wait_for(|asked| asked.answered.0 > asking.seen);
-        match rt::timeout(RECOVERY, answered).await {
-            Ok(Ok(asked)) => asked.answered.1.clone().map_or(Ok(()), Err),
-            Ok(Err(_)) => Err(RecoverError::Closed),
+        match rt::timeout(RECOVERY, self.charter_requests.recover()).await {
+            Ok(result) => result,
             Err(_) => {
                 let waits = self.status.borrow().recovery.clone();
                 let waits = waits.unwrap_or_else(|| "the member has reported no progress".into());

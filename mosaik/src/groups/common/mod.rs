@@ -6,6 +6,7 @@ pub(crate) mod hooks;
 pub(crate) mod keys;
 pub(crate) mod note;
 pub(crate) mod options;
+pub(crate) mod orders;
 pub(crate) mod outside_calls;
 pub(crate) mod pending;
 pub(crate) mod right;

@@ -7,6 +7,7 @@ mod attendance;
 mod builds;
 mod charters;
 mod declarations;
+mod orders;
 mod receive;
 mod stance;
 mod standing;
@@ -21,9 +22,10 @@ use std::{
 
 use attendance::Attendances;
 use charters::Claimed;
-pub(crate) use steering::{GoalOrder, Progress};
+use orders::Orders;
+pub(crate) use orders::{GoalOrder, GoalRequest, Progress, SwitchOrder};
 use ticket_admission::JoinRequest;
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, Semaphore};
 use tracing::debug;
 
 use super::{
@@ -101,6 +103,7 @@ pub(crate) struct LocalMember {
     serving: watch::Sender<Option<Arc<Replica>>>,
     clients: Clients,
     admin_permits: Semaphore,
+    orders: Orders,
 }
 
 #[derive(Debug)]
@@ -149,10 +152,6 @@ struct MemberState {
 
     /// The peers whose digests match but prove nothing, and whether their bases are known to be equal.
     doubted: VecMap<PeerId, (Connection, bool)>,
-    /// The operators that wait for a switch. The admin permits limit their number.
-    switch_orders: Vec<SwitchOrder>,
-    /// The goals that wait for the driver. The admin permits and this node's own calls limit their number.
-    goal_orders: VecDeque<GoalOrder>,
     attendances: Attendances,
     standing: Standing,
     /// The last standing of each peer.
@@ -178,9 +177,6 @@ struct Received {
     terms: Terms,
     declaration: Arc<Declaration>,
 }
-
-/// Receives the result of an ordered switch.
-pub(crate) type SwitchOrder = oneshot::Sender<Result<(), String>>;
 
 /// An authenticated session with another member of the group.
 #[derive(Clone, Debug)]
@@ -296,8 +292,6 @@ impl LocalMember {
             announcements: 0,
             strangers: VecMap::new(),
             doubted: VecMap::new(),
-            switch_orders: Vec::new(),
-            goal_orders: VecDeque::new(),
             attendances: Attendances::default(),
             standing: Standing::new(&resolved, *shared.wishes().borrow()),
             standings: VecMap::new(),
@@ -321,6 +315,7 @@ impl LocalMember {
             serving: watch::Sender::new(None),
             clients: Clients::default(),
             admin_permits: Semaphore::new(MAX_ADMIN_REQUESTS),
+            orders: Orders::default(),
         };
         local_member.begin(me, record, None);
         Arc::new(local_member)
@@ -468,18 +463,6 @@ impl LocalMember {
         core.doubted
             .get_mut(peer)
             .is_some_and(|(_, is_equal)| !std::mem::replace(is_equal, true))
-    }
-
-    /// Asks the driver to switch the schema now. Dropping the receiver withdraws the order.
-    pub(crate) fn order_switch(&self) -> oneshot::Receiver<Result<(), String>> {
-        let (order, result) = oneshot::channel();
-        self.core().switch_orders.push(order);
-        self.news.notify_one();
-        result
-    }
-
-    pub(crate) fn take_switch_orders(&self) -> Vec<SwitchOrder> {
-        std::mem::take(&mut self.core().switch_orders)
     }
 
     pub(crate) fn clients(&self) -> &Clients {

@@ -2,12 +2,10 @@
 
 use std::{collections::BTreeSet, future::ready, time::Duration};
 
-use tokio::sync::oneshot;
-
 use super::message::{Answer, Failure, Outcome};
 use crate::{
     groups::{
-        member::local_member::{GoalOrder, LocalMember, Progress},
+        member::local_member::{GoalRequest, LocalMember, Progress},
         proto::membership::Goal,
         raft::Node,
     },
@@ -34,12 +32,11 @@ async fn run(member: &LocalMember, goal: Goal, is_trial: bool) -> Answer {
     // The entry proves that this member leads, and shows whose disks work.
     replica.fence().await.map_err(|_| deposed())?;
     let (fresh, has_laggards) = call_roll(member, node).await;
-    let (handed_over, (answer, answered)) = (node.leads_no_longer(), oneshot::channel());
-    member.order_goal(GoalOrder {
+    let handed_over = node.leads_no_longer();
+    let answered = member.order_goal(GoalRequest {
         goal,
         fresh,
         is_trial,
-        answer,
     });
     let answered = rt::timeout(STEP, answered).await;
     let answered = answered.map_err(|_| Failure::not_yet("a change is not committed yet"))?;

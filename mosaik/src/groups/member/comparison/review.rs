@@ -483,8 +483,8 @@ impl Review {
 
     /// Answers the operators who have chosen this replica as the right one.
     fn answer_choices(&mut self) {
-        let choices = std::mem::take(&mut lock(&self.comparison.inbox).choices);
-        for Choice { runs_effects, done } in choices {
+        for order in self.comparison.choices.take_all() {
+            let Choice { runs_effects } = order.request;
             let is_outvoted = self.difference.as_ref().is_some_and(|it| it.0.is_outvoted);
             let gates = self.parts.recorder.gates();
             let has_stray = self.judge.has_stray() || self.parts.recorder.has_stray();
@@ -501,8 +501,7 @@ impl Review {
                 (self.out, self.contradiction, self.recorded) = (None, None, None);
                 Ok(())
             };
-            // The operator may have given up.
-            drop(done.send(result));
+            order.reply(result);
         }
     }
 

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use crate::{
     compact::VecMap,
     groups::{
+        common::orders::{Order, OrderQueue},
         machine::recorder::Recorder,
         proto::{
             comparison::{Report, Reports},
@@ -32,6 +33,10 @@ pub(crate) struct Comparison {
     pub(super) peers: watch::Sender<VecMap<MemberId, Peer>>,
     pub(super) finding: watch::Sender<Finding>,
     pub(super) inbox: Mutex<Inbox>,
+    /// The orders for the review, from operators who have chosen this replica as the right one.
+    pub(super) choices: OrderQueue<Choice, Result<(), String>>,
+    /// The orders for the driver.
+    repairs: OrderQueue<PeerId, Result<(), String>>,
     /// Held during a comparison on request.
     pub(super) verifying: tokio::sync::Mutex<()>,
 }
@@ -58,10 +63,6 @@ pub(super) struct Inbox {
     pub(super) is_online: bool,
     /// The index at which an operator needs all states compared.
     pub(super) wanted: Option<u64>,
-    /// The operators who have chosen this replica as the right one.
-    pub(super) choices: Vec<Choice>,
-    /// The orders for the driver. The admin permits limit their number.
-    orders: Vec<RepairOrder>,
 }
 
 /// An operator's order to accept the local state as right.
@@ -69,15 +70,10 @@ pub(super) struct Inbox {
 pub(super) struct Choice {
     /// Whether the operator has checked that the outboxes hold no finished effects.
     pub(super) runs_effects: bool,
-    pub(super) done: oneshot::Sender<Result<(), String>>,
 }
 
-/// An operator's order to replace the local state with the state of a peer.
-#[derive(Debug)]
-pub(crate) struct RepairOrder {
-    pub(crate) from: PeerId,
-    pub(crate) done: oneshot::Sender<Result<(), String>>,
-}
+/// An operator's order to replace the local state with the state of the requested peer.
+pub(crate) type RepairOrder = Order<PeerId, Result<(), String>>;
 
 /// The result of the comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -107,6 +103,8 @@ impl Comparison {
             peers: watch::Sender::default(),
             finding: watch::Sender::default(),
             inbox: Mutex::default(),
+            choices: OrderQueue::default(),
+            repairs: OrderQueue::default(),
             verifying: tokio::sync::Mutex::new(()),
         }
     }
@@ -140,8 +138,7 @@ impl Comparison {
         if from == self.me.peer {
             return self.accept(false);
         }
-        let (done, result) = oneshot::channel();
-        lock(&self.inbox).orders.push(RepairOrder { from, done });
+        let result = self.repairs.submit(from);
         // This wakes the driver.
         self.finding.send_modify(|_| {});
         result
@@ -149,16 +146,14 @@ impl Comparison {
 
     /// Accepts the local state as right. Without `runs_effects`, fails if a finished effect could run again.
     pub(crate) fn accept(&self, runs_effects: bool) -> oneshot::Receiver<Result<(), String>> {
-        let (done, result) = oneshot::channel();
-        lock(&self.inbox)
-            .choices
-            .push(Choice { runs_effects, done });
+        let result = self.choices.submit(Choice { runs_effects });
         self.recorder.wake();
         result
     }
 
     pub(crate) fn next_order(&self) -> Option<RepairOrder> {
-        lock(&self.inbox).orders.pop()
+        // A repair restarts the replica, which fails all other orders. So the operator's latest choice of a source wins.
+        self.repairs.take_newest()
     }
 
     pub(super) fn reports(&self) -> Reports {

@@ -83,8 +83,9 @@ impl Arbiter {
         while self.committing.is_none()
             && let Some(ordered) = host.shared().charter_requests().next()
         {
-            let outcome = judge(host, rivals, &ordered);
-            let (order, charter, operator) = (ordered.order, ordered.charter, ordered.operator);
+            let outcome = judge(host, rivals, &ordered.request);
+            let QueuedRequest { order, charter } = ordered.request;
+            let operator = ordered.done;
             let done = match outcome {
                 RequestAction::Commits(item) => {
                     warn!(%charter, ?order, "proposing an operator's charter request");

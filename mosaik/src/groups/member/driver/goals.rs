@@ -29,7 +29,7 @@ impl Goals {
     /// Drops all orders, because this member does not lead. Their operators ask the next leader.
     pub(super) fn abandon(&mut self, host: &Host) {
         *self = Self::default();
-        while host.member().next_goal_order().is_some() {}
+        drop(host.member().orders().goals.take_all());
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -55,17 +55,18 @@ impl Goals {
 
     fn serve(&mut self, host: &Host, view: &View) -> Option<Step> {
         loop {
-            let order = self.order.take().filter(|it| !it.answer.is_closed());
-            let order = order.or_else(|| host.member().next_goal_order())?;
-            let course = steer(view, order.goal, &order.fresh);
-            if let (Goal::Release(peer), false) = (order.goal, order.is_trial)
+            let order = self.order.take().filter(|order| !order.is_withdrawn());
+            let order = order.or_else(|| host.member().orders().goals.next_awaited())?;
+            let request = &order.request;
+            let course = steer(view, request.goal, &request.fresh);
+            if let (Goal::Release(peer), false) = (request.goal, request.is_trial)
                 && peer != view.leader.peer
                 && matches!(course, Ok(Course::Met | Course::Take(_)))
             {
                 self.released.insert(peer, rt::now());
             }
-            if matches!(order.goal, Goal::Lead(_) | Goal::Yield(_))
-                && !order.is_trial
+            if matches!(request.goal, Goal::Lead(_) | Goal::Yield(_))
+                && !request.is_trial
                 && course == Ok(Course::Met)
             {
                 host.shared().pin(view.leader.peer);
@@ -74,7 +75,7 @@ impl Goals {
                 Err(objection) => (Some(Err(objection)), None),
                 Ok(Course::Wait) => (None, None),
                 Ok(Course::Met) => (Some(Ok(Progress::Met)), None),
-                Ok(Course::Take(_)) if order.is_trial => (Some(Ok(Progress::Met)), None),
+                Ok(Course::Take(_)) if request.is_trial => (Some(Ok(Progress::Met)), None),
                 // The next leader would not know the released peers.
                 Ok(Course::Take(Step::HandOver(_))) if !self.released.is_empty() => (None, None),
                 Ok(Course::Take(step @ Step::HandOver(_))) => {
@@ -86,8 +87,7 @@ impl Goals {
                 self.order = Some(order);
                 return step;
             };
-            // An operator that no longer waits asks again.
-            drop(order.answer.send(answer));
+            order.reply(answer);
             if step.is_some() {
                 return step;
             }

@@ -27,7 +27,7 @@
 //! A descendant starts from a snapshot of the founder's whole log, with a new membership and an
 //! empty log. No entry of the ancestor can therefore be mistaken for an entry of the descendant.
 
-use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
 use tracing::{info, warn};
 
@@ -40,7 +40,7 @@ use super::{
 use crate::{
     compact::VecMap,
     groups::{
-        client::group_inner::RecoveryRequests,
+        client::charter_requests::CharterRequests,
         common::{
             error::{RecoverError, peers},
             status::{GroupStatus, PeerRefusal},
@@ -59,7 +59,7 @@ use crate::{
         storage::{GroupState, Op, log_metadata},
     },
     id::{MemberId, PeerId},
-    rt::{self, Instant, watch},
+    rt::{self, Instant},
     status::suggest,
 };
 
@@ -81,7 +81,7 @@ const NAMED_FOR: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Recovery {
     /// The operators' requests.
-    asked: watch::Receiver<RecoveryRequests>,
+    asked: Arc<CharterRequests>,
     loss: Option<OngoingLoss>,
     bound: Option<Bound>,
     /// The last report sent, and its time.
@@ -164,7 +164,7 @@ struct LostCharter {
 
 impl Recovery {
     /// Restores the persisted part of the state after a restart.
-    pub(super) fn restore(state: &GroupState, asked: watch::Receiver<RecoveryRequests>) -> Self {
+    pub(super) fn restore(state: &GroupState, asked: Arc<CharterRequests>) -> Self {
         Self {
             asked,
             loss: None,
@@ -175,11 +175,6 @@ impl Recovery {
             unfenced: BTreeSet::new(),
             yielded: log_metadata::yielded(&state.metadata),
         }
-    }
-
-    /// Waits until the operators' requests change.
-    pub(super) async fn news(&mut self) -> bool {
-        self.asked.changed().await.is_ok()
     }
 
     fn yielded_to(&self, ours: CharterId) -> Option<CharterId> {
@@ -580,22 +575,13 @@ impl Recovery {
 
     /// Whether an operator has requested recovery.
     pub(super) fn is_asked(&self) -> bool {
-        self.asked.borrow().waiting > 0
+        self.asked.is_recovery_awaited()
     }
 
     /// Sends the result to all pending recovery requests.
     pub(super) fn answer(&mut self, host: &Host, why_not: Option<RecoverError>) {
-        host.shared().asked().send_if_modified(|asked| {
-            let (count, _) = asked.answered;
-            let asks = asked.waiting > 0;
-            if asks {
-                asked.answered = (count + 1, why_not);
-                asked.waiting = 0;
-            }
-            asks
-        });
-        // The driver's own update must not wake it.
-        self.asked.mark_unchanged();
+        let result = why_not.map_or(Ok(()), Err);
+        host.shared().charter_requests().finish_recovery(&result);
     }
 }
 

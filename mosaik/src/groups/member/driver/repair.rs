@@ -301,7 +301,7 @@ impl Repair {
         };
         let mut sessions = host.member().peer_sessions();
         sessions.retain(|session| match (&self.order, &self.finding.sources) {
-            (Some(order), _) => session.member.peer == order.from,
+            (Some(order), _) => session.member.peer == order.request,
             (None, Some(sources)) => sources.contains(&session.member),
             (None, None) => session.announces() == Some(charter.charter_id),
         });

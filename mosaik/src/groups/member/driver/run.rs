@@ -168,7 +168,7 @@ impl Driver {
             retirement: RetirementCheck::default(),
             rivals: Rivals::default(),
             arbiter: Arbiter::default(),
-            recovery: Recovery::restore(&state, host.shared().asked().subscribe()),
+            recovery: Recovery::restore(&state, host.shared().charter_requests().clone()),
             repair: Repair::default(),
             data_loss: DataLoss::default(),
             health: Checkup::new(sickness.map(|it| it.why)),
@@ -326,8 +326,6 @@ impl Driver {
             Ok(()) = self.restore_stage.changed() => {}
             Ok(()) = self.wishes.changed() => rt::sleep(PACE).await,
             () = member.shared().charter_requests().news() => {}
-            // The sender lives as long as the group's handles.
-            true = self.recovery.news() => {}
             Some(()) = OptionFuture::from(running.map(Running::news)) => rt::sleep(PACE).await,
             () = rt::sleep_until(until) => {}
         }

@@ -1,48 +1,31 @@
-//! The goals that operators give a leader, and the retirement of this member.
-
-use std::collections::BTreeSet;
+//! The orders that operators give a leader, and the retirement of this member.
 
 use tokio::sync::oneshot;
 
-use super::{LocalMember, Notice};
-use crate::{
-    groups::proto::membership::{Goal, Objection},
-    id::MemberId,
-};
-
-/// A goal that waits for the leader's driver. Dropping the receiver of `answer` withdraws the order.
-#[derive(Debug)]
-pub(crate) struct GoalOrder {
-    pub(crate) goal: Goal,
-    /// The other members that have stored an entry since the operator's request arrived.
-    pub(crate) fresh: BTreeSet<MemberId>,
-    /// Whether to judge the goal without taking a step.
-    pub(crate) is_trial: bool,
-    pub(crate) answer: oneshot::Sender<Result<Progress, Objection>>,
-}
-
-/// The answer to an accepted [`GoalOrder`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
-    /// The goal is met. In a trial, nothing speaks against the goal.
-    Met,
-    /// A transfer has begun, so the next leader must continue.
-    HandsOver,
-}
+use super::{GoalRequest, LocalMember, Notice, Orders, Progress};
+use crate::groups::proto::membership::Objection;
 
 impl LocalMember {
-    pub(crate) fn order_goal(&self, order: GoalOrder) {
-        let mut core = self.core();
-        core.goal_orders.retain(|it| !it.answer.is_closed());
-        core.goal_orders.push_back(order);
-        drop(core);
-        // The notice wakes a quiesced group.
-        self.notify(Notice::PeersChanged);
+    /// Asks the driver to switch the schema now. Dropping the receiver withdraws the order.
+    pub(crate) fn order_switch(&self) -> oneshot::Receiver<Result<(), String>> {
+        let result = self.orders.switches.submit(());
+        self.wake_driver();
+        result
     }
 
-    pub(crate) fn next_goal_order(&self) -> Option<GoalOrder> {
-        let mut core = self.core();
-        std::iter::from_fn(|| core.goal_orders.pop_front()).find(|it| !it.answer.is_closed())
+    /// Asks the driver to pursue a goal. Dropping the receiver withdraws the order.
+    pub(crate) fn order_goal(
+        &self,
+        request: GoalRequest,
+    ) -> oneshot::Receiver<Result<Progress, Objection>> {
+        let result = self.orders.goals.submit(request);
+        // A quiesced group serves no goals, and only a notice wakes it.
+        self.notify(Notice::PeersChanged);
+        result
+    }
+
+    pub(crate) fn orders(&self) -> &Orders {
+        &self.orders
     }
 
     pub(crate) fn notify(&self, notice: Notice) {

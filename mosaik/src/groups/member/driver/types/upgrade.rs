@@ -85,8 +85,7 @@ impl Upgrading {
 
     fn answer(&mut self, result: &Result<(), String>) {
         for order in self.orders.drain(..) {
-            // The operator may have stopped waiting.
-            drop(order.send(result.clone()));
+            order.reply(result.clone());
         }
     }
 
@@ -99,8 +98,9 @@ impl Upgrading {
     ) {
         let schemas = host.schemas().clone();
         let now = schemas.get();
-        self.orders.extend(host.member().take_switch_orders());
-        self.orders.retain(|order| !order.is_closed());
+        self.orders
+            .extend(host.member().orders().switches.take_all());
+        self.orders.retain(|order| !order.is_withdrawn());
         if !now.awaits_switch() && !now.needs_refresh() {
             // The gate must admit the new commands before an operator learns of the switch.
             if !self.orders.is_empty() {
