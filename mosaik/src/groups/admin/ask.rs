@@ -37,6 +37,10 @@ use crate::{
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of nodes that are asked for one group report.
 const MAX_ASKED: usize = 64;
+/// Describes [`OrderError::Busy`] in a public error that has no variant for it.
+pub(super) const BUSY: &str = "it is busy; try again";
+/// Describes a response that does not belong to the request.
+pub(super) const UNEXPECTED: &str = "it sent an unexpected response";
 
 /// Why a node gave no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -84,7 +88,24 @@ impl Unanswered {
 
     /// The response does not belong to the request.
     pub(super) fn unexpected() -> Self {
-        Self::Malformed("it sent an unexpected response".into())
+        Self::Malformed(UNEXPECTED.into())
+    }
+}
+
+/// Why a member has returned no result for an order. Each operation converts this into its public error.
+#[derive(Debug)]
+pub(super) enum OrderError {
+    /// The operator lacks the key, a ticket or the operator's secret.
+    Refused(Refusal),
+    /// The member has not begun the order, and may accept it later.
+    Busy,
+    /// The order may still take effect.
+    Unanswered(Unanswered),
+}
+
+impl From<Unanswered> for OrderError {
+    fn from(why: Unanswered) -> Self {
+        Self::Unanswered(why)
     }
 }
 
@@ -142,8 +163,8 @@ impl Groups {
             .await
         {
             Ok(AdminResponse::LastImport(Some(import))) => Ok(import),
-            Ok(AdminResponse::Refused(why)) => Err(GroupError::Refused(why)),
-            Ok(AdminResponse::Busy) => Err(GroupError::Busy),
+            Err(OrderError::Refused(why)) => Err(GroupError::Refused(why)),
+            Err(OrderError::Busy) => Err(GroupError::Busy),
             answer => {
                 tracing::debug!(?answer, "a leader does not name its last import");
                 Err(GroupError::Unavailable(Unavailable::NoLeader))
@@ -156,23 +177,31 @@ impl Groups {
         self.peer_table().is_below(peer, protocol)
     }
 
-    /// Explains why `peer` has not answered a request that came with the protocol number `needed`.
-    pub(super) fn explain_silence(
+    /// Describes why `peer` has not executed an order that came with the protocol number `needed`.
+    ///
+    /// A refusal is returned as the error, because it ends an operation on several members: the operator must first correct
+    /// its credentials.
+    pub(super) fn explain_failure(
         &self,
         peer: PeerId,
         needed: Protocol,
-        why: &Unanswered,
-    ) -> String {
-        if self.is_below(peer, needed) {
-            let version = needed.version();
-            return format!("it does not answer, or runs a version before {version}: {why}");
-        }
-        match why {
-            // The usual text of this error names the peer's version as a possible cause.
-            Unanswered::NoPart => {
-                "it is not in the group, is stopping, or waits for its disk".into()
+        error: OrderError,
+    ) -> Result<String, Refusal> {
+        match error {
+            OrderError::Refused(why) => Err(why),
+            OrderError::Busy => Ok(BUSY.into()),
+            // An earlier release drops an order that it does not know.
+            OrderError::Unanswered(why) if self.is_below(peer, needed) => {
+                let version = needed.version();
+                Ok(format!(
+                    "it does not answer, or runs a version before {version}: {why}"
+                ))
             }
-            why => format!("it does not answer: {why}"),
+            // The usual text of this error names the peer's version as a possible cause.
+            OrderError::Unanswered(Unanswered::NoPart) => {
+                Ok("it is not in the group, is stopping, or waits for its disk".into())
+            }
+            OrderError::Unanswered(why) => Ok(format!("it does not answer: {why}")),
         }
     }
 
@@ -189,18 +218,31 @@ impl Groups {
         what: AdminAction,
         key: Option<&str>,
         time_limit: Duration,
-    ) -> Result<AdminResponse, Unanswered> {
+    ) -> Result<AdminResponse, OrderError> {
         let key = options::derived(key);
         match self.own_member(group, peer) {
-            Some(member) if !member.keys().accepts(&key) => {
-                Ok(AdminResponse::Refused(Refusal::Key))
-            }
+            Some(member) if !member.keys().accepts(&key) => Err(OrderError::Refused(Refusal::Key)),
             Some(member) => Ok(serve::execute(self.peer_table(), &member, what).await),
             None => {
-                let (_conn, mut link) = order(self.peer_table(), peer, what, &key, group).await?;
-                verdict(&mut link, peer, time_limit).await
+                send_remote_order(self.peer_table(), (group, peer), what, &key, time_limit).await
             }
         }
+    }
+}
+
+/// Has another node execute a request that has one response. `Ok` never holds `Refused` or `Busy`.
+pub(super) async fn send_remote_order(
+    peer_table: &PeerTable,
+    (group, peer): (GroupId, PeerId),
+    what: AdminAction,
+    key: &[u8; 32],
+    time_limit: Duration,
+) -> Result<AdminResponse, OrderError> {
+    let (_conn, mut link) = order(peer_table, peer, what, key, group).await?;
+    match verdict(&mut link, peer, time_limit).await? {
+        AdminResponse::Refused(why) => Err(OrderError::Refused(why)),
+        AdminResponse::Busy => Err(OrderError::Busy),
+        response => Ok(response),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Admin requests that end one of a group's charters, or resume an ended charter.
 
 use super::{
-    ask::{TIMEOUT, Unanswered},
+    ask::{OrderError, TIMEOUT, Unanswered},
     message::{AdminAction, AdminResponse},
     report::{GroupReport, MemberReport, MemberRole, ReportError},
 };
@@ -52,6 +52,16 @@ pub enum CharterOrderError {
         /// The error that the member reported.
         why: CharterError,
     },
+}
+
+impl CharterOrderError {
+    fn at(peer: PeerId, error: OrderError) -> Self {
+        match error {
+            OrderError::Refused(why) => Self::Refused { peer, why },
+            OrderError::Busy => Self::Busy(peer),
+            OrderError::Unanswered(why) => Self::Unanswered { peer, why },
+        }
+    }
 }
 
 impl Groups {
@@ -128,17 +138,13 @@ impl Groups {
             let answer = self
                 .send_order((report.id, peer), what, key, RECOVERY + TIMEOUT)
                 .await;
-            match answer.map_err(|why| CharterOrderError::Unanswered { peer, why })? {
+            match answer.map_err(|error| CharterOrderError::at(peer, error))? {
                 AdminResponse::Charter(Ok(())) => result = Ok(()),
                 // An observer remembers no charter.
                 AdminResponse::Charter(Err(CharterError::NotMember)) if is_outside(view) => {}
                 AdminResponse::Charter(Err(why)) => {
                     return Err(CharterOrderError::Failed { peer, why });
                 }
-                AdminResponse::Refused(why) => {
-                    return Err(CharterOrderError::Refused { peer, why });
-                }
-                AdminResponse::Busy => return Err(CharterOrderError::Busy(peer)),
                 _ => {
                     let why = Unanswered::unexpected();
                     return Err(CharterOrderError::Unanswered { peer, why });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    ask::TIMEOUT,
+    ask::{TIMEOUT, UNEXPECTED},
     compact_order::WORK_LIMIT,
     message::{AdminAction, AdminResponse},
     report::{GroupReport, MemberReport, Part, ReportError},
@@ -115,13 +115,15 @@ impl Groups {
         let answer = self
             .send_order((report.id, peer), what, key, ORDER_TIMEOUT)
             .await;
-        Ok(match answer {
-            Ok(AdminResponse::Refused(why)) => return Err(CompactError::Refused(why)),
-            Ok(AdminResponse::Compacted(result)) => result,
-            Ok(AdminResponse::Busy) => Err("it is busy; try again".into()),
-            Ok(_) => Err("it sent an unexpected response".into()),
-            Err(why) => Err(self.explain_silence(peer, Protocol::V4, &why)),
-        })
+        match answer {
+            Ok(AdminResponse::Compacted(result)) => Ok(result),
+            Ok(_) => Ok(Err(UNEXPECTED.into())),
+            Err(error) => match self.explain_failure(peer, Protocol::V4, error) {
+                // One member's failure does not keep the others from compacting.
+                Ok(why) => Ok(Err(why)),
+                Err(refusal) => Err(CompactError::Refused(refusal)),
+            },
+        }
     }
 }
 

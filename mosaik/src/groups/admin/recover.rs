@@ -1,7 +1,7 @@
 //! The admin request that makes a member recover from a lost quorum.
 
 use super::{
-    ask::{TIMEOUT, Unanswered},
+    ask::{OrderError, TIMEOUT, Unanswered},
     message::{AdminAction, AdminResponse},
 };
 use crate::{
@@ -32,6 +32,16 @@ pub enum RecoverAtError {
     Failed(#[from] RecoverError),
 }
 
+impl From<OrderError> for RecoverAtError {
+    fn from(error: OrderError) -> Self {
+        match error {
+            OrderError::Refused(why) => Self::Refused(why),
+            OrderError::Busy => Self::Busy,
+            OrderError::Unanswered(why) => Self::Unanswered(why),
+        }
+    }
+}
+
 impl Groups {
     /// Runs [`Group::recover`](crate::Group::recover) for the named group on the node `at`.
     ///
@@ -53,8 +63,6 @@ impl Groups {
         let asked = self.send_order((group, at), AdminAction::Recover, key, RECOVERY + TIMEOUT);
         match asked.await? {
             AdminResponse::Recovered(recovered) => Ok(recovered?),
-            AdminResponse::Refused(why) => Err(RecoverAtError::Refused(why)),
-            AdminResponse::Busy => Err(RecoverAtError::Busy),
             _ => Err(Unanswered::unexpected().into()),
         }
     }

@@ -6,7 +6,7 @@ use data_encoding::HEXLOWER;
 use tracing::{debug, warn};
 
 use super::{
-    ask::{self, Unanswered},
+    ask::{self, OrderError, Unanswered},
     message::{AdminAction, AdminResponse},
     report::{GroupReport, ReportError},
     upgrade_order::{ORDER_TIMEOUT, Upgrade},
@@ -86,6 +86,16 @@ pub enum UpgradeError {
     /// The leader could not carry out the order. The text has the cause.
     #[error("the leader reports: {}", .0.replace(char::is_control, " "))]
     Failed(String),
+}
+
+impl From<OrderError> for UpgradeError {
+    fn from(error: OrderError) -> Self {
+        match error {
+            OrderError::Refused(why) => Self::Refused(why),
+            OrderError::Busy => Self::Failed(ask::BUSY.into()),
+            OrderError::Unanswered(why) => Self::Unanswered(why),
+        }
+    }
 }
 
 impl Groups {
@@ -266,8 +276,6 @@ impl Groups {
         let asked = self.send_order((report.id, leader), what, key, ORDER_TIMEOUT + ask::TIMEOUT);
         match asked.await? {
             AdminResponse::Upgraded(result) => Ok((result.map_err(UpgradeError::Failed)?, early)),
-            AdminResponse::Refused(why) => Err(UpgradeError::Refused(why)),
-            AdminResponse::Busy => Err(UpgradeError::Failed("it is busy; try again".into())),
             _ => Err(Unanswered::unexpected().into()),
         }
     }

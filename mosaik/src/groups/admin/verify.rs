@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::{
+    ask::UNEXPECTED,
     message::{AdminAction, AdminResponse},
     report::{MemberRole, ReportError},
 };
@@ -96,7 +97,7 @@ impl Groups {
         };
         let ordered = self.order_member(report.id, best.peer, AdminAction::Verify, key);
         let AdminResponse::Verified(verified) = ordered.await? else {
-            return Err(failed("it sent an unexpected response".into()));
+            return Err(failed(UNEXPECTED.into()));
         };
         let verified = verified.map_err(failed)?;
         let mut members = verified.members;
@@ -184,7 +185,7 @@ impl Groups {
     ) -> Result<(), RepairError> {
         let result = match self.order_member(group, peer, what, key).await? {
             AdminResponse::Repaired(result) => result,
-            _ => Err("it sent an unexpected response".into()),
+            _ => Err(UNEXPECTED.into()),
         };
         result.map_err(|why| RepairError::Failed { peer, why })
     }
@@ -196,19 +197,17 @@ impl Groups {
         what: AdminAction,
         key: Option<&str>,
     ) -> Result<AdminResponse, RepairError> {
-        let why = match self
-            .send_order((group, peer), what, key, ORDER_TIMEOUT)
-            .await
-        {
-            Ok(AdminResponse::Refused(why)) => return Err(RepairError::Refused(why)),
-            Ok(AdminResponse::Busy) => "it is busy; try again".into(),
-            Ok(response) => return Ok(response),
-            Err(why) if what == AdminAction::AcceptWithEffects => {
-                self.explain_silence(peer, Protocol::V4, &why)
-            }
-            Err(why) => self.explain_silence(peer, Protocol::V2, &why),
+        let needed = match what {
+            AdminAction::AcceptWithEffects => Protocol::V4,
+            _ => Protocol::V2,
         };
-        Err(RepairError::Failed { peer, why })
+        let response = self
+            .send_order((group, peer), what, key, ORDER_TIMEOUT)
+            .await;
+        response.map_err(|error| match self.explain_failure(peer, needed, error) {
+            Ok(why) => RepairError::Failed { peer, why },
+            Err(refusal) => RepairError::Refused(refusal),
+        })
     }
 }
 

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     groups::{
         admin::{
-            ask::{self, TIMEOUT, Unanswered},
+            ask::{self, OrderError, TIMEOUT, Unanswered},
             message::{AdminAction, AdminResponse},
             report::MemberReport,
         },
@@ -130,11 +130,9 @@ impl<'a> Pursuit<'a> {
         order: Order,
         time_limit: Duration,
     ) -> Answer {
-        let (what, group) = (AdminAction::Steer(order), self.group());
-        let answer = async {
-            let (_conn, mut link) = ask::order(self.peer_table, peer, what, key, group).await?;
-            ask::verdict(&mut link, peer, time_limit).await
-        };
+        let what = AdminAction::Steer(order);
+        let answer =
+            ask::send_remote_order(self.peer_table, (self.group(), peer), what, key, time_limit);
         let not_yet =
             |why: &dyn std::fmt::Display| Failure::NotYet(format!("{}: {why}", peer.short()));
         let needed = match order {
@@ -148,18 +146,22 @@ impl<'a> Pursuit<'a> {
         };
         match answer.await {
             Ok(AdminResponse::Steered(answer)) => answer,
-            Ok(AdminResponse::Refused(why)) => Err(Failure::Refused(why)),
-            Ok(AdminResponse::Busy) => Err(not_yet(&"it is busy with other operator requests")),
+            Err(OrderError::Refused(why)) => Err(Failure::Refused(why)),
+            Err(OrderError::Busy) => Err(not_yet(&"it is busy with other operator requests")),
             Ok(_) => Err(not_yet(&Unanswered::unexpected())),
-            Err(Unanswered::NoPart) if self.name == NO_GROUP => Err(dropped()),
-            Err(Unanswered::NoPart) => Err(match self.report_of(peer).await {
-                Some(report) => match report.sickness() {
-                    Some(why) => does_not_run(self.name, peer, why),
-                    None => dropped(),
-                },
-                None => not_yet(&Unanswered::NoPart),
-            }),
-            Err(why) => Err(not_yet(&why)),
+            Err(OrderError::Unanswered(Unanswered::NoPart)) if self.name == NO_GROUP => {
+                Err(dropped())
+            }
+            Err(OrderError::Unanswered(Unanswered::NoPart)) => {
+                Err(match self.report_of(peer).await {
+                    Some(report) => match report.sickness() {
+                        Some(why) => does_not_run(self.name, peer, why),
+                        None => dropped(),
+                    },
+                    None => not_yet(&Unanswered::NoPart),
+                })
+            }
+            Err(OrderError::Unanswered(why)) => Err(not_yet(&why)),
         }
     }
 
