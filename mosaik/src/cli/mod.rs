@@ -33,6 +33,7 @@ mod delete;
 mod delivery;
 #[cfg(feature = "dht")]
 mod dht;
+mod each_member;
 mod encoding;
 mod export;
 mod groups;

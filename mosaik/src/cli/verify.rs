@@ -1,50 +1,39 @@
 //! `mosaik group verify` and `mosaik group repair`: compare the members of a group, and make them equal.
 
 use anyhow::bail;
-use futures::FutureExt as _;
 
 use super::{
     args::{Repair, Verify},
+    each_member::{self, Target},
     keyed, names, node,
-    output::{Output, note, printable},
+    output::{note, printable},
     peers::settled,
     signal::{End, Interrupt},
     waiting::announced,
     watcher::resolve,
 };
-use crate::network::Network;
 
 pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<End> {
     let builder = node::builder(&args.network.name, &args.node, 0)?;
-    node::with(builder, interrupt, |network| async move {
-        settled(&network).await;
-        let work = |name| verify(&network, &args, name).boxed_local();
-        keyed::each_group(&network, &args.group, args.key.get(), &work).await?;
-        Ok(End::Done)
-    })
-    .await
+    each_member::run(builder, &args.group, args.key.get(), interrupt, verify).await
 }
 
-async fn verify(network: &Network, args: &Verify, name: String) -> anyhow::Result<()> {
-    let name = name.as_str();
-    keyed::check_name(network, name).await?;
-    let prefix = keyed::prefix(&args.group, name);
-    let groups = network.groups();
+async fn verify(target: Target<'_>) -> anyhow::Result<()> {
+    let name = target.name;
+    let prefix = &target.prefix;
+    let groups = target.network.groups();
     let what = format!("the members of `{name}` to compare their states");
-    let found = announced(what, groups.verify(name, args.key.get())).await?;
-    let mut out = Output::new();
-    for (peer, digest) in &found.members {
-        let line = match digest {
-            Ok(digest) if found.unconfirmed.contains(peer) => {
-                format!("{peer}  {digest:016x}  unconfirmed")
-            }
-            Ok(digest) => format!("{peer}  {digest:016x}"),
-            Err(why) => format!("{peer}  {}", printable(why)),
+    let found = announced(what, groups.verify(name, target.key)).await?;
+    target.print(found.members.iter().map(|(peer, digest)| {
+        let result = match digest {
+            Ok(digest) if found.unconfirmed.contains(peer) => format!("{digest:016x}  unconfirmed"),
+            Ok(digest) => format!("{digest:016x}"),
+            Err(why) => why.clone(),
         };
-        let _ = out.line(format!("{prefix}{line}").as_bytes())?;
-    }
-    let _ = out.flush()?;
-    let (group, version) = (printable(name), found.version);
+        (*peer, result)
+    }))?;
+    let group = printable(name);
+    let version = found.version;
     if !found.has_states {
         note(format_args!(
             "{prefix}the state has no stable encoding, so only the results of commands were compared"
@@ -52,7 +41,8 @@ async fn verify(network: &Network, args: &Verify, name: String) -> anyhow::Resul
     }
     let report = groups.report(name).await?;
     if !found.is_equal() {
-        names::learn_members(network, std::slice::from_ref(&report)).await;
+        // Standard output has only ids. Notes also name the nodes, which helps to choose the source of a repair.
+        names::learn_members(target.network, std::slice::from_ref(&report)).await;
         for (peer, digest) in &found.members {
             match digest {
                 Ok(digest) => note(format_args!(
