@@ -337,7 +337,7 @@ impl Repair {
         };
         let mut sessions = host.member().peer_sessions();
         sessions.retain(|session| match (&self.order, &self.finding.sources) {
-            (Some(order), _) => session.member.peer == order.from,
+            (Some(order), _) => session.member.peer == order.request,
             (None, Some(sources)) => sources.contains(&session.member),
             // A damaged replica compares nothing, so any member of its charter will do.
             (None, None) => session.announces() == Some(charter.charter_id),
