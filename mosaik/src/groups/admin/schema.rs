@@ -211,7 +211,7 @@ impl Groups {
         after: Option<u64>,
     ) -> Result<Count, Unanswered> {
         if let Some(member) = self.own_member(group, peer) {
-            let count = rt::timeout(ask::TIMEOUT, member.early_values(after)).await;
+            let count = rt::timeout(ask::TIMEOUT, early_values::own_count(&member, after)).await;
             return count.or(Err(Unanswered::TimedOut));
         }
         let steps =
@@ -226,7 +226,7 @@ impl Groups {
         is_full: bool,
     ) -> Result<SchemaStatus, Unanswered> {
         if let Some(member) = self.own_member(group, peer) {
-            return Ok(member.schema_status(is_full));
+            return Ok(SchemaStatus::of(&member, is_full));
         }
         let steps = |conn: PeerConnection| SchemaStatus::fetch(conn.connection, group, is_full);
         ask::ask(self.peer_table(), peer, ask::TIMEOUT, steps).await

@@ -164,7 +164,8 @@ async fn serve_request(
                 return timers::send(local_member, Operator::resume(halves, key)).await;
             }
             AdminAction::Steer(order) => {
-                let is_proved = local_member.is_guarded() || key != options::derived(None);
+                let is_proved =
+                    local_member.resolved().is_guarded() || key != options::derived(None);
                 let from = steer::Requester::of(conn, is_proved);
                 AdminResponse::Steered(steer::execute(peer_table, local_member, order, from).await)
             }

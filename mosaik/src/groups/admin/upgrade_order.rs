@@ -40,7 +40,7 @@ impl Upgrade {
     pub(super) async fn execute(self, local_member: &LocalMember) -> Result<u32, String> {
         let executed = rt::timeout(ORDER_TIMEOUT, self.run(local_member)).await;
         executed.map_err(|_| "the request timed out, and may still take effect")??;
-        Ok(local_member.schema_status(false).number)
+        Ok(SchemaStatus::of(local_member, false).number)
     }
 
     async fn run(self, local_member: &LocalMember) -> Result<(), String> {
@@ -85,7 +85,7 @@ impl Upgrade {
                 .map_err(|_| in_doubt)?;
             return Ok(());
         }
-        let own = local_member.schema_status(false);
+        let own = SchemaStatus::of(local_member, false);
         let number = own.number;
         all.insert(0, (replica.me().peer, own));
         let Some((_, newer)) = all

@@ -346,87 +346,84 @@ impl RequestHandler for Gateway {
     }
 }
 
-impl LocalMember {
-    /// Serves a stream that a client opened on the given connection. A client that `translates`
-    /// receives the schema, and may have any types.
-    pub(crate) async fn serve_client(
-        self: Arc<Self>,
-        conn: PeerConnection,
-        halves: Halves,
-        translates: bool,
-    ) -> Result<(), LinkError> {
-        let mut link = Link::<Welcome, Hello>::resume(halves, MAX_GREETING);
-        let hello = within(HELLO_TIMEOUT, link.rx.answer()).await?;
-        let Some(key) = conn.proved_key(self.keys(), hello.proof, End::Client, self.group()) else {
-            return link.tx.reply(&Welcome::Refused(Refusal::Key)).await;
-        };
-        let place = self.clients().place();
-        let gateway = Gateway::open(&self, conn.connection.peer());
-        let compared = gateway.as_ref().filter(|_| !translates);
-        let refusal = self.refuse(&conn, &hello, compared).await;
-        let (Some(_place), Some(mut gateway), None) = (place, gateway, &refusal) else {
-            return link.tx.reply(&refusal.unwrap_or(Welcome::NotNow)).await;
-        };
-        gateway.conn = Some(conn.clone());
-        let updates = gateway.updates(conn.protocol());
-        let gateway = Arc::new(gateway);
-        let welcome = Welcome::Served {
-            charter_id: gateway.replica.charter_id(),
-            member: gateway.replica.me(),
-            standing: Box::new(updates.last().clone()),
-            proof: conn.proof_as(&key, End::Member, self.group()),
-        };
-        link.tx.send(&welcome).await?;
-        let mut link = link.cast::<ServedSchema, ()>(wire::MAX_FRAME);
-        if translates {
-            link.tx.send(&gateway.schema()).await?;
-        }
-        let Link { tx, mut rx } = link.cast::<(), Request>(wire::MAX_FRAME);
-        let mut tx = tx.into_half();
-        let served = request_server::serve(&gateway, &mut tx, &mut rx, Some(updates));
-        let ended = gateway.while_served(served).await;
-        if gateway.replica.is_disowned() {
-            tx.reset(DISOWNED);
-            rx.into_half().0.stop(DISOWNED);
-        }
-        ended
+/// Serves a stream that a client opened on the given connection. A client that `translates`
+/// receives the schema, and may have any types.
+pub(crate) async fn serve(
+    member: Arc<LocalMember>,
+    conn: PeerConnection,
+    halves: Halves,
+    translates: bool,
+) -> Result<(), LinkError> {
+    let mut link = Link::<Welcome, Hello>::resume(halves, MAX_GREETING);
+    let hello = within(HELLO_TIMEOUT, link.rx.answer()).await?;
+    let Some(key) = conn.proved_key(member.keys(), hello.proof, End::Client, member.group()) else {
+        return link.tx.reply(&Welcome::Refused(Refusal::Key)).await;
+    };
+    let place = member.clients().place();
+    let gateway = Gateway::open(&member, conn.connection.peer());
+    let compared = gateway.as_ref().filter(|_| !translates);
+    let refusal = refuse(&member, &conn, &hello, compared).await;
+    let (Some(_place), Some(mut gateway), None) = (place, gateway, &refusal) else {
+        return link.tx.reply(&refusal.unwrap_or(Welcome::NotNow)).await;
+    };
+    gateway.conn = Some(conn.clone());
+    let updates = gateway.updates(conn.protocol());
+    let gateway = Arc::new(gateway);
+    let welcome = Welcome::Served {
+        charter_id: gateway.replica.charter_id(),
+        member: gateway.replica.me(),
+        standing: Box::new(updates.last().clone()),
+        proof: conn.proof_as(&key, End::Member, member.group()),
+    };
+    link.tx.send(&welcome).await?;
+    let mut link = link.cast::<ServedSchema, ()>(wire::MAX_FRAME);
+    if translates {
+        link.tx.send(&gateway.schema()).await?;
     }
+    let Link { tx, mut rx } = link.cast::<(), Request>(wire::MAX_FRAME);
+    let mut tx = tx.into_half();
+    let served = request_server::serve(&gateway, &mut tx, &mut rx, Some(updates));
+    let ended = gateway.while_served(served).await;
+    if gateway.replica.is_disowned() {
+        tx.reset(DISOWNED);
+        rx.into_half().0.stop(DISOWNED);
+    }
+    ended
+}
 
-    /// Returns the response that refuses the client, or `None` if the client is accepted.
-    async fn refuse(
-        &self,
-        conn: &PeerConnection,
-        hello: &Hello,
-        compared: Option<&Gateway>,
-    ) -> Option<Welcome> {
-        if let Some(Err(why)) = compared.map(|gateway| gateway.compare(&hello.version)) {
-            return Some(Welcome::Refused(why));
-        }
-        if let Some(class) = self
-            .member_class()
-            .filter(|_| conn.protocol() < Protocol::V3)
-        {
-            let why = "this version of mosaik cannot check the tickets of members; upgrade it";
-            match conn.admissions.can_check_members() {
-                Some(true) => {}
-                Some(false) => {
-                    return Some(Welcome::Refused(Refusal::Ticket {
-                        class: class.into(),
-                        why: why.into(),
-                    }));
-                }
-                None => return Some(Welcome::NotNow),
+/// Returns the response that refuses the client, or `None` if the client is accepted.
+async fn refuse(
+    member: &LocalMember,
+    conn: &PeerConnection,
+    hello: &Hello,
+    compared: Option<&Gateway>,
+) -> Option<Welcome> {
+    if let Some(Err(why)) = compared.map(|gateway| gateway.compare(&hello.version)) {
+        return Some(Welcome::Refused(why));
+    }
+    // A client must check the members' tickets, if the group requires any.
+    let member_class = member.resolved().options.member_tickets.classes().next();
+    if let Some(class) = member_class.filter(|_| conn.protocol() < Protocol::V3) {
+        let why = "this version of mosaik cannot check the tickets of members; upgrade it";
+        match conn.admissions.can_check_members() {
+            Some(true) => {}
+            Some(false) => {
+                return Some(Welcome::Refused(Refusal::Ticket {
+                    class: class.into(),
+                    why: why.into(),
+                }));
             }
+            None => return Some(Welcome::NotNow),
         }
-        // Check tickets last, so that they are monitored only for valid clients of the group.
-        let admitted = conn
-            .admissions
-            .admit_soon(self.group(), self.client_tickets());
-        match admitted.await {
-            Ok(()) => None,
-            Err(NotAdmitted::Denied(denial)) => Some(Welcome::Refused(denial.into())),
-            // The client's tickets will be known soon, and the client retries.
-            Err(NotAdmitted::Unknown) => Some(Welcome::NotNow),
-        }
+    }
+    // Check tickets last, so that they are monitored only for valid clients of the group.
+    let admitted = conn
+        .admissions
+        .admit_soon(member.group(), member.client_tickets());
+    match admitted.await {
+        Ok(()) => None,
+        Err(NotAdmitted::Denied(denial)) => Some(Welcome::Refused(denial.into())),
+        // The client's tickets will be known soon, and the client retries.
+        Err(NotAdmitted::Unknown) => Some(Welcome::NotNow),
     }
 }

@@ -33,108 +33,106 @@ const LAST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for a request for a new count, which encodes the whole state.
 const NEW_TIMEOUT: Duration = Duration::from_secs(60);
 
-impl LocalMember {
-    /// Keeps the published counts up to date while the stream is polled. Yields after each change.
-    pub(super) fn watch_early_values(self: Arc<Self>) -> BoxStream<'static, ()> {
-        let start = (self, Duration::ZERO, rt::now());
-        let changes = stream::unfold(start, async |(member, mut pause, mut asked)| {
-            let before = member.early_counts();
-            while member.early_counts() == before {
-                rt::sleep(pause).await;
-                let began = rt::now();
-                member.count_early_values().await;
-                pause = MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR);
-                // While a peer runs another program, that peer holds the switch back.
-                let wait = member.shared().program().schemas().upgrade().wait.clone();
-                if asked.elapsed() >= ASK_EVERY && !matches!(wait, Some(Wait::Peers(_))) {
-                    member.ask_for_early_values(None).await;
-                    asked = rt::now();
-                }
+/// Keeps the published counts up to date while the stream is polled. Yields after each change.
+pub(super) fn watch(member: Arc<LocalMember>) -> BoxStream<'static, ()> {
+    let start = (member, Duration::ZERO, rt::now());
+    let changes = stream::unfold(start, async |(member, mut pause, mut asked)| {
+        let before = published(&member);
+        while published(&member) == before {
+            rt::sleep(pause).await;
+            let began = rt::now();
+            count_locally(&member).await;
+            pause = MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR);
+            // While a peer runs another program, that peer holds the switch back.
+            let wait = member.shared().program().schemas().upgrade().wait.clone();
+            if asked.elapsed() >= ASK_EVERY && !matches!(wait, Some(Wait::Peers(_))) {
+                ask_writers(&member, None).await;
+                asked = rt::now();
             }
-            Some(((), (member, pause, asked)))
-        });
-        changes.boxed()
-    }
-
-    /// Counts on all members, in states that have all entries which this member has applied.
-    pub(super) async fn recount_early_values(&self) -> EarlyCounts {
-        if self.may_have_early_values() {
-            let applied = self.shared().progress().get().unwrap_or(0);
-            let asked = self.ask_for_early_values(Some(applied));
-            futures::join!(self.count_early_values(), asked);
         }
-        self.early_counts()
-    }
+        Some(((), (member, pause, asked)))
+    });
+    changes.boxed()
+}
 
-    /// Returns the last count, or with `after` a new count in a state that has the entry at that index.
-    pub(crate) async fn early_values(&self, after: Option<u64>) -> Count {
-        if !self.may_have_early_values() {
-            return Ok(Losses::new());
-        }
-        if let Some(index) = after {
-            self.shared().progress().wait_for(index).await;
-            self.count_early_values().await;
-        }
-        self.early_counts().get(&self.me().peer)
+/// Counts on all members, in states that have all entries which this member has applied.
+pub(super) async fn recount(member: &LocalMember) -> EarlyCounts {
+    if are_possible(member) {
+        let applied = member.shared().progress().get().unwrap_or(0);
+        let asked = ask_writers(member, Some(applied));
+        futures::join!(count_locally(member,), asked);
     }
+    published(member)
+}
 
-    /// Answers any node that was admitted to the network.
-    pub(crate) async fn serve_early_values(
-        &self,
-        after: Option<u64>,
-        halves: Halves,
-    ) -> Result<(), LinkError> {
-        let link = Link::<Count, ()>::resume(halves, wire::MAX_FRAME);
-        let count = rt::timeout(NEW_TIMEOUT, self.early_values(after)).await;
-        let count = count.unwrap_or_else(|_| Err("it is too far behind, or too slow".into()));
-        within(LAST_TIMEOUT, link.tx.reply(&count)).await
+/// Returns the last count, or with `after` a new count in a state that has the entry at that index.
+pub(crate) async fn own_count(member: &LocalMember, after: Option<u64>) -> Count {
+    if !are_possible(member) {
+        return Ok(Losses::new());
     }
-
-    pub(super) fn may_have_early_values(&self) -> bool {
-        let schemas = self.shared().program().schemas();
-        schemas.get().early_value_finder().is_some()
+    if let Some(index) = after {
+        member.shared().progress().wait_for(index).await;
+        count_locally(member).await;
     }
+    published(member).get(&member.me().peer)
+}
 
-    fn early_counts(&self) -> EarlyCounts {
-        self.shared().program().schemas().upgrade().early.clone()
+/// Answers any node that was admitted to the network.
+pub(crate) async fn serve(
+    member: &LocalMember,
+    after: Option<u64>,
+    halves: Halves,
+) -> Result<(), LinkError> {
+    let link = Link::<Count, ()>::resume(halves, wire::MAX_FRAME);
+    let count = rt::timeout(NEW_TIMEOUT, own_count(member, after)).await;
+    let count = count.unwrap_or_else(|_| Err("it is too far behind, or too slow".into()));
+    within(LAST_TIMEOUT, link.tx.reply(&count)).await
+}
+
+pub(super) fn are_possible(member: &LocalMember) -> bool {
+    let schemas = member.shared().program().schemas();
+    schemas.get().early_value_finder().is_some()
+}
+
+fn published(member: &LocalMember) -> EarlyCounts {
+    member.shared().program().schemas().upgrade().early.clone()
+}
+
+/// Counts and publishes the early values of the local state, unless it is unchanged since the last count.
+async fn count_locally(member: &LocalMember) {
+    let schemas = member.shared().program().schemas();
+    let mut counted = schemas.counted().await;
+    let replica = member.serving().borrow().clone();
+    let (Some(replica), Some(applied)) = (replica, member.shared().progress().get()) else {
+        return;
+    };
+    if counted.at == Some((replica.charter_id(), applied)) {
+        return;
     }
-
-    /// Counts and publishes the early values of the local state, unless it is unchanged since the last count.
-    async fn count_early_values(&self) {
-        let schemas = self.shared().program().schemas();
-        let mut counted = schemas.counted().await;
-        let replica = self.serving().borrow().clone();
-        let (Some(replica), Some(applied)) = (replica, self.shared().progress().get()) else {
-            return;
-        };
-        if counted.at == Some((replica.charter_id(), applied)) {
-            return;
-        }
-        let count = replica.count_early_values().await;
-        counted.at = Some((replica.charter_id(), applied));
-        for (path, count) in count.iter().flatten() {
-            if counted.warned.insert(path.clone()) {
-                warn!(
-                    group = self.shared().name(),
-                    count,
-                    "the state has values of `{path}`, which the group's schema lacks, so the automatic switch is \
+    let count = replica.count_early_values().await;
+    counted.at = Some((replica.charter_id(), applied));
+    for (path, count) in count.iter().flatten() {
+        if counted.warned.insert(path.clone()) {
+            warn!(
+                group = member.shared().name(),
+                count,
+                "the state has values of `{path}`, which the group's schema lacks, so the automatic switch is \
                      held back: {ADVICE}"
-                );
-            }
+            );
         }
-        schemas.upgrade().early.set(self.me().peer, count);
     }
+    schemas.upgrade().early.set(member.me().peer, count);
+}
 
-    /// Publishes the counts of the other writers. `after` is as in [`Self::early_values`].
-    async fn ask_for_early_values(&self, after: Option<u64>) {
-        let writers = self.peer_sessions().into_iter().filter(|one| one.writer);
-        let asked = writers.map(async |session| {
-            let count = fetch(session.conn.connection, self.group(), after).await;
-            let schemas = self.shared().program().schemas();
-            schemas.upgrade().early.set(session.member.peer, count);
-        });
-        join_all(asked.collect::<Vec<_>>()).await;
-    }
+/// Publishes the counts of the other writers. `after` is as in [`own_count`].
+async fn ask_writers(member: &LocalMember, after: Option<u64>) {
+    let writers = member.peer_sessions().into_iter().filter(|one| one.writer);
+    let asked = writers.map(async |session| {
+        let count = fetch(session.conn.connection, member.group(), after).await;
+        let schemas = member.shared().program().schemas();
+        schemas.upgrade().early.set(session.member.peer, count);
+    });
+    join_all(asked.collect::<Vec<_>>()).await;
 }
 
 async fn fetch(connection: Connection, group: GroupId, after: Option<u64>) -> Count {
@@ -146,7 +144,7 @@ async fn fetch(connection: Connection, group: GroupId, after: Option<u64>) -> Co
     }
 }
 
-/// Asks a member for its count. `after` is as in [`LocalMember::early_values`].
+/// Asks a member for its count. `after` is as in [`own_count`].
 pub(crate) async fn ask(
     connection: &Connection,
     group: GroupId,

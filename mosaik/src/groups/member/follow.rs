@@ -327,7 +327,7 @@ pub(crate) async fn run(
     let mut failures = 0;
     let mut compaction = Compaction::new(Limits::default());
     loop {
-        let sources = local_member.announcers(replica.charter_id());
+        let sources = local_member.with_roster(|roster| roster.announcers(replica.charter_id()));
         turn += 1;
         if let Some(source) = sources.get(turn % sources.len().max(1)).copied() {
             let follower = Follower {
@@ -480,7 +480,12 @@ async fn follow(
     let halves = halves.map_err(|_| LinkError::Truncated)??;
     let mut link = Link::<(), Frame>::resume(halves, wire::MAX_FRAME);
     loop {
-        let has_others = || local_member.announcers(charter_id).len() > 1;
+        let has_others = || {
+            local_member
+                .with_roster(|roster| roster.announcers(charter_id))
+                .len()
+                > 1
+        };
         let leaves = stay.until.filter(|_| has_others());
         let frame = async {
             tokio::select! {
@@ -666,21 +671,6 @@ async fn compact(
         log.purge(record.id).await.map_err(io::Error::other)?;
     }
     Ok(())
-}
-
-impl LocalMember {
-    /// Returns the connected members that announce this charter.
-    fn announcers(&self, charter_id: CharterId) -> Vec<MemberId> {
-        let announcing = |peer_session: &super::local_member::PeerSession| {
-            peer_session.announces() == Some(charter_id)
-        };
-        let peer_sessions = self.peer_sessions();
-        let members = peer_sessions
-            .into_iter()
-            .filter(announcing)
-            .map(|peer_session| peer_session.member);
-        members.collect()
-    }
 }
 
 #[cfg(test)]

@@ -2,13 +2,19 @@
 //!
 //! Any task can pass an input to the founding protocol, which handles it immediately under one
 //! lock. The outputs are queued for the [driver](super::driver).
+//!
+//! [`LocalMember`] is the interface for other tasks: its methods take the lock and wake the driver. The rules that run
+//! under the lock are methods of [`MemberState`], which keeps all facts about other nodes in a [`Roster`]. A peer's
+//! control messages enter in [`receive`], and its presence must pass the [`handshake`] before a session opens.
 
-mod attendance;
 mod builds;
 mod charters;
 mod declarations;
+mod handshake;
 mod orders;
 mod receive;
+mod records;
+mod roster;
 mod stance;
 mod standing;
 mod steering;
@@ -20,35 +26,23 @@ use std::{
     time::Duration,
 };
 
-use attendance::Attendances;
-use charters::Claimed;
 use orders::Orders;
 pub(crate) use orders::{GoalOrder, GoalRequest, Progress, SwitchOrder};
-use ticket_admission::JoinRequest;
+pub(crate) use records::PeerSession;
+use roster::Roster;
 use tokio::sync::{Notify, Semaphore};
-use tracing::debug;
 
-use super::{
-    client_server::Clients,
-    follow,
-    peers::PeerConnection,
-    replica::{Forwarded, Replica},
-    snapshot_copy, witnesses,
-};
+use super::{client_server::Clients, peers::PeerConnection, replica::Replica, witnesses};
 use crate::{
     compact::{Order as _, VecMap},
     discovery::Entry,
     groups::{
         client::group_inner::GroupInner,
         common::{keys::GroupKeys, options::ResolvedOptions, status::PeerRefusal},
-        leader::request_server,
         machine::recorder::Gates,
-        message::peer::{
-            Control, GroupHeader, Header, Kind, LastMembership, Presence, Report, Stance, Standing,
-        },
+        message::peer::{Control, GroupHeader, Header, LastMembership, Presence, Stance, Standing},
         proto::{
-            absence::Attendance,
-            declaration::{Declaration, Declarations},
+            declaration::Declarations,
             founding::{
                 Founding,
                 charter::{Charter, CharterId, Digest, Terms},
@@ -58,21 +52,19 @@ use crate::{
             },
             health::Health,
             log_id::LogId,
-            membership::{Death, Preference},
+            membership::Death,
             panics::{End, Run},
             quiesce,
             rollback::{DiskState, DurabilityRecord, Extent, Rollback},
             timing::Timing,
-            versions::Announced,
         },
-        raft,
         schema::GroupSchema,
     },
-    id::{GroupId, GroupKind, MemberId, PeerId},
+    id::{GroupId, MemberId, PeerId},
     rt::{self, Instant, lock, watch},
     tickets::RequiredTickets,
-    transport::{CloseCode, Connection, Halves, Link, LinkError},
-    wire::{self, Protocol},
+    transport::{Connection, Halves, LinkError},
+    wire::Protocol,
 };
 
 /// Maximum number of concurrent admin requests. Each may hold an encoded state for a long time.
@@ -83,19 +75,15 @@ const SETTLE: Duration = Duration::from_millis(500);
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a member that has accepted a charter resends its messages.
 const RESEND: Duration = Duration::from_secs(1);
-/// How long a Raft stream waits for this member to run Raft.
-const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// If the quorum duration jumps by more than this, the new value came from another member. Longer
 /// than the interval between two driver turns.
 const LEARNED: Duration = Duration::from_secs(60);
-/// Maximum number of remembered dead incarnations, and of remembered refusals.
-const MAX_REMEMBERED: usize = 1024;
 
 /// This node's member of one group.
 #[derive(Debug)]
 pub(crate) struct LocalMember {
     shared: Arc<GroupInner>,
-    resolved: ResolvedOptions,
+    resolved: Arc<ResolvedOptions>,
     run: Run,
     core: Mutex<MemberState>,
     news: Notify,
@@ -108,6 +96,8 @@ pub(crate) struct LocalMember {
 
 #[derive(Debug)]
 struct MemberState {
+    group: GroupId,
+    resolved: Arc<ResolvedOptions>,
     me: MemberId,
     /// Whether this member may vote. A writer that retires becomes an observer.
     writer: bool,
@@ -119,100 +109,20 @@ struct MemberState {
     may_found: bool,
     outputs: VecDeque<Output>,
     notices: VecDeque<Notice>,
-    peer_sessions: VecMap<PeerId, PeerSession>,
-    /// When each disconnected member lost its peer session.
-    lost: VecMap<MemberId, Instant>,
-    deaths: VecMap<MemberId, Death>,
-    /// The last memberships reported by members whose logs were lost when they stopped.
-    last_memberships: VecMap<MemberId, LastMembership>,
-    /// The last admitted incarnation of each peer. All its other incarnations are dead.
-    latest: VecMap<PeerId, u64>,
-    /// Members that announced that they are leaving permanently.
-    left: BTreeSet<MemberId>,
-    refusals: VecMap<PeerId, PeerRefusal>,
-    /// Pending and admitted peers, if the group requires tickets.
-    join_requests: VecMap<PeerId, JoinRequest>,
+    roster: Roster,
     /// The state of the local disk at startup.
     found: Option<DiskState>,
     /// Whether a peer has detected that the local disk was rolled back.
     rolled_back: bool,
     /// The data that other members have acknowledged and must still have on disk.
     promises: DurabilityRecord,
-    /// Peers whose disks were rolled back, with their connections.
-    rolled_back_peers: VecMap<PeerId, (MemberId, PeerConnection)>,
-    /// Peers that have sent a founding message.
-    founding_senders: BTreeSet<PeerId>,
     /// The claim with which this member announces its established charter.
     claim: Option<Claim>,
-    /// Incremented whenever a peer announces its methods.
-    announcements: u64,
-    /// The peers that were refused only because they have another base schema, each with the value of
-    /// `announcements` at that time.
-    strangers: VecMap<PeerId, (u64, Connection)>,
-
-    /// The peers whose digests match but prove nothing, and whether their bases are known to be equal.
-    doubted: VecMap<PeerId, (Connection, bool)>,
-    attendances: Attendances,
     standing: Standing,
-    /// The last standing of each peer.
-    standings: VecMap<PeerId, Standing>,
     stance: Arc<Stance>,
-    /// The last stance of each peer, with the id of its connection.
-    stances: VecMap<PeerId, (u64, Arc<Stance>)>,
-    /// The peers that have announced their runs, each with its connection.
-    other_runs: VecMap<PeerId, (Connection, Run)>,
-    /// The stops of such peers that the driver has yet to take.
+    /// The peers' runs that have stopped, until the driver takes them.
     stopped_runs: VecDeque<(Run, End)>,
-    /// The last declaration that each peer has sent.
-    received: VecMap<PeerId, Received>,
-    /// The last declaration of each writer that has had a session.
-    declared: VecMap<MemberId, Arc<Declaration>>,
     declarations: Arc<Declarations>,
-}
-
-/// A declaration as it has arrived. Its sender may have proved nothing yet.
-#[derive(Debug)]
-struct Received {
-    connection: u64,
-    terms: Terms,
-    declaration: Arc<Declaration>,
-}
-
-/// An authenticated session with another member of the group.
-#[derive(Clone, Debug)]
-pub(crate) struct PeerSession {
-    pub(crate) member: MemberId,
-    /// Whether the member may vote.
-    pub(crate) writer: bool,
-    /// Whether the member keeps its log on disk.
-    pub(crate) durable: bool,
-    terms: Terms,
-    /// Whether the member's last founding message has offered it as a founder.
-    is_free: bool,
-    /// The member's preference when the session opened. A [`Standing`] replaces it.
-    pub(crate) preference: Preference,
-    /// The methods that the member supports.
-    pub(crate) announced: Arc<Announced>,
-    /// Distinguishes this session from earlier sessions with the peer.
-    pub(crate) serial: u64,
-    /// The member's claim about the charter that it announces.
-    pub(crate) claim: Option<Arc<Claimed>>,
-    /// The member's last report of a lost quorum, and its arrival time.
-    pub(crate) report: Option<(Instant, Report)>,
-    pub(crate) conn: PeerConnection,
-}
-
-impl PeerSession {
-    pub(crate) fn announces(&self) -> Option<CharterId> {
-        self.claim
-            .as_ref()
-            .map(|received| received.claim.charter.charter_id)
-    }
-
-    /// Whether this session has the given connection and incarnation.
-    fn is(&self, conn: &PeerConnection, presence: &Presence) -> bool {
-        self.conn.is_on(&conn.connection) && self.member.boot == presence.boot
-    }
 }
 
 /// An event for the driver that is not an output of the founding protocol.
@@ -267,7 +177,10 @@ impl LocalMember {
         found: Option<DiskState>,
         run: Run,
     ) -> Arc<Self> {
+        let resolved = Arc::new(resolved);
         let core = MemberState {
+            group: shared.id(),
+            resolved: resolved.clone(),
             me,
             writer,
             retirements: 0,
@@ -275,32 +188,14 @@ impl LocalMember {
             may_found: true,
             outputs: VecDeque::new(),
             notices: VecDeque::new(),
-            peer_sessions: VecMap::new(),
-            lost: VecMap::new(),
-            deaths: VecMap::new(),
-            last_memberships: VecMap::new(),
-            latest: VecMap::new(),
-            left: BTreeSet::new(),
-            refusals: VecMap::new(),
-            join_requests: VecMap::new(),
+            roster: Roster::default(),
             found,
             rolled_back: false,
             promises: DurabilityRecord::default(),
-            rolled_back_peers: VecMap::new(),
-            founding_senders: BTreeSet::new(),
             claim: None,
-            announcements: 0,
-            strangers: VecMap::new(),
-            doubted: VecMap::new(),
-            attendances: Attendances::default(),
             standing: Standing::new(&resolved, *shared.wishes().borrow()),
-            standings: VecMap::new(),
             stance: Arc::default(),
-            stances: VecMap::new(),
-            other_runs: VecMap::new(),
             stopped_runs: VecDeque::new(),
-            received: VecMap::new(),
-            declared: VecMap::new(),
             declarations: Arc::new(Declarations {
                 own: Arc::new(resolved.declaration()),
                 voters: VecMap::new(),
@@ -357,12 +252,12 @@ impl LocalMember {
             }
         }
         let connected: Vec<MemberId> = core
-            .peer_sessions
-            .values()
+            .roster
+            .sessions()
             .map(|peer_session| peer_session.member)
             .collect();
         for member in connected {
-            core.connected(member, self.resolved.durable);
+            core.connected(member);
         }
         core.replay_announcement(kept);
         drop(core);
@@ -404,6 +299,15 @@ impl LocalMember {
         self.core().me
     }
 
+    pub(crate) fn resolved(&self) -> &ResolvedOptions {
+        &self.resolved
+    }
+
+    /// Runs `access` on the records of the peers. It runs under this member's lock, so it must not call the member.
+    pub(crate) fn with_roster<T>(&self, access: impl FnOnce(&mut Roster) -> T) -> T {
+        access(&mut self.core().roster)
+    }
+
     pub(crate) fn keys(&self) -> &GroupKeys {
         &self.resolved.keys
     }
@@ -411,19 +315,6 @@ impl LocalMember {
     /// The tickets of members and observers, which exports need too.
     pub(crate) fn tickets(&self) -> &RequiredTickets {
         &self.resolved.member_tickets
-    }
-
-    pub(crate) fn is_guarded(&self) -> bool {
-        self.resolved.is_guarded()
-    }
-
-    pub(crate) fn kind(&self) -> GroupKind {
-        self.resolved.options.kind.0
-    }
-
-    /// A class of tickets that clients must check of the members.
-    pub(crate) fn member_class(&self) -> Option<&str> {
-        self.resolved.options.member_tickets.classes().next()
     }
 
     pub(crate) fn client_tickets(&self) -> &RequiredTickets {
@@ -446,23 +337,10 @@ impl LocalMember {
     /// Replaces the base schema. The caller must compare all peers again.
     pub(crate) fn set_base(&self, base: Arc<GroupSchema>) {
         self.shared.program().schemas().set_base(base);
-        self.core().doubted.clear();
+        self.core().roster.forget_base_checks();
         if let Some(founding) = &mut self.core().founding {
             founding.set_terms(self.terms());
         }
-    }
-
-    /// The peers with another base schema, each with a number that changes with the peer's presence.
-    pub(crate) fn strangers(&self) -> VecMap<PeerId, (u64, Connection)> {
-        self.core().strangers.clone()
-    }
-
-    /// Accepts the base of a peer whose digests match. Returns whether the peer was held back.
-    pub(crate) fn end_doubt(&self, peer: &PeerId) -> bool {
-        let mut core = self.core();
-        core.doubted
-            .get_mut(peer)
-            .is_some_and(|(_, is_equal)| !std::mem::replace(is_equal, true))
     }
 
     pub(crate) fn clients(&self) -> &Clients {
@@ -552,40 +430,23 @@ impl LocalMember {
         self.news.notify_one();
     }
 
-    /// Returns the state of a peer's process. Returns `Restarted` once for each crash.
-    pub(crate) fn attendance(&self, peer: &PeerId) -> Attendance {
-        let mut core = self.core();
-        let is_connected = core.peer_sessions.contains_key(peer);
-        core.attendances.take(peer, is_connected)
-    }
-
     /// Returns the health of a connected member. Returns `None` if it runs a version before 0.1.2.
     pub(crate) fn health(&self, member: &MemberId, charter_id: CharterId) -> Option<Arc<Health>> {
         let core = self.core();
-        let session = core.peer_sessions.get(&member.peer)?;
-        (session.member == *member && session.conn.protocol() >= Protocol::V2)
-            .then(|| core.attendances.health(member, charter_id))
-    }
-
-    /// Whether any peer has reported a health that is not the default.
-    pub(crate) fn has_unhealthy_peers(&self) -> bool {
-        self.core().attendances.has_reports()
+        let session = core.roster.session_with(member)?;
+        (session.conn.protocol() >= Protocol::V2).then(|| core.roster.health(member, charter_id))
     }
 
     /// Whether a member is this member, or is connected and announces no charter but `charter_id`.
     pub(crate) fn is_live(&self, member: &MemberId, charter_id: Option<CharterId>) -> bool {
         let core = self.core();
-        let session = core
-            .peer_sessions
-            .get(&member.peer)
-            .filter(|it| it.member == *member);
+        let announced = core.roster.session_with(member).map(PeerSession::announces);
         *member == core.me
-            || session.is_some_and(|it| it.announces().is_none() || it.announces() == charter_id)
+            || announced.is_some_and(|theirs| theirs.is_none() || theirs == charter_id)
     }
 
     pub(crate) fn is_connected(&self, member: &MemberId) -> bool {
-        let core = self.core();
-        (core.peer_sessions.get(&member.peer)).is_some_and(|session| session.member == *member)
+        self.core().roster.session_with(member).is_some()
     }
 
     /// Takes the next output of the founding protocol.
@@ -633,19 +494,19 @@ impl LocalMember {
         if before.is_some() == core.claim.is_some() {
             // Peers resolve conflicts by whether a charter has commands and a quorum, so announce
             // such changes.
-            for peer_session in core.peer_sessions.values().filter(|_| news) {
+            for peer_session in core.roster.sessions().filter(|_| news) {
                 core.announce(peer_session);
             }
             return;
         }
-        let peer_sessions: Vec<PeerSession> = core.peer_sessions.values().cloned().collect();
+        let peer_sessions: Vec<PeerSession> = core.roster.sessions().cloned().collect();
         let withdrawn = Control::Withdrawn {
             group: self.group(),
             from: core.me.boot,
         };
         for peer_session in peer_sessions {
             match core.claim {
-                Some(_) => core.connected(peer_session.member, self.resolved.durable),
+                Some(_) => core.connected(peer_session.member),
                 None => peer_session.conn.send(withdrawn.clone()),
             }
         }
@@ -660,12 +521,8 @@ impl LocalMember {
     /// Announces the established charter to a member.
     pub(crate) fn announce(&self, to: &MemberId) {
         let core = self.core();
-        if let Some(peer_session) = core
-            .peer_sessions
-            .get(&to.peer)
-            .filter(|peer_session| peer_session.member == *to)
-        {
-            core.announce(peer_session);
+        if let Some(session) = core.roster.session_with(to) {
+            core.announce(session);
         }
     }
 
@@ -675,16 +532,12 @@ impl LocalMember {
     }
 
     pub(crate) fn peer_sessions(&self) -> Vec<PeerSession> {
-        self.core().peer_sessions.values().cloned().collect()
+        self.core().roster.sessions().cloned().collect()
     }
 
     /// Returns the session with exactly this incarnation of the peer.
     pub(crate) fn peer_session(&self, member: &MemberId) -> Option<PeerSession> {
-        let core = self.core();
-        let peer_session = core.peer_sessions.get(&member.peer);
-        peer_session
-            .filter(|peer_session| peer_session.member == *member)
-            .cloned()
+        self.core().roster.session_with(member).cloned()
     }
 
     pub(super) fn witness(&self) -> witnesses::Witness<'_> {
@@ -698,38 +551,33 @@ impl LocalMember {
 
     /// Whether the peer on this connection is a member or an observer of the group.
     pub(crate) fn is_member(&self, conn: &PeerConnection) -> bool {
-        let core = self.core();
-        let session = core.peer_sessions.get(&conn.connection.peer());
-        session.is_some_and(|it| it.conn.is_on(&conn.connection))
+        self.core().roster.member_on(&conn.connection).is_some()
     }
 
     /// Whether both this node and the peer may vote in the group.
     pub(crate) fn writes_with(&self, conn: &PeerConnection) -> bool {
         let core = self.core();
-        let session = core.peer_sessions.get(&conn.connection.peer());
+        let session = core.roster.session(&conn.connection.peer());
         core.writer && session.is_some_and(|it| it.writer)
     }
 
     pub(crate) fn has_session(&self, member: &MemberId, connection: &Connection) -> bool {
-        let peer_session = self.peer_session(member);
-        peer_session.is_some_and(|peer_session| peer_session.conn.is_on(connection))
+        self.core().roster.member_on(connection) == Some(*member)
     }
 
     /// Returns when a member disconnected, any proof that it is dead, and whether it left
     /// permanently.
     pub(crate) fn departure(&self, member: &MemberId) -> (Option<Instant>, Option<Death>, bool) {
         let core = self.core();
-        let lost = core.lost.get(member).copied();
-        let latest = core.latest.get(&member.peer);
-        let superseded = latest.is_some_and(|boot| *boot != member.boot);
-        let superseded = superseded.then_some(Death::Superseded);
-        let death = superseded.or_else(|| core.deaths.get(member).copied());
-        (lost, death, core.left.contains(member))
+        let record = core.roster.incarnation(member);
+        let lost_at = record.and_then(|record| record.lost_at);
+        let has_left = record.is_some_and(|record| record.has_left);
+        (lost_at, core.roster.death(member), has_left)
     }
 
     /// The last membership that a member reported when it stopped.
     pub(crate) fn last_membership(&self, member: &MemberId) -> Option<LastMembership> {
-        self.core().last_memberships.get(member).copied()
+        self.core().roster.incarnation(member)?.last_membership
     }
 
     /// Records how much of the committed log each member has acknowledged. Called on the leader of
@@ -776,112 +624,21 @@ impl LocalMember {
         self.core().rolled_back = true;
     }
 
-    /// Returns the members whose disks were rolled back, with their connections.
-    pub(crate) fn rolled_back_peers(&self) -> Vec<(MemberId, PeerConnection)> {
-        self.core().rolled_back_peers.values().cloned().collect()
-    }
-
-    /// A counter that grows whenever a peer announces its methods.
-    pub(crate) fn announcements(&self) -> u64 {
-        self.core().announcements
-    }
-
     /// Returns the peers that this member refused or was refused by, with the reasons.
     pub(crate) fn refusals(&self) -> Vec<(PeerId, PeerRefusal)> {
         let core = self.core();
-        let refusals = core.refusals.iter();
-        refusals.map(|(peer, why)| (*peer, why.clone())).collect()
+        core.roster
+            .known_peers()
+            .filter_map(|(peer, known)| Some((*peer, known.refusal.as_deref()?.clone())))
+            .collect()
     }
 
     /// Whether a connected member announces this charter.
     pub(crate) fn is_announced(&self, charter_id: CharterId) -> bool {
         let core = self.core();
-        core.peer_sessions
-            .values()
+        core.roster
+            .sessions()
             .any(|peer_session| peer_session.announces() == Some(charter_id))
-    }
-
-    /// Whether the peer has sent a founding message.
-    pub(crate) fn has_sent_founding_message(&self, peer: &PeerId) -> bool {
-        self.core().founding_senders.contains(peer)
-    }
-
-    /// Serves a group stream opened by a member that has a peer session.
-    pub(crate) async fn serve(
-        self: Arc<Self>,
-        header: GroupHeader,
-        conn: &PeerConnection,
-        mut halves: Halves,
-    ) -> Result<(), LinkError> {
-        let GroupHeader {
-            charter_id,
-            from,
-            kind,
-            ..
-        } = header;
-        let replica = if header.to != self.me() {
-            Err(CloseCode::Superseded)
-        } else if let Kind::Raft(_) = kind {
-            Box::pin(self.raft_replica(from, header.to, charter_id)).await
-        } else {
-            self.replica_of(charter_id).ok_or(CloseCode::NotFound)
-        };
-        let replica = match replica {
-            Ok(replica) => replica,
-            Err(code) => {
-                halves.0.reset(code);
-                halves.1.0.stop(code);
-                return Ok(());
-            }
-        };
-        // Boxed, so that the Raft streams of an idle group do not reserve the memory of the other kinds.
-        match (kind, replica.node()) {
-            (Kind::Raft(purpose), Some(node)) => {
-                replica.panics().inform(from).await?;
-                if let Err(error) = raft::serve(node, purpose, from, halves).await {
-                    debug!(%from, %error, "Raft stream ended");
-                }
-                Ok(())
-            }
-            (Kind::Forward, Some(_)) => {
-                let forwarded = Arc::new(Forwarded {
-                    replica: replica.clone(),
-                    from,
-                    conn: conn.clone(),
-                    guarded: self.shared.program().guarded.clone(),
-                });
-                let served = Box::pin(async {
-                    let Link { tx, mut rx } = Link::<(), _>::resume(halves, wire::MAX_FRAME);
-                    request_server::serve(&forwarded, &mut tx.into_half(), &mut rx, None).await
-                });
-                self.while_served(&replica, served).await
-            }
-            (Kind::Follow { applied }, _) => {
-                let served = Box::pin(follow::serve(&self.shared, &replica, from, applied, halves));
-                self.while_served(&replica, served).await
-            }
-            (Kind::Digests, _) => Box::pin(replica.comparison().serve(from, halves)).await,
-            (Kind::Panics, _) => Box::pin(replica.panics().serve(from, halves)).await,
-            (Kind::Snapshot { least }, _) => {
-                let served = Box::pin(snapshot_copy::serve(&replica, least, halves));
-                self.while_served(&replica, served).await
-            }
-            (Kind::Witness, _) => {
-                let witness = self.witness();
-                let served = Box::pin(witnesses::serve(&witness, &replica, halves));
-                self.while_served(&replica, served).await
-            }
-            (Kind::Raft(_) | Kind::Forward, None) => {
-                halves.0.reset(CloseCode::NotFound);
-                Ok(())
-            }
-        }
-    }
-
-    /// The running replica, if it belongs to this charter.
-    fn replica_of(&self, charter_id: CharterId) -> Option<Arc<Replica>> {
-        let serving = self.serving.borrow().clone();
-        serving.filter(|replica| replica.charter_id() == charter_id)
     }
 
     /// Serves a stream until `replica` is stopped, replaced or withheld. The peer then opens a new stream.
@@ -910,43 +667,19 @@ impl LocalMember {
         drop(self.serving.subscribe().wait_for(other).await);
     }
 
-    /// Waits for the replica to run Raft for the charter, and returns the replica.
-    async fn raft_replica(
-        &self,
-        from: MemberId,
-        to: MemberId,
-        charter_id: CharterId,
-    ) -> Result<Arc<Replica>, CloseCode> {
-        let may_answer = {
-            let mut core = self.core();
-            core.send(Input::RaftCalled { from, charter_id });
-            let founding = core.founding.as_ref();
-            let may_answer = founding.is_some_and(|founding| founding.may_answer_raft(charter_id));
-            if may_answer {
-                core.notices.push_back(Notice::RaftCalled(charter_id, to));
-            }
-            may_answer
-        };
-        self.news.notify_one();
-        if !may_answer {
-            return Err(CloseCode::NotAllowed);
+    /// Tells the founding protocol that a peer has opened a Raft stream. Returns whether this member may answer, in which case
+    /// the driver starts Raft if necessary.
+    pub(super) fn raft_called(&self, from: MemberId, to: MemberId, charter_id: CharterId) -> bool {
+        let mut core = self.core();
+        core.send(Input::RaftCalled { from, charter_id });
+        let founding = core.founding.as_ref();
+        let may_answer = founding.is_some_and(|founding| founding.may_answer_raft(charter_id));
+        if may_answer {
+            core.notices.push_back(Notice::RaftCalled(charter_id, to));
         }
-        let mut serving = self.serving.subscribe();
-        let runs = |replica: &Option<Arc<Replica>>| {
-            let replica = replica.as_ref();
-            replica.is_some_and(|replica| {
-                replica.charter_id() == charter_id && replica.node().is_some()
-            })
-        };
-        let running = rt::timeout(START_TIMEOUT, serving.wait_for(runs)).await;
-        let replica = match running {
-            Ok(Ok(replica)) => replica.clone(),
-            _ => return Err(CloseCode::TimedOut),
-        };
-        // This member may have taken another base schema or incarnation during the wait.
-        replica
-            .filter(|it| it.me() == to && self.peer_session(&from).is_some())
-            .ok_or(CloseCode::NotFound)
+        drop(core);
+        self.wake_driver();
+        may_answer
     }
 
     fn core(&self) -> MutexGuard<'_, MemberState> {
@@ -955,15 +688,6 @@ impl LocalMember {
 }
 
 impl MemberState {
-    /// Returns the sender of a message, if incarnation `from` has a session on this connection and
-    /// `to` is the local incarnation.
-    fn sender(&self, conn: &PeerConnection, from: u64, to: u64) -> Option<MemberId> {
-        let peer_session = self.peer_sessions.get(&conn.connection.peer())?;
-        let same = peer_session.conn.is_on(&conn.connection);
-        (same && peer_session.member.boot == from && self.me.boot == to)
-            .then_some(peer_session.member)
-    }
-
     fn send(&mut self, input: Input) {
         if let Some(founding) = &mut self.founding {
             let mut out = Vec::new();
@@ -974,11 +698,11 @@ impl MemberState {
 
     /// Adds a connected member to the founding protocol if both members are writers with the same
     /// durability. Any other member only receives the announcement of the established charter.
-    fn connected(&mut self, member: MemberId, durable: bool) {
-        let Some(peer_session) = self.peer_sessions.get(&member.peer) else {
+    fn connected(&mut self, member: MemberId) {
+        let Some(peer_session) = self.roster.session(&member.peer) else {
             return;
         };
-        if peer_session.writer && self.writer && peer_session.durable == durable {
+        if peer_session.writer && self.writer && peer_session.durable == self.resolved.durable {
             self.send(Input::PeerConnected(member));
         } else {
             self.announce(peer_session);
@@ -998,44 +722,12 @@ impl MemberState {
 
     fn lose(&mut self, member: MemberId) {
         self.send(Input::PeerDisconnected(member));
-        if self.lost.len() < MAX_REMEMBERED {
-            self.lost.insert(member, rt::now());
-        }
+        self.roster.note_lost(member, rt::now());
         self.notices.push_back(Notice::PeersChanged);
     }
 
     fn died(&mut self, member: MemberId, death: Death) {
         self.send(Input::Gone(member));
-        if self.deaths.len() < MAX_REMEMBERED {
-            self.deaths.insert(member, death);
-        }
-    }
-
-    fn record_last_membership(
-        &mut self,
-        member: MemberId,
-        last_membership: Option<LastMembership>,
-    ) {
-        if let Some(last_membership) = last_membership {
-            if self.last_memberships.len() >= MAX_REMEMBERED {
-                self.last_memberships.pop_first();
-            }
-            self.last_memberships.insert(member, last_membership);
-        }
-    }
-
-    /// Excludes a member whose disk was rolled back.
-    fn exclude_rolled_back(&mut self, member: MemberId, conn: PeerConnection) {
-        if self.peer_sessions.remove(&member.peer).is_some() {
-            self.lose(member);
-        }
-        self.rolled_back_peers.insert(member.peer, (member, conn));
-        self.notices.push_back(Notice::PeersChanged);
-    }
-
-    fn remember_refusal(&mut self, peer: PeerId, why: PeerRefusal) {
-        if self.refusals.len() < MAX_REMEMBERED || self.refusals.contains_key(&peer) {
-            self.refusals.insert(peer, why);
-        }
+        self.roster.note_death(member, death);
     }
 }

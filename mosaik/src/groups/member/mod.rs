@@ -12,6 +12,7 @@ pub(crate) mod extra_snapshots;
 pub(crate) mod follow;
 pub(crate) mod local_member;
 mod panic_poll;
+mod peer_server;
 pub(crate) mod peers;
 pub(crate) mod replica;
 mod rights;

@@ -49,6 +49,32 @@ pub(crate) struct StoredSchemas {
 pub(crate) type RunningTypes = (Arc<GroupSchema>, Option<Arc<FullSchema>>);
 
 impl SchemaStatus {
+    pub(crate) fn of(member: &LocalMember, is_full: bool) -> Self {
+        let schemas = member.shared().program().schemas();
+        let now = schemas.get();
+        let upgrade = schemas.upgrade().clone();
+        // Members before 0.1.5 admit a peer only if they can run the schema that it reports. So a new
+        // member that cannot run the base reports the schema of the snapshot that it waits for.
+        let state = match &upgrade.adopted {
+            Some(adopted) if now.runs.is_err() && now.state.tag.number == 0 => adopted,
+            _ => &now.state,
+        };
+        Self {
+            number: now.state.tag.number,
+            program: schemas.ids(),
+            wait: now
+                .awaits_switch()
+                .then(|| upgrade.wait.unwrap_or(Wait::Due)),
+            is_held: now.state.is_held,
+            is_rolling: upgrade.is_rolling,
+            rank: (upgrade.has_values, member.serving().borrow().is_some()),
+            schemas: is_full.then(|| StoredSchemas {
+                base: now.base.clone(),
+                state: state.clone(),
+            }),
+        }
+    }
+
     /// Asks a peer. The first release does not answer.
     pub(crate) async fn fetch(
         connection: Connection,
@@ -59,48 +85,20 @@ impl SchemaStatus {
     }
 }
 
-impl LocalMember {
-    pub(crate) fn schema_status(&self, is_full: bool) -> SchemaStatus {
-        let schemas = self.shared().program().schemas();
-        let now = schemas.get();
-        let upgrade = schemas.upgrade().clone();
-        // Members before 0.1.5 admit a peer only if they can run the schema that it reports. So a new
-        // member that cannot run the base reports the schema of the snapshot that it waits for.
-        let state = match &upgrade.adopted {
-            Some(adopted) if now.runs.is_err() && now.state.tag.number == 0 => adopted,
-            _ => &now.state,
-        };
-        SchemaStatus {
-            number: now.state.tag.number,
-            program: schemas.ids(),
-            wait: now
-                .awaits_switch()
-                .then(|| upgrade.wait.unwrap_or(Wait::Due)),
-            is_held: now.state.is_held,
-            is_rolling: upgrade.is_rolling,
-            rank: (upgrade.has_values, self.serving().borrow().is_some()),
-            schemas: is_full.then(|| StoredSchemas {
-                base: now.base.clone(),
-                state: state.clone(),
-            }),
-        }
-    }
+/// Answers any node that was admitted to the network.
+pub(crate) async fn serve_interface(member: &LocalMember, halves: Halves) -> Result<(), LinkError> {
+    let running = member.shared().program().schemas().get().running.clone();
+    let types = (running.schema.clone(), running.events.clone());
+    let link = Link::<RunningTypes, ()>::resume(halves, wire::MAX_FRAME);
+    within(TIMEOUT, link.tx.reply(&types)).await
+}
 
-    /// Answers any node that was admitted to the network.
-    pub(crate) async fn serve_interface(&self, halves: Halves) -> Result<(), LinkError> {
-        let running = self.shared().program().schemas().get().running.clone();
-        let types = (running.schema.clone(), running.events.clone());
-        let link = Link::<RunningTypes, ()>::resume(halves, wire::MAX_FRAME);
-        within(TIMEOUT, link.tx.reply(&types)).await
-    }
-
-    /// Answers any node that was admitted to the network.
-    pub(crate) async fn serve_schema(
-        &self,
-        is_full: bool,
-        halves: Halves,
-    ) -> Result<(), LinkError> {
-        let link = Link::<SchemaStatus, ()>::resume(halves, wire::MAX_FRAME);
-        within(TIMEOUT, link.tx.reply(&self.schema_status(is_full))).await
-    }
+/// Answers any node that was admitted to the network.
+pub(crate) async fn serve_schema(
+    member: &LocalMember,
+    is_full: bool,
+    halves: Halves,
+) -> Result<(), LinkError> {
+    let link = Link::<SchemaStatus, ()>::resume(halves, wire::MAX_FRAME);
+    within(TIMEOUT, link.tx.reply(&SchemaStatus::of(member, is_full))).await
 }

@@ -35,7 +35,7 @@ pub(in crate::groups::admin) async fn seal_without_group(
     match peer_table
         .local_members()
         .into_iter()
-        .rfind(|it| it.is_guarded())
+        .rfind(|member| member.resolved().is_guarded())
     {
         Some(member) => Err(Failure::StillWrites(member.shared().name().into())),
         None => seal(peer_table, from).await,

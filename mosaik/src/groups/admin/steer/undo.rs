@@ -23,7 +23,11 @@ pub(in crate::groups::admin) async fn undo_without_group(
     peer_table: &PeerTable,
     from: Requester,
 ) -> Answer {
-    if peer_table.local_members().iter().any(|it| it.is_guarded()) {
+    if peer_table
+        .local_members()
+        .iter()
+        .any(|member| member.resolved().is_guarded())
+    {
         return Err(Failure::Refused(Refusal::Key));
     }
     undo(peer_table, from).await

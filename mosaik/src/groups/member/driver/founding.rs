@@ -154,7 +154,7 @@ impl Founding {
                     listed.is_none_or(|it| it.charter.is_none() && local_member.is_unnamed(peer))
                 });
                 has_no_part
-                    || local_member.has_sent_founding_message(peer)
+                    || local_member.with_roster(|roster| roster.has_sent_founding_message(peer))
                     || refused.iter().any(|(other, _)| other == peer)
             }
             Awaited::Rendezvous(_) => peer_table.has_looked_up(),

@@ -145,7 +145,7 @@ impl Checkup {
         let mut peers = voters.clone();
         peers.extend(roll.absences.retain(|peer| voters.contains(peer)));
         for peer in peers {
-            let mut state = local_member.attendance(&peer);
+            let mut state = local_member.with_roster(|roster| roster.take_attendance(&peer));
             if let Some(sickness) = host.peer_table().sickness_of(&peer, &host.group()) {
                 // No link is at fault.
                 roll.unreached.retain(|voter| voter.peer != peer);
@@ -388,7 +388,10 @@ impl Checkup {
 
     /// Describes the missing links between the voters.
     fn link_notes(&self, host: &Host, membership: &Membership) -> Vec<String> {
-        let is_whole = self.roll_call.unreached.is_empty() && !host.member().has_unhealthy_peers();
+        let is_whole = self.roll_call.unreached.is_empty()
+            && !host
+                .member()
+                .with_roster(|roster| roster.has_unhealthy_peers());
         let Some(me) = host.replica().filter(|_| !is_whole).map(|it| it.me()) else {
             return Vec::new();
         };

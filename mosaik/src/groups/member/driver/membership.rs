@@ -283,7 +283,7 @@ impl MembershipChanges {
             sessions.filter(|session| members.contains(&session.member) || !apart(session));
         let connected: VecMap<MemberId, _> =
             sessions.map(|session| (session.member, session)).collect();
-        let rolled_back = host.member().rolled_back_peers();
+        let rolled_back = host.member().with_roster(|roster| roster.rolled_back());
         for member in members.iter().chain(connected.keys()) {
             let session = connected.get(member);
             let (lost, death, left) = host.member().departure(member);
@@ -352,7 +352,7 @@ fn evict(host: &Host, view: &View) {
         to: to.boot,
     };
     // A rolled-back disk still holds some data, so it is discarded only once the removal of its member is committed.
-    for (member, conn) in host.member().rolled_back_peers() {
+    for (member, conn) in host.member().with_roster(|roster| roster.rolled_back()) {
         if !members.contains(&member) {
             conn.send(removed(member));
         }

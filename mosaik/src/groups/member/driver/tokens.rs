@@ -51,7 +51,12 @@ impl Tokens {
         let has_ended =
             |(id, _): &(CharterId, u64)| *id != running.charter().charter_id && !rivals.serves(*id);
         self.ended = self.ended.filter(has_ended);
-        self.learn(member.ended_charters().into_iter().filter(has_ended));
+        self.learn(
+            member
+                .with_roster(|roster| roster.ended_charters())
+                .into_iter()
+                .filter(has_ended),
+        );
         self.learn(rivals.ended().map(|it| (it.charter_id, fencing::epoch(it))));
         let (_, epoch) = self.ended?;
         if epoch < running.replica().epoch() || !host.leads() || !host.is_online() {

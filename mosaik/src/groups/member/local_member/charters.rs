@@ -1,39 +1,13 @@
 //! The charters that connected members announce.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use super::{LocalMember, MemberState};
-use crate::{
-    groups::proto::founding::{
-        charter::{Charter, CharterId},
-        message::{Input, Message},
-        verdict::{Claim, Rival, joins_first, rivals},
-    },
-    rt::{self, Instant},
+use super::{LocalMember, MemberState, records::Claimed};
+use crate::groups::proto::founding::{
+    charter::{Charter, CharterId},
+    message::{Input, Message},
+    verdict::{Rival, joins_first, rivals},
 };
-
-/// A member's claim and its arrival time.
-#[derive(Debug)]
-pub(crate) struct Claimed {
-    at: Instant,
-    pub(super) claim: Claim,
-}
-
-impl Claimed {
-    pub(super) fn new(claim: &Claim) -> Arc<Self> {
-        let (at, claim) = (rt::now(), claim.clone());
-        Arc::new(Self { at, claim })
-    }
-
-    /// The claimed quorum duration, extrapolated to now. Zero if the charter has no quorum.
-    fn served(&self) -> Duration {
-        let since = match self.claim.served {
-            Duration::ZERO => Duration::ZERO,
-            _ => rt::now().duration_since(self.at),
-        };
-        self.claim.served.saturating_add(since)
-    }
-}
 
 impl LocalMember {
     /// Returns the charters that connected members announce, other than `except`.
@@ -55,8 +29,8 @@ impl LocalMember {
     pub(crate) fn served(&self, charter: CharterId) -> Duration {
         let core = self.core();
         let claims = core
-            .peer_sessions
-            .values()
+            .roster
+            .sessions()
             .filter_map(|peer_session| peer_session.claim.as_deref());
         let of_charter = claims.filter(|received| received.claim.charter.charter_id == charter);
         of_charter.map(Claimed::served).max().unwrap_or_default()
@@ -83,13 +57,13 @@ impl LocalMember {
 
 impl MemberState {
     fn announced(&self, wanted: impl Fn(CharterId) -> bool) -> Vec<Rival> {
-        let claims = self.peer_sessions.values().filter_map(|peer_session| {
+        let claims = self.roster.sessions().filter_map(|peer_session| {
             let received = peer_session.claim.as_deref()?;
             Some((peer_session.member, &received.claim, received.served()))
         });
         let mut announced = rivals(claims.filter(|(_, claim, _)| wanted(claim.charter.charter_id)));
         for rival in &mut announced {
-            let mut sessions = self.peer_sessions.values();
+            let mut sessions = self.roster.sessions();
             rival.has_disk = sessions.any(|it| it.durable && rival.members.contains(&it.member));
         }
         announced

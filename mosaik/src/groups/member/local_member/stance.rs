@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use super::{LocalMember, MAX_REMEMBERED, MemberState, Notice, PeerSession};
+use super::{LocalMember, MemberState, Notice};
 use crate::{
     compact::VecMap,
     discovery::Catalog,
@@ -16,6 +16,7 @@ use crate::{
         },
     },
     id::{MemberId, PeerId},
+    rt::Instant,
     wire::Protocol,
 };
 
@@ -53,30 +54,6 @@ impl LocalMember {
         }
     }
 
-    /// Records a peer's stance, which can arrive before the session opens.
-    pub(super) fn record_stance(&self, conn: &PeerConnection, stance: Arc<Stance>) {
-        let mut core = self.core();
-        let MemberState {
-            stances,
-            peer_sessions,
-            ..
-        } = &mut *core;
-        if stances.len() >= MAX_REMEMBERED {
-            stances.retain(|it, _| peer_sessions.contains_key(it));
-        }
-        let is_incomplete = stance.is_incomplete;
-        let before = stances.insert(
-            conn.connection.peer(),
-            (conn.connection.stable_id(), stance),
-        );
-        drop(core);
-        match before.is_some_and(|(_, it)| it.is_incomplete != is_incomplete) {
-            // The notice also wakes a quiesced group.
-            true => self.notify(Notice::PeersChanged),
-            false => self.wake_driver(),
-        }
-    }
-
     /// Whether another member is known to have all files, if the group keeps files.
     pub(crate) fn is_complete(&self, member: &MemberId) -> bool {
         !self.shared().program().keeps_files
@@ -86,31 +63,33 @@ impl LocalMember {
     /// The stance of a connected writer. A version before 0.1.3 has none.
     pub(crate) fn stance_of(&self, member: &MemberId) -> Option<Arc<Stance>> {
         let core = self.core();
-        core.stance_in(
-            core.peer_sessions
-                .get(&member.peer)
-                .filter(|it| it.member == *member)?,
-        )
-        .cloned()
+        let session = core.roster.session_with(member)?;
+        core.roster.stance_in(session).cloned()
     }
 
     /// The stances of all connected writers.
     pub(crate) fn stances(&self) -> Vec<(MemberId, Arc<Stance>)> {
         let core = self.core();
-        let sessions = core.peer_sessions.values();
+        let sessions = core.roster.sessions();
         sessions
-            .filter_map(|it| Some((it.member, core.stance_in(it)?.clone())))
+            .filter_map(|it| Some((it.member, core.roster.stance_in(it)?.clone())))
             .collect()
     }
 
     /// Whether a writer is known to run version 0.1.3 or later, or did when it was last connected.
     pub(crate) fn knows_stance(&self, peer: &PeerId) -> bool {
         let core = self.core();
-        let session = core.peer_sessions.get(peer);
-        *peer == core.me.peer
-            || session.map_or(core.stances.contains_key(peer), |session| {
-                session.conn.protocol() >= Protocol::V3
-            })
+        if *peer == core.me.peer {
+            return true;
+        }
+        match core.roster.session(peer) {
+            Some(session) => session.conn.protocol() >= Protocol::V3,
+            // Earlier versions send no stance.
+            None => core
+                .roster
+                .known(peer)
+                .is_some_and(|known| known.stance.is_some()),
+        }
     }
 
     /// Whether all members and all connected observers are known to run version 0.1.3 or later.
@@ -122,18 +101,6 @@ impl LocalMember {
                 .chain(it.members())
                 .all(|it| self.knows_stance(&it.peer))
         })
-    }
-
-    /// The ended charters that connected writers report, with their epochs.
-    pub(crate) fn ended_charters(&self) -> Vec<(CharterId, u64)> {
-        let core = self.core();
-        let reported = core
-            .stances
-            .iter()
-            .filter(|(_, (_, it))| it.ended.is_some());
-        reported
-            .filter_map(|(peer, _)| core.stance_in(core.peer_sessions.get(peer)?)?.ended)
-            .collect()
     }
 
     /// This member's own part in assent, or `None` for an observer.
@@ -151,9 +118,15 @@ impl LocalMember {
         catalog: &Catalog,
         is_ended: impl Fn(CharterId) -> bool,
     ) -> VecMap<PeerId, Writer> {
-        let (core, mut writers) = (self.core(), VecMap::new());
-        for (member, at) in &core.lost {
-            if at.elapsed() < STAYS_KNOWN && core.attendances.is_expected(&member.peer) {
+        let core = self.core();
+        let mut writers = VecMap::new();
+        let is_recent = |lost_at: Instant| lost_at.elapsed() < STAYS_KNOWN;
+        for (member, record) in core.roster.incarnations() {
+            // Without a process, the peer is an observer or has said goodbye.
+            if record.lost_at.is_some_and(is_recent)
+                && let Some(known) = core.roster.known(&member.peer)
+                && known.process.is_some()
+            {
                 writers.insert(member.peer, Writer::default());
             }
         }
@@ -173,23 +146,35 @@ impl LocalMember {
             }
         }
         // A durable charter exists also while its holder restarts.
-        for (peer, (_, stance)) in &core.stances {
+        for (peer, known) in core.roster.known_peers() {
+            let Some((_, stance)) = &known.stance else {
+                continue;
+            };
             let member = MemberId {
                 peer: *peer,
                 boot: stance.boot,
             };
-            let lost = core.lost.get(&member);
-            let has_disk = core.declared.get(&member).is_some_and(|it| it.durable);
+            let lost_at = core
+                .roster
+                .incarnation(&member)
+                .and_then(|record| record.lost_at);
+            let has_disk = core
+                .roster
+                .declaration(&member)
+                .is_some_and(|declared| declared.durable);
             if let Some(Tie::Holds(id)) = stance.ballot.tie
                 && (has_disk || !id.began_in_memory())
                 && !is_ended(id)
-                && lost.is_some_and(|at| at.elapsed() < STAYS_KNOWN)
+                && lost_at.is_some_and(is_recent)
             {
                 writers.entry(*peer).or_default().ballot.tie = stance.ballot.tie;
             }
         }
-        for (peer, session) in &core.peer_sessions {
+        // A session is more current than the catalog, so it overrides the entries above.
+        for session in core.roster.sessions() {
+            let peer = &session.member.peer;
             let ballot = core
+                .roster
                 .stance_in(session)
                 .map(|it| it.ballot)
                 .unwrap_or_default();
@@ -211,12 +196,12 @@ impl LocalMember {
     pub(crate) fn set_backers(&self, mut backers: BTreeSet<MemberId>) {
         let mut core = self.core();
         backers.extend(
-            core.peer_sessions
-                .values()
+            core.roster
+                .sessions()
                 .filter(|session| session.conn.protocol() < Protocol::V3)
                 .map(|it| it.member),
         );
-        backers.retain(|it| self.is_named(&core, it));
+        backers.retain(|member| core.is_named(member));
         core.send(Input::Backed(backers));
         if !core.outputs.is_empty() {
             self.wake_driver();
@@ -226,57 +211,58 @@ impl LocalMember {
     /// Whether a connected writer has sent a name that `founded_by` does not allow.
     pub(crate) fn is_unnamed(&self, peer: &PeerId) -> bool {
         let core = self.core();
-        let session = core.peer_sessions.get(peer);
-        let stance = session.and_then(|it| core.stance_in(it));
+        let session = core.roster.session(peer);
+        let stance = session.and_then(|it| core.roster.stance_in(it));
         stance.is_some_and(|it| !self.resolved.names.allows(Some(&it.name)))
     }
 
     /// The number of writers that are this member or are connected, and that `founded_by` allows as founders.
     pub(crate) fn named_writers(&self) -> usize {
         let core = self.core();
-        let members = core
-            .peer_sessions
-            .values()
-            .map(|it| it.member)
-            .chain([core.me]);
-        members.filter(|it| self.is_named(&core, it)).count()
-    }
-
-    /// Whether this member ignores a proposal, as if it were lost.
-    pub(super) fn ignores(&self, core: &MemberState, charter: &Charter) -> bool {
-        let founders = &charter.founders;
-        let is_earlier = |it: &MemberId| {
-            core.peer_sessions
-                .get(&it.peer)
-                .is_some_and(|session| session.conn.protocol() < Protocol::V3)
-        };
-        let backs_other = core
-            .stance
-            .ballot
-            .backs
-            .is_some_and(|(it, _)| !founders.contains(&it));
-        let objects = (backs_other && !founders.iter().any(is_earlier))
-            || !founders.iter().all(|it| self.is_named(core, it));
-        objects && core.founding.as_ref().is_some_and(|it| it.is_free())
-    }
-
-    fn is_named(&self, core: &MemberState, member: &MemberId) -> bool {
-        let stance = match *member == core.me {
-            true => Some(&core.stance),
-            false => core
-                .peer_sessions
-                .get(&member.peer)
-                .and_then(|it| core.stance_in(it)),
-        };
-        self.resolved.names.allows(stance.map(|it| &*it.name))
+        let members = core.roster.sessions().map(|it| it.member).chain([core.me]);
+        members.filter(|member| core.is_named(member)).count()
     }
 }
 
 impl MemberState {
-    pub(super) fn stance_in(&self, session: &PeerSession) -> Option<&Arc<Stance>> {
-        let (connection, stance) = self.stances.get(&session.member.peer)?;
-        let is_current = *connection == session.conn.connection.stable_id()
-            && stance.boot == session.member.boot;
-        (is_current && session.writer).then_some(stance)
+    /// Records a peer's stance, which can arrive before the session opens.
+    pub(super) fn on_stance(&mut self, conn: &PeerConnection, stance: Arc<Stance>) {
+        let is_incomplete = stance.is_incomplete;
+        let before = self.roster.note_stance(conn, stance);
+        if before.is_some_and(|before| before.is_incomplete != is_incomplete) {
+            // The leader plans with this fact, and only a notice wakes a quiesced group.
+            self.notices.push_back(Notice::PeersChanged);
+        }
+    }
+
+    /// Whether this member ignores a proposal, as if it were lost.
+    pub(super) fn ignores(&self, charter: &Charter) -> bool {
+        let founders = &charter.founders;
+        // A version before 0.1.3 proposes without asking for assent.
+        let needs_assent = founders
+            .iter()
+            .filter_map(|founder| self.roster.session(&founder.peer))
+            .all(|session| session.conn.protocol() >= Protocol::V3);
+        let backed = self.stance.ballot.backs;
+        let backs_other = backed.is_some_and(|(proposer, _)| !founders.contains(&proposer));
+        let are_named = founders.iter().all(|founder| self.is_named(founder));
+        let is_free = self
+            .founding
+            .as_ref()
+            .is_some_and(|founding| founding.is_free());
+        is_free && ((backs_other && needs_assent) || !are_named)
+    }
+
+    /// Whether `founded_by` allows a member as a founder.
+    fn is_named(&self, member: &MemberId) -> bool {
+        let stance = if *member == self.me {
+            Some(&self.stance)
+        } else {
+            let session = self.roster.session(&member.peer);
+            session.and_then(|session| self.roster.stance_in(session))
+        };
+        self.resolved
+            .names
+            .allows(stance.map(|stance| &*stance.name))
     }
 }

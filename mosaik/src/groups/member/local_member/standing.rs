@@ -1,6 +1,6 @@
 //! The exchange of [standings](Standing) between the members of a group.
 
-use super::{LocalMember, MAX_REMEMBERED, MemberState, Notice};
+use super::LocalMember;
 use crate::{
     groups::{
         member::peers::PeerConnection,
@@ -26,15 +26,20 @@ impl LocalMember {
         let core = self.core();
         match *peer == core.me.peer {
             true => Some(core.standing.clone()),
-            false => core.standings.get(peer).cloned(),
+            false => core.roster.standing(peer).cloned(),
         }
     }
 
     /// Whether any member has made an explicit transfer to this member, which leads in `term`.
     pub(crate) fn is_pinned(&self, term: u64) -> bool {
         let core = self.core();
-        let mut all = core.standings.values().chain([&core.standing]);
-        all.any(|it| it.pinned == Some((core.me.peer, term)))
+        let others = core
+            .roster
+            .known_peers()
+            .filter_map(|(_, known)| known.standing.as_ref());
+        others
+            .chain([&core.standing])
+            .any(|standing| standing.pinned == Some((core.me.peer, term)))
     }
 
     pub(crate) fn send_standing(&self, conn: &PeerConnection) {
@@ -44,16 +49,16 @@ impl LocalMember {
             conn.send(Control::Standing { group, standing });
         } else {
             // The peer may have returned to an earlier version.
-            core.standings.remove(&conn.connection.peer());
+            core.roster.forget_standing(&conn.connection.peer());
         }
     }
 
     /// Makes a peer of a version before 0.1.2 open its session again, because only then it reads the preference.
     pub(crate) fn renew_session(&self, conn: &PeerConnection, presence: Presence) {
         let (core, group) = (self.core(), self.group());
-        let session = core.peer_sessions.get(&conn.connection.peer());
+        let session = core.roster.session(&conn.connection.peer());
         // With tickets, the peer ignores a presence while it has a session.
-        let admitted = session.filter(|_| !self.is_open());
+        let admitted = session.filter(|_| !self.tickets().is_empty());
         if admitted.is_some() {
             conn.send(Control::Absent {
                 group,
@@ -69,24 +74,5 @@ impl LocalMember {
         if let Some(session) = session {
             core.announce(session);
         }
-    }
-
-    /// Records a peer's standing, which can arrive before the session opens.
-    pub(super) fn record_standing(&self, peer: PeerId, standing: Standing) {
-        let mut core = self.core();
-        let MemberState {
-            standings,
-            peer_sessions,
-            ..
-        } = &mut *core;
-        if !standing.is_valid() || standings.get(&peer) == Some(&standing) {
-            return;
-        }
-        if standings.len() >= MAX_REMEMBERED {
-            standings.retain(|it, _| peer_sessions.contains_key(it));
-        }
-        standings.insert(peer, standing);
-        drop(core);
-        self.notify(Notice::PeersChanged);
     }
 }

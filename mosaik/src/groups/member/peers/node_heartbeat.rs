@@ -21,7 +21,11 @@ use tokio::sync::Notify;
 use super::PeerTable;
 use crate::{
     compact::VecMap,
-    groups::{member::local_member::LocalMember, message::peer::Control, proto::quiesce::millis},
+    groups::{
+        member::local_member::{LocalMember, Notice},
+        message::peer::Control,
+        proto::quiesce::millis,
+    },
     id::{GroupId, PeerId},
     rt::{self, Instant, lock},
 };
@@ -153,7 +157,7 @@ pub(crate) async fn run(peer_table: PeerTable) {
             }
         }
         for local_member in beats.missing(&last_contact) {
-            local_member.silent();
+            local_member.notify(Notice::Silent);
         }
         rt::sleep(every).await;
     }

@@ -8,7 +8,10 @@ use tracing::debug;
 
 use super::{PeerConnection, PeerTable};
 use crate::{
-    groups::message::peer::{Control, Header, MAX_HEADER},
+    groups::{
+        member::{client_server, early_values, peer_server, schema_status},
+        message::peer::{Control, Header, MAX_HEADER},
+    },
     transport::{
         Acceptor, CloseCode, Connection, Halves, Link, LinkError, SendHalf, refuse, within,
     },
@@ -94,28 +97,28 @@ async fn stream(
                 && member.has_session(&header.from, connection) =>
         {
             let halves = conn.carry(&header.kind, halves);
-            member.serve(header, conn, halves).await
+            peer_server::serve(&member, header, conn, halves).await
         }
         Header::Client { group } | Header::TranslatingClient { group }
             if let (Some(member), Some(conn)) = (member(group), conn.clone()) =>
         {
             let translates = header != Header::Client { group };
-            Box::pin(member.serve_client(conn, halves, translates)).await
+            Box::pin(client_server::serve(member, conn, halves, translates)).await
         }
         Header::CarriedClient { group, translates }
             if let (Some(member), Some(conn)) = (member(group), conn.clone()) =>
         {
             let halves = conn.carry_client(halves);
-            Box::pin(member.serve_client(conn, halves, translates)).await
+            Box::pin(client_server::serve(member, conn, halves, translates)).await
         }
         Header::Schema { group, is_full } if let Some(member) = member(group) => {
-            Box::pin(member.serve_schema(is_full, halves)).await
+            Box::pin(schema_status::serve_schema(&member, is_full, halves)).await
         }
         Header::Interface { group } if let Some(member) = member(group) => {
-            Box::pin(member.serve_interface(halves)).await
+            Box::pin(schema_status::serve_interface(&member, halves)).await
         }
         Header::EarlyValues { group, after } if let Some(member) = member(group) => {
-            Box::pin(member.serve_early_values(after, halves)).await
+            Box::pin(early_values::serve(&member, after, halves)).await
         }
         Header::Report { .. } | Header::Order { .. } | Header::Line { .. } | Header::Deletion => {
             operator(peer_table, conn.as_ref(), header, halves).await

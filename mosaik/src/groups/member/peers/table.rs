@@ -550,7 +550,7 @@ impl PeerTable {
             {
                 details.push(Offer::Imported(charter, replica.import()));
             }
-            groups.push((info, local_member.kind()));
+            groups.push((info, local_member.resolved().options.kind.0));
         }
         let state = self.state();
         let sick = (state.sick.iter())

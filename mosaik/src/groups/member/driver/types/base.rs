@@ -81,7 +81,7 @@ impl BaseSchema {
         self.store_schemas(host).await?;
         self.copy_types(host).await?;
         self.drop_obsolete_base(host).await?;
-        let strangers = host.member().strangers();
+        let strangers = host.member().with_roster(|roster| roster.strangers());
         self.misfits.retain(|peer, _| strangers.contains_key(peer));
         self.readable.retain(|peer| strangers.contains_key(peer));
         self.yielding.retain(|peer| strangers.contains_key(peer));
@@ -251,7 +251,7 @@ impl BaseSchema {
                 self.yielding.insert(peer);
             }
             // A newer peer without a replica is about to take this member's base.
-            let outranks = host.member().schema_status(false).rank > status.rank;
+            let outranks = SchemaStatus::of(host.member(), false).rank > status.rank;
             if !outranks && self.misfits.insert(peer, why.clone()).as_ref() != Some(why) {
                 warn!(peer = %peer.short(), why, "this program cannot read the types of a peer");
             }
@@ -267,10 +267,19 @@ impl BaseSchema {
         if let Some(base) = extended {
             return Ok(adoption(base, self.stored.state.clone(), false));
         }
-        if !has_values && yields((&host.member().schema_status(false), ours), status, &joined) {
+        if !has_values
+            && yields(
+                (&SchemaStatus::of(host.member(), false), ours),
+                status,
+                &joined,
+            )
+        {
             info!(peer = %peer.short(), "adopting the schema of a peer");
             let base = joined.extended_base(|_| false);
-            let stranger = host.member().strangers().remove(&peer);
+            let stranger = host
+                .member()
+                .with_roster(|roster| roster.strangers())
+                .remove(&peer);
             self.source = stranger.map(|(_, connection)| connection);
             return Ok(adoption(base, state, true));
         }
@@ -299,7 +308,10 @@ impl BaseSchema {
 
     /// Whether this member may still take the base of a refused peer.
     pub(crate) fn is_examining(&self, host: &Host, peer: &PeerId) -> bool {
-        host.member().strangers().contains_key(peer) && self.strangers.answer(peer).is_none()
+        host.member()
+            .with_roster(|roster| roster.strangers())
+            .contains_key(peer)
+            && self.strangers.answer(peer).is_none()
     }
 
     /// The peers whose types this program cannot read.
@@ -372,7 +384,7 @@ fn has_charter(host: &Host, peer: &PeerId) -> bool {
 }
 
 fn end_doubt(host: &Host, peer: &PeerId) {
-    if host.member().end_doubt(peer) {
+    if host.member().with_roster(|roster| roster.end_doubt(peer)) {
         host.peer_table().add(host.member());
     }
 }

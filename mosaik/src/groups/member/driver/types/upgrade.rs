@@ -18,6 +18,7 @@ use crate::{
         leader::{proposer::MAX_ITEM, supported_commands::Pause},
         machine::{Item, ItemReply},
         member::{
+            early_values,
             local_member::{LocalMember, SwitchOrder},
             replica::Replica,
         },
@@ -164,7 +165,7 @@ impl Upgrading {
             schemas.upgrade().early = EarlyCounts::default();
             return false;
         }
-        let watch = || host.member().clone().watch_early_values();
+        let watch = || early_values::watch(host.member().clone());
         self.counting.get_or_insert_with(watch);
         let me = host.me().peer;
         let early = &mut schemas.upgrade().early;
@@ -264,9 +265,9 @@ async fn try_switch(
     }
     // An early variant fails the conversion, and must hold the switch back instead.
     let checked = replica.check_switch(switch.clone()).await;
-    let counts = !switch.is_ordered && local_member.may_have_early_values();
+    let counts = !switch.is_ordered && early_values::are_possible(local_member);
     let began = rt::now();
-    if counts && !local_member.recount_early_values().await.is_empty() {
+    if counts && !early_values::recount(local_member).await.is_empty() {
         debug!("early values hold the switch back");
         return Ok(());
     }
@@ -325,7 +326,7 @@ async fn pause_without_early_values<'a>(
 ) -> Option<Pause<'a>> {
     let pause = replica.gate().pause();
     let has_none = rt::timeout(counting * 2 + MAX_PAUSE, async {
-        replica.fence().await.is_ok() && local_member.recount_early_values().await.is_empty()
+        replica.fence().await.is_ok() && early_values::recount(local_member).await.is_empty()
     });
     (has_none.await == Ok(true)).then_some(pause)
 }

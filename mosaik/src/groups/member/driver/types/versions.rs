@@ -116,7 +116,7 @@ impl Versions {
         if !program.is_named() {
             return;
         }
-        let announcements = host.member().announcements();
+        let announcements = host.member().with_roster(|roster| roster.announcements());
         let running = host.running().and_then(|it| Some((it, it.raft()?)));
         let membership = running.as_ref().and_then(|(_, it)| it.membership.as_ref());
         if self.announcements != announcements {
