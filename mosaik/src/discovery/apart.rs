@@ -37,8 +37,8 @@ impl Peers {
     pub(super) fn on_failed(&mut self, unreached: Unreached, version: Option<Version>) {
         let earlier = self
             .remove(&unreached.peer)
-            .filter(|it| it.failed.elapsed() < RECENT);
-        let first = earlier.as_ref().and_then(|it| it.version).or(version);
+            .filter(|known| known.failed.elapsed() < RECENT);
+        let first = earlier.as_ref().and_then(|known| known.version).or(version);
         if self.0.len() == MAX_PEERS {
             self.0.pop_front();
         }
@@ -46,7 +46,7 @@ impl Peers {
             unreached,
             failed: rt::now(),
             version: first,
-            is_alive: version > first || earlier.is_some_and(|it| it.is_alive),
+            is_alive: version > first || earlier.is_some_and(|known| known.is_alive),
         });
     }
 
@@ -60,12 +60,15 @@ impl Peers {
             .0
             .iter()
             .rev()
-            .filter(|it| it.is_alive && it.failed.elapsed() < RECENT);
-        recent.map(|it| &it.unreached)
+            .filter(|known| known.is_alive && known.failed.elapsed() < RECENT);
+        recent.map(|known| &known.unreached)
     }
 
     fn remove(&mut self, peer: &PeerId) -> Option<Peer> {
-        let at = self.0.iter().position(|it| it.unreached.peer == *peer)?;
+        let at = self
+            .0
+            .iter()
+            .position(|known| known.unreached.peer == *peer)?;
         self.0.remove(at)
     }
 }
@@ -121,13 +124,16 @@ mod tests {
     #[test]
     fn pair_without_relay_or_public_address_gets_hint() {
         let check = |me: &[&str], peer: &[&str], is_apart: bool| {
-            let (me, peer) = (addr(1, me), addr(2, peer));
-            let (error, name) = (ConnectError::TimedOut, peer.peer.short());
+            let me = addr(1, me);
+            let peer = addr(2, peer);
+            let error = ConnectError::TimedOut;
+            let name = peer.peer.short();
             let start = format!("{error}. Neither {name} nor this node");
             let is_named = diagnose(&me, &peer, false, &error).map(|text| text.starts_with(&start));
             assert_eq!(is_named, is_apart.then_some(true), "{me} {peer}");
         };
-        let (home, office) = ("192.168.1.5:1", "10.0.0.7:1");
+        let home = "192.168.1.5:1";
+        let office = "10.0.0.7:1";
         check(&[home], &[office], true);
         check(&[home], &[office, "100.64.0.1:1", "[fe80::1]:1"], true);
         check(&[home], &[office, "203.0.113.7:1"], false);
@@ -141,7 +147,8 @@ mod tests {
 
     #[test]
     fn peer_is_named_only_after_a_sign_of_life() {
-        let (mut peers, peer) = (Peers::default(), addr(1, &[]).peer);
+        let mut peers = Peers::default();
+        let peer = addr(1, &[]).peer;
         for (update, named) in [
             (Some(1), 0),
             (None, 0),
@@ -160,7 +167,8 @@ mod tests {
 
     #[test]
     fn pair_with_relay_or_answer_gets_no_hint() {
-        let (mut me, peer) = (addr(1, &["10.0.0.1:1"]), addr(2, &["10.0.0.2:1"]));
+        let mut me = addr(1, &["10.0.0.1:1"]);
+        let peer = addr(2, &["10.0.0.2:1"]);
         let silent = ConnectError::TimedOut;
         assert_ne!(diagnose(&me, &peer, false, &silent), None);
         assert_eq!(diagnose(&me, &peer, true, &silent), None);

@@ -102,7 +102,10 @@ impl Entry {
     pub fn topics(&self) -> impl Iterator<Item = (Role, &TopicInfo)> {
         let body = self.record.body();
         let produces = body.produces.iter().map(|topic| (Role::Producer, topic));
-        let consumes = body.consumes.iter().filter(|it| !offer::is_reserved(it));
+        let consumes = body
+            .consumes
+            .iter()
+            .filter(|topic| !offer::is_reserved(topic));
         produces.chain(consumes.map(|topic| (Role::Consumer, topic)))
     }
 
@@ -197,7 +200,7 @@ impl Entry {
 
     /// Whether the peer is a writer of any group.
     pub(crate) fn is_writer(&self) -> bool {
-        self.groups().iter().any(|it| it.writer)
+        self.groups().iter().any(|group| group.writer)
     }
 
     /// Returns the peer's description of `group`, or `None` if the peer does not take part in it.

@@ -57,7 +57,8 @@ async fn run(
     shared.send_input(Input::Holdings(peer, reply)).await;
     let holdings = holdings.await.map_err(|_| SyncError::ShutDown)?;
     let FrameLink { mut tx, mut rx } = link;
-    let (mut exchange, mut out) = (Exchange::new(), Vec::new());
+    let mut exchange = Exchange::new();
+    let mut out = Vec::new();
     exchange.handle(first, &holdings, &mut out);
     // Hello and ranges alternate in lockstep. The entries then stream in both directions
     // concurrently, because two full flow-control windows would otherwise deadlock.

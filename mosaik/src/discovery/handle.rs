@@ -274,7 +274,8 @@ impl Discovery {
     /// unreachable or either side refuses the connection.
     pub fn dial(&self, addr: impl Into<PeerAddr>) -> Dial {
         let (reply, outcome) = oneshot::channel();
-        let (shared, addr) = (self.shared.clone(), addr.into());
+        let shared = self.shared.clone();
+        let addr = addr.into();
         self.shared.tasks.spawn(async move {
             let dialed = shared.dial(&addr).await;
             if let Err(Err(error)) = reply.send(dialed.map(drop).map_err(DialError::from)) {
@@ -349,12 +350,13 @@ impl Discovery {
         &self,
         offers: impl IntoIterator<Item = Offer<'a>>,
     ) -> Result<(), EntryError> {
-        let (mut produces, mut consumes) = (Vec::new(), Vec::new());
+        let mut produces = Vec::new();
+        let mut consumes = Vec::new();
         for offer in offers {
             offer.encode(&mut produces, &mut consumes);
         }
         // A topic with a reserved name must not pass for another offer.
-        consumes.retain(|it| !offer::is_foreign(it));
+        consumes.retain(|topic| !offer::is_foreign(topic));
         self.edit(|body| {
             body.produces = produces;
             body.consumes.retain(offer::is_foreign);
@@ -396,18 +398,18 @@ impl Discovery {
     /// Announces with each service whether this node is ready. The entry keeps its size.
     pub(crate) fn set_ready(&self, is_ready: bool) {
         self.reduce(|body| {
-            (body.consumes.iter_mut()).for_each(|it| offer::set_ready(it, is_ready))
+            (body.consumes.iter_mut()).for_each(|topic| offer::set_ready(topic, is_ready))
         });
     }
 
     pub(crate) fn withdraw_service(&self, name: &str) {
-        self.reduce(|body| (body.consumes).retain(|it| offer::as_service(it) != Some(name)));
+        self.reduce(|body| (body.consumes).retain(|topic| offer::as_service(topic) != Some(name)));
     }
 
     /// Replaces the stage in the local entry.
     pub(crate) fn set_restore_stage(&self, stage: offer::RestoreStage) -> Result<(), EntryError> {
         self.edit(|body| {
-            body.consumes.retain(|it| it.name != offer::RESTORE);
+            body.consumes.retain(|topic| topic.name != offer::RESTORE);
             Offer::Restore(stage).encode(&mut body.produces, &mut body.consumes);
         })
     }
@@ -439,7 +441,11 @@ impl Discovery {
 
     /// Whether this node or a peer announces that a charter which was founded in memory is on disk now.
     pub(crate) fn is_on_disk(&self, charter: [u8; 16]) -> bool {
-        self.me().has_on_disk(charter) || self.catalog().iter().any(|it| it.has_on_disk(charter))
+        self.me().has_on_disk(charter)
+            || self
+                .catalog()
+                .iter()
+                .any(|entry| entry.has_on_disk(charter))
     }
 
     /// The groups of this node whose names no entry can hold.
@@ -452,8 +458,9 @@ impl Discovery {
         let own = self.shared.own();
         let (lists, why) = own.left_out()?;
         let topics = lists.produces.iter().chain(&lists.consumes);
-        let groups = lists.groups.iter().map(|it| &it.name);
-        let (count, first) = (lists.len(), groups.chain(topics.map(|it| &it.name)).next()?);
+        let groups = lists.groups.iter().map(|group| &group.name);
+        let count = lists.len();
+        let first = groups.chain(topics.map(|topic| &topic.name)).next()?;
         Some(format!(
             "{count} topic(s) or group(s), such as {first:?}, are not announced: {why}"
         ))
@@ -492,7 +499,7 @@ impl Discovery {
         let given = status
             .bootstrap
             .iter()
-            .find(|(peer, it)| !it.myself && !catalog.contains(peer));
+            .find(|(peer, attempts)| !attempts.myself && !catalog.contains(peer));
         given
             .map(|(peer, _)| format!("bootstrap peer {}", peer.short()))
             .or(found)
@@ -518,7 +525,10 @@ impl Discovery {
         status.sources = rendezvous.sources();
         status.unreached = rendezvous.unreached(|peer| catalog.contains(peer));
         for apart in rt::lock(&self.shared.apart).recent() {
-            let is_listed = status.unreached.iter().any(|it| it.peer == apart.peer);
+            let is_listed = status
+                .unreached
+                .iter()
+                .any(|listed| listed.peer == apart.peer);
             if !is_listed && self.shared.pool.get(&apart.peer).is_none() {
                 status.unreached.push(apart.clone());
             }
@@ -568,7 +578,8 @@ impl Discovery {
         let before = self.shared.own().record().clone();
         if self.shared.own().edit(edit)? {
             let after = self.shared.own().record().clone();
-            let (old, new) = (before.body(), after.body());
+            let old = before.body();
+            let new = after.body();
             if old.tags != new.tags || old.tickets != new.tickets {
                 self.shared
                     .credentials_changed

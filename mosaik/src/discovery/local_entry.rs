@@ -92,7 +92,7 @@ impl LocalEntry {
             body.consumes.extend_from_slice(&lists.consumes);
         }
         edit(&mut body);
-        let is_misnamed = |it: &mut GroupInfo| check_name(&it.name).is_err();
+        let is_misnamed = |group: &mut GroupInfo| check_name(&group.name).is_err();
         self.misnamed = body.groups.extract_if(.., is_misnamed).collect();
         let why = match self.replace(&body) {
             Ok(has_changed) => {
@@ -101,7 +101,8 @@ impl LocalEntry {
             }
             Err(why) => why,
         };
-        let (mut lists, mut limit) = (Lists::default(), MAX_LISTED);
+        let mut lists = Lists::default();
+        let mut limit = MAX_LISTED;
         let has_changed = loop {
             let kept = self.leave_out(&mut body, &mut lists, limit);
             match self.replace(&body) {
@@ -132,27 +133,39 @@ impl LocalEntry {
         let has_group = |name: &str| record.group(GroupId::from_name(name)).is_some();
         let produces = |name: &str| record.produces(TopicId::from_name(name)).is_some();
         let consumes = |name: &str| record.consumes(TopicId::from_name(name)).is_some();
-        let announced = body.groups.iter().filter(|it| has_group(&it.name)).count()
-            + body.produces.iter().filter(|it| produces(&it.name)).count()
-            + body.consumes.iter().filter(|it| consumes(&it.name)).count();
+        let announced = body
+            .groups
+            .iter()
+            .filter(|group| has_group(&group.name))
+            .count()
+            + body
+                .produces
+                .iter()
+                .filter(|topic| produces(&topic.name))
+                .count()
+            + body
+                .consumes
+                .iter()
+                .filter(|topic| consumes(&topic.name))
+                .count();
         let mut places = 0..limit.min(MAX_LISTED.saturating_sub(announced));
         let mut is_out = |name: &str, is_announced: &dyn Fn(&str) -> bool| {
             !is_announced(name) && (check_name(name).is_err() || places.next().is_none())
         };
         (out.groups).extend(
             body.groups
-                .extract_if(.., |it| is_out(&it.name, &has_group)),
+                .extract_if(.., |group| is_out(&group.name, &has_group)),
         );
-        let is_service_out = |it: &mut TopicInfo| is_foreign(it) && is_out(&it.name, &consumes);
+        let is_service_out =
+            |topic: &mut TopicInfo| is_foreign(topic) && is_out(&topic.name, &consumes);
         (out.consumes).extend(body.consumes.extract_if(.., is_service_out));
         (out.produces).extend(
             body.produces
-                .extract_if(.., |it| is_out(&it.name, &produces)),
+                .extract_if(.., |topic| is_out(&topic.name, &produces)),
         );
-        (out.consumes).extend(
-            body.consumes
-                .extract_if(.., |it| !is_foreign(it) && is_out(&it.name, &consumes)),
-        );
+        (out.consumes).extend(body.consumes.extract_if(.., |topic| {
+            !is_foreign(topic) && is_out(&topic.name, &consumes)
+        }));
         places.start
     }
 
@@ -245,7 +258,7 @@ fn signed(mut body: Body, labels: &[TopicInfo], identity: &Identity) -> Result<R
         body.consumes.extend_from_slice(labels);
     }
     Record::sign(body.clone(), identity.key()).or_else(|_| {
-        body.consumes.retain(|it| !is_label(it));
+        body.consumes.retain(|topic| !is_label(topic));
         Record::sign(body, identity.key())
     })
 }
@@ -362,7 +375,8 @@ mod tests {
     fn external_addresses_are_offered_first() {
         let addr = |text: &str| text.parse::<SocketAddr>().unwrap();
         let all = ["10.0.0.1:1", "192.168.0.9:4000", "203.0.113.1:1"].map(addr);
-        let (ips, external) = (BTreeSet::from(all), BTreeSet::from([all[1]]));
+        let ips = BTreeSet::from(all);
+        let external = BTreeSet::from([all[1]]);
         assert_eq!(offered(&ips, &external, 1), external);
         assert_eq!(
             offered(&ips, &external, 2),
@@ -407,10 +421,13 @@ mod tests {
     fn check_groups(own: &LocalEntry, expected: &[(&str, u8)], left_out: usize) {
         let groups = own.record().body().groups.iter();
         let groups: Vec<_> = groups
-            .map(|it| (&*it.name, it.charter.unwrap()[0]))
+            .map(|group| (&*group.name, group.charter.unwrap()[0]))
             .collect();
         assert_eq!(groups, expected);
-        assert_eq!(own.left_out().map_or(0, |it| it.0.len()), left_out);
+        assert_eq!(
+            own.left_out().map_or(0, |left_out| left_out.0.len()),
+            left_out
+        );
     }
 
     #[test]
@@ -429,7 +446,8 @@ mod tests {
     #[test]
     fn excess_topics_hide_no_later_group_or_service() {
         let mut own = own();
-        let (class, data) = ("c".into(), vec![0; MAX_ENTRY - 512].into());
+        let class = "c".into();
+        let data = vec![0; MAX_ENTRY - 512].into();
         own.edit(|body| body.tickets.push(AccessTicket { class, data }))
             .unwrap();
         set_groups(&mut own, &["g"], 1);

@@ -56,7 +56,8 @@ impl NameTable {
                 }
                 continue;
             };
-            let (peer, boot) = (entry.peer(), Some(entry.boot()));
+            let peer = entry.peer();
+            let boot = Some(entry.boot());
             let seen = self.peers.entry(peer).or_default();
             let mut is_new = !seen.is_writer && entry.is_writer();
             seen.is_writer |= is_new;
@@ -71,8 +72,9 @@ impl NameTable {
             self.is_unsaved |= is_new && seen.is_writer && self.names.get(peer).is_some();
         }
         while self.peers.len() > catalog.len() + MAX_DEPARTED {
-            let rank =
-                |(peer, it): (&PeerId, &Seen)| (it.round == LISTED, it.is_writer, it.round, *peer);
+            let rank = |(peer, seen): (&PeerId, &Seen)| {
+                (seen.round == LISTED, seen.is_writer, seen.round, *peer)
+            };
             if let Some((.., peer)) = self.peers.iter().map(rank).min() {
                 self.peers.remove(&peer);
                 self.names.remove(peer);
@@ -99,15 +101,21 @@ impl NameTable {
             };
             self.round += 1;
             self.learn(peer, name);
-            self.peers.entry(peer).and_modify(|it| it.is_writer = true);
+            self.peers
+                .entry(peer)
+                .and_modify(|seen| seen.is_writer = true);
         }
     }
 
     /// Returns the text of the file if that text has changed.
     fn take_unsaved(&mut self) -> Option<String> {
         std::mem::take(&mut self.is_unsaved).then(|| {
-            let mut writers: Vec<_> = self.peers.iter().filter(|(_, it)| it.is_writer).collect();
-            writers.order_by_key(|(_, it)| it.round);
+            let mut writers: Vec<_> = self
+                .peers
+                .iter()
+                .filter(|(_, seen)| seen.is_writer)
+                .collect();
+            writers.order_by_key(|(_, seen)| seen.round);
             let line =
                 |(peer, _): (&PeerId, _)| Some(format!("{peer} {}\n", self.names.get(*peer)?));
             writers.into_iter().filter_map(line).collect()
@@ -121,7 +129,7 @@ pub(super) fn start(shared: &Arc<DiscoveryInner>, config: &Config) {
     if let Some(name) = config
         .name
         .as_ref()
-        .filter(|it| **it != config.default_name)
+        .filter(|name| **name != config.default_name)
     {
         table.names.insert(shared.me(), name);
     }
@@ -173,7 +181,8 @@ mod tests {
 
     #[test]
     fn stored_writer_outlasts_damage_and_passing_peers() {
-        let (mut table, writer) = (NameTable::default(), SecretKey::generate().peer());
+        let mut table = NameTable::default();
+        let writer = SecretKey::generate().peer();
         table.read_file(format!("damaged line\n{writer} orders 2\r\n").as_bytes());
         let catalog = empty_snapshot(&Default::default());
         for _ in 0..MAX_DEPARTED + 10 {

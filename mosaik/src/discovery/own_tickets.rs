@@ -72,7 +72,8 @@ pub(super) fn add(tickets: &mut Vec<AccessTicket>, ticket: AccessTicket) -> Vec<
 /// Removes the expired tokens of each class that has a current token. In other classes, an expired token stays as
 /// the reason that refusals and health report.
 pub(super) fn remove_expired(tickets: &mut Vec<AccessTicket>) {
-    let (tokens, now) = (tokens(tickets), now());
+    let tokens = tokens(tickets);
+    let now = now();
     let expired = tokens.iter().filter(|(_, class, old)| {
         let mut current = tokens
             .iter()
@@ -87,13 +88,14 @@ pub(super) fn remove_expired(tickets: &mut Vec<AccessTicket>) {
 }
 
 fn is_overfull(tickets: &[AccessTicket]) -> bool {
-    let bytes: usize = tickets.iter().map(|it| it.data.len()).sum();
+    let bytes: usize = tickets.iter().map(|ticket| ticket.data.len()).sum();
     tickets.len() > MAX_TICKETS || bytes > MAX_BYTES
 }
 
 /// Finds a token that has expired or that a later token renews. The newest ticket is never chosen.
 fn needless_token(tickets: &[AccessTicket]) -> Option<usize> {
-    let (tokens, now) = (tokens(tickets), now());
+    let tokens = tokens(tickets);
+    let now = now();
     let needless = tokens.iter().find(|(at, class, old)| {
         let mut later = tokens
             .iter()
@@ -112,13 +114,13 @@ fn needless_token(tickets: &[AccessTicket]) -> Option<usize> {
 fn oldest_opaque(tickets: &[AccessTicket]) -> Option<usize> {
     let successors = |at: &usize| {
         let later = tickets[at + 1..].iter();
-        later.filter(|it| it.class == tickets[*at].class).count()
+        later
+            .filter(|ticket| ticket.class == tickets[*at].class)
+            .count()
     };
     let opaque = (0..tickets.len()).filter(|at| TokenClaims::read(&tickets[*at]).is_none());
-    let (added, most) = (
-        tickets.last()?,
-        (0..tickets.len()).map(|at| successors(&at)).max()?,
-    );
+    let added = tickets.last()?;
+    let most = (0..tickets.len()).map(|at| successors(&at)).max()?;
     opaque
         .filter(|at| tickets[*at].class == added.class || successors(at) == most)
         .max_by_key(successors)
@@ -129,7 +131,7 @@ fn oldest_opaque(tickets: &[AccessTicket]) -> Option<usize> {
 fn tokens(tickets: &[AccessTicket]) -> Vec<(usize, &str, TokenClaims)> {
     let tickets = tickets.iter().enumerate();
     tickets
-        .filter_map(|(at, it)| Some((at, &*it.class, TokenClaims::read(it)?)))
+        .filter_map(|(at, ticket)| Some((at, &*ticket.class, TokenClaims::read(ticket)?)))
         .collect()
 }
 

@@ -40,7 +40,8 @@ impl Discovery {
     /// only the refusal of a bootstrap peer counts. A command proves nothing, since it may have the same wrong secret.
     #[cfg(feature = "cli")]
     pub(crate) fn rejection(&self) -> Option<Rejection> {
-        let (status, catalog) = (self.status(), self.catalog());
+        let status = self.status();
+        let catalog = self.catalog();
         let is_given =
             |peer: &PeerId| self.source(peer) == Some(super::proto::candidates::Source::Bootstrap);
         if catalog.iter().any(|entry| is_given(&entry.peer())) {
@@ -50,7 +51,10 @@ impl Discovery {
         if given.is_some() || catalog.iter().any(|entry| !entry.is_command()) {
             return given;
         }
-        let mut errors = status.sources.iter().filter_map(|it| it.last_error.clone());
+        let mut errors = status
+            .sources
+            .iter()
+            .filter_map(|source| source.last_error.clone());
         let dial = status.refused_by_stranger(|peer| !catalog.contains(peer));
         dial.or_else(|| errors.find(|error| error.suspects_secret))
     }
@@ -87,7 +91,7 @@ impl DiscoveryStatus {
 
     fn refused_dial(&self, concerns: impl Fn(&PeerId) -> bool) -> Option<Rejection> {
         self.recent_refusals()
-            .filter(|it| matches!(it.reason, Refusal::Dial(_)) && concerns(&it.peer))
+            .filter(|refusal| matches!(refusal.reason, Refusal::Dial(_)) && concerns(&refusal.peer))
             .find_map(lasting_refusal)
     }
 
@@ -98,7 +102,7 @@ impl DiscoveryStatus {
         if let Some((peer, _)) = self
             .bootstrap
             .iter()
-            .find(|(_, it)| !it.myself && !it.connected)
+            .find(|(_, attempts)| !attempts.myself && !attempts.connected)
         {
             let silence = format!("the bootstrap peer {} has not answered, and ", peer.short());
             rejection.text.insert_str(0, &silence);

@@ -30,7 +30,9 @@ pub(super) async fn connection(shared: Arc<DiscoveryInner>, connection: Connecti
     let limiter = shared.rate_limits.of(connection.peer());
     while let Some((halves, permit)) = acceptor.next().await {
         limiter.stream().await;
-        let (served, on, limiter) = (shared.clone(), connection.clone(), limiter.clone());
+        let served = shared.clone();
+        let on = connection.clone();
+        let limiter = limiter.clone();
         shared.tasks.spawn(async move {
             let link = FrameLink::resume(halves, MAX_FRAME);
             if let Err(error) = stream(&served, &on, link, &limiter).await {

@@ -220,7 +220,10 @@ impl DiscoveryInner {
         let version = entry.map(|entry| entry.version());
         let outcome = self.pool.connect(addr).await;
         let peer = addr.peer;
-        match outcome.as_ref().map_err(|it| self.diagnose_apart(addr, it)) {
+        match outcome
+            .as_ref()
+            .map_err(|error| self.diagnose_apart(addr, error))
+        {
             Ok(_) => lock(&self.apart).on_connected(&peer),
             Err(Some(error)) => lock(&self.apart).on_failed(Unreached { peer, error }, version),
             Err(None) => {}

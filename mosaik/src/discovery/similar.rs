@@ -19,8 +19,8 @@ pub(crate) fn is_similar(one: &str, other: &str) -> bool {
 /// Whether a tag was probably meant as `needed`. Also covers two swapped letters, and a list with a wrong separator.
 pub(crate) fn is_similar_tag(tag: &str, needed: &str) -> bool {
     // `zone-a` and `zone-b` are two tags.
-    let [stem, needed_stem] = [tag, needed].map(|it| {
-        it.strip_suffix(char::is_alphabetic)
+    let [stem, needed_stem] = [tag, needed].map(|text| {
+        text.strip_suffix(char::is_alphabetic)
             .filter(|stem| !stem.ends_with(char::is_alphabetic))
     });
     if stem.is_some() && stem == needed_stem {
@@ -28,13 +28,15 @@ pub(crate) fn is_similar_tag(tag: &str, needed: &str) -> bool {
     }
     let is_word = tag.len() >= MIN_LEN && !tag.contains(char::is_numeric);
     let is_swap = is_word && tag.len() == needed.len() && edit_distance(tag, needed) == 1;
-    is_swap || is_similar(tag, needed) || tag.split([' ', ';', ',']).any(|it| it == needed)
+    is_swap || is_similar(tag, needed) || tag.split([' ', ';', ',']).any(|word| word == needed)
 }
 
 /// The number of wrong, missing, extra and swapped bytes: the optimal string alignment distance.
 pub(crate) fn edit_distance(one: &str, other: &str) -> usize {
-    let (one, other) = (one.as_bytes(), other.as_bytes());
-    let (mut older, mut last) = (Vec::<usize>::new(), Vec::from_iter(0..=other.len()));
+    let one = one.as_bytes();
+    let other = other.as_bytes();
+    let mut older = Vec::<usize>::new();
+    let mut last = Vec::from_iter(0..=other.len());
     for (i, a) in one.iter().enumerate() {
         let mut row = vec![i + 1];
         for (j, b) in other.iter().enumerate() {

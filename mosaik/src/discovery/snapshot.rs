@@ -108,7 +108,7 @@ impl Catalog {
     /// The peers that announce a state of the group.
     pub(crate) fn holders(&self, group: GroupId) -> impl Iterator<Item = PeerId> {
         self.iter()
-            .filter_map(move |it| it.group(group)?.charter.map(|_| it.peer()))
+            .filter_map(move |entry| entry.group(group)?.charter.map(|_| entry.peer()))
     }
 
     /// Whether any peer announces a state of the group.

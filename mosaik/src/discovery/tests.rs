@@ -91,11 +91,14 @@ async fn node_as(carrier: &CarrierConfig, config: Config, key: SecretKey, networ
     let (pool, connections) = Pool::new(endpoint.clone(), Alpn::Discovery, tasks.clone());
     let parts = (pool.clone(), connections);
     let discovery = Discovery::start(config, endpoint.clone(), parts, tasks.clone()).unwrap();
-    let (accepting, accept_pool, accept_tasks) = (endpoint.clone(), pool.clone(), tasks.clone());
+    let accepting = endpoint.clone();
+    let accept_pool = pool.clone();
+    let accept_tasks = tasks.clone();
     let handle = discovery.clone();
     tasks.spawn(async move {
         while let Some(incoming) = accepting.accept().await {
-            let (pool, handle) = (accept_pool.clone(), handle.clone());
+            let pool = accept_pool.clone();
+            let handle = handle.clone();
             accept_tasks.spawn(async move {
                 if let Err(refused) = Pool::accept(&[pool], incoming).await {
                     handle.not_admitted(refused).await;
@@ -421,10 +424,8 @@ async fn edit_over_limit_fails_and_changes_nothing() {
 
 #[tokio::test]
 async fn fed_entries_are_verified() {
-    let (a, b) = (
-        node(&memory(), quiet()).await,
-        node(&memory(), quiet()).await,
-    );
+    let a = node(&memory(), quiet()).await;
+    let b = node(&memory(), quiet()).await;
     let stranger = node_as(&memory(), quiet(), SecretKey::generate(), "other").await;
     let good = b.discovery.me().to_bytes();
     a.discovery.feed(&good).await.unwrap();
@@ -582,7 +583,8 @@ async fn processes_on_one_host_meet_without_bootstrap() {
     };
     assert!(!posted().is_empty());
     // Both a graceful shutdown and a drop remove the file.
-    let (a_id, b_id) = (a.id(), b.id());
+    let a_id = a.id();
+    let b_id = b.id();
     a.close().await;
     gone(a_id).await;
     drop(b);

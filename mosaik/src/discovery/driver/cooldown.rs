@@ -59,7 +59,8 @@ mod tests {
 
     #[test]
     fn keys_expire_and_memory_is_bounded() {
-        let (now, span) = (rt::now(), Duration::from_secs(5));
+        let now = rt::now();
+        let span = Duration::from_secs(5);
         let mut recent = Cooldown::new(span);
         recent.start(0, now);
         assert!(recent.contains(&0, now) && !recent.contains(&1, now));

@@ -146,7 +146,8 @@ pub(super) fn sync_on_demand(
         reply.send(Err(SyncError::ShutDown)).unwrap_or_default();
         return;
     }
-    let (shared, boot) = (cx.shared.clone(), cx.boot_at(&addr));
+    let shared = cx.shared.clone();
+    let boot = cx.boot_at(&addr);
     cx.shared.tasks.spawn(async move {
         let target = Target { addr, boot };
         let outcome = outbound::sync(shared, target, false).await;

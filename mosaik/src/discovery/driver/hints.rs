@@ -58,7 +58,7 @@ impl Hints {
         let now = rt::now();
         let busy = self.fetching.contains(&peer) || self.fetching.len() >= MAX_FETCHES;
         let mut left = self.fetched.left(&peer, now);
-        if (cx.catalog.record(&peer)).is_some_and(|it| !it.body().tickets.is_empty()) {
+        if (cx.catalog.record(&peer)).is_some_and(|held| !held.body().tickets.is_empty()) {
             left = left.saturating_sub(FETCH_INTERVAL - TICKET_FETCH_INTERVAL);
         }
         if busy || !left.is_zero() {

@@ -92,7 +92,8 @@ impl MemoryBudget {
     /// Introductions stop at the limit, but direct senders are always counted. Above twice the
     /// limit, the restart is immediate.
     pub(super) fn is_full(&self, now: Instant) -> bool {
-        let (peers, limit) = (self.peers.len(), self.max_peers());
+        let peers = self.peers.len();
+        let limit = self.max_peers();
         let lived = now.duration_since(self.began) >= MIN_RESTART_INTERVAL;
         peers > limit * 2 || (peers > limit / 2 && lived)
     }
@@ -199,7 +200,8 @@ mod tests {
     fn unfulfilled_promises_are_bounded_per_peer() {
         let now = rt::now();
         let mut memory = MemoryBudget::new(now);
-        let (a, b) = (PeerId::from_bytes([1; 32]), PeerId::from_bytes([2; 32]));
+        let a = PeerId::from_bytes([1; 32]);
+        let b = PeerId::from_bytes([2; 32]);
         assert!(memory.promise(a, &[id(0)], now));
         assert!(
             !memory.promise(a, &[id(0)], now),

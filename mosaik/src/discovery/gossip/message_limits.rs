@@ -90,7 +90,8 @@ impl MessageSummary {
     }
 
     fn introducing<'a>(self, peers: impl Iterator<Item = &'a Peer<'a>>, others: bool) -> Self {
-        let (mut ids, mut largest) = (Vec::new(), 0);
+        let mut ids = Vec::new();
+        let mut largest = 0;
         for (id, data) in peers {
             ids.extend(others.then_some(*id));
             largest = largest.max(data.map_or(0, <[u8]>::len));
@@ -124,7 +125,8 @@ mod tests {
 
     #[test]
     fn payload_for_neighbours_counts_against_limits() {
-        let (head, payload): (Head, Payload<'_>) = (([0; 32], 1, 0), ([1; 32], b"entry", 1));
+        let head: Head = ([0; 32], 1, 0);
+        let payload: Payload<'_> = ([1; 32], b"entry", 1);
         let bytes = wire::encode(&(head, payload)).unwrap();
         wire::decode::<Message<PeerId>>(&bytes).unwrap();
         let summary = MessageSummary::of(&bytes).unwrap();

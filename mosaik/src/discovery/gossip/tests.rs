@@ -13,7 +13,8 @@ fn gossip(n: u8) -> (PeerId, Gossip) {
 
 /// Makes two peers neighbours by delivering their messages to each other.
 fn neighbours() -> (PeerId, Gossip, PeerId, Gossip) {
-    let ((a_id, mut a), (b_id, mut b)) = (gossip(1), gossip(2));
+    let (a_id, mut a) = gossip(1);
+    let (b_id, mut b) = gossip(2);
     let mut out = Vec::new();
     a.join(vec![b_id], &mut out);
     let mut at_a = true;
@@ -153,7 +154,8 @@ fn messages_over_limits_are_refused() {
         membership(&other, 1, &((a_id, Some(&large)), 0u16)),
         membership(&other, 4, &(0u8, Some(&large))),
     ] {
-        let (count, limit) = (large.len(), MAX_INTRODUCTION);
+        let count = large.len();
+        let limit = MAX_INTRODUCTION;
         assert_eq!(
             receive(&bytes),
             too_many("bytes of one introduction", count, limit)

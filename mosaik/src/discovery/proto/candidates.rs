@@ -146,7 +146,8 @@ impl Candidates {
             return None;
         }
         // Each node starts at its own id, so that not all nodes dial the same three peers.
-        let (before, after) = (self.peers.range(..self.me), self.peers.range(self.me..));
+        let before = self.peers.range(..self.me);
+        let after = self.peers.range(self.me..);
         let due = after.chain(before).filter(|(peer, candidate)| {
             !candidate.dialing && candidate.due <= now && !is_known(peer)
         });
@@ -195,10 +196,12 @@ impl Candidates {
 
     /// A candidate that is not in the catalog. The DHT lists dead peers for long, so one failed dial settles those.
     pub(crate) fn unanswered(&self, is_known: impl Fn(&PeerId) -> bool) -> Option<PeerId> {
-        let is_stale = |it: &Candidate| it.error.is_some() && it.addrs.keys().eq([&Source::Dht]);
+        let is_stale = |candidate: &Candidate| {
+            candidate.error.is_some() && candidate.addrs.keys().eq([&Source::Dht])
+        };
         let mut peers = self.peers.iter();
         peers
-            .find(|(peer, it)| !is_stale(it) && !is_known(peer))
+            .find(|(peer, candidate)| !is_stale(candidate) && !is_known(peer))
             .map(|(peer, _)| *peer)
     }
 
@@ -306,7 +309,8 @@ mod tests {
     #[test]
     fn failed_dials_wait_from_one_second_to_thirty() {
         let mut table = table([1]);
-        let (mut now, mut waits) = (START, Vec::new());
+        let mut now = START;
+        let mut waits = Vec::new();
         for _ in 0..7 {
             table.found(now, Source::Dht, addr(1, 1), false);
             assert_eq!(table.next(now, nobody), Some(addr(1, 1)));

@@ -281,7 +281,8 @@ impl Catalog {
         self.replace(record.clone(), born);
         let version = record.version();
         out.push(Output::Renewed { peer, version });
-        let (was, is) = (!old.body().departed, !record.body().departed);
+        let was = !old.body().departed;
+        let is = !record.body().departed;
         if was && is && old.body().boot != record.body().boot {
             let boot = record.body().boot;
             out.push(Output::Restarted { peer, boot });
@@ -308,7 +309,8 @@ impl Catalog {
         let Some(slot) = self.slots.get(&peer) else {
             return;
         };
-        let (old, born) = (slot.record.clone(), slot.born);
+        let old = slot.record.clone();
+        let born = slot.born;
         let record = Arc::new(old.with_pages(pages));
         if record.missing().len() == old.missing().len() {
             return;
@@ -462,7 +464,8 @@ mod tests {
         body.version.update = 9;
         run(&mut catalog, NOW, received(first));
         let refreshed = Record::sign(body, &key(1)).unwrap();
-        let (peer, version) = (refreshed.peer(), refreshed.version());
+        let peer = refreshed.peer();
+        let version = refreshed.version();
         let mut out = Vec::new();
         catalog.handle(NOW, received(refreshed), &mut out);
         // `Renewed` is still emitted, because a refresh refutes a suspicion.
@@ -476,7 +479,8 @@ mod tests {
         let due = catalog.deadline().unwrap();
         assert_eq!(due, NOW.after(EXPIRE));
         let out = run(&mut catalog, due, Input::Tick);
-        let (peer, reason) = (key(1).peer(), DepartReason::Expired);
+        let peer = key(1).peer();
+        let reason = DepartReason::Expired;
         assert_eq!(out, [Output::Departed { peer, reason }]);
         assert!(run(&mut catalog, due, received(record(1, 5, 1, false))).is_empty());
         let buried = catalog.tombstones().version(&peer);
@@ -492,7 +496,8 @@ mod tests {
     fn dead_peer_entry_is_accepted_only_first_hand() {
         let mut catalog = catalog();
         let alive = record(1, 5, 1, false);
-        let (peer, boot) = (alive.peer(), alive.body().boot);
+        let peer = alive.peer();
+        let boot = alive.body().boot;
         run(&mut catalog, NOW, received(alive.clone()));
         assert!(
             run(
@@ -553,7 +558,8 @@ mod tests {
     #[test]
     fn bytes_are_bounded_and_departures_always_fit() {
         let mut catalog = catalog();
-        let (first, second) = (record(1, 5, 1, false), record(2, 5, 1, false));
+        let first = record(1, 5, 1, false);
+        let second = record(2, 5, 1, false);
         catalog.max_bytes = first.signed().len() + 10;
         assert_eq!(run(&mut catalog, NOW, received(first.clone())).len(), 1);
         let out = run(&mut catalog, NOW, received(second.clone()));
@@ -613,7 +619,8 @@ mod tests {
                 (Just(given), Just(twice).prop_shuffle())
             }),
         ) {
-            let (mut a, mut b) = (catalog(), catalog());
+            let mut a = catalog();
+            let mut b = catalog();
             for (peer, started, update, departed) in given {
                 run(&mut a, NOW, received(record(peer, started, update, departed)));
             }

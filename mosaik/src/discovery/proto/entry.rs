@@ -311,7 +311,8 @@ impl Record {
         entry.check_counts()?;
         let bytes = wire::encode(&entry).map_err(unencodable)?;
         let signature = key.sign(&signed_message(&bytes));
-        let (mut r, mut s) = ([0; 32], [0; 32]);
+        let mut r = [0; 32];
+        let mut s = [0; 32];
         r.copy_from_slice(&signature[..32]);
         s.copy_from_slice(&signature[32..]);
         let body_bytes = Bytes::from(bytes);
@@ -403,7 +404,8 @@ impl Record {
         if missing > 0 {
             lists.dedup();
         }
-        let (signed, references) = (self.signed.clone(), self.references.clone());
+        let signed = self.signed.clone();
+        let references = self.references.clone();
         Self::new(body.with_lists(lists), signed, references, pages)
     }
 
@@ -681,7 +683,9 @@ pub(crate) mod tests {
             Record::sign(Body { groups, ..body }, &key(1)).map(drop)
         };
         let what = "topics and groups";
-        let (count, limit, len) = (MAX_LISTED + 1, MAX_LISTED, MAX_NAME + 1);
+        let count = MAX_LISTED + 1;
+        let limit = MAX_LISTED;
+        let len = MAX_NAME + 1;
         let many = Err(EntryError::TooMany { what, count, limit });
         assert_eq!(groups(count, "g"), many);
         assert_eq!(groups(limit, "g"), Ok(()));

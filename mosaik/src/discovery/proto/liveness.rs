@@ -230,7 +230,8 @@ impl Liveness {
                 out.push(Output::SetTimer(RECHECK, Timer { peer, number }));
             }
             None => {
-                let (boot, witnessed) = (suspect.boot, suspect.witnessed);
+                let boot = suspect.boot;
+                let witnessed = suspect.witnessed;
                 self.suspects.remove(&peer);
                 out.push(Output::DeclareDead {
                     peer,
@@ -335,7 +336,8 @@ mod tests {
     }
 
     fn check(inputs: &[Input], expected: &[Output]) {
-        let (mut liveness, mut out) = (Liveness::default(), Vec::new());
+        let mut liveness = Liveness::default();
+        let mut out = Vec::new();
         for input in inputs {
             liveness.handle(*input, &mut out);
         }
@@ -352,7 +354,8 @@ mod tests {
 
     #[test]
     fn slow_peer_that_answers_stays() {
-        let (answered, silent) = (Input::Answered(probe(1)), Input::Silent(probe(1)));
+        let answered = Input::Answered(probe(1));
+        let silent = Input::Silent(probe(1));
         let probed = [Output::Probe(probe(1)), announce(1)];
         check(&[lost(1), answered, silent], &probed);
         check(&[lost(1), Input::Alive { peer: PEER }, silent], &probed);

@@ -73,7 +73,8 @@ pub(crate) enum RestoreStage {
 impl RestoreStage {
     pub(crate) fn decode(offer: &TopicInfo) -> Option<Self> {
         let all = [Self::Awaiting, Self::Sharing, Self::Lifting, Self::Lifted];
-        all.into_iter().find(|it| Some(*it as u64) == number(offer))
+        all.into_iter()
+            .find(|stage| Some(*stage as u64) == number(offer))
     }
 
     pub(crate) fn waits(self) -> bool {
@@ -158,7 +159,9 @@ pub(crate) fn number(offer: &TopicInfo) -> Option<u64> {
 
 /// The field `is_ready` of an encoded `Offer::Service`.
 pub(crate) fn is_ready(service: &TopicInfo) -> bool {
-    service.fingerprint.is_none_or(|it| it[READINESS] == 0)
+    service
+        .fingerprint
+        .is_none_or(|bytes| bytes[READINESS] == 0)
 }
 
 /// Changes the field `is_ready`, if the offer is an encoded `Offer::Service`.
@@ -213,7 +216,7 @@ pub(crate) fn is_label(topic: &TopicInfo) -> bool {
 pub(crate) fn is_reserved(topic: &TopicInfo) -> bool {
     [FENCE, JOBS, SERVICE]
         .iter()
-        .any(|it| topic.name.starts_with(it))
+        .any(|prefix| topic.name.starts_with(prefix))
 }
 
 pub(super) fn page_reference(page: PageId) -> TopicInfo {

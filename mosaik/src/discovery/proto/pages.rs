@@ -142,7 +142,8 @@ pub(crate) fn split(lists: &Lists, room: usize) -> Result<Option<SplitLists>, wi
 /// pages find a producer by its inline topics.
 fn keep(lists: &Lists, room: usize, references: usize) -> (Lists, Vec<Item>) {
     let mut room = room.saturating_sub(references * REFERENCE);
-    let (mut kept, mut rest) = (Lists::default(), Vec::new());
+    let mut kept = Lists::default();
+    let mut rest = Vec::new();
     let groups = lists.groups.iter().cloned().map(Item::Group);
     let produced = lists.produces.iter().cloned().map(Item::Produces);
     let consumed = lists.consumes.iter().cloned().map(Item::Consumes);
@@ -163,7 +164,9 @@ fn keep(lists: &Lists, room: usize, references: usize) -> (Lists, Vec<Item>) {
 }
 
 fn pages(items: Vec<Item>) -> Result<Vec<Arc<Page>>, wire::EncodeError> {
-    let (mut pages, mut page, mut size) = (Vec::new(), Vec::new(), 0);
+    let mut pages = Vec::new();
+    let mut page = Vec::new();
+    let mut size = 0;
     for item in items {
         size += item.size();
         let is_last = size >= FULL || item.ends_page();
@@ -281,7 +284,8 @@ mod tests {
             produces: topics(count),
             ..Lists::default()
         };
-        let (before, after) = (sign(lists(5000)).unwrap(), sign(lists(5001)).unwrap());
+        let before = sign(lists(5000)).unwrap();
+        let after = sign(lists(5001)).unwrap();
         let known = received(&before).with_pages(before.pages());
         assert_eq!(sorted(&known), sorted(&before));
         let changed = received(&after).with_pages(known.pages());

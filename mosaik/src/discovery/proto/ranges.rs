@@ -117,7 +117,8 @@ mod tests {
         fn id_is_in_one_part_at_every_depth(
             bytes in prop_oneof![any::<[u8; 32]>(), Just([0; 32]), Just([u8::MAX; 32])],
         ) {
-            let (id, mut range) = (PeerId::from_bytes(bytes), Range::ALL);
+            let id = PeerId::from_bytes(bytes);
+            let mut range = Range::ALL;
             while range.bits < u64::BITS {
                 let parts: Vec<_> = range.split(SPLIT_BITS).filter(|part| part.ids().contains(&id)).collect();
                 prop_assert_eq!(parts.len(), 1);

@@ -119,7 +119,8 @@ mod tests {
         let boots = [nodes[0].me, nodes[1].me];
         let mut versions = [version(1), version(2)];
         for round in 0..100 {
-            let (hears, signed) = (round % 2, (round + 1) % 2);
+            let hears = round % 2;
+            let signed = (round + 1) % 2;
             let both = (versions[signed], versions[hears]);
             if nodes[hears].met(boots[signed], both, true) == Verdict::Yield {
                 return (boots[hears], round);

@@ -257,7 +257,8 @@ impl Holdings {
 /// Groups the peers into batches that respect the size and count limits.
 fn batches<'a>(records: impl Iterator<Item = &'a Arc<Record>>) -> Vec<Vec<PeerId>> {
     let mut batches = Vec::new();
-    let (mut batch, mut size) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut size = 0;
     for record in records {
         batch.push(record.peer());
         size += record.signed().len();

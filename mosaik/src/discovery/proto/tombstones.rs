@@ -149,8 +149,10 @@ mod tests {
 
     #[test]
     fn only_lost_peer_addresses_outlive_tombstone() {
-        let (now, mut tombstones) = (Time(1000), Tombstones::default());
-        let (lost, left) = (record(1, 1, 1, false), record(2, 1, 1, true));
+        let now = Time(1000);
+        let mut tombstones = Tombstones::default();
+        let lost = record(1, 1, 1, false);
+        let left = record(2, 1, 1, true);
         tombstones.declare_dead(Arc::new(lost.clone()), now);
         tombstones.declare_dead(Arc::new(left.clone()), now);
         assert_eq!(tombstones.version(&left.peer()), Some(left.version()));

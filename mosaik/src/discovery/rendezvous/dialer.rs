@@ -52,7 +52,8 @@ async fn dial(shared: Arc<DiscoveryInner>, addr: PeerAddr) {
     }
     let error = outcome.err();
     let error = error.map(|error| shared.explain_failure(&addr, &error));
-    let (now, rendezvous) = (shared.time(), &shared.rendezvous);
+    let now = shared.time();
+    let rendezvous = &shared.rendezvous;
     rendezvous.state().candidates.dialed(now, &addr.peer, error);
     rendezvous.changed.notify_one();
 }

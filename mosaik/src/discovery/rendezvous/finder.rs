@@ -173,15 +173,16 @@ impl Rendezvous {
         is_known: impl Fn(&PeerId) -> bool,
     ) -> Option<String> {
         let state = self.state();
-        let looks = |it: &SourceState| !it.has_looked && it.since.elapsed() < FIRST_LOOKUP;
+        let looks =
+            |source: &SourceState| !source.has_looked && source.since.elapsed() < FIRST_LOOKUP;
         if state.sources.values().any(looks) {
             self.awaited
-                .send_if_modified(|it| it.is_none() && it.replace(rt::now()).is_none());
+                .send_if_modified(|since| since.is_none() && since.replace(rt::now()).is_none());
         }
         let source = state
             .sources
             .iter()
-            .find(|(_, it)| looks(it) || it.expects_more);
+            .find(|(_, source)| looks(source) || source.expects_more);
         let peer = || {
             Some(format!(
                 "peer {}",
@@ -210,7 +211,8 @@ impl Rendezvous {
     }
 
     pub(in crate::discovery) fn sources(&self) -> Vec<SourceStatus> {
-        let (now, state) = (rt::now(), self.state());
+        let now = rt::now();
+        let state = self.state();
         let sources = state.sources.iter().map(|(source, known)| SourceStatus {
             source: *source,
             since: now.duration_since(known.since),
@@ -254,7 +256,9 @@ pub(crate) struct SourceStatus {
 impl Display for SourceStatus {
     /// Prints one line with the number of peers found, the running time and the last error.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (source, found, since) = (self.source, self.found, self.since.as_secs());
+        let source = self.source;
+        let found = self.found;
+        let since = self.since.as_secs();
         write!(f, "{source}: {found} peer(s) found in {since} s")?;
         match &self.last_error {
             Some(error) => write!(f, "; the last lookup failed: {}", error.text),

@@ -84,7 +84,8 @@ pub(in crate::discovery) fn start(shared: &Arc<DiscoveryInner>, config: Option<C
 
 /// Periodically reports the peers at these hosts, until dropped.
 async fn look_up(finder: Finder, key: Key, names: Vec<String>) {
-    let (mut backoff, mut is_first) = (BACKOFF, true);
+    let mut backoff = BACKOFF;
+    let mut is_first = true;
     finder.expect_more(true);
     loop {
         let is_silent = AtomicBool::new(false);
@@ -135,7 +136,8 @@ async fn find(key: &Key, name: &str, is_silent: &AtomicBool) -> Result<Vec<PeerA
         let answer = answer.unwrap_or_else(|_| Err(silent("no answer on its TCP port")));
         (addr, answer)
     });
-    let (mut peers, mut errors) = (VecMap::new(), Vec::new());
+    let mut peers = VecMap::new();
+    let mut errors = Vec::new();
     let mut suspects_secret = false;
     for (addr, answer) in join_all(asked).await {
         match answer {
@@ -218,7 +220,8 @@ async fn serve(shared: &DiscoveryInner, keys: &Arc<[Key]>, listener: &TcpListene
                 continue;
             }
         };
-        let (keys, me) = (keys.clone(), shared.me());
+        let keys = keys.clone();
+        let me = shared.me();
         shared.leaving.spawn(async move {
             if !matches!(
                 rt::timeout(LIMIT, reply(stream, &keys, me)).await,

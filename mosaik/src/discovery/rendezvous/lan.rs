@@ -55,13 +55,17 @@ async fn listen(shared: &DiscoveryInner, finder: &Finder, keys: &Keys) -> mdns_s
     let endpoint = &shared.endpoint;
     let listed = Listed::new(shared.me(), &endpoint.sockets(), &endpoint.external());
     let sealed = keys.own.seal(&listed, rt::random_bytes());
-    let (mut daemons, mut next_cover, mut left_out) = (Daemons::start(sealed).await?, rt::now(), 0);
+    let mut daemons = Daemons::start(sealed).await?;
+    let mut next_cover = rt::now();
+    let mut left_out = 0;
     let mut lan_peers = LanPeers::default();
     let mut introducers = Introducers::default();
     let mut snapshots = shared.snapshots.clone();
-    let (mut first_lookup, mut silent) = (Some(rt::now() + FIRST_LOOKUP), rt::now());
+    let mut first_lookup = Some(rt::now() + FIRST_LOOKUP);
+    let mut silent = rt::now();
     loop {
-        let (catalog, now) = (snapshots.borrow_and_update().clone(), rt::now());
+        let catalog = snapshots.borrow_and_update().clone();
+        let now = rt::now();
         if now >= next_cover {
             (left_out, next_cover) = (daemons.cover_interfaces().await?, now + INTERFACE_INTERVAL);
         }

@@ -43,7 +43,9 @@ pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: Option
     let mut places = RendezvousDirs::new(dir, &network);
     let _taken_down = places.take_down();
     let mut introducers = Introducers::default();
-    let (began, mut poll, mut met) = (rt::now(), EAGER_POLL, rt::now());
+    let began = rt::now();
+    let mut poll = EAGER_POLL;
+    let mut met = rt::now();
     loop {
         let looking = shared.clone();
         let looked;

@@ -51,7 +51,8 @@ pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: PathBu
         finder.looked();
         let latest = update(&remembered, &catalog);
         if latest != remembered {
-            let (writing, lines) = (dir.clone(), print(&latest));
+            let writing = dir.clone();
+            let lines = print(&latest);
             let written =
                 rt::blocking(move || fs::store(&writing, &writing.join(FILE), lines.as_bytes()));
             match written.await {
@@ -82,7 +83,7 @@ pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: PathBu
 /// Chooses the peers to remember: live peers, the longest-running first, then the previously
 /// remembered peers.
 fn update(remembered: &[PeerAddr], catalog: &Catalog) -> Vec<PeerAddr> {
-    let mut live: Vec<_> = catalog.iter().filter(|it| !it.is_command()).collect();
+    let mut live: Vec<_> = catalog.iter().filter(|entry| !entry.is_command()).collect();
     live.order_by_key(|entry| (entry.started(), entry.peer()));
     let live = live.iter().map(|entry| entry.addr());
     let live = live.filter(|addr| !addr.is_empty());

@@ -184,7 +184,8 @@ async fn crashed_peer_is_gone_everywhere_in_five_seconds() {
     let fabric = Fabric::default();
     let mut nodes = network(&CarrierConfig::memory(fabric.clone()), 12).await;
     for _ in 0..3 {
-        let (crashed, began) = (nodes.remove(0), rt::now());
+        let crashed = nodes.remove(0);
+        let began = rt::now();
         crashed.tasks.cancel();
         fabric.crash_peer(crashed.id());
         for node in &nodes {

@@ -39,7 +39,8 @@ impl Liar {
             carrier: carrier.clone(),
         });
         let endpoint = endpoint.await.unwrap();
-        let (id, tasks) = (endpoint.peer(), Tasks::new(tracing::Span::none()));
+        let id = endpoint.peer();
+        let tasks = Tasks::new(tracing::Span::none());
         let (pool, mut connections) = Pool::new(endpoint, Alpn::Discovery, tasks.clone());
         let connection = within(pool.connect(&to.addr().await)).await.unwrap();
         connections.recv().await.unwrap();
@@ -89,7 +90,8 @@ impl Liar {
 
     /// Sends a hint for `peer`, and answers the resulting fetch with `entry`.
     async fn fetched(&self, peer: PeerId, entry: &SignedEntry) {
-        let (connection, entry) = (self.connection.clone(), entry.clone());
+        let connection = self.connection.clone();
+        let entry = entry.clone();
         self.tasks.spawn(async move {
             while let Ok(halves) = connection.accept_bi().await {
                 let mut link = FrameLink::new(halves, MAX_FRAME);

@@ -47,7 +47,8 @@ async fn newcomer_learns_topics_of_unreachable_producer() {
     let fabric = Fabric::default();
     let carrier = CarrierConfig::memory(fabric.clone());
     let nodes = network(&carrier, 2).await;
-    let (id, listed) = (nodes[0].id(), topics(0..3000));
+    let id = nodes[0].id();
+    let listed = topics(0..3000);
     nodes[0]
         .discovery
         .set_offers(listed.iter().cloned().map(Offer::Produces))

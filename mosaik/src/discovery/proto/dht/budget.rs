@@ -45,7 +45,9 @@ mod tests {
 
     #[test]
     fn no_ten_seconds_hold_more_than_the_budget() {
-        let (mut budget, mut now, mut sent) = (Budget::default(), Time(0), Vec::new());
+        let mut budget = Budget::default();
+        let mut now = Time(0);
+        let mut sent = Vec::new();
         for (random, packets) in (0..100).zip([READ, READ, WRITE, READ, READ].into_iter().cycle()) {
             now = now.max(budget.due(packets, random * 37));
             budget.on_sent(packets, now);

@@ -138,7 +138,8 @@ impl World {
             Step::Read => self.read(n),
             Step::Store(replica) => self.store(n, replica),
             Step::Written => {
-                let (now, random) = (Time(self.now), self.draw.next());
+                let now = Time(self.now);
+                let random = self.draw.next();
                 self.nodes[n].listing.on_written(now, random);
                 self.nodes[n].is_busy = false;
                 self.wake(n);
@@ -150,8 +151,10 @@ impl World {
         if self.nodes[n].is_busy {
             return;
         }
-        let (now, is_alone) = (Time(self.now), self.is_alone(n));
-        let (listing, part) = (&mut self.nodes[n].listing, self.parts[n]);
+        let now = Time(self.now);
+        let is_alone = self.is_alone(n);
+        let listing = &mut self.nodes[n].listing;
+        let part = self.parts[n];
         let is_live = |peer: &PeerId| self.parts[self.numbers[peer]] == part;
         listing.on_catalog(now, is_alone, is_live);
         if listing.is_due(now, is_alone) {
@@ -170,7 +173,8 @@ impl World {
     }
 
     fn read(&mut self, n: usize) {
-        let (minute, is_alone) = ((self.now + self.nodes[n].skew) / 60_000, self.is_alone(n));
+        let minute = (self.now + self.nodes[n].skew) / 60_000;
+        let is_alone = self.is_alone(n);
         let mut pages: VecMap<Slot, Page> = VecMap::new();
         for slot in slots(minute) {
             let page = pages.entry(slot).or_default();
@@ -186,7 +190,8 @@ impl World {
             addr: &addr(n),
             random: self.draw.next(),
         };
-        let (node, part) = (&mut self.nodes[n], self.parts[n]);
+        let node = &mut self.nodes[n];
+        let part = self.parts[n];
         let is_live = |peer: &PeerId| self.parts[self.numbers[peer]] == part;
         let outcome = look_up(&mut node.listing, context, &pages, is_live, is_alone);
         node.write = outcome.write;
@@ -208,7 +213,8 @@ impl World {
 
     /// Connects two nodes, which merges their partitions.
     fn dial(&mut self, n: usize, other: usize) {
-        let (to, from) = (self.parts[n], self.parts[other]);
+        let to = self.parts[n];
+        let from = self.parts[other];
         if from.is_none() || from == to {
             return;
         }
@@ -327,7 +333,8 @@ fn large_network_writes_no_more_than_a_small_one() {
         }
         world.writes - before
     };
-    let (ten, many) = (writes_of(10), writes_of(300));
+    let ten = writes_of(10);
+    let many = writes_of(300);
     assert!(
         many <= ten * 2,
         "{ten} writes in two hours of 10 nodes, {many} of 300"
@@ -396,7 +403,8 @@ impl Alone {
             addr: &addr(0),
             random: 0,
         };
-        let (known, is_alone) = (&self.known, self.known.is_empty());
+        let known = &self.known;
+        let is_alone = self.known.is_empty();
         let is_live = |peer: &PeerId| known.contains(peer);
         look_up(&mut self.listing, context, &pages, is_live, is_alone)
     }
@@ -520,7 +528,8 @@ fn look_up(
     is_alone: bool,
 ) -> LookupResult {
     let records = pages.values().flat_map(|page| &page.records);
-    let others = records.filter(|(_, it)| it.is_of_other(&context.addr.peer, context.minute));
+    let others =
+        records.filter(|(_, record)| record.is_of_other(&context.addr.peer, context.minute));
     let others: VecMap<_, _> = others.collect();
     LookupResult {
         found: others.values().map(|record| record.addr.clone()).collect(),

@@ -65,7 +65,8 @@ pub(crate) fn exchange(a: &Holdings, b: &Holdings) -> [Sent; 2] {
     let mut inbox = VecDeque::from([(0, Input::Begin)]);
     while let Some((at, input)) = inbox.pop_front() {
         let (exchange, holdings) = &mut sides[at];
-        let (mut out, mut frames) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut frames = Vec::new();
         exchange.handle(input, holdings, &mut out);
         for output in out {
             match output {
@@ -168,7 +169,8 @@ fn first_release_gets_differing_buckets_and_no_ranges() {
 
 #[test]
 fn first_release_answers_outgoing_exchange() {
-    let (ours, mut exchange) = (holdings(1..9), Exchange::new());
+    let ours = holdings(1..9);
+    let mut exchange = Exchange::new();
     exchange.handle(Input::Begin, &ours, &mut Vec::new());
     // The first release's bytes: a hello with 256 empty buckets and no `buried` entry, then `Done`.
     let hello = [&[0, 0x80, 2][..], &[0; 256], &[0]].concat();
@@ -183,7 +185,8 @@ fn first_release_answers_outgoing_exchange() {
 
 #[test]
 fn dead_peers_are_sent_for_differing_ranges() {
-    let (mut a, b) = (holdings(1..4), holdings(1..6));
+    let mut a = holdings(1..4);
+    let b = holdings(1..6);
     let buried = |n: u8| (key(n).peer(), record(n, 1, 0, false).version());
     a.gone = vec![buried(5), buried(3), buried(4)];
     let [sent, _] = exchange(&a, &b);
@@ -209,7 +212,8 @@ fn message_out_of_order_aborts() {
     };
     let ranges = |count| Message::Ranges(vec![Summary::default(); count]);
     let entries = [Message::Done, Message::Batch(vec![]), Message::Gone(vec![])];
-    let (searching, streaming) = (hello(vec![5, 7]), hello(vec![]));
+    let searching = hello(vec![5, 7]);
+    let streaming = hello(vec![]);
     for (first, wrong) in [
         (None, [&entries[..], &[ranges(1)]].concat()),
         (

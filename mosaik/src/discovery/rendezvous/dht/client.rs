@@ -66,7 +66,9 @@ impl Client {
         let public = DEFAULT_BOOTSTRAP_NODES.map(ToOwned::to_owned);
         // An empty list would leave no node to query, so `resolve` fails then.
         let bootstrap = resolve(nodes.unwrap_or(&public)).await?;
-        let is_local = bootstrap.iter().all(|it| *it.ip() == Ipv4Addr::LOCALHOST);
+        let is_local = bootstrap
+            .iter()
+            .all(|socket| *socket.ip() == Ipv4Addr::LOCALHOST);
         let local_ip = bootstrap.iter().find_map(source_ip);
         let config = Config {
             bootstrap: Some(bootstrap),
@@ -108,13 +110,15 @@ impl Client {
         slot: Slot,
         found: impl Fn(&Record),
     ) -> Result<Page, DhtError> {
-        let (key, salt) = (keys.signer(slot).verifying_key(), keys.salt(slot));
+        let key = keys.signer(slot).verifying_key();
+        let salt = keys.salt(slot);
         let asked = self
             .dht
             .get_mutable_detailed(key.as_bytes(), Some(&salt), None);
         let query = async {
-            let (mut page, mut seen, mut items) =
-                (Page::default(), BTreeSet::new(), pin!(asked.items));
+            let mut page = Page::default();
+            let mut seen = BTreeSet::new();
+            let mut items = pin!(asked.items);
             while let Some(item) = items.next().await {
                 if seen.insert((item.seq(), item.value().to_vec())) {
                     let content = keys.open(slot, item.value());
@@ -136,7 +140,8 @@ impl Client {
     pub(super) async fn write(&self, keys: &Keys, write: &Write) -> Result<(), DhtError> {
         let content = encode(&write.records, CONTENT)
             .map_err(|error| DhtError::NotStored(error.to_string()))?;
-        let (slot, salt) = (write.slot, keys.salt(write.slot));
+        let slot = write.slot;
+        let salt = keys.salt(write.slot);
         let value = keys.seal(slot, rt::random_bytes(), &content);
         let item = MutableItem::new(keys.signer(slot), &value, write.seq, Some(&salt));
         let stored = rt::timeout(QUERY, self.dht.put_mutable(item, write.previous)).await;
@@ -159,7 +164,8 @@ async fn resolve(nodes: &[String]) -> Result<Vec<SocketAddrV4>, DhtError> {
         )
     });
     let mut lookups: FuturesUnordered<_> = lookups.collect();
-    let (mut found, mut why) = (Vec::new(), "none was given".to_owned());
+    let mut found = Vec::new();
+    let mut why = "none was given".to_owned();
     let mut deadline = rt::now() + RESOLVE;
     loop {
         match rt::timeout_at(deadline, lookups.next()).await {
@@ -204,7 +210,8 @@ mod tests {
         let keys = Keys::new("n".into(), None);
         assert_eq!(client.read(&keys, SLOT, |_| {}).await, Ok(Page::default()));
         let put = async |seq, value: &[u8]| {
-            let (signer, salt) = (keys.signer(SLOT), keys.salt(SLOT));
+            let signer = keys.signer(SLOT);
+            let salt = keys.salt(SLOT);
             let item = MutableItem::new(signer, value, seq, Some(&salt));
             client.dht.put_mutable(item, None).await
         };

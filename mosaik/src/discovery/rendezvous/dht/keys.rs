@@ -113,7 +113,8 @@ mod tests {
     #[test]
     fn bytes_match_released_version() {
         let keys = Keys::new(NetworkId::from_bytes([9; 32]), Some("s"));
-        let (signer, salt) = (keys.signer(SLOT).to_bytes(), keys.salt(SLOT));
+        let signer = keys.signer(SLOT).to_bytes();
+        let salt = keys.salt(SLOT);
         let sealed = keys.seal(SLOT, [1; NONCE], b"content");
         let digest = blake3::hash(&[&signer[..], &salt, &sealed].concat());
         let released = "efc94fe1aa90cd267decb6a41620df76940451d6a0f048f877da2505a0b6a79f";

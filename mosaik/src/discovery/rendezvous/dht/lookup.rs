@@ -97,7 +97,8 @@ impl Lookup<'_> {
         mut pages: Pages,
         budget: &SharedBudget<'_>,
     ) -> Result<bool, DhtError> {
-        let (keys, own) = (&self.config.keys, self.own_slot());
+        let keys = &self.config.keys;
+        let own = self.own_slot();
         match self.read(keys, own, budget).await {
             Ok(page) => drop(pages.insert(own, page)),
             Err(error) if pages.is_empty() => return Err(error),
@@ -149,12 +150,10 @@ impl Lookup<'_> {
         selects: impl Fn(&Slot) -> bool,
         budget: &SharedBudget<'_>,
     ) -> Pages {
-        let (
-            own,
-            Config {
-                keys, also_read, ..
-            },
-        ) = (self.own_slot(), self.config);
+        let own = self.own_slot();
+        let Config {
+            keys, also_read, ..
+        } = self.config;
         let slots: Vec<_> = slots(self.minute).into_iter().filter(selects).collect();
         let mut wanted: Vec<_> = slots
             .iter()
@@ -219,7 +218,7 @@ impl Lookup<'_> {
             .addr
             .ips
             .iter()
-            .find(|it| Some(it.ip()) == self.client.local_ip);
+            .find(|socket| Some(socket.ip()) == self.client.local_ip);
         preferred.extend(routed.filter(|_| preferred.len() < MAX_IPS));
         PeerAddr {
             peer: self.addr.peer,

@@ -86,7 +86,8 @@ impl Task {
         let mut snapshots = shared.snapshots.clone();
         let mut awaited = shared.rendezvous.awaited();
         loop {
-            let (now, catalog) = (shared.time(), snapshots.borrow_and_update().clone());
+            let now = shared.time();
+            let catalog = snapshots.borrow_and_update().clone();
             let is_alone = catalog.lacks_participants();
             let listing = &mut self.listing;
             if !self.is_hurried && awaited.borrow_and_update().is_some() {
@@ -135,7 +136,7 @@ impl Task {
         let is_complete = tokio::select! {
             biased;
             is_complete = lookup.run(&mut self.listing, &mut self.budget) => is_complete?,
-            true = awaited.wait_for(Option::is_some).map(|it| it.is_ok()), if may_hurry => false,
+            true = awaited.wait_for(Option::is_some).map(|waited| waited.is_ok()), if may_hurry => false,
         };
         if is_complete {
             self.finder.looked();

@@ -69,7 +69,8 @@ mod tests {
     #[test]
     fn only_members_ask_and_answer() {
         let key = |name: &str, secret| Key::new(NetworkId::from_name(name), secret);
-        let (own, peer) = (key("n", Some("s")), PeerId::from_bytes([7; 32]));
+        let own = key("n", Some("s"));
+        let peer = PeerId::from_bytes([7; 32]);
         let question = own.ask([1; NONCE]);
         let answer = own.answer(&question, peer, [2; NONCE]).unwrap();
         assert_eq!(own.read(&question, &answer), Some(peer));

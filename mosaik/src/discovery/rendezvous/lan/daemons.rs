@@ -34,7 +34,8 @@ impl Daemons {
     /// Announces the sealed text of this node.
     pub(super) async fn start(sealed: Vec<u8>) -> Result<Self> {
         let first = Daemon::start(&sealed, None).await?;
-        let (further, left_out) = (Vec::new(), Vec::new());
+        let further = Vec::new();
+        let left_out = Vec::new();
         Ok(Self {
             sealed,
             first,
@@ -52,10 +53,12 @@ impl Daemons {
         let interfaces = state.enabled_intfs();
         let joined = interfaces
             .iter()
-            .filter(|it| it.ipv4().is_some_and(|it| it.is_joined()));
+            .filter(|interface| interface.ipv4().is_some_and(|ipv4| ipv4.is_joined()));
         let per_daemon = joined.count().max(1);
-        let left_out = interfaces.iter().filter(|it| is_beyond_limit(it));
-        let left_out: Vec<String> = left_out.map(|it| it.name().into()).collect();
+        let left_out = interfaces
+            .iter()
+            .filter(|interface| is_beyond_limit(interface));
+        let left_out: Vec<String> = left_out.map(|interface| interface.name().into()).collect();
         if left_out != self.left_out {
             self.further.clear();
             for names in left_out.chunks(per_daemon).take(MAX_FURTHER) {
@@ -86,7 +89,7 @@ impl Daemons {
 
 /// Whether Linux has refused an interface's membership with `ENOBUFS`.
 fn is_beyond_limit(interface: &EnabledIntf) -> bool {
-    let error = interface.ipv4().and_then(|it| it.join_error());
+    let error = interface.ipv4().and_then(|ipv4| ipv4.join_error());
     error.is_some_and(|error| error.contains("os error 105"))
 }
 

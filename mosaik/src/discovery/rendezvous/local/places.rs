@@ -77,7 +77,8 @@ impl RendezvousDirs {
         skip: impl Fn(&PeerId) -> bool,
         verify: impl Fn(SignedEntry) -> Option<PeerAddr>,
     ) -> ScanResult {
-        let (mut watched, mut failed) = (Vec::new(), None);
+        let mut watched = Vec::new();
+        let mut failed = None;
         let mut found = VecMap::new();
         for place in &mut self.0 {
             let scanned = place.scan(own, &skip, &verify);
@@ -237,7 +238,8 @@ mod tests {
     fn processes_with_and_without_session_meet() {
         let root = tempfile::tempdir().unwrap();
         let session = root.path().join("session");
-        let (in_session, shared) = (session.join("mosaik"), root.path().join("mosaik-7"));
+        let in_session = session.join("mosaik");
+        let shared = root.path().join("mosaik-7");
         let both = || RendezvousDirs::of(Some(in_session.clone()), shared.clone(), "net");
         // The user is not logged in yet.
         let mut service = both();

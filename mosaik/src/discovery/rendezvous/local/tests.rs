@@ -49,7 +49,8 @@ fn verify(entry: SignedEntry) -> Option<PeerAddr> {
 fn scan_finds_live_peers_and_removes_dead_files() {
     let root = tempfile::tempdir().unwrap();
     let dir = directory::open(&root.path().join("mosaik"), "net").unwrap();
-    let (me, other) = (record(1, 1, 0, false), record(2, 1, 0, false));
+    let me = record(1, 1, 0, false);
+    let other = record(2, 1, 0, false);
     let post = posted(&dir, &other);
     assert_eq!(seen(&dir, me.peer()), [other.body().addr.clone()]);
     assert!(seen(&dir, other.peer()).is_empty());
@@ -144,7 +145,8 @@ fn crash_leftovers_are_removed_and_hide_no_files() {
 fn post_after_take_down_is_ignored() {
     let root = tempfile::tempdir().unwrap();
     let dir = directory::open(root.path(), "net").unwrap();
-    let (board, own) = (Arc::new(Board::default()), record(1, 1, 0, false));
+    let board = Arc::new(Board::default());
+    let own = record(1, 1, 0, false);
     let taken_down = TakeDown(vec![board.clone()]);
     board.post(&dir, &own).unwrap();
     assert_eq!(names(&dir).len(), 1);
@@ -163,7 +165,8 @@ fn world_writable_directory_is_refused() {
     fs::set_permissions(root.path(), fs::Permissions::from_mode(0o777)).unwrap();
     let error = directory::open(root.path(), "net").unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::PermissionDenied);
-    let (aside, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let aside = tempfile::tempdir().unwrap();
+    let target = tempfile::tempdir().unwrap();
     let link = aside.path().join("link");
     std::os::unix::fs::symlink(target.path(), &link).unwrap();
     assert!(directory::open(&link, "net").is_err());
@@ -179,7 +182,8 @@ fn file_is_verified_once_for_each_version() {
     foreign.try_lock().unwrap();
     let signed = Record::sign(other.body().clone(), &key(2)).unwrap();
     (&foreign).write_all(&signed.signed().to_bytes()).unwrap();
-    let (mut files, verified) = (Files::default(), Cell::new(0));
+    let mut files = Files::default();
+    let verified = Cell::new(0);
     let mut scan = || {
         let counted = |entry| {
             verified.set(verified.get() + 1);

@@ -115,7 +115,8 @@ impl Overlay {
     }
 
     fn handle(&mut self, node: PeerId, event: Event) {
-        let (others, mut out) = (self.nodes.len() - 1, Vec::new());
+        let others = self.nodes.len() - 1;
+        let mut out = Vec::new();
         let gossip = self.nodes.get_mut(&node).unwrap();
         match event {
             Event::Join(peer) => gossip.join(vec![peer], &mut out),

@@ -15,7 +15,8 @@ pub(super) struct Panel {
 
 /// Draws the panels in two columns.
 pub(super) fn svg(sizes: &[usize], panels: &[Panel]) -> String {
-    let (width, height) = (2.0 * WIDTH, panels.len().div_ceil(2) as f64 * HEIGHT);
+    let width = 2.0 * WIDTH;
+    let height = panels.len().div_ceil(2) as f64 * HEIGHT;
     let mut lines = vec![
         format!(
             "<svg xmlns='http://www.w3.org/2000/svg' width='{width}' height='{height}' viewBox='0 0 {width} {height}' \
@@ -24,7 +25,8 @@ pub(super) fn svg(sizes: &[usize], panels: &[Panel]) -> String {
         format!("<rect width='{width}' height='{height}' fill='white'/>"),
     ];
     for (n, panel) in panels.iter().enumerate() {
-        let (x, y) = ((n % 2) as f64 * WIDTH, (n / 2) as f64 * HEIGHT);
+        let x = (n % 2) as f64 * WIDTH;
+        let y = (n / 2) as f64 * HEIGHT;
         lines.push(format!("<g transform='translate({x} {y})'>"));
         draw(sizes, panel, &mut lines);
         lines.push("</g>".into());
@@ -36,7 +38,8 @@ fn draw(sizes: &[usize], panel: &Panel, lines: &mut Vec<String>) {
     let text = |x: f64, y: f64, text: &str| format!("<text x='{x:.0}' y='{y:.0}'>{text}</text>");
     let decades = |size: usize| (size as f64 / sizes[0] as f64).log10();
     let least = panel.values.iter().copied().fold(f64::MAX, f64::min);
-    let (bottom, right) = (HEIGHT - MARGIN, WIDTH - MARGIN);
+    let bottom = HEIGHT - MARGIN;
+    let right = WIDTH - MARGIN;
     lines.push(text(
         WIDTH / 2.0,
         22.0,
