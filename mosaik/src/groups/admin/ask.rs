@@ -249,7 +249,7 @@ pub(super) async fn send_remote_order(
 /// Whether the named group has a leader with a quorum.
 pub(in crate::groups) fn is_led(peer_table: &PeerTable, name: String) -> BoxFuture<'_, bool> {
     let report = report(peer_table, name);
-    Box::pin(report.map(|it| it.is_ok_and(|report| report.has_leader_with_quorum())))
+    Box::pin(report.map(|asked| asked.is_ok_and(|report| report.has_leader_with_quorum())))
 }
 
 pub(super) async fn report(

@@ -120,12 +120,13 @@ impl Groups {
     ) -> Result<(), CharterOrderError> {
         let report = self.report(name).await?;
         let mut recipients = recipients(order, members(&report, charter));
-        let is_lost = |it: &&MemberReport| !it.works() && it.role != MemberRole::Superseded;
+        let is_lost =
+            |answer: &&MemberReport| !answer.works() && answer.role != MemberRole::Superseded;
         if order == CharterRequest::End && recipients.iter().all(is_lost) {
             recipients.extend(
                 report
                     .answers()
-                    .filter(|it| it.charter == Some(charter) && is_outside(it)),
+                    .filter(|answer| answer.charter == Some(charter) && is_outside(answer)),
             );
         }
         let mut result = Err(CharterOrderError::NoMember);

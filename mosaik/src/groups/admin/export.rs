@@ -158,7 +158,8 @@ impl Groups {
             None => Box::pin(self.exporter(&name)).await?,
         };
         let group = GroupId::from_name(&name);
-        let (peer_table, key) = (self.peer_table(), options::derived(key));
+        let peer_table = self.peer_table();
+        let key = options::derived(key);
         if let Some(local_member) = self.own_member(group, at) {
             if !local_member.keys().accepts(&key) {
                 return Err(ExportError::Refused(Refusal::Key));
@@ -190,7 +191,8 @@ impl Groups {
         key: &[u8; 32],
         copies_files: bool,
     ) -> Result<Exporting, ExportError> {
-        let (peer_table, group) = (self.peer_table(), GroupId::from_name(&name));
+        let peer_table = self.peer_table();
+        let group = GroupId::from_name(&name);
         let order = |what| ask::order(peer_table, at, what, key, group);
         let released = match copies_files {
             true => AdminAction::ExportWithFiles,
@@ -633,7 +635,9 @@ impl Chunks {
         let image = Box::pin(stopped.image()).await;
         let image = image.map_err(ExportRefused::Image)?;
         let image = image.ok_or(ExportRefused::NoState)?;
-        let (shared, version, floor) = (&stopped.shared, image.last().index, image.floor);
+        let shared = &stopped.shared;
+        let version = image.last().index;
+        let floor = image.floor;
         // This may be the last copy, so it gets only the checks of `read`.
         let parts = image.read().await;
         let parts = parts.map_err(|error| ExportRefused::Image(error.to_string()))?;

@@ -233,7 +233,7 @@ impl ImportOffer {
         let program = schemas.current();
         let layout = self.header.layout;
         let mut known = self.types.iter().chain([&program.schema]);
-        let known = known.find(|it| it.fingerprint() == layout).cloned();
+        let known = known.find(|schema| schema.fingerprint() == layout).cloned();
         let types = known
             .or_else(|| program.earlier_store(layout))
             .ok_or(ImportRefused::Layout)?;
@@ -336,7 +336,8 @@ impl Groups {
     ) -> Result<ImportRoute, ImportError> {
         let group = GroupId::from_name(&announced.header.group);
         let decoding_time = announced.decoding_time();
-        let (peer_table, key) = (self.peer_table(), options::derived(key));
+        let peer_table = self.peer_table();
+        let key = options::derived(key);
         if let Some(local_member) = self.own_member(group, at) {
             if !local_member.keys().accepts(&key) {
                 return Err(ImportError::Refused(Refusal::Key));
@@ -722,10 +723,8 @@ impl ImportReplicator {
 
     /// Announces the state to the group, which discards any unfinished import.
     async fn announce(&mut self) -> Result<(), ImportRefused> {
-        let (length, replace) = (
-            self.announced.header.length,
-            self.announced.mode == Mode::Replace,
-        );
+        let length = self.announced.header.length;
+        let replace = self.announced.mode == Mode::Replace;
         let begin = Step::begin(self.id, length, self.announced.digest, replace);
         if length > MAX_IMPORT
             || (matches!(begin, Step::BeginLarge { .. }) && !self.all_know_large_imports())
@@ -745,8 +744,9 @@ impl ImportReplicator {
         let member = &self.local_member;
         let sessions = member.peer_sessions();
         let membership = member.shared().status().borrow().membership.clone();
-        let is_connected =
-            |id: &MemberId| *id == member.me() || sessions.iter().any(|it| it.member == *id);
+        let is_connected = |id: &MemberId| {
+            *id == member.me() || sessions.iter().any(|session| session.member == *id)
+        };
         // The messages about health came with the same version.
         sessions
             .iter()
@@ -756,7 +756,8 @@ impl ImportReplicator {
 
     /// Runs `work`, and keeps the announced import from expiring meanwhile.
     async fn renewing<T>(&self, work: impl Future<Output = T>) -> T {
-        let (id, bytes) = (self.id, Bytes::new());
+        let id = self.id;
+        let bytes = Bytes::new();
         let renewal = Step::Chunk { id, at: 0, bytes };
         let renew = async {
             loop {
@@ -789,7 +790,8 @@ impl ImportReplicator {
     ///
     /// Replicas of any version thus apply the same bytes.
     async fn check(&mut self, state: Bytes) -> Result<(), ImportRefused> {
-        let (replica, digest) = (self.replica.clone(), self.announced.digest);
+        let replica = self.replica.clone();
+        let digest = self.announced.digest;
         let older = self.older.clone();
         let state = rt::blocking(move || {
             if *blake3::hash(&state).as_bytes() != digest {
@@ -808,7 +810,8 @@ impl ImportReplicator {
         });
         let state = self.renewing(state).await?;
         // The uptime advances only with an entry. The step also fails if another import has begun.
-        let (id, bytes) = (self.id, Bytes::new());
+        let id = self.id;
+        let bytes = Bytes::new();
         self.apply(Step::Chunk { id, at: 0, bytes }).await?;
         let replica = self.replica.clone();
         let rebased = rt::blocking(move || {
@@ -899,7 +902,8 @@ impl ImportReplicator {
 impl Drop for ImportReplicator {
     fn drop(&mut self) {
         if !self.ended {
-            let (local_member, id) = (self.local_member.clone(), self.id);
+            let local_member = self.local_member.clone();
+            let id = self.id;
             self.local_member.shared().tasks().spawn(async move {
                 let abandon = Step::Abandon { id };
                 let abandoned = rt::timeout(LEADER_TIMEOUT, submit(&local_member, &abandon)).await;

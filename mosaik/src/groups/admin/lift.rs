@@ -46,8 +46,8 @@ impl Groups {
         let table = self.peer_table();
         let mut catalogs = table.catalogs();
         // Only a writer passes the lift on.
-        let is_found = |it: &Catalog| {
-            !table.own_writers().names().is_empty() || it.iter().any(|it| it.is_writer())
+        let is_found = |catalog: &Catalog| {
+            !table.own_writers().names().is_empty() || catalog.iter().any(|entry| entry.is_writer())
         };
         if !matches!(
             rt::timeout(TIMEOUT, catalogs.wait_for(is_found)).await,
@@ -59,7 +59,7 @@ impl Groups {
         let _order = (table.restore_mode().order_lift().await).map_err(LiftError::DataDir)?;
         let began = rt::now();
         loop {
-            let confirmed = catalogs.wait_for(|it| waiting(it).is_empty());
+            let confirmed = catalogs.wait_for(|catalog| waiting(catalog).is_empty());
             let has_stopped = matches!(rt::timeout(PROBE_AFTER, confirmed).await, Ok(Err(_)));
             let left = waiting(&table.catalog());
             if left.is_empty() {

@@ -137,7 +137,8 @@ pub(super) async fn serve(
     let Some(responder) = member.shared().responder() else {
         return refuse(halves, CloseCode::NotFound);
     };
-    let (weak, name) = (Arc::downgrade(&member), member.shared().name().to_owned());
+    let weak = Arc::downgrade(&member);
+    let name = member.shared().name().to_owned();
     drop(member);
     let mut link = Link::<Result<Proof, Refusal>, Proof>::resume(halves, MAX_GREETING);
     let proof = within(TIMEOUT, link.rx.answer()).await?;
@@ -161,7 +162,7 @@ pub(super) async fn serve(
         let Some(responder) = responder.upgrade() else {
             return Ok(());
         };
-        let is_member = || weak.upgrade().is_some_and(|it| it.is_member(conn));
+        let is_member = || weak.upgrade().is_some_and(|member| member.is_member(conn));
         let action = responder.action(&request);
         if conn.operator.is_missing()
             && let Some(refusal) = responder.refusal(&request, is_member())?

@@ -52,7 +52,8 @@ pub(super) fn own_report(peer_table: &PeerTable, group: &GroupId) -> Option<(boo
 }
 
 fn render(me: MemberId, facts: &GroupFacts) -> MemberReport {
-    let (status, version) = (&facts.status, facts.version);
+    let status = &facts.status;
+    let version = facts.version;
     MemberReport {
         peer: me.peer,
         boot: me.boot,
@@ -63,11 +64,11 @@ fn render(me: MemberId, facts: &GroupFacts) -> MemberReport {
         charter: facts
             .replica
             .as_ref()
-            .map(|it| it.charter)
+            .map(|replica| replica.charter)
             .or(status.held)
-            .map(|it| *it.as_bytes()),
+            .map(|charter| *charter.as_bytes()),
         version,
-        behind: match facts.position().and_then(|it| it.committed) {
+        behind: match facts.position().and_then(|position| position.committed) {
             Some(committed) => lag(committed, version),
             None => status.behind,
         },
@@ -109,7 +110,7 @@ fn places(facts: &GroupFacts) -> Vec<Place> {
 
 /// On the leader, the number of committed entries that a member is not known to have.
 fn behind(facts: &GroupFacts, member: &MemberId) -> Option<u64> {
-    let position = facts.position().filter(|it| it.leads)?;
+    let position = facts.position().filter(|position| position.leads)?;
     Some(lag(position.committed?, *position.matched.get(member)?))
 }
 

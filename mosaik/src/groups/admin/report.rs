@@ -228,14 +228,14 @@ impl GroupReport {
     /// The leader's word is not enough, because its membership may be uncommitted.
     pub(crate) fn confirms_removal(&self, peer: PeerId) -> bool {
         let omits = |view: &MemberReport| {
-            !view.members.is_empty() && view.members.iter().all(|it| it.peer != peer)
+            !view.members.is_empty() && view.members.iter().all(|listed| listed.peer != peer)
         };
         self.charters().len() <= 1 && self.has_quorum_of(&omits)
     }
 
     /// Whether the answers that `counts` accepts include an online leader and a majority of its voters.
     fn has_quorum_of(&self, counts: &dyn Fn(&MemberReport) -> bool) -> bool {
-        let views = || self.answers().filter(|it| counts(it));
+        let views = || self.answers().filter(|answer| counts(answer));
         let has_quorum = |leader: &MemberReport| {
             let voters = || leader.members.iter().filter(|place| place.voter);
             let present = voters().filter(|voter| {
@@ -252,7 +252,7 @@ impl GroupReport {
     fn lacks_voters(&self) -> bool {
         let Some(view) = self
             .answers()
-            .max_by_key(|it| (!it.members.is_empty(), it.version))
+            .max_by_key(|answer| (!answer.members.is_empty(), answer.version))
         else {
             return false;
         };
@@ -500,7 +500,8 @@ mod tests {
             leader: Some(peer(1)),
             ..report_of(n, MemberRole::Voter, C, voters)
         };
-        let (old, new) = (|n| voter(n, &[1, 2, 3, 4]), |n| voter(n, &[1, 2, 4]));
+        let old = |n| voter(n, &[1, 2, 3, 4]);
+        let new = |n| voter(n, &[1, 2, 4]);
         let rival = report_of(3, MemberRole::Voter, D, &[3]);
         for (views, is_confirmed) in [
             (vec![new(1), new(2), old(3), old(4)], true),

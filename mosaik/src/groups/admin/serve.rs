@@ -212,8 +212,12 @@ pub(super) async fn execute(
         AdminAction::DropResults => {
             AdminResponse::Compacted(Box::pin(compact_order::drop_results(local_member)).await)
         }
-        AdminAction::Repair(from) => verify::repair(local_member, |it| it.repair(from)).await,
-        AdminAction::AcceptWithEffects => verify::repair(local_member, |it| it.accept(true)).await,
+        AdminAction::Repair(from) => {
+            verify::repair(local_member, |comparison| comparison.repair(from)).await
+        }
+        AdminAction::AcceptWithEffects => {
+            verify::repair(local_member, |comparison| comparison.accept(true)).await
+        }
         AdminAction::Export
         | AdminAction::ExportWithFloor
         | AdminAction::ExportWithFiles

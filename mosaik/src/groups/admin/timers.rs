@@ -27,7 +27,11 @@ pub(super) async fn send(
     mut operator: Operator<()>,
 ) -> Result<(), LinkError> {
     let replica = member.serving().borrow().clone();
-    let copy = move || replica.filter(|it| !it.is_withheld())?.copy_timers();
+    let copy = move || {
+        replica
+            .filter(|replica| !replica.is_withheld())?
+            .copy_timers()
+    };
     let Some(timers) = rt::compute(copy).await else {
         operator.respond(&AdminResponse::Busy).await?;
         return operator.finish().await;
@@ -35,7 +39,7 @@ pub(super) async fn send(
     let selection = member.shared().program().schemas().get();
     let methods = selection.timers.written.iter();
     let methods = methods
-        .map(|it| (it.name.clone(), it.key.clone()))
+        .map(|method| (method.name.clone(), method.key.clone()))
         .collect();
     let encode = move || wire::encode(&TimerList { methods, timers });
     let encoded = Bytes::from(rt::compute(encode).await?);
@@ -106,7 +110,8 @@ mod operator {
             peer: PeerId,
             key: Option<&str>,
         ) -> anyhow::Result<Option<TimerList>> {
-            let (key, mut encoded) = (options::derived(key), Vec::new());
+            let key = options::derived(key);
+            let mut encoded = Vec::new();
             let (_conn, mut link) =
                 ask::order(self.peer_table(), peer, AdminAction::Timers, &key, group).await?;
             loop {

@@ -157,13 +157,23 @@ impl Groups {
         runs_effects: bool,
     ) -> Result<Vec<PeerId>, RepairError> {
         let report = self.report(name).await?;
-        let answers = report.parts.iter().filter_map(|it| it.answer.as_ref().ok());
-        let members: Vec<_> = answers.filter(|it| it.role != MemberRole::Ended).collect();
+        let answers = report
+            .parts
+            .iter()
+            .filter_map(|part| part.answer.as_ref().ok());
+        let members: Vec<_> = answers
+            .filter(|answer| answer.role != MemberRole::Ended)
+            .collect();
         let source = members.iter().find(|member| member.peer == from);
         let charter = source.and_then(|source| source.charter);
         let charter = charter.ok_or(RepairError::NoMember)?;
-        let others = members.iter().filter(|it| it.charter == Some(charter));
-        let others: Vec<_> = others.map(|it| it.peer).filter(|it| *it != from).collect();
+        let others = members
+            .iter()
+            .filter(|answer| answer.charter == Some(charter));
+        let others: Vec<_> = others
+            .map(|answer| answer.peer)
+            .filter(|peer| *peer != from)
+            .collect();
         let repair = AdminAction::Repair(from);
         let accept = match runs_effects {
             true => AdminAction::AcceptWithEffects,

@@ -45,7 +45,7 @@ async fn run(member: &LocalMember, goal: Goal, is_trial: bool) -> Answer {
             let membership = node.status().borrow().membership.clone();
             Ok(Outcome {
                 leader: Some(replica.me().peer),
-                voters: membership.map_or(0, |it| it.voters.len()),
+                voters: membership.map_or(0, |membership| membership.voters.len()),
             })
         }
         Ok(Progress::HandsOver) => Err(match rt::timeout(STEP, handed_over).await {
@@ -61,11 +61,18 @@ async fn run(member: &LocalMember, goal: Goal, is_trial: bool) -> Answer {
 /// Returns the members that soon hold the whole log, and whether a connected member is not among them.
 async fn call_roll(member: &LocalMember, node: &Node) -> (BTreeSet<MemberId>, bool) {
     let membership = node.status().borrow().membership.clone();
-    let mut connected = membership.map(|it| it.members()).unwrap_or_default();
-    connected.retain(|it| member.is_connected(it));
-    let stored = join_all(connected.iter().map(|it| node.is_ready(it, ready(true)))).await;
+    let mut connected = membership
+        .map(|membership| membership.members())
+        .unwrap_or_default();
+    connected.retain(|fellow| member.is_connected(fellow));
+    let stored = join_all(
+        connected
+            .iter()
+            .map(|fellow| node.is_ready(fellow, ready(true))),
+    )
+    .await;
     let has_laggards = stored.contains(&false);
     let fresh = connected.into_iter().zip(stored);
-    let fresh = fresh.filter_map(|(it, has_stored)| has_stored.then_some(it));
+    let fresh = fresh.filter_map(|(fellow, has_stored)| has_stored.then_some(fellow));
     (fresh.collect(), has_laggards)
 }

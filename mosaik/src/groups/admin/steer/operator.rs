@@ -163,7 +163,9 @@ impl Groups {
         peer: PeerId,
         key: Option<&str>,
     ) -> Result<Steered, SteerError> {
-        let (groups, name, key) = (self.clone(), name.into(), options::derived(key));
+        let groups = self.clone();
+        let name = name.into();
+        let key = options::derived(key);
         self.beyond_turn(groups.removal(name, peer, key)).await
     }
 
@@ -175,10 +177,12 @@ impl Groups {
     ) -> BoxFuture<'static, Result<Steered, SteerError>> {
         Box::pin(async move {
             let report = self.report(name).await?;
-            let (group, mut leader) = (report.name.clone(), leader(&report)?);
-            let mut places = report.best().into_iter().flat_map(|it| &it.members);
-            let is_listed = places.any(|it| it.peer == peer);
-            let runs = (report.answers()).any(|it| it.peer == peer && it.sickness().is_none());
+            let group = report.name.clone();
+            let mut leader = leader(&report)?;
+            let mut places = report.best().into_iter().flat_map(|best| &best.members);
+            let is_listed = places.any(|listed| listed.peer == peer);
+            let runs =
+                (report.answers()).any(|answer| answer.peer == peer && answer.sickness().is_none());
             if runs {
                 let retired = conclude(&group, self.retire_at(peer, &group, key, false).await)?;
                 if !is_listed {
@@ -214,7 +218,11 @@ impl Groups {
         }
         let entry = self.peer_table().mesh().entry(&at);
         let entry = entry.ok_or(SteerError::UnknownNode(at))?;
-        let mut names: Vec<_> = entry.groups().iter().map(|it| it.name.clone()).collect();
+        let mut names: Vec<_> = entry
+            .groups()
+            .iter()
+            .map(|group| group.name.clone())
+            .collect();
         let keys = keys.iter().copied().map(Some).chain([None]);
         let keys: Vec<_> = keys.map(options::derived).collect();
         let mut drained: Vec<Steered> = Vec::new();
@@ -223,7 +231,7 @@ impl Groups {
         loop {
             let trials = names.into_iter().map(|name| self.find_key(at, name, &keys));
             let found: Keys = all(trials.collect()).await?;
-            has_key |= found.values().any(|it| *it != options::derived(None));
+            has_key |= found.values().any(|key| *key != options::derived(None));
             let retirements = (found.iter())
                 .map(|(name, key)| concluded(name, self.order_at(at, name, *key, Order::Drain)));
             drained.extend(all::<_, Vec<_>>(retirements.collect()).await?);
@@ -243,7 +251,9 @@ impl Groups {
                 first.map_or((NO_GROUP, keys[0]), |(name, key)| (name.as_str(), *key));
             let why = match self.order_at(at, name, key, Order::Seal).await {
                 // The node has not announced this group, or has joined it in the meantime.
-                Err(Failure::StillWrites(name)) if drained.iter().all(|it| it.group != name) => {
+                Err(Failure::StillWrites(name))
+                    if drained.iter().all(|done| done.group != name) =>
+                {
                     names = vec![name];
                     continue;
                 }
@@ -298,7 +308,7 @@ impl Groups {
         let entry = self.peer_table().mesh().entry(&at);
         let entry = entry.ok_or(SteerError::UnknownNode(at))?;
         let mut names = vec![NO_GROUP];
-        names.extend(entry.groups().iter().map(|it| it.name.as_str()));
+        names.extend(entry.groups().iter().map(|group| group.name.as_str()));
         let keys = Vec::from_iter(
             keys.iter()
                 .copied()
@@ -340,7 +350,8 @@ impl Groups {
         if TaskControl::current().is_none() {
             return steering.await;
         }
-        let (mesh, (done, outcome)) = (self.peer_table().mesh(), oneshot::channel());
+        let mesh = self.peer_table().mesh();
+        let (done, outcome) = oneshot::channel();
         mesh.tasks.spawn(async move {
             if let Err(Err(error)) = done.send(steering.await) {
                 tracing::error!(%error, "a drain or a removal has failed after its task had ended");
@@ -377,7 +388,7 @@ impl Groups {
         let catalog = self.peer_table().catalog();
         let mut names = BTreeSet::<String>::new();
         for entry in catalog.iter() {
-            names.extend(entry.groups().iter().map(|it| it.name.clone()));
+            names.extend(entry.groups().iter().map(|group| group.name.clone()));
         }
         let checks = names.iter().map(|name| self.check_no_vote_in(name, peer));
         all(checks.collect()).await
@@ -396,9 +407,11 @@ impl Groups {
                     Err(ReportError::NotFound { .. }) => return Ok(()),
                 };
                 let best = report.best();
-                let Some(best) =
-                    best.filter(|it| it.members.iter().any(|it| it.voter && it.peer == peer))
-                else {
+                let Some(best) = best.filter(|best| {
+                    best.members
+                        .iter()
+                        .any(|listed| listed.voter && listed.peer == peer)
+                }) else {
                     return Ok(());
                 };
                 let remove = suggest("group remove {} {}", &[name, &peer.to_string()]);
@@ -429,10 +442,13 @@ impl Groups {
             for key in keys {
                 match self.retire_at(at, &name, *key, true).await {
                     Err(Failure::Refused(Refusal::Key)) => {}
-                    answer => return conclude(&name, answer).map(|it| (it.group, *key)),
+                    answer => {
+                        return conclude(&name, answer).map(|concluded| (concluded.group, *key));
+                    }
                 }
             }
-            let (group, why) = (name, Refusal::Key);
+            let group = name;
+            let why = Refusal::Key;
             Err(SteerError::Refused { group, why })
         })
     }
@@ -514,7 +530,7 @@ fn leader(report: &GroupReport) -> Result<PeerId, SteerError> {
         .ok_or_else(|| impossible("no member answers"))?;
     if report
         .answers()
-        .any(|it| it.leads() && it.works() && it.charter != best.charter)
+        .any(|answer| answer.leads() && answer.works() && answer.charter != best.charter)
     {
         let end = suggest("group end --charter ID {}", &[&report.name]);
         let why = format!("it has several charters with a leader; {end} ends one");

@@ -85,7 +85,7 @@ impl<'a> Pursuit<'a> {
         let why = &format!("the group has no leader; {show} lists the voters that answer");
         let leader = self.leader().await.ok_or_else(|| Failure::not_yet(why))?;
         let own = self.peer_table.local_member(&self.group());
-        if let Some(member) = own.filter(|it| it.me().peer == leader) {
+        if let Some(member) = own.filter(|member| member.me().peer == leader) {
             if !member.keys().accepts(key) {
                 return Err(Failure::Refused(Refusal::Key));
             }
@@ -107,18 +107,18 @@ impl<'a> Pursuit<'a> {
             return answer;
         }
         let report = self.report_of(leader).await;
-        let report = report.filter(|it| it.leads() && it.works());
+        let report = report.filter(|report| report.leads() && report.works());
         let report = report.ok_or_else(|| Failure::not_yet("the new leader is not online"))?;
         if report
             .members
             .iter()
-            .any(|it| goal == Goal::Remove(it.peer))
+            .any(|listed| goal == Goal::Remove(listed.peer))
         {
             return answer;
         }
         Ok(Outcome {
             leader: Some(leader),
-            voters: report.members.iter().filter(|it| it.voter).count(),
+            voters: report.members.iter().filter(|listed| listed.voter).count(),
         })
     }
 
@@ -167,14 +167,17 @@ impl<'a> Pursuit<'a> {
 
     async fn leader(&mut self) -> Option<PeerId> {
         let named = match self.informant {
-            Some(peer) => self.report_of(peer).await.and_then(|it| it.leader),
+            Some(peer) => self.report_of(peer).await.and_then(|report| report.leader),
             None => None,
         };
         self.informant = match named {
             Some(leader) => Some(leader),
             None => {
                 let report = ask::report(self.peer_table, self.name.into()).await.ok()?;
-                report.best().filter(|it| it.leads()).map(|it| it.peer)
+                report
+                    .best()
+                    .filter(|best| best.leads())
+                    .map(|best| best.peer)
             }
         };
         self.informant

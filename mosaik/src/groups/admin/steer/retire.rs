@@ -109,7 +109,7 @@ async fn evict(
     if is_trial {
         return Ok(last);
     }
-    shared.wish(|it| it.seat.is_evicted = true);
+    shared.wish(|wishes| wishes.seat.is_evicted = true);
     let pursuit = Pursuit::new(peer_table, shared.name(), shared.peer());
     let waits = Err(Failure::not_yet(placer.moving));
     let is_seated = || shared.seat().is_some_and(|seat| seat.exit.is_none());
@@ -121,7 +121,7 @@ async fn evict(
         }
         if !pursuit.repeats(&waits).await {
             // A move that has begun continues.
-            shared.wish(|it| it.seat.is_evicted = false);
+            shared.wish(|wishes| wishes.seat.is_evicted = false);
             return waits;
         }
     }
@@ -257,12 +257,16 @@ impl Drop for Counted {
 /// Whether any node announces or reports a charter. That charter may list an earlier incarnation of this node.
 async fn is_founded(peer_table: &PeerTable, name: &str) -> bool {
     peer_table.catalog().has_holder(GroupId::from_name(name))
-        || (ask::report(peer_table, name.into()).await).is_ok_and(|it| !it.charters().is_empty())
+        || (ask::report(peer_table, name.into()).await)
+            .is_ok_and(|report| !report.charters().is_empty())
 }
 
 fn outcome(status: &GroupStatus) -> Outcome {
     Outcome {
-        leader: status.leader.map(|it| it.peer),
-        voters: status.membership.as_ref().map_or(0, |it| it.voters.len()),
+        leader: status.leader.map(|leader| leader.peer),
+        voters: status
+            .membership
+            .as_ref()
+            .map_or(0, |membership| membership.voters.len()),
     }
 }

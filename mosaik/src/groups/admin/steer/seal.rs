@@ -69,7 +69,7 @@ async fn attempt(peer_table: &PeerTable, draining: &Draining<'_>) -> Answer {
     if let Some(gap) = stored.gap {
         return Err(Failure::NotYet(gap));
     }
-    let charter = |group| Some(stored.charters.iter().find(|it| it.0 == group)?.1);
+    let charter = |group| Some(stored.charters.iter().find(|held| held.0 == group)?.1);
     let checks: Vec<_> = (stored.groups.into_iter().chain(stored.left))
         .map(|(group, name)| possible_vote(peer_table, group, name, charter(group)))
         .collect();
@@ -104,21 +104,28 @@ fn possible_vote(
     charter: Option<[u8; 16]>,
 ) -> BoxFuture<'_, Option<String>> {
     Box::pin(async move {
-        let (me, catalog) = (peer_table.mesh().me, peer_table.catalog());
-        let name =
-            name.or_else(|| (catalog.iter()).find_map(|it| Some(it.group(group)?.name.clone())));
+        let me = peer_table.mesh().me;
+        let catalog = peer_table.catalog();
+        let name = name
+            .or_else(|| (catalog.iter()).find_map(|entry| Some(entry.group(group)?.name.clone())));
         let Some(name) = name else {
             return Some(format!("the group with the id {}", group.short()));
         };
         let report = ask::report(peer_table, name.clone()).await;
-        let is_other = |it: &MemberReport| it.leads() && charter.is_some() && it.charter != charter;
-        if report.as_ref().is_ok_and(|it| it.answers().any(is_other)) {
+        let is_other = |answer: &MemberReport| {
+            answer.leads() && charter.is_some() && answer.charter != charter
+        };
+        if report
+            .as_ref()
+            .is_ok_and(|report| report.answers().any(is_other))
+        {
             return Some(format!("`{name}` (whose leader has another charter)"));
         }
         let is_denied = report.is_ok_and(|report| {
-            let leaders = report.answers().filter(|it| it.leads());
-            let mut places = leaders.flat_map(|it| &it.members);
-            report.has_leader_with_quorum() && !places.any(|it| it.voter && it.peer == me)
+            let leaders = report.answers().filter(|answer| answer.leads());
+            let mut places = leaders.flat_map(|leader| &leader.members);
+            report.has_leader_with_quorum()
+                && !places.any(|listed| listed.voter && listed.peer == me)
         });
         (!is_denied).then(|| format!("`{name}`"))
     })
