@@ -60,12 +60,14 @@ impl Caller {
 
     /// Pauses after a failed call. The pause ends as soon as a node without a ticket is admitted, or the group comes online.
     pub(crate) async fn back_off(&self, delay: Duration) {
-        let lacks_ticket = |it: &GroupStatus| it.unavailable.iter().any(Unavailable::lacks_ticket);
+        let lacks_ticket =
+            |status: &GroupStatus| status.unavailable.iter().any(Unavailable::lacks_ticket);
         let mut status = self.shared.status().subscribe();
         let is_refused = lacks_ticket(&status.borrow());
         let was_offline = !status.borrow().online;
-        let is_over =
-            |it: &GroupStatus| (is_refused && !lacks_ticket(it)) || (was_offline && it.online);
+        let is_over = |status: &GroupStatus| {
+            (is_refused && !lacks_ticket(status)) || (was_offline && status.online)
+        };
         tokio::select! {
             biased;
             () = status.wait_for(is_over).map(drop), if is_refused || was_offline => {}
@@ -172,7 +174,8 @@ impl Caller {
             .inspect_err(|error| _ = conclude(&span, Some(error)))?;
         let pending_command = span.around(|| match count {
             1 if permit.is_none() => PendingCommand::of_one(shared.clone(), commands),
-            _ => PendingCommand::new(shared.clone(), count, commands).map(|it| it.under(permit)),
+            _ => PendingCommand::new(shared.clone(), count, commands)
+                .map(|pending| pending.under(permit)),
         });
         let mut pending_command =
             pending_command.inspect_err(|error| _ = timing.end(conclude(&span, Some(error))))?;

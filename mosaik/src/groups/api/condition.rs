@@ -203,7 +203,8 @@ impl Watched for When {
 
     /// While a version is not reached, no change of the status can make the condition hold.
     fn changed(&self, wanted: &Self::Wanted) -> impl Future<Output = Result<(), Closed>> + Send {
-        let (mut status, progress) = (self.shared.status().subscribe(), self.shared.progress());
+        let mut status = self.shared.status().subscribe();
+        let progress = self.shared.progress();
         let awaited = wanted.iter().find_map(|each| match each {
             Requirement::Reaches(version) if progress.get() < Some(version.0) => Some(version.0),
             _ => None,
@@ -275,7 +276,8 @@ mod tests {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = GroupInner::new("g", peer(1), Vec::new(), &tasks);
         let when = When::new(shared.clone(), None);
-        let (online, offline) = (when.online(), when.offline());
+        let online = when.online();
+        let offline = when.offline();
         shared.end(crate::groups::client::group_inner::CloseReason::Closed);
         assert!(online.now_or_never().is_none());
         assert!(offline.now_or_never().is_some());

@@ -158,7 +158,10 @@ impl<M: Emits> GroupClient<M> {
     /// Like [`Group::follow_from`]. If the serving member fails, another member continues.
     pub fn follow_from(&self, cursor: Cursor) -> Follower<M::Event> {
         let caller = self.caller();
-        let dialer = caller.connected.as_ref().map(|it| it.dialer());
+        let dialer = caller
+            .connected
+            .as_ref()
+            .map(|connected| connected.dialer());
         Follower::new(caller, dialer, cursor)
     }
 

@@ -187,7 +187,7 @@ impl<M: Default> Group<M> {
     pub fn set_preference(&self, preference: Preference) {
         self.joined
             .shared
-            .wish(|it| it.preference = Some(preference));
+            .wish(|wishes| wishes.preference = Some(preference));
     }
 
     /// The Raft term, if this node leads. Within a charter, each later leader has a greater term. Terms

@@ -132,7 +132,7 @@ impl Groups {
         state
             .joined
             .get(&GroupId::from_name(name))
-            .map(|it| (*it.options).clone())
+            .map(|joined| (*joined.options).clone())
     }
 
     /// The caller of this node's member of a group, if that member runs with these options.
@@ -252,7 +252,9 @@ impl Groups {
         for group in joined {
             let mut records = lock(&group.shared.task_records);
             records.has_stopped = true;
-            group.shared.wish(|it| it.is_failing = records.is_unfit());
+            group
+                .shared
+                .wish(|wishes| wishes.is_failing = records.is_unfit());
         }
     }
 
@@ -402,7 +404,10 @@ impl Groups {
                 ..options.clone()
             },
         });
-        if let Some(kept) = purpose.as_ref().and_then(|it| self.inner.kept_client(it)) {
+        if let Some(kept) = purpose
+            .as_ref()
+            .and_then(|purpose| self.inner.kept_client(purpose))
+        {
             return caller_of(kept, timeout);
         }
         match self.resolve(of, name, options, false) {

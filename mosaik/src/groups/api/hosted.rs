@@ -62,7 +62,7 @@ impl Groups {
             .serving()
             .borrow()
             .clone();
-        let replica = replica.filter(|it| it.gate().is_closed())?;
+        let replica = replica.filter(|replica| replica.gate().is_closed())?;
         replica.fence().await.ok().map(drop)
     }
 
@@ -157,8 +157,8 @@ impl Groups {
         let mut all = lock(&self.inner.singletons);
         if let Some(found) = all
             .iter()
-            .filter_map(|it| it.upgrade()?.downcast::<T>().ok())
-            .find(|it| fits(it))
+            .filter_map(|weak| weak.upgrade()?.downcast::<T>().ok())
+            .find(|existing| fits(existing))
         {
             return found;
         }

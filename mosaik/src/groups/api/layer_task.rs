@@ -60,7 +60,8 @@ impl Scheduled {
         resources: Resources,
         look: Arc<Look>,
     ) -> BoxFuture<'static, anyhow::Result<()>> {
-        let (runs, previous) = (self.runs, self.previous.clone());
+        let runs = self.runs;
+        let previous = self.previous.clone();
         let mut selection = group.joined().shared.program().schemas().watch();
         let body = (self.task.body)(
             group.under(hold.grant.permit.clone()),
@@ -71,7 +72,7 @@ impl Scheduled {
         Box::pin(async move {
             // The body's handle keeps the channel open.
             let switched = selection
-                .wait_for(|it| it.runs != Ok(Runs::Previous))
+                .wait_for(|selection| selection.runs != Ok(Runs::Previous))
                 .map(drop);
             if runs == Runs::Current {
                 switched.await;

@@ -81,7 +81,7 @@ impl SoloGroups {
                 Err(why) => panic!("the group `{name}` is refused: {why}"),
             };
         }
-        match groups.get(name).map(|it| it.group.joined()) {
+        match groups.get(name).map(|opened| opened.group.joined()) {
             Some(joined) if joined.local.state_type == of.program.id => joined.clone(),
             _ => panic!("`{name}` is open with another type than `{type_name}`"),
         }
@@ -116,7 +116,8 @@ impl SoloGroup {
     ) -> Result<Self, String> {
         let seated_name = has_seat.then(|| Arc::<str>::from(name));
         let (program, local, machines) = empty(of, seated_name.clone(), revision)?;
-        let separate = Box::new(move || empty(of, seated_name.clone(), revision).map(|it| it.2));
+        let separate =
+            Box::new(move || empty(of, seated_name.clone(), revision).map(|parts| parts.2));
         let mut setup = Setup {
             program,
             ..Setup::default()
@@ -176,14 +177,19 @@ impl SoloGroup {
     /// Takes the encoded events since the last call. Returns `None` if some are lost.
     pub(crate) fn take_events(&self) -> Option<Vec<Vec<u8>>> {
         let (journal, _) = self.program().events()?;
-        let (mut taken, mut events) = (lock(&self.taken), Vec::new());
+        let mut taken = lock(&self.taken);
+        let mut events = Vec::new();
         loop {
             let page = lock(journal).page(*taken, u64::MAX);
             *taken = page.next;
             if page.entries.is_empty() {
                 return (!page.is_reset).then_some(events);
             }
-            for event in page.entries.iter().flat_map(|(_, it)| each_event(it)) {
+            for event in page
+                .entries
+                .iter()
+                .flat_map(|(_, events)| each_event(events))
+            {
                 events.push(event.ok()?.to_vec());
             }
         }

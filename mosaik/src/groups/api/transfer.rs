@@ -23,10 +23,10 @@ pub(crate) async fn to_next_voter(shared: Arc<GroupInner>) {
     let membership = shared.status().borrow().membership.clone();
     let voters = membership
         .iter()
-        .flat_map(|it| &it.voters)
-        .map(|it| it.peer);
-    let others = voters.filter(|it| *it != shared.peer());
-    let (later, earlier): (Vec<_>, _) = others.partition(|it| *it > shared.peer());
+        .flat_map(|membership| &membership.voters)
+        .map(|voter| voter.peer);
+    let others = voters.filter(|voter| *voter != shared.peer());
+    let (later, earlier): (Vec<_>, _) = others.partition(|voter| *voter > shared.peer());
     for to in later.into_iter().chain(earlier) {
         match to_voter(&shared, to).await {
             Ok(()) => return info!(to = %to.short(), "another voter tries the failing task"),
@@ -37,7 +37,7 @@ pub(crate) async fn to_next_voter(shared: Arc<GroupInner>) {
 
 /// Implements [`Group::transfer_leadership`](crate::Group::transfer_leadership).
 pub(super) async fn to_voter(shared: &Arc<GroupInner>, to: PeerId) -> Result<(), TransferError> {
-    let leader = shared.status().borrow().leader.map(|it| it.peer);
+    let leader = shared.status().borrow().leader.map(|leader| leader.peer);
     if leader == Some(to) {
         shared.pin(to);
         return Ok(());

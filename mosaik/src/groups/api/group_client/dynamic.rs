@@ -61,9 +61,12 @@ impl DynamicClient {
     ) -> Result<(Self, Arc<GroupSchema>), GroupError> {
         let command_timeout = options.command_timeout;
         let client = Self::start(groups, name, options, Arc::default())?;
-        let (shared, began) = (&client.caller.shared, rt::now());
+        let shared = &client.caller.shared;
+        let began = rt::now();
         let mut routes = shared.routes();
-        let routed = routes.wait_for(|it| !matches!(it, Ok(None))).map(drop);
+        let routed = routes
+            .wait_for(|route| !matches!(route, Ok(None)))
+            .map(drop);
         let routed = rt::timeout(command_timeout, or_unavailable(shared, routed)).await;
         routed.map_err(|_| client.unavailable(began))??;
         let schema = shared.program().served().ok_or_else(|| shared.gone())?;
@@ -93,7 +96,7 @@ impl DynamicClient {
     /// Gives the client a moment to move to the leader, after which it stays with one member.
     pub(crate) async fn settle(&self) {
         let mut status = self.caller.shared.status().subscribe();
-        let is_settled = |it: &GroupStatus| matches!(it.phase, Phase::Client(member) if it.leader == Some(member));
+        let is_settled = |status: &GroupStatus| matches!(status.phase, Phase::Client(member) if status.leader == Some(member));
         // A client that cannot reach the leader stays with its member too.
         let settled = status.wait_for(is_settled).map(drop).boxed();
         drop(rt::timeout(SETTLE, settled).await);
@@ -114,7 +117,8 @@ impl DynamicClient {
         number: Option<u64>,
         arguments: &[u8],
     ) -> Result<Bytes, GroupError> {
-        let (shared, began) = (&self.caller.shared, rt::now());
+        let shared = &self.caller.shared;
+        let began = rt::now();
         let query = numbered(number, arguments);
         let asked = rt::timeout(self.caller.timeout, ClientSession::query(shared, &query)).await;
         match asked.map_err(|_| self.unavailable(began))?? {
@@ -146,7 +150,9 @@ impl DynamicClient {
             return is_running;
         };
         let mut accepted = rt::lock(&self.accepted);
-        let is_same = accepted.as_ref().is_some_and(|it| Arc::ptr_eq(it, &served))
+        let is_same = accepted
+            .as_ref()
+            .is_some_and(|schema| Arc::ptr_eq(schema, &served))
             || !served.differs_from(schema);
         *accepted = is_same.then_some(served);
         is_running && is_same
@@ -158,7 +164,11 @@ impl DynamicClient {
     }
 
     pub(crate) fn follow(&self, cursor: Cursor, description: Description) -> DynamicFollower {
-        let dialer = self.caller.connected.as_ref().map(|it| it.dialer());
+        let dialer = self
+            .caller
+            .connected
+            .as_ref()
+            .map(|connected| connected.dialer());
         DynamicFollower {
             reading: Reading::new(self.caller.clone(), dialer, cursor, None),
             converter: description.converter(&Place::Event),
@@ -209,8 +219,9 @@ impl DynamicFollower {
             Some(known) => known,
             None => {
                 let schema = Schema::decode(encoded).map_err(|error| error.to_string())?;
-                let conversion = (self.converter.as_ref())
-                    .and_then(|it| it.conversion_from(&FullSchema::bare(&schema).into()));
+                let conversion = (self.converter.as_ref()).and_then(|converter| {
+                    converter.conversion_from(&FullSchema::bare(&schema).into())
+                });
                 let described = self.description.apply(&Place::Event, &schema);
                 (encoded.clone(), described, conversion)
             }
