@@ -483,7 +483,8 @@ mod tests {
             (call, results)
         };
         let (calls, results): (Vec<_>, Vec<_>) = (0..3).map(call).unzip();
-        let (mut ends, mut bytes) = (Vec::new(), Vec::new());
+        let mut ends = Vec::new();
+        let mut bytes = Vec::new();
         for len in lens {
             bytes.resize(bytes.len() + len, *len as u8);
             ends.push(bytes.len());

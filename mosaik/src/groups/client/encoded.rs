@@ -73,7 +73,8 @@ impl Encoded {
 
     /// An unreadable output becomes empty, which its caller reports as applied without an output.
     fn each_output(&self, outputs: &[u8]) -> Option<Blob> {
-        let (mut ends, mut bytes) = (Vec::new(), Vec::new());
+        let mut ends = Vec::new();
+        let mut bytes = Vec::new();
         for (output, method) in Outputs::decode(outputs).ok()?.iter().zip(&self.methods) {
             match self.translation.receive(self.result, &[*method], output) {
                 Ok(output) => bytes.extend(output),

@@ -63,9 +63,12 @@ impl FoundingDelay {
 
 /// If the catalog lists several writers, returns when they have founded the group, or else the present time.
 pub(super) fn founded_at(catalog: &Catalog, group: GroupId) -> Option<Instant> {
-    let writers = catalog
-        .iter()
-        .filter_map(|it| it.group(group).filter(|it| it.writer).map(|it| it.charter));
+    let writers = catalog.iter().filter_map(|entry| {
+        entry
+            .group(group)
+            .filter(|info| info.writer)
+            .map(|info| info.charter)
+    });
     let writers: Vec<_> = writers.collect();
     let dates = writers
         .iter()

@@ -292,7 +292,7 @@ impl GroupInner {
     /// Keeps placement from taking the lead from `leader` in the current term.
     pub(crate) fn pin(&self, leader: PeerId) {
         let term = self.status.borrow().term;
-        self.wish(|it| it.pinned = term.map(|term| (leader, term)));
+        self.wish(|wishes| wishes.pinned = term.map(|term| (leader, term)));
     }
 
     pub(crate) fn reported(&self) -> &Mutex<Option<(Instant, bool)>> {
@@ -595,7 +595,7 @@ impl GroupInner {
         // A group is offline some seconds before the connections to its lost voters time out.
         let mut status = self.status.subscribe();
         let is_decided =
-            |it: &GroupStatus| !matches!(it.unavailable, Some(Unavailable::NoProgress(_)));
+            |status: &GroupStatus| !matches!(status.unavailable, Some(Unavailable::NoProgress(_)));
         drop(rt::timeout(CONNECTION_IDLE * 3 / 2, status.wait_for(is_decided)).await);
         match rt::timeout(RECOVERY, self.charter_requests.recover()).await {
             Ok(result) => result,

@@ -78,13 +78,14 @@ impl LeaderClient {
                 protocol,
             }),
         };
-        let (table, member) = (client.requests.table().clone(), client.member.clone());
+        let table = client.requests.table().clone();
+        let member = client.member.clone();
         let Link { tx, rx } = Link::<Request, Response>::resume(halves, wire::MAX_FRAME);
         tasks.spawn(async move {
             let mut half = tx.into_half();
             // A caller that has its result from the local replica no longer waits.
             let awaits_item =
-                |it: &Waiter| matches!(it, Waiter::Submit(reply) if !reply.is_closed());
+                |waiter: &Waiter| matches!(waiter, Waiter::Submit(reply) if !reply.is_closed());
             let result = tokio::select! {
                 biased;
                 result = receive(rx, &table, &status_updates) => result,
@@ -153,7 +154,7 @@ impl LeaderClient {
 
     /// Whether no item or query is waiting for a response.
     pub(crate) fn is_idle(&self) -> bool {
-        !(self.requests.table()).has(1, |it| !matches!(it, Waiter::Read(_)))
+        !(self.requests.table()).has(1, |waiter| !matches!(waiter, Waiter::Read(_)))
     }
 
     /// An `async fn` would hold each argument twice, in the future of every command.

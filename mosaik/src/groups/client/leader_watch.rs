@@ -41,7 +41,8 @@ impl LeaderWatch {
         changed: impl Fn() + Send + 'static,
         tasks: &Tasks,
     ) -> Self {
-        let (shared, tasks) = (Arc::new(Shared::default()), tasks.child());
+        let shared = Arc::new(Shared::default());
+        let tasks = tasks.child();
         let state = shared.clone();
         tasks.spawn(async move {
             loop {

@@ -41,7 +41,8 @@ pub(crate) async fn next_page(
     catch_up: impl Future<Output = bool>,
 ) -> (Page, Cursor) {
     let deadline = rt::now() + MAX_WAIT;
-    let (mut catch_up, mut is_current) = (pin!(catch_up.fuse()), false);
+    let mut catch_up = pin!(catch_up.fuse());
+    let mut is_current = false;
     loop {
         let visible = applied.get();
         if let Some(visible) = visible {

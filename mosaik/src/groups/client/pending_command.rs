@@ -124,7 +124,8 @@ impl PendingCommand {
     /// Starts one command, which is batched with other calls if many are in flight.
     pub(crate) fn of_one(shared: Arc<GroupInner>, command: Bytes) -> Result<Self, GroupError> {
         let mut pending = Self::new(shared, 1, command)?;
-        let (shared, command) = (&pending.shared, &pending.commands);
+        let shared = &pending.shared;
+        let command = &pending.commands;
         if shared.is_led()
             && !shared.delays_calls()
             && let Some(wait) = shared
@@ -581,10 +582,8 @@ mod tests {
     #[tokio::test]
     async fn sent_command_is_not_resent_under_new_charter() {
         let tasks = Tasks::new(tracing::Span::none());
-        let (one, other) = (
-            CharterId::from_bytes([1; 16]),
-            CharterId::from_bytes([2; 16]),
-        );
+        let one = CharterId::from_bytes([1; 16]);
+        let other = CharterId::from_bytes([2; 16]);
         let mut pending = placed(&tasks);
         assert!(pending.has_slot(one).unwrap());
         assert!(!pending.has_slot(other).unwrap());
@@ -638,7 +637,8 @@ mod tests {
     async fn command_and_future_stay_small() {
         let tasks = Tasks::new(tracing::Span::none());
         let mut pending = pending(&shared(&tasks));
-        let (held, waits) = (size_of_val(&pending), size_of_val(&pending.outcome()));
+        let held = size_of_val(&pending);
+        let waits = size_of_val(&pending.outcome());
         // Both are stored inline in the caller's future.
         assert!(held <= 256 && waits <= 64, "{held} and {waits} bytes");
     }

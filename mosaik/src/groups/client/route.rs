@@ -72,7 +72,8 @@ impl LeaderRoute {
         is_outside: bool,
         tasks: &Tasks,
     ) -> Self {
-        let (pinging, woken) = (local_member.clone(), local_member.clone());
+        let pinging = local_member.clone();
+        let woken = local_member.clone();
         let ping = move || {
             let conn = pinging.peer_session(&leader)?.conn;
             let round_trip = conn.connection.rtt().unwrap_or_default();

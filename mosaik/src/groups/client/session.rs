@@ -361,8 +361,10 @@ impl ClientSession {
             LeaderRoute::Local(_) | LeaderRoute::Peer(_) => None,
         };
         // The token precedes the check, so that the connector either sees the token or has failed the check.
-        let keeps_route = via_member.map(|it| it.openings.token());
-        if shared.client().is_closed() || via_member.is_some_and(|it| it.replaced.is_cancelled()) {
+        let keeps_route = via_member.map(|route| route.openings.token());
+        if shared.client().is_closed()
+            || via_member.is_some_and(|route| route.replaced.is_cancelled())
+        {
             return Ok(None);
         }
         let (sender, opened) = oneshot::channel();
