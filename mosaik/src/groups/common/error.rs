@@ -218,7 +218,8 @@ pub struct Unsupported {
 
 impl fmt::Display for Unsupported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (command, peer) = (&self.command, self.peer.short());
+        let command = &self.command;
+        let peer = self.peer.short();
         if let Some(why) = &self.schema {
             return write!(
                 f,

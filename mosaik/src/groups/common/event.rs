@@ -119,7 +119,8 @@ fn changes(before: &GroupStatus, now: &GroupStatus) -> Vec<Event> {
         let membership = status.membership.as_ref();
         membership.map(|m| m.voters.clone()).unwrap_or_default()
     };
-    let (were, are) = (voters(before), voters(now));
+    let were = voters(before);
+    let are = voters(now);
     for added in are.difference(&were) {
         events.push(Event::VoterAdded(added.peer));
     }

@@ -322,7 +322,7 @@ impl Names {
     pub(crate) fn allows(&self, name: Option<&str>) -> bool {
         self.founded_by
             .as_ref()
-            .is_none_or(|names| names.iter().any(|it| Some(&**it) == name))
+            .is_none_or(|names| names.iter().any(|founder| Some(&**founder) == name))
     }
 }
 
@@ -400,8 +400,8 @@ impl Options {
         let options = (founders, self.voters, self.evict_after, self.recover_after);
         if !self.member_tickets.is_empty() {
             // No version without this option has such a digest. Its members would give the state to any client.
-            let classes =
-                [&self.tickets, &self.member_tickets].map(|it| Vec::from_iter(it.classes()));
+            let classes = [&self.tickets, &self.member_tickets]
+                .map(|validators| Vec::from_iter(validators.classes()));
             return digest("member options", &(options, classes, self.generation));
         }
         if let Some(generation) = self.generation {

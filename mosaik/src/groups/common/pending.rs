@@ -149,7 +149,8 @@ impl GroupError {
         let Self::Timeout(pending) = self else {
             return self;
         };
-        let (after, cause) = (pending.after(), pending.cause.clone());
+        let after = pending.after();
+        let cause = pending.cause.clone();
         let outcome =
             Box::pin(async move { make(pending.outcome.await.unwrap_or(Err(Self::Closed))?) });
         Self::Timeout(Pending::new(outcome, after, tasks).because(cause))
@@ -189,7 +190,8 @@ mod tests {
 
     /// A future that holds a clone of `place` until `go` is notified.
     fn executing(go: &Arc<Notify>, place: &Arc<()>) -> BoxFuture<'static, ErasedResult> {
-        let (go, place) = (go.clone(), place.clone());
+        let go = go.clone();
+        let place = place.clone();
         Box::pin(async move {
             go.notified().await;
             drop(place);
@@ -205,7 +207,9 @@ mod tests {
 
     #[tokio::test]
     async fn unawaited_outcome_releases_resources() {
-        let (tasks, go, place) = (tasks(), Arc::default(), Arc::default());
+        let tasks = tasks();
+        let go = Arc::default();
+        let place = Arc::default();
         let pending = Pending::new(executing(&go, &place), AFTER, &tasks);
         go.notify_one();
         released(&place).await;
@@ -214,14 +218,18 @@ mod tests {
 
     #[tokio::test]
     async fn dropped_pending_cancels_command() {
-        let (tasks, go, place) = (tasks(), Arc::default(), Arc::default());
+        let tasks = tasks();
+        let go = Arc::default();
+        let place = Arc::default();
         drop(Pending::new(executing(&go, &place), AFTER, &tasks));
         released(&place).await;
     }
 
     #[tokio::test]
     async fn then_maps_late_outcome() {
-        let (tasks, go, place) = (tasks(), Arc::default(), Arc::default());
+        let tasks = tasks();
+        let go = Arc::default();
+        let place = Arc::default();
         let late = GroupError::Timeout(Pending::new(executing(&go, &place), AFTER, &tasks));
         let doubled = |number: u64| Ok((number * 2).to_string());
         let GroupError::Timeout(pending) = late.then(&tasks, doubled) else {
@@ -236,7 +244,9 @@ mod tests {
 
     #[tokio::test]
     async fn try_outcome_with_wrong_type_keeps_answer() {
-        let (tasks, go, place) = (tasks(), Arc::default(), Arc::default());
+        let tasks = tasks();
+        let go = Arc::default();
+        let place = Arc::default();
         let pending = Pending::new(executing(&go, &place), AFTER, &tasks);
         go.notify_one();
         let pending = pending.try_outcome::<String>().await.unwrap_err();
@@ -247,7 +257,9 @@ mod tests {
 
     #[tokio::test]
     async fn wrong_type_and_shutdown_are_errors() {
-        let (tasks, go, place) = (tasks(), Arc::default(), Arc::default());
+        let tasks = tasks();
+        let go = Arc::default();
+        let place = Arc::default();
         let pending = Pending::new(executing(&go, &place), AFTER, &tasks);
         go.notify_one();
         let outcome = pending.outcome::<String>().await;

@@ -33,7 +33,10 @@ impl TaskRecords {
     pub(crate) fn is_unfit(&self) -> bool {
         self.has_stopped
             || !self.unfit.is_empty()
-            || self.failing.values().any(|it| moves_lead(it.blamed))
+            || self
+                .failing
+                .values()
+                .any(|failures| moves_lead(failures.blamed))
     }
 }
 
