@@ -102,7 +102,11 @@ impl Alarm {
     /// Runs until the replica stops.
     pub(crate) async fn run(self) {
         let mut status = self.node.status();
-        while status.wait_for(|it| it.role == Role::Leader).await.is_ok() {
+        while status
+            .wait_for(|status| status.role == Role::Leader)
+            .await
+            .is_ok()
+        {
             tokio::select! {
                 biased;
                 () = self.node.leads_no_longer() => {}
@@ -115,13 +119,14 @@ impl Alarm {
     }
 
     async fn lead(&self) {
-        let (mut progress, mut lead) = (self.applied.watch(), Lead::default());
+        let mut progress = self.applied.watch();
+        let mut lead = Lead::default();
         // No turn begins before the earlier entries are applied. `self.applied` keeps the channel open, so no wait
         // for progress fails.
         let term = self.node.term();
         drop(
             progress
-                .wait_for(|it| it.applied.is_some_and(|at| at.term >= term))
+                .wait_for(|progress| progress.applied.is_some_and(|at| at.term >= term))
                 .await,
         );
         let mut facts = self.applied.watch_facts();
@@ -145,7 +150,7 @@ impl Alarm {
             tokio::select! {
                 biased;
                 () = self.state.tasks.opened(term), if lead.is_task_late => lead.is_task_late = false,
-                () = facts.wait_for(|it| next(it) != due).map(drop) => lead.set_at = self.now(),
+                () = facts.wait_for(|facts| next(facts) != due).map(drop) => lead.set_at = self.now(),
                 () = elapsed => {}
             }
         }
@@ -176,10 +181,15 @@ impl Alarm {
             return pending().await;
         }
         let mut progress = self.applied.watch();
-        let (began, panics) = (rt::now(), progress.borrow().timer_panics.0);
+        let began = rt::now();
+        let panics = progress.borrow().timer_panics.0;
         let due = progress.borrow().timers.next;
         match self.propose(permit, lead.is_fair).await {
-            Ok((at, _)) => drop(progress.wait_for(|it| it.applied >= Some(at)).await),
+            Ok((at, _)) => drop(
+                progress
+                    .wait_for(|progress| progress.applied >= Some(at))
+                    .await,
+            ),
             Err(error) => {
                 debug!(?error, "due timers have not fired yet");
                 return rt::sleep(RETRY).await;
@@ -200,7 +210,8 @@ impl Alarm {
         {
             self.state.lateness.record(Duration::from_millis(late));
         }
-        let (took, timers) = (began.elapsed(), progress.borrow().timers);
+        let took = began.elapsed();
+        let timers = progress.borrow().timers;
         if timers.last_firing.repeat.is_some() {
             lead.set_at = timers.last_firing.at;
         }
@@ -220,11 +231,11 @@ impl Alarm {
     /// Publishes the loop or its end, and chooses the kind of the next firing.
     fn judge_loop(&self, lead: &mut Lead) {
         let repeat = lead.timer_loop.confirmed();
-        let overtakes = repeat.is_some_and(|it| it.behind > 0);
+        let overtakes = repeat.is_some_and(|repeat| repeat.behind > 0);
         lead.is_fair = overtakes && (self.may_fire_fairly)();
         let starves = overtakes && !lead.is_fair;
-        let looping = repeat.map(|it| Looping {
-            method: it.method,
+        let looping = repeat.map(|repeat| Looping {
+            method: repeat.method,
             starves,
         });
         let before = std::mem::replace(&mut *lock(&self.state.looping), looping);
@@ -238,7 +249,8 @@ impl Alarm {
     }
 
     async fn propose(&self, permit: Arc<Permit>, is_fair: bool) -> SubmitResult {
-        let (leader, most) = (self.peer, MAX_FIRED);
+        let leader = self.peer;
+        let most = MAX_FIRED;
         let mut item = self.gate.admit_known(match is_fair {
             true => Item::FireFairly { leader, most },
             false => Item::Fire { leader, most },

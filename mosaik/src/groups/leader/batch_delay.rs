@@ -219,7 +219,8 @@ mod tests {
         fn propose(&mut self) -> usize {
             let items = self.queued();
             self.others = 0;
-            let (now, answered) = (self.now, self.now + self.load.round);
+            let now = self.now;
+            let answered = self.now + self.load.round;
             for at in self.callers.iter_mut().filter(|at| **at <= now) {
                 self.random = self
                     .random
@@ -234,7 +235,9 @@ mod tests {
 
     /// Simulates the load until `entries` entries are proposed.
     fn run(batching: &mut BatchDelay, load: Load, entries: usize) -> RunStats {
-        let (mut arrivals, mut seen, start) = (Arrivals::new(load), RunStats::default(), rt::now());
+        let mut arrivals = Arrivals::new(load);
+        let mut seen = RunStats::default();
+        let start = rt::now();
         let instant = |micros| start + Duration::from_micros(micros);
         while seen.entries.len() < entries {
             let until = batching.until();
@@ -337,7 +340,9 @@ mod tests {
 
     #[test]
     fn one_shot_callers_rarely_cause_waits() {
-        let (mut batching, now, mut waited) = (BatchDelay::default(), rt::now(), 0);
+        let mut batching = BatchDelay::default();
+        let now = rt::now();
+        let mut waited = 0;
         for _ in 0..10_000 {
             batching.answered(64, 1, now);
             if batching.until().is_some() {

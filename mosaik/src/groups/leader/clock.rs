@@ -95,7 +95,8 @@ impl Clock {
     /// Waits a short time until a majority of the clocks is measured. Before that, a timestamp would continue from
     /// the last entry, which may be days old.
     pub(crate) async fn measured(&self) {
-        let (until, pause) = (rt::now() + MEASURING.0, MEASURING.1);
+        let until = rt::now() + MEASURING.0;
+        let pause = MEASURING.1;
         while self.status.borrow().leader == Some(self.me)
             && self.read().2.is_none()
             && rt::now() < until

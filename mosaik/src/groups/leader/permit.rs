@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn permit_ends_with_term_or_import() {
-        let (permits, item) = (Permits::default(), Item::Resume);
+        let permits = Permits::default();
+        let item = Item::Resume;
         let permit = permits.issue(3);
         assert!(permits.pass(&item, Some(&permit), 3));
         assert!(!permits.pass(&item, Some(&permit), 4));

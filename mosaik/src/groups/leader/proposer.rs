@@ -75,17 +75,17 @@ impl InFlight {
         result: SubmitResult,
         progress: &Arc<AppliedIndex>,
     ) -> Option<SubmitResult> {
-        let (
-            Self::Forwarded(_, local),
-            Ok((at, ItemReply::Applied(_) | ItemReply::Panicked { .. })),
-        ) = (&mut *self, &result)
-        else {
+        let Self::Forwarded(_, local) = &mut *self else {
+            return Some(result);
+        };
+        let Ok((at, ItemReply::Applied(_) | ItemReply::Panicked { .. })) = &result else {
             return Some(result);
         };
         let Some(local) = local.take_pending() else {
             return Some(result);
         };
-        let (index, progress) = (at.index, progress.clone());
+        let index = at.index;
+        let progress = progress.clone();
         *self = Self::Passed(Box::pin(async move {
             progress.wait_for(index).await;
             // A replica that has installed a snapshot has no result.
@@ -431,12 +431,13 @@ impl ProposerTask {
         }
         batch
             .iter()
-            .any(|it| it.admitted.permit.is_some())
+            .any(|proposal| proposal.admitted.permit.is_some())
             .then_some(term)
     }
 
     fn stamp(&mut self, items: Vec<Item>) -> Entry {
-        let (term, now) = (self.node.term(), rt::now());
+        let term = self.node.term();
+        let now = rt::now();
         let since = match self.stamped {
             Some((stamped, at)) if stamped == term => at,
             _ => now,
@@ -599,7 +600,8 @@ mod tests {
             permits: Permits::default(),
         };
         let handed_over = |sequence| {
-            let (proposer, admitted) = (&proposer, submission(sequence, 8).admitted);
+            let proposer = &proposer;
+            let admitted = submission(sequence, 8).admitted;
             ask(move |reply_to| proposer.hand_over(admitted, reply_to))
         };
         let mut first = handed_over(0).now_or_never().unwrap();

@@ -95,8 +95,10 @@ mod tests {
     #[tokio::test]
     async fn round_serves_only_earlier_queries() {
         let tasks = Tasks::new(tracing::Span::none());
-        let (rounds, go) = (Arc::new(AtomicU64::new(0)), Arc::new(Semaphore::new(0)));
-        let (counted, gate) = (rounds.clone(), go.clone());
+        let rounds = Arc::new(AtomicU64::new(0));
+        let go = Arc::new(Semaphore::new(0));
+        let counted = rounds.clone();
+        let gate = go.clone();
         let reads = Reads::start(
             move || {
                 let round = counted.fetch_add(1, Ordering::SeqCst);

@@ -359,7 +359,8 @@ mod tests {
 
     #[tokio::test]
     async fn each_request_is_answered_and_frees_capacity() {
-        let (service, mut in_flight) = (Arc::new(HoldingHandler::default()), Requests::new());
+        let service = Arc::new(HoldingHandler::default());
+        let mut in_flight = Requests::new();
         for id in 0..4 {
             in_flight.begin(
                 &service,
@@ -440,7 +441,8 @@ mod tests {
 
     #[tokio::test]
     async fn requests_are_limited_by_count_and_size() {
-        let (service, mut in_flight) = (Arc::new(HoldingHandler::default()), Requests::new());
+        let service = Arc::new(HoldingHandler::default());
+        let mut in_flight = Requests::new();
         let submit = |id, len| Request::Submit {
             id,
             item: item(len),
@@ -465,7 +467,8 @@ mod tests {
 
     #[tokio::test]
     async fn response_to_closed_stream_is_ignored() {
-        let (service, mut in_flight) = (Arc::new(HoldingHandler::default()), Requests::new());
+        let service = Arc::new(HoldingHandler::default());
+        let mut in_flight = Requests::new();
         in_flight.begin(
             &service,
             Request::Submit {

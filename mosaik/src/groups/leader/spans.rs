@@ -27,12 +27,15 @@ impl CommandSpans {
         let spans = traces.calls().iter().map(|(at, parent)| {
             let span = RpcSpan::server(parent, group, "command");
             span.set("mosaik.group", group);
-            span.set("mosaik.commands", batch.as_ref().map_or(0, |it| it.count));
+            span.set(
+                "mosaik.commands",
+                batch.as_ref().map_or(0, |batch| batch.count),
+            );
             (*at, span)
         });
         Self {
             spans: spans.collect(),
-            is_independent: batch.is_some_and(|it| it.independent),
+            is_independent: batch.is_some_and(|batch| batch.independent),
         }
     }
 
@@ -40,7 +43,7 @@ impl CommandSpans {
         let (verdict, calls) = match result {
             Ok((_, ItemReply::Applied(outputs))) if self.is_independent => (
                 Verdict::Ok,
-                Outputs::decode(outputs).map_or(0, |it| it.iter().len()),
+                Outputs::decode(outputs).map_or(0, |outputs| outputs.iter().len()),
             ),
             Ok((_, ItemReply::Applied(_))) => (Verdict::Ok, usize::MAX),
             Ok((_, ItemReply::Panicked { .. })) if self.is_independent => (Verdict::Panicked, 0),

@@ -177,7 +177,8 @@ impl SupportedCommands {
                 .machine
                 .lacks_room(batch.count, batch.commands, &rt::unix_millis)
         {
-            let (command, peer) = (NO_ROOM, self.me);
+            let command = NO_ROOM;
+            let peer = self.me;
             return Err(SubmitError::Unsupported { command, peer });
         }
         Ok(())

@@ -34,8 +34,8 @@ impl TaskGate {
     pub(crate) fn set(&self, task: u64, stage: Stage) {
         self.0.send_if_modified(|all| {
             all.get_mut(&task)
-                .filter(|it| !matches!(it, Stage::Stopping))
-                .map(|it| *it = stage)
+                .filter(|current| !matches!(current, Stage::Stopping))
+                .map(|current| *current = stage)
                 .is_some()
         });
     }
@@ -48,7 +48,7 @@ impl TaskGate {
         self.0
             .borrow()
             .values()
-            .any(|it| matches!(it, Stage::Stopping))
+            .any(|stage| matches!(stage, Stage::Stopping))
     }
 
     pub(super) fn is_loading(&self) -> bool {
