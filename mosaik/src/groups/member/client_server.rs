@@ -363,7 +363,9 @@ pub(crate) async fn serve(
     let gateway = Gateway::open(&member, conn.connection.peer());
     let compared = gateway.as_ref().filter(|_| !translates);
     let refusal = refuse(&member, &conn, &hello, compared).await;
-    let (Some(_place), Some(mut gateway), None) = (place, gateway, &refusal) else {
+    // A rejected client gives up its place before the response is sent.
+    let admitted = place.zip(gateway).filter(|_| refusal.is_none());
+    let Some((_place, mut gateway)) = admitted else {
         return link.tx.reply(&refusal.unwrap_or(Welcome::NotNow)).await;
     };
     gateway.conn = Some(conn.clone());

@@ -103,7 +103,10 @@ async fn count_locally(member: &LocalMember) {
     let schemas = member.shared().program().schemas();
     let mut counted = schemas.counted().await;
     let replica = member.serving().borrow().clone();
-    let (Some(replica), Some(applied)) = (replica, member.shared().progress().get()) else {
+    let Some(replica) = replica else {
+        return;
+    };
+    let Some(applied) = member.shared().progress().get() else {
         return;
     };
     if counted.at == Some((replica.charter_id(), applied)) {

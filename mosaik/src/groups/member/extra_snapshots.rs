@@ -39,9 +39,10 @@ pub(super) async fn run(node: Node, applied: Applied, store: SnapshotStore, chec
     let mut progress = applied.watch();
     loop {
         let aged = async {
-            let fresh = progress.wait_for(|it| it.last_deletion >= Some(covered(&store)));
+            let fresh =
+                progress.wait_for(|progress| progress.last_deletion >= Some(covered(&store)));
             // `applied` keeps the channel open.
-            let command = fresh.await.ok().and_then(|it| it.last_deletion);
+            let command = fresh.await.ok().and_then(|progress| progress.last_deletion);
             rt::sleep(OLD.max(applied.snapshot_cost() * OLD_PER_COST)).await;
             command
         };
@@ -58,7 +59,7 @@ pub(super) async fn run(node: Node, applied: Applied, store: SnapshotStore, chec
             tokio::select! {
                 biased;
                 () = recorder.until(Gates::allows_extra_snapshot) => {}
-                _ = failures.wait_for(|it| it.snapshot_failure.is_some()) => {}
+                _ = failures.wait_for(|facts| facts.snapshot_failure.is_some()) => {}
             }
             let checker = checker.clone();
             if rt::blocking(move || checker.has_early_values()).await {

@@ -463,7 +463,8 @@ async fn follow(
     stay: &mut Stay,
     reported: &watch::Sender<FollowStatus>,
 ) -> Result<(), FollowError> {
-    let (source, charter_id) = (stay.source, follower.replica.charter_id());
+    let source = stay.source;
+    let charter_id = follower.replica.charter_id();
     let header = GroupHeader {
         group: local_member.group(),
         charter_id,
@@ -653,7 +654,8 @@ async fn compact(
     compaction.expire_through(*store.expired().borrow());
     compaction.set_stored(store.bytes_on_disk());
     let covered = || LogId::behind(store.current().map(|snapshot| snapshot.header().last));
-    let (before, applied) = (covered(), LogId::behind(machine.last()));
+    let before = covered();
+    let applied = LogId::behind(machine.last());
     if log.sizes(|log| compaction.snapshot(log, before, applied)) || machine.owes_checkpoint() {
         machine.checkpoint().await?;
     }
@@ -727,7 +729,8 @@ pub(crate) mod tests {
             every: length(4 * mib),
             keep: length(mib),
         });
-        let (group, charter_id) = (GroupId::from_name("g"), CharterId::from_bytes([1; 16]));
+        let group = GroupId::from_name("g");
+        let charter_id = CharterId::from_bytes([1; 16]);
         let storage = Storage::volatile(&Tasks::new(tracing::Span::none()));
         let log = storage.open_group(group).await.unwrap();
         let store = SnapshotStore::memory(group, charter_id);

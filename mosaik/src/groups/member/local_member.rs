@@ -278,7 +278,7 @@ impl LocalMember {
     pub(crate) fn announced_charter(&self) -> Option<[u8; 16]> {
         let claim = self
             .claim()
-            .filter(|_| self.shared.seat().is_none_or(|it| it.gate.is_founded()))?;
+            .filter(|_| self.shared.seat().is_none_or(|seat| seat.gate.is_founded()))?;
         Some(*claim.charter.charter_id.as_bytes())
     }
 
@@ -394,7 +394,9 @@ impl LocalMember {
             let writers = peer_sessions
                 .iter()
                 .filter(|peer_session| peer_session.writer);
-            let mut round_trips: Vec<_> = writers.filter_map(|it| it.conn.round_trip()).collect();
+            let mut round_trips: Vec<_> = writers
+                .filter_map(|session| session.conn.round_trip())
+                .collect();
             round_trips.order();
             let seats = self.declarations().own.voter_options().target();
             round_trips.truncate(seats.max(2) - 1);
@@ -558,7 +560,7 @@ impl LocalMember {
     pub(crate) fn writes_with(&self, conn: &PeerConnection) -> bool {
         let core = self.core();
         let session = core.roster.session(&conn.connection.peer());
-        core.writer && session.is_some_and(|it| it.writer)
+        core.writer && session.is_some_and(|session| session.writer)
     }
 
     pub(crate) fn has_session(&self, member: &MemberId, connection: &Connection) -> bool {
@@ -615,8 +617,13 @@ impl LocalMember {
     /// Makes this member's presence pass the check that has found `rollback`. Returns `false` if it cannot.
     pub(crate) fn excuse(&self, rollback: Rollback) -> bool {
         let mut core = self.core();
-        let found = core.found.as_mut().filter(|it| it.charter_id.is_some());
-        found.map(|it| *it = it.excused(rollback)).is_some()
+        let found = core
+            .found
+            .as_mut()
+            .filter(|found| found.charter_id.is_some());
+        found
+            .map(|found| *found = found.excused(rollback))
+            .is_some()
     }
 
     /// Records that a peer detected a rollback of the local disk.

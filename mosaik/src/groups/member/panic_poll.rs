@@ -149,7 +149,9 @@ impl PanicPoll {
             };
             match Box::pin(self.poll(question)).await {
                 Some(verdict) => self.decide(question.place, verdict),
-                None if recorder.panics(|it| it.awaited.is_some() && it.withholds()) => {
+                None if recorder
+                    .panics(|panics| panics.awaited.is_some() && panics.withholds()) =>
+                {
                     rt::sleep(SLOW_RETRY).await
                 }
                 None => rt::sleep(RETRY).await,
@@ -249,7 +251,9 @@ impl PanicPoll {
 
     async fn inform_members(&self) {
         let membership = self.comparison.membership();
-        let mut members = membership.map(|it| it.members()).unwrap_or_default();
+        let mut members = membership
+            .map(|membership| membership.members())
+            .unwrap_or_default();
         members.remove(&self.me);
         let results = join_all(members.into_iter().map(|member| self.inform(member))).await;
         for error in results.into_iter().filter_map(Result::err) {
@@ -311,7 +315,9 @@ impl PanicPoll {
     fn peer(&self, member: &MemberId) -> Option<(Peer, PeerConnection)> {
         let (serial, conn) = (self.session)(member)?;
         let known = lock(&self.peers).get(member).copied();
-        let peer = known.filter(|it| it.serial == serial).unwrap_or_default();
+        let peer = known
+            .filter(|peer| peer.serial == serial)
+            .unwrap_or_default();
         Some((Peer { serial, ..peer }, conn))
     }
 

@@ -194,7 +194,9 @@ impl Replica {
         let expiry = self.expiry();
         let mut facts = self.applied.watch_facts();
         let failure = async {
-            let failed = facts.wait_for(|it| it.snapshot_failure.is_some()).await;
+            let failed = facts
+                .wait_for(|facts| facts.snapshot_failure.is_some())
+                .await;
             failed.ok()?.snapshot_failure.clone()
         };
         tokio::select! {
@@ -226,7 +228,8 @@ impl Replica {
     /// The fencing token, if this member leads. Waits until all imports of earlier terms are applied.
     pub(crate) async fn leader_token(&self) -> Option<u64> {
         let node = self.node()?;
-        let (term, deposed) = (node.term(), node.leads_no_longer());
+        let term = node.term();
+        let deposed = node.leads_no_longer();
         let mut progress = self.applied.watch();
         let has_begun = |known: &MachineStatus| known.applied.is_some_and(|at| at.term == term);
         let floor = tokio::select! {
@@ -399,7 +402,8 @@ impl Replica {
                 conn.operator
                     .log
                     .lacks_secret(&self.name, action.as_deref().unwrap_or("a hold or upkeep"));
-                let (command, peer) = (NEEDS_OPERATOR, self.me.peer);
+                let command = NEEDS_OPERATOR;
+                let peer = self.me.peer;
                 return Err(SubmitError::Unsupported { command, peer });
             }
         }

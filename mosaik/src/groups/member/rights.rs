@@ -21,22 +21,26 @@ pub(super) fn needed(item: &Item, guarded: &[GuardedCommand], machine: &Machine)
             _ => Right::Client,
         };
     };
-    let find = |number| guarded.iter().find(|it| it.number == number);
+    let find = |number| guarded.iter().find(|command| command.number == number);
     if batch.count == 1 {
-        return first(batch.commands, guarded)
-            .map_or(Right::Client, |(it, arguments)| (it.right)(arguments));
+        return first(batch.commands, guarded).map_or(Right::Client, |(command, arguments)| {
+            (command.right)(arguments)
+        });
     }
     // This member may be unable to decode a batch that the leader can, so the bytes are searched first.
-    let appears = |it: &GuardedCommand| {
-        let number = it.number.to_le_bytes();
-        batch.commands.windows(number.len()).any(|it| it == number)
+    let appears = |command: &GuardedCommand| {
+        let number = command.number.to_le_bytes();
+        batch
+            .commands
+            .windows(number.len())
+            .any(|window| window == number)
     };
     if !guarded.iter().any(appears) {
         return Right::Client;
     }
     let mut is_guarded = batch.schema != machine.schema();
-    let decoded = machine.check(batch.count, batch.commands, &mut |it| {
-        is_guarded |= find(it).is_some()
+    let decoded = machine.check(batch.count, batch.commands, &mut |number| {
+        is_guarded |= find(number).is_some()
     });
     match is_guarded || decoded.is_err() {
         true => Right::Operator,
@@ -81,7 +85,10 @@ pub(super) fn outdated(
 fn first<'a>(commands: &'a [u8], guarded: &[GuardedCommand]) -> Option<(GuardedCommand, &'a [u8])> {
     let (number, arguments) = commands.split_first_chunk()?;
     let number = u64::from_le_bytes(*number);
-    Some((*guarded.iter().find(|it| it.number == number)?, arguments))
+    Some((
+        *guarded.iter().find(|command| command.number == number)?,
+        arguments,
+    ))
 }
 
 /// Whether a peer without the operator's secret has a right in the given charter.
@@ -91,15 +98,19 @@ pub(super) fn is_granted(
     charter_id: CharterId,
     is_member: impl Fn() -> bool,
 ) -> bool {
-    let is_in_memory =
-        |it: CharterId| it.began_in_memory() && !conn.admissions.is_on_disk(*it.as_bytes());
+    let is_in_memory = |charter: CharterId| {
+        charter.began_in_memory() && !conn.admissions.is_on_disk(*charter.as_bytes())
+    };
     match right {
         Right::Client => true,
         Right::Member => is_member(),
-        Right::VolatileLink(sender) => conn
-            .admissions
-            .written_charter(sender)
-            .is_some_and(|it| is_in_memory(charter_id) || is_in_memory(CharterId::from_bytes(it))),
+        Right::VolatileLink(sender) => {
+            conn.admissions
+                .written_charter(sender)
+                .is_some_and(|written| {
+                    is_in_memory(charter_id) || is_in_memory(CharterId::from_bytes(written))
+                })
+        }
         Right::Operator => false,
     }
 }

@@ -54,7 +54,7 @@ async fn covering(replica: &Replica, least: u64) -> Option<Snapshot> {
     loop {
         let before = status.borrow_and_update().snapshot;
         let current = replica.store().current();
-        if let Some(current) = current.filter(|it| it.header().last.index >= least) {
+        if let Some(current) = current.filter(|snapshot| snapshot.header().last.index >= least) {
             return Some(current);
         }
         if !replica.comparison().recorder().gates().allows_snapshot() {

@@ -60,7 +60,7 @@ pub(super) async fn affirm(member: &Witness<'_>, replica: &Replica, question: &Q
         return true;
     }
     let leader = member.status.borrow().leader;
-    let Some(leader) = leader.filter(|it| *it != replica.me()) else {
+    let Some(leader) = leader.filter(|leader| *leader != replica.me()) else {
         return false;
     };
     let asked = within(

@@ -73,8 +73,14 @@ impl Alarms {
 
 /// Describes a difference from other members. `commands` are the commands in its entries.
 pub(super) fn describe(difference: &Difference, commands: &[String]) -> String {
-    let (aspect, first, last) = (difference.aspect, difference.first, difference.last);
-    let peers: Vec<_> = difference.peers.iter().map(|it| it.peer.short()).collect();
+    let aspect = difference.aspect;
+    let first = difference.first;
+    let last = difference.last;
+    let peers: Vec<_> = difference
+        .peers
+        .iter()
+        .map(|member| member.peer.short())
+        .collect();
     let commands = match commands {
         [] => String::new(),
         commands => format!(" (commands: `{}`)", commands.join("`, `")),
@@ -125,7 +131,11 @@ pub(super) fn describe_contradicted(cause: &str) -> String {
 
 /// Describes an entry that panics in only some builds.
 pub(super) fn describe_overruled(overruled: &Overruled) -> String {
-    let peers: Vec<_> = overruled.by.iter().map(|it| it.peer.short()).collect();
+    let peers: Vec<_> = overruled
+        .by
+        .iter()
+        .map(|member| member.peer.short())
+        .collect();
     let outcome = match overruled.has_panicked {
         true => "has panicked on this member, and not on",
         false => "has succeeded on this member, and has panicked on",
@@ -179,7 +189,8 @@ pub(super) async fn commands(
     let first = (difference.first.max(oldest)).max(end.saturating_sub(MAX_SEARCHED.0));
     let records = log.read(first..end.max(first), MAX_SEARCHED.1).await;
     let records = records.inspect_err(|error| debug!(%error, "cannot name the commands"));
-    let (records, checker) = (records.unwrap_or_default(), checker.clone());
+    let records = records.unwrap_or_default();
+    let checker = checker.clone();
     let numbers = rt::blocking(move || {
         let mut numbers = BTreeSet::new();
         let records = records.iter();

@@ -142,7 +142,8 @@ impl Pace {
         if has_state || lacks_point && (is_due || requested.is_some()) {
             // A peer's point replaces a turn that is near. A later turn stays, so that each group holds one at most.
             self.turn.take_if(|turn| *turn <= now + BURST);
-            let (recorder, checker) = (self.recorder.clone(), self.checker.clone());
+            let recorder = self.recorder.clone();
+            let checker = self.checker.clone();
             rt::blocking(move || recorder.capture(index, has_state.then_some(&*checker))).await;
             // If an entry came between, the capture wakes nobody.
             self.seen.1 = rt::now();

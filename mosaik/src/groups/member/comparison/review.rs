@@ -324,9 +324,17 @@ impl Review {
 
     fn note_contradiction(&mut self, difference: Option<Difference>) {
         let is_cleared = self.judge.has_passed();
-        let changed = difference.map(|it| (it.last, alarm::describe_replay(&it, is_cleared)));
+        let changed = difference.map(|difference| {
+            (
+                difference.last,
+                alarm::describe_replay(&difference, is_cleared),
+            )
+        });
         // An overruled replica lacks the effects of a command, and repairs itself.
-        let is_overruled = self.parts.recorder.panics(|it| it.overruled().is_some());
+        let is_overruled = self
+            .parts
+            .recorder
+            .panics(|panics| panics.overruled().is_some());
         let stray = self.judge.stray().filter(|_| !is_overruled);
         let found = changed.or(stray.map(|at| (at, alarm::describe_stray(at))));
         match (&found, &self.contradiction) {
@@ -361,8 +369,12 @@ impl Review {
         }
         let mut sources = overruled.by;
         // Those members may be gone, after another member has copied them.
-        let differing = self.difference.iter().flat_map(|(it, _)| &it.peers);
-        sources.extend(differing.filter(|member| peers.get(*member).is_some_and(|it| !it.is_out)));
+        let differing = self
+            .difference
+            .iter()
+            .flat_map(|(difference, _)| &difference.peers);
+        sources
+            .extend(differing.filter(|member| peers.get(*member).is_some_and(|peer| !peer.is_out)));
         Some(sources)
     }
 
@@ -397,7 +409,7 @@ impl Review {
             gates.set(Cause::Contradicted, is_contradicted);
             gates.set(
                 Cause::Differs,
-                difference.is_some_and(|(it, _)| it.aspect != Aspect::Events),
+                difference.is_some_and(|(difference, _)| difference.aspect != Aspect::Events),
             );
         });
     }
@@ -426,17 +438,20 @@ impl Review {
     /// Whether one side of a difference has failed to switch. That side answers nothing, and repairs itself.
     fn is_missed_switch(&self, difference: &Difference, peers: &Reports) -> bool {
         let schema = self.parts.recorder.position().schema;
-        let is_before = |member: &MemberId| peers.get(member).is_some_and(|it| it.schema < schema);
+        let is_before =
+            |member: &MemberId| peers.get(member).is_some_and(|peer| peer.schema < schema);
         self.parts.recorder.gates().has(Cause::FailedSwitch)
             || !difference.is_outvoted && difference.peers.iter().all(is_before)
     }
 
     /// Checks that the state keeps its digest when it is encoded and decoded.
     async fn check_stability(&mut self) {
-        let (checker, small) = (self.parts.checker.clone(), lock(&self.small).take());
+        let checker = self.parts.checker.clone();
+        let small = lock(&self.small).take();
         let is_stable = rt::blocking(move || {
             small.into_iter().chain([checker.freeze()]).all(|state| {
-                let (began, digest) = (rt::now(), state.digest());
+                let began = rt::now();
+                let digest = state.digest();
                 let (rounds, limit) = STABILITY_ROUNDS;
                 let mut rounds = (0..rounds).take_while(|n| *n == 0 || began.elapsed() < limit);
                 rounds.all(|_| state.digest_of_copy() == digest)
@@ -490,7 +505,10 @@ impl Review {
     fn answer_choices(&mut self) {
         for order in self.comparison.choices.take_all() {
             let Choice { runs_effects } = order.request;
-            let is_outvoted = self.difference.as_ref().is_some_and(|it| it.0.is_outvoted);
+            let is_outvoted = self
+                .difference
+                .as_ref()
+                .is_some_and(|difference| difference.0.is_outvoted);
             let gates = self.parts.recorder.gates();
             let has_stray = self.judge.has_stray() || self.parts.recorder.has_stray();
             let result = if is_outvoted || gates.has(Cause::FailedSwitch) {
@@ -542,8 +560,11 @@ impl Review {
             (stamp.1, *held) = (stamp.1 + u64::from(is_new), report);
             is_new
         });
-        let differing = self.difference.iter().flat_map(|(it, _)| &it.peers);
-        let is_sound = |member: &&MemberId| peers.get(*member).is_some_and(|it| it.has_voice);
+        let differing = self
+            .difference
+            .iter()
+            .flat_map(|(difference, _)| &difference.peers);
+        let is_sound = |member: &&MemberId| peers.get(*member).is_some_and(|peer| peer.has_voice);
         let sources = sources.unwrap_or_else(|| differing.filter(is_sound).copied().collect());
         let difference = self.difference.as_ref().filter(|_| !is_out);
         let notes = [
@@ -568,12 +589,13 @@ impl Review {
 
     /// Describes a difference of results or states from a member in service, or from earlier results.
     fn open_difference(&self, peers: &Reports) -> Option<&String> {
-        let serves = |member: &MemberId| peers.get(member).is_some_and(|it| !it.is_out);
-        let is_open = |it: &Difference| it.aspect != Aspect::Events && it.peers.iter().any(serves);
-        let difference = self
-            .difference
-            .as_ref()
-            .filter(|(it, _)| is_open(it) && !self.is_missed_switch(it, peers));
+        let serves = |member: &MemberId| peers.get(member).is_some_and(|peer| !peer.is_out);
+        let is_open = |difference: &Difference| {
+            difference.aspect != Aspect::Events && difference.peers.iter().any(serves)
+        };
+        let difference = self.difference.as_ref().filter(|(difference, _)| {
+            is_open(difference) && !self.is_missed_switch(difference, peers)
+        });
         let changed = self.contradiction.as_ref().map(|(_, text)| text);
         changed.or(difference.map(|(_, text)| text))
     }

@@ -58,8 +58,9 @@ impl Comparison {
             // Under load, choose an index that no member has reached by the time it is asked.
             let index = position() + (position() - before) * u64::from(4 * attempt);
             if attempt == 1 {
-                self.peers
-                    .send_modify(|peers| peers.values_mut().for_each(|it| it.is_earlier = true));
+                self.peers.send_modify(|peers| {
+                    peers.values_mut().for_each(|peer| peer.is_earlier = true)
+                });
             }
             self.ask_for(Some(index));
             let cost = self.recorder.cost();
@@ -109,7 +110,8 @@ impl Comparison {
     }
 
     async fn completed(&self, index: u64) {
-        let (mut own, mut peers) = (self.report.subscribe(), self.peers.subscribe());
+        let mut own = self.report.subscribe();
+        let mut peers = self.peers.subscribe();
         while !self.verified(index).1 {
             // `self` owns both senders, so the channels stay open.
             tokio::select! {

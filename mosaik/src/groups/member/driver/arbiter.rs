@@ -128,9 +128,12 @@ impl Arbiter {
 fn judge(host: &Host, rivals: &Rivals, ordered: &QueuedRequest) -> RequestAction {
     let refuse = |why| RequestAction::Done(Err(why));
     let is_ours = host.charter_id() == Some(ordered.charter);
-    let Some(running) = host.running().filter(|it| is_ours && it.has_raft()) else {
+    let Some(running) = host
+        .running()
+        .filter(|running| is_ours && running.has_raft())
+    else {
         let held = memory::followed(host)
-            .map(|it| it.charter_id)
+            .map(|charter| charter.charter_id)
             .or_else(|| host.held());
         let is_spare = held == Some(ordered.charter) && !host.member().record().is_bound();
         return match is_spare && ordered.order == CharterRequest::End {

@@ -64,7 +64,8 @@ impl Canvass {
 
     /// Updates the ballot, and tells the founding protocol whether it may propose.
     pub(super) fn update(&mut self, host: &Host, base: &BaseSchema, memory: &Memory) {
-        let (member, founders) = (host.member(), host.resolved().founders);
+        let member = host.member();
+        let founders = host.resolved().founders;
         (self.waits, self.knows_holder) = (None, false);
         // Beside writers that declare several founders or remember a charter, a single founder would found a second charter unasked.
         self.is_needed =
@@ -90,7 +91,7 @@ impl Canvass {
             }
         }
         let source = || host.peer_table().discovery().unanswered();
-        let is_asked = writers.values().any(|it| it.ballot.asks.is_some());
+        let is_asked = writers.values().any(|writer| writer.ballot.asks.is_some());
         let node = if tie.is_none() && (is_asked || candidacy != Candidacy::No) {
             self.inquiry.update(host, &writers)
         } else {
@@ -98,7 +99,7 @@ impl Canvass {
             None
         };
         let unanswered = tie.is_none().then(source).flatten();
-        let unanswered = unanswered.or(node.map(|it| format!("node {}", it.short())));
+        let unanswered = unanswered.or(node.map(|peer| format!("node {}", peer.short())));
         self.is_searching = unanswered.is_some();
         let decision = self.assent.update(&Facts {
             now: self.began.elapsed(),
@@ -119,7 +120,9 @@ impl Canvass {
         host.shared().founding_delay().set(is_delayed);
         self.knows_holder = matches!(decision, Err(Wait::Tied(_, Tie::Holds(_))));
         self.waits = match &decision {
-            Err(wait @ Wait::Search) => unanswered.map(|it| format!("{wait}; no answer from {it}")),
+            Err(wait @ Wait::Search) => {
+                unanswered.map(|silent| format!("{wait}; no answer from {silent}"))
+            }
             Err(wait) if self.knows_holder => Some(wait.to_string()),
             _ if tie.is_none()
                 && let Some(lack) = lack_of_names(host) =>
@@ -140,11 +143,11 @@ fn skip(host: &Host) {
         let member = host.member();
         let is_first = member
             .candidacy()
-            .is_some_and(|(it, _)| it == Candidacy::First);
+            .is_some_and(|(candidacy, _)| candidacy == Candidacy::First);
         let all = member
             .peer_sessions()
             .into_iter()
-            .map(|it| it.member)
+            .map(|session| session.member)
             .chain([host.me()]);
         member.set_backers(all.filter(|_| is_first).collect());
     }
@@ -152,11 +155,12 @@ fn skip(host: &Host) {
 
 /// Says so if `founded_by` leaves too few founders.
 fn lack_of_names(host: &Host) -> Option<String> {
-    let (names, founders) = (&host.resolved().names, host.resolved().founders);
+    let names = &host.resolved().names;
+    let founders = host.resolved().founders;
     let listed = names
         .founded_by
         .as_ref()
-        .filter(|it| !it.is_empty())?
+        .filter(|founders| !founders.is_empty())?
         .join(", ");
     let have = host.member().named_writers();
     (have < founders).then(|| format!("{have} of {founders} founders are here, because `founded_by` allows only {listed}; this node is `{}`", names.own))

@@ -118,7 +118,8 @@ impl Rescue {
     ///
     /// Both results describe the loss. After an error, the next call continues with the step that failed.
     pub(super) async fn save(&mut self, host: &Host) -> Result<String, String> {
-        let (lost, charter_id) = (&self.lost, self.replica.charter_id());
+        let lost = &self.lost;
+        let charter_id = self.replica.charter_id();
         let not_yet =
             |error: &dyn Display| format!("{lost}; this node's state cannot be saved yet: {error}");
         let save = |image| host.parts().save_state(charter_id, image);

@@ -40,7 +40,9 @@ impl Census {
         host: &mut Host,
         has_new_peers: bool,
     ) -> Result<(), DriverExit> {
-        let membership = host.membership().filter(|it| !it.voters.is_empty());
+        let membership = host
+            .membership()
+            .filter(|membership| !membership.voters.is_empty());
         let Some((running, membership)) = host.running().zip(membership) else {
             self.basis = None;
             return Ok(());
@@ -58,12 +60,13 @@ impl Census {
             // A durable group may have writers without a disk for good. They never vote.
             if host
                 .running()
-                .is_some_and(|it| host.needs_disk(it.charter()))
+                .is_some_and(|running| host.needs_disk(running.charter()))
             {
-                found.retain(|it| it.option != "durable");
+                found.retain(|difference| difference.option != "durable");
             }
             self.note_differences(found);
-            let omission = |it: MemberId| Some((it.peer, host.member().class_omitted_by(&it)?));
+            let omission =
+                |voter: MemberId| Some((voter.peer, host.member().class_omitted_by(&voter)?));
             self.lax_writers = host.live().into_iter().filter_map(omission).collect();
         }
         host.revise_memory().await
@@ -80,13 +83,15 @@ impl Census {
             .differing
             .iter()
             .filter(|(_, since)| since.elapsed() > DEPLOYMENT);
-        status.differing_options = lasting.map(|(it, _)| it.clone()).collect();
+        status.differing_options = lasting.map(|(noted, _)| noted.clone()).collect();
     }
 
     fn note_differences(&mut self, found: Vec<Difference>) {
         let before = std::mem::take(&mut self.differing);
         for difference in found {
-            let known = before.iter().find(|(it, _)| it.option == difference.option);
+            let known = before
+                .iter()
+                .find(|(noted, _)| noted.option == difference.option);
             let since = known.map_or_else(rt::now, |(_, since)| *since);
             self.differing.push((difference, since));
         }
@@ -137,11 +142,15 @@ fn writers(host: &Host, voters: &Voters) -> VecMap<PeerId, Arc<Declaration>> {
         return nodes;
     }
     for (voter, declaration) in voters {
-        nodes.extend(declaration.clone().map(|it| (voter.peer, it)));
+        nodes.extend(
+            declaration
+                .clone()
+                .map(|declaration| (voter.peer, declaration)),
+        );
     }
     for member in host.live() {
         let declaration = host.member().declaration_of(&member);
-        nodes.extend(declaration.map(|it| (member.peer, it)));
+        nodes.extend(declaration.map(|declaration| (member.peer, declaration)));
     }
     nodes
 }

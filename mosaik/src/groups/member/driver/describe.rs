@@ -30,7 +30,9 @@ pub(super) fn begin(
     health: &Checkup,
     catch_up: &mut CatchUp,
 ) -> GroupStatus {
-    let (me, running, membership) = (host.me(), host.running(), host.membership());
+    let me = host.me();
+    let running = host.running();
+    let membership = host.membership();
     let (leader, term) = leader_and_term(host);
     let behind = behind(host);
     let unavailable = (data_loss.why_excluded())
@@ -43,7 +45,9 @@ pub(super) fn begin(
     let superseded = matches!(host.member().status(), Some(Founding::Superseded { .. }))
         || follows_ended(host).is_some();
     let is_current = is_caught_up && behind < MAX_ONLINE_LAG;
-    let votes = membership.as_ref().is_some_and(|it| it.votes(&me));
+    let votes = membership
+        .as_ref()
+        .is_some_and(|membership| membership.votes(&me));
     let machine = running.map(|running| running.machine()).unwrap_or_default();
     let online = unavailable.is_none() && is_current && !superseded;
     GroupStatus {
@@ -136,8 +140,9 @@ fn why_unavailable(
     }
     let me = host.me();
     let follows = running.is_some_and(|running| !running.has_raft());
-    let is_vouched_for = || leader.is_some_and(|it| health.is_vouched_for(host, it));
-    let lacks_quorum = |it: &&Membership| !follows && !host.has_quorum(it) && !is_vouched_for();
+    let is_vouched_for = || leader.is_some_and(|leader| health.is_vouched_for(host, leader));
+    let lacks_quorum =
+        |membership: &&Membership| !follows && !host.has_quorum(membership) && !is_vouched_for();
     if let Some(membership) = membership.filter(lacks_quorum) {
         let quorum = quorum(membership, &host.live());
         if !membership.voters.is_empty() && !quorum.reached() {
@@ -148,7 +153,9 @@ fn why_unavailable(
             });
         }
     }
-    let followed = running.map(|it| it.followed()).unwrap_or_default();
+    let followed = running
+        .map(|running| running.followed())
+        .unwrap_or_default();
     let is_left = followed.leader.is_none() && followed.last_leader.is_some();
     let left = is_left.then_some("its source is not online");
     if let Some(why) = followed.trouble.or(left) {
@@ -181,7 +188,8 @@ fn waits_for_charter(host: &Host) -> Option<String> {
     let running = host.running()?;
     let followed = running.followed();
     followed.no_quorum?;
-    let (charter, source) = (running.charter().charter_id, followed.source?);
+    let charter = running.charter().charter_id;
+    let source = followed.source?;
     Some(format!(
         "charter {charter}, held by {source}, has no quorum as far as that member knows; {} asks all members",
         suggest("group show {}", &[host.shared().name()])

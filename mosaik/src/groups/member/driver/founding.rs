@@ -131,7 +131,8 @@ impl Founding {
         if host.running().is_some() && self.awaited.is_empty() {
             return;
         }
-        let (peer_table, local_member) = (host.peer_table(), host.member());
+        let peer_table = host.peer_table();
+        let local_member = host.member();
         let catalog = peer_table.catalog();
         let mut refused = local_member.refusals();
         // A running replica ties the member to its charter anyway.
@@ -151,7 +152,8 @@ impl Founding {
                 // A writer that `founded_by` leaves out sends no founding message until it holds a charter.
                 let has_no_part = catalog.get(peer).is_some_and(|entry| {
                     let listed = entry.group(local_member.group());
-                    listed.is_none_or(|it| it.charter.is_none() && local_member.is_unnamed(peer))
+                    listed
+                        .is_none_or(|info| info.charter.is_none() && local_member.is_unnamed(peer))
                 });
                 has_no_part
                     || local_member.with_roster(|roster| roster.has_sent_founding_message(peer))

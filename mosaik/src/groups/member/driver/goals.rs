@@ -42,13 +42,14 @@ impl Goals {
         self.released.retain(|peer, since| {
             let mut facts = view.facts.iter();
             since.elapsed() < RELEASED_FOR
-                && facts.any(|(it, facts)| it.peer == *peer && facts.role == Role::Writer)
+                && facts.any(|(member, facts)| member.peer == *peer && facts.role == Role::Writer)
         });
         let step = self.serve(host, view);
         if !self.released.is_empty() {
             let members = view.membership.members();
-            (view.facts)
-                .retain(|it, _| members.contains(it) || !self.released.contains_key(&it.peer));
+            (view.facts).retain(|member, _| {
+                members.contains(member) || !self.released.contains_key(&member.peer)
+            });
         }
         step
     }

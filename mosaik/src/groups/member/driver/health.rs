@@ -124,8 +124,10 @@ impl Checkup {
     pub(super) fn call_roll(&mut self, host: &Host, has_new_peers: bool) {
         let roll = &mut self.roll_call;
         let status = host.raft_status();
-        let membership = status.as_ref().and_then(|it| it.membership.as_ref());
-        let called = membership.map(|it| it.log_id);
+        let membership = status
+            .as_ref()
+            .and_then(|status| status.membership.as_ref());
+        let called = membership.map(|membership| membership.log_id);
         let is_new = std::mem::replace(&mut roll.called, called) != called;
         if !has_new_peers && !is_new && !roll.absences.is_pending() {
             return;
@@ -133,9 +135,12 @@ impl Checkup {
         let configs = membership.into_iter().flat_map(Membership::configs);
         let mut voters: BTreeSet<_> = configs.flatten().copied().collect();
         drop(status);
-        let (local_member, me) = (host.member(), host.me());
+        let local_member = host.member();
+        let me = host.me();
         voters.retain(|voter| voter.peer != me.peer);
-        let unreached = voters.iter().filter(|it| !local_member.is_connected(it));
+        let unreached = voters
+            .iter()
+            .filter(|voter| !local_member.is_connected(voter));
         roll.unreached = unreached.copied().collect();
         roll.sick.clear();
         if called.is_none() {
@@ -152,7 +157,8 @@ impl Checkup {
                 roll.sick.insert(peer, sickness.why.clone());
                 state = Attendance::Sick(sickness.why);
             }
-            let (group, member) = (host.shared().name(), peer.short());
+            let group = host.shared().name();
+            let member = peer.short();
             for line in roll.absences.note(self.began.elapsed(), peer, &state) {
                 match line {
                     Line::Missing(why) => warn!(group, %member, why, "a voter is missing"),
@@ -171,12 +177,13 @@ impl Checkup {
         quiescence: Option<&mut Quiescence>,
         has_new_peers: bool,
     ) {
-        let judged = quiescence.and_then(|it| {
-            if !it.is_quiesced() {
-                return self.judge(host, measured, it.take_rest());
+        let judged = quiescence.and_then(|quiescence| {
+            if !quiescence.is_quiesced() {
+                return self.judge(host, measured, quiescence.take_rest());
             }
             // A quiesced group wakes if a node heartbeat is missing.
-            let (absent, timing) = (it.left_out()?, host.node()?.timing());
+            let absent = quiescence.left_out()?;
+            let timing = host.node()?.timing();
             Some(
                 self.monitor
                     .judge_absent(self.began.elapsed(), timing, absent),
@@ -206,13 +213,15 @@ impl Checkup {
         if let Some(absent) = rested_without {
             // A connection that has closed has woken the group just now.
             let session = |member: &MemberId| host.member().peer_session(member);
-            let contact =
-                |member: &MemberId| session(member).map_or(rt::now(), |it| it.conn.last_contact());
+            let contact = |member: &MemberId| {
+                session(member).map_or(rt::now(), |session| session.conn.last_contact())
+            };
             self.monitor
                 .resume(|member| (!absent.contains(member)).then(|| time(contact(member))));
         }
         let running = host.running()?;
-        let (node, me) = (running.replica().node()?, running.replica().me());
+        let node = running.replica().node()?;
+        let me = running.replica().me();
         let timing = measured.leader_timing(host, running.leader()?)?;
         let status = running.raft_status()?;
         let leader = status.leader?;
@@ -279,7 +288,7 @@ impl Checkup {
         let me = running.replica().me();
         if !running.has_raft() {
             let route = host.shared().routes().borrow().clone();
-            let is_silent = route.is_ok_and(|route| route.is_some_and(|it| it.is_silent()));
+            let is_silent = route.is_ok_and(|route| route.is_some_and(|route| route.is_silent()));
             return is_silent.then(|| blame_leader(leader, Fault::Silent));
         }
         // The leader's verdict comes first, because a member with a stuck disk takes the leader for silent.
@@ -313,8 +322,8 @@ impl Checkup {
         if is_failing || repair.is_out(voter) || !host.member().is_connected(voter) {
             return Reach::Worse;
         }
-        let by_links = host.health_of(voter).map_or(Reach::Equal, |it| {
-            links::reach(&it.unreached, &self.roll_call.unreached)
+        let by_links = host.health_of(voter).map_or(Reach::Equal, |health| {
+            links::reach(&health.unreached, &self.roll_call.unreached)
         });
         let own = host.member().stance().distance;
         match (by_links, host.member().stance_of(voter)) {
@@ -342,12 +351,13 @@ impl Checkup {
         }
         // The distance holds a peak for seconds.
         let fastest = to_majority(host, PeerConnection::fastest_probe);
-        Some(fastest.map_or(distance, |it| it.min(distance)))
+        Some(fastest.map_or(distance, |fastest| fastest.min(distance)))
     }
 
     /// Returns the time at which the lead may move, if this member leads and a voter has better links.
     fn plan_move(&self, host: &Host, repair: &Repair) -> Option<Instant> {
-        let (running, unreached) = (host.running()?, &self.roll_call.unreached);
+        let running = host.running()?;
+        let unreached = &self.roll_call.unreached;
         let is_well_linked = unreached.is_empty() && self.handicap.is_zero();
         if is_well_linked || running.leader() != Some(running.replica().me()) {
             return None;
@@ -355,7 +365,7 @@ impl Checkup {
         let voters = running.membership()?.voters;
         voters
             .iter()
-            .find(|it| self.current_reach(host, repair, it) == Reach::Better)?;
+            .find(|voter| self.current_reach(host, repair, voter) == Reach::Better)?;
         let is_just_lost = |voter: &MemberId| {
             let (lost, ..) = host.member().departure(voter);
             lost.is_some_and(|at| at.elapsed() < BROKEN_FOR)
@@ -369,7 +379,9 @@ impl Checkup {
 
     /// The other voters that are not connected or do not work, each with the reason.
     fn missing(&self, host: &Host, membership: &Membership) -> Vec<(PeerId, String)> {
-        let (roll, me, leads) = (&self.roll_call, host.me(), host.leads());
+        let roll = &self.roll_call;
+        let me = host.me();
+        let leads = host.leads();
         let mut missing = VecMap::new();
         for voter in membership.configs().flatten() {
             // A follower cannot tell whether the leader is silent, or its own disk is stuck.
@@ -392,15 +404,19 @@ impl Checkup {
             && !host
                 .member()
                 .with_roster(|roster| roster.has_unhealthy_peers());
-        let Some(me) = host.replica().filter(|_| !is_whole).map(|it| it.me()) else {
+        let Some(me) = host
+            .replica()
+            .filter(|_| !is_whole)
+            .map(|replica| replica.me())
+        else {
             return Vec::new();
         };
         let voters = membership.configs().flatten();
         // A sick member's last report is out of date.
-        let voters = voters.filter(|it| !self.roll_call.sick.contains_key(&it.peer));
-        let healths = voters.filter_map(|it| Some((*it, host.health_of(it)?)));
+        let voters = voters.filter(|voter| !self.roll_call.sick.contains_key(&voter.peer));
+        let healths = voters.filter_map(|voter| Some((*voter, host.health_of(voter)?)));
         let healths: Vec<_> = healths.chain([(me, self.sent.clone())]).collect();
-        let known = healths.iter().map(|(it, health)| (*it, &**health));
+        let known = healths.iter().map(|(voter, health)| (*voter, &**health));
         links::describe(me, membership, &known.collect())
     }
 }

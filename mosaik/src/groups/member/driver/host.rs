@@ -133,7 +133,7 @@ impl Host {
     pub(super) fn is_unattended(&self) -> bool {
         self.member
             .declarations()
-            .all(|it| it.founders == 1 && !it.durable)
+            .all(|declaration| declaration.founders == 1 && !declaration.durable)
     }
 
     /// Whether this member and all voters declare one founder.
@@ -213,7 +213,7 @@ impl Host {
 
     /// The charter of the running replica.
     pub(super) fn charter_id(&self) -> Option<CharterId> {
-        self.running().map(|it| it.charter().charter_id)
+        self.running().map(|running| running.charter().charter_id)
     }
 
     /// The charter of the running or suspended replica.
@@ -245,21 +245,23 @@ impl Host {
     /// Returns this member and all connected members that do not run another charter.
     pub(super) fn live(&self) -> BTreeSet<MemberId> {
         let sessions = self.member.peer_sessions().into_iter();
-        let members = sessions.map(|it| it.member).chain([self.me()]);
+        let members = sessions.map(|session| session.member).chain([self.me()]);
         let is_live = |member: &MemberId| self.member.is_live(member, self.own_charter());
         members.filter(is_live).collect()
     }
 
     /// Whether the live members are a quorum. Each turn asks this several times, so it allocates nothing.
     pub(super) fn has_quorum(&self, membership: &Membership) -> bool {
-        membership.is_quorum(|it| self.member.is_live(it, self.own_charter()))
+        membership.is_quorum(|member| self.member.is_live(member, self.own_charter()))
     }
 
     /// Whether Raft runs, and the live members are a quorum.
     fn reaches_quorum(&self) -> bool {
         let status = self.raft_status();
-        let membership = status.as_ref().and_then(|it| it.membership.as_ref());
-        membership.is_some_and(|it| self.has_quorum(it))
+        let membership = status
+            .as_ref()
+            .and_then(|status| status.membership.as_ref());
+        membership.is_some_and(|membership| self.has_quorum(membership))
     }
 
     /// The health that another member has sent under the running charter.
@@ -285,7 +287,8 @@ impl Host {
             peer: parts.shared.peer(),
             boot: state.boot,
         };
-        let (shared, resolved) = (parts.shared.clone(), parts.resolved.clone());
+        let shared = parts.shared.clone();
+        let resolved = parts.resolved.clone();
         let found = resolved.durable.then(|| found(&state));
         let run = Run {
             peer: me.peer,
@@ -326,7 +329,8 @@ impl Host {
 
     pub(super) fn keep(&mut self, charter_id: Option<CharterId>) {
         self.kept = charter_id;
-        self.forgotten.take_if(|it| Some(*it) == charter_id);
+        self.forgotten
+            .take_if(|forgotten| Some(*forgotten) == charter_id);
     }
 
     /// Takes a new replica, calls `prepare`, and then lets the replica serve requests.
@@ -398,7 +402,10 @@ impl Host {
             Some(halt) => return Err(DriverExit::halted(halt)),
             None => {}
         }
-        if let Some(reason) = running.raft_status().and_then(|it| it.stopped.clone()) {
+        if let Some(reason) = running
+            .raft_status()
+            .and_then(|status| status.stopped.clone())
+        {
             return Ok(Some(Request::Rebuild(running.charter().clone(), reason)));
         }
         if running.report(&self.member, &machine) {
@@ -481,7 +488,7 @@ impl Host {
         known
             .into_iter()
             .flatten()
-            .find(|it| !self.has_forgotten(*it))
+            .find(|charter_id| !self.has_forgotten(*charter_id))
     }
 
     /// A writer that has held a charter never founds again, because that history may live on elsewhere.
@@ -705,8 +712,8 @@ impl Host {
         also.push(Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name)));
         // A writer outside the membership has no vote, and the descendant's terms must follow those of the log.
         let (purged, last) = self.log.ends();
-        let term = last.or(purged).map_or(0, |it| it.term);
-        if self.log.vote().map_or(0, |it| it.term) < term {
+        let term = last.or(purged).map_or(0, |last| last.term);
+        if self.log.vote().map_or(0, |vote| vote.term) < term {
             also.push(Op::Vote(Vote {
                 term,
                 candidate: self.me(),
@@ -758,7 +765,10 @@ impl Host {
 
     /// Returns the in-memory store of this charter. Drops the store of any other charter.
     fn memory_store(&mut self, id: CharterId) -> SnapshotStore {
-        let store = self.snapshots.take().filter(|it| it.charter_id() == id);
+        let store = self
+            .snapshots
+            .take()
+            .filter(|store| store.charter_id() == id);
         let store = store.unwrap_or_else(|| SnapshotStore::memory(self.group(), id));
         self.snapshots.insert(store).clone()
     }

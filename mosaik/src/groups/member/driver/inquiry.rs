@@ -63,16 +63,17 @@ impl Inquiry {
 
     fn ask_new_nodes(&mut self, host: &Host, writers: &VecMap<PeerId, Writer>) {
         let catalog = host.peer_table().catalog();
-        self.asked.retain(|it| catalog.contains(it));
-        let unconnected = writers.iter().filter(|(_, it)| it.boot.is_none());
+        self.asked.retain(|peer| catalog.contains(peer));
+        let unconnected = writers.iter().filter(|(_, writer)| writer.boot.is_none());
         for (peer, _) in unconnected.filter(|(peer, _)| catalog.contains(peer)) {
             self.ask(host, *peer, PATIENCE);
         }
-        let is_unlisted =
-            |it: &Entry| it.group(host.group()).is_none() && !writers.contains_key(&it.peer());
+        let is_unlisted = |entry: &Entry| {
+            entry.group(host.group()).is_none() && !writers.contains_key(&entry.peer())
+        };
         let mut unlisted: Vec<_> = catalog.iter().filter(is_unlisted).collect();
         let may_be_crowded = 1 + writers.len() + unlisted.len() >= 2 * host.resolved().founders;
-        unlisted.order_by_key(|it| Reverse(it.started()));
+        unlisted.order_by_key(|entry| Reverse(entry.started()));
         let now = UNIX_EPOCH + Duration::from_millis(rt::unix_millis());
         for node in unlisted.iter().take(MAX_ASKED) {
             if now.duration_since(node.started()).unwrap_or_default() < YOUNG {

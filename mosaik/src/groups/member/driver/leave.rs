@@ -91,13 +91,18 @@ impl Departure {
                 .is_none_or(|last| last.term < term)
         });
         (host.leads() || self.has_led && lacks_first_entry)
-            && host.membership().is_some_and(|it| it.voters.len() > 1)
+            && host
+                .membership()
+                .is_some_and(|membership| membership.voters.len() > 1)
             && self.began.elapsed() < HAND_OVER
     }
 
     /// Ends the intake of entries. Returns whether the last snapshot would lack an entry that this member has acknowledged.
     fn awaits_last_commit(&mut self, host: &Host) -> bool {
-        let (Some(node), Some(replica)) = (host.node(), host.replica()) else {
+        let Some(node) = host.node() else {
+            return false;
+        };
+        let Some(replica) = host.replica() else {
             return false;
         };
         let taken = node.close_intake().map(|last| last.index);
@@ -117,7 +122,8 @@ impl Departure {
 
     fn awaits_removal(&mut self, host: &Host) -> bool {
         let membership = host.membership();
-        let is_listed = (membership.as_ref()).is_some_and(|it| it.members().contains(&host.me()));
+        let is_listed = (membership.as_ref())
+            .is_some_and(|membership| membership.members().contains(&host.me()));
         self.was_listed |= is_listed || host.is_announced();
         let leaves = host.stop_request() == Stop::Leave;
         let limit = if leaves { REMOVAL } else { REMOVAL_AT_SHUTDOWN };
@@ -128,7 +134,10 @@ impl Departure {
             self.available_at = rt::now();
         }
         // The node keeps running after a `leave`, so the member can wait for absent voters.
-        if leaves && host.is_announced() && membership.is_some_and(|it| has_fellow(host, &it)) {
+        if leaves
+            && host.is_announced()
+            && membership.is_some_and(|membership| has_fellow(host, &membership))
+        {
             return true;
         }
         // Once Raft has answered a leader, a promotion may be in flight. So a learner waits too.
@@ -174,7 +183,7 @@ fn has_fellow(host: &Host, membership: &Membership) -> bool {
 fn has_heir(host: &Host) -> bool {
     let needs_disk = host
         .running()
-        .is_some_and(|it| host.needs_disk(it.charter()));
+        .is_some_and(|running| host.needs_disk(running.charter()));
     let can_vote = |is_durable: bool| is_durable || !needs_disk;
     can_vote(host.resolved().durable)
         && host.member().peer_sessions().iter().any(|session| {
@@ -194,9 +203,10 @@ fn stays(host: &Host, member: &MemberId) -> bool {
 /// Whether the group has a quorum of working voters only with this member. A member without peers
 /// leaves nobody behind.
 fn is_needed_for_quorum(host: &Host) -> bool {
-    let (Some(membership), mut live) = (host.membership(), host.live()) else {
+    let Some(membership) = host.membership() else {
         return false;
     };
+    let mut live = host.live();
     let has_peers = live.iter().any(|member| stays(host, member));
     let missing = host.shared().status().borrow().missing.clone();
     live.retain(|member| missing.iter().all(|(peer, _)| *peer != member.peer));
@@ -207,12 +217,13 @@ fn is_needed_for_quorum(host: &Host) -> bool {
 
 /// Whether other members may still count on this member's vote.
 pub(super) fn keeps_vote(host: &Host) -> bool {
-    (host.membership()).is_none_or(|it| it.votes(&host.me()) && it.members().len() > 1)
+    (host.membership())
+        .is_none_or(|membership| membership.votes(&host.me()) && membership.members().len() > 1)
 }
 
 /// If the member will start again from its log, lets its replica leave a snapshot.
 pub(super) fn plan_last_snapshot(host: &Host) {
-    let is_erased = host.shared().seat().is_some_and(|it| it.exit.is_some());
+    let is_erased = host.shared().seat().is_some_and(|seat| seat.exit.is_some());
     if let Some(replica) = host.replica()
         && host.stop_request() == Stop::Shutdown
         && !is_erased
@@ -259,7 +270,9 @@ pub(super) async fn save_for_host(host: &mut Host) {
         None => Ok(true),
     };
     match saved {
-        Ok(true) => host.shared().wish(|it| it.seat.exit = Some(Exit::Saved)),
+        Ok(true) => host
+            .shared()
+            .wish(|wishes| wishes.seat.exit = Some(Exit::Saved)),
         Ok(false) => {}
         Err(error) => warn!(?error, "the state of the key is not saved"),
     }
@@ -321,7 +334,9 @@ async fn last_membership(
         .inspect_err(|error| debug!(%error, "cannot read the last membership"))
         .ok()?;
     let cut = records.first().map(|record| record.id) != Some(last);
-    let later = records.iter().rfind(|it| it.kind == Kind::Membership);
+    let later = records
+        .iter()
+        .rfind(|record| record.kind == Kind::Membership);
     let membership = later.map_or(known.membership, |record| record.id);
     (!cut).then_some(LastMembership {
         membership,

@@ -164,10 +164,14 @@ impl MembershipChanges {
         is_quiesced: bool,
     ) {
         self.content = false;
-        let Some((running, status)) = host.running().and_then(|it| Some((it, it.raft()?))) else {
+        let Some((running, status)) = host
+            .running()
+            .and_then(|running| Some((running, running.raft()?)))
+        else {
             return;
         };
-        let (replica, timing) = (running.replica(), running.charter().timing);
+        let replica = running.replica();
+        let timing = running.charter().timing;
         let current = host.node().map_or(timing, raft::Node::timing);
         let lease = current.election_max;
         let heartbeat = timing.heartbeat.max(current.heartbeat);
@@ -195,9 +199,9 @@ impl MembershipChanges {
         evict(host, &view);
         let is_own_time = view.options.evict_after == host.resolved().options.evict_after;
         if host.resolved().replaces_soon() && is_own_time && !host.is_on_disk(running.charter()) {
-            let answered = |it: &MemberId| replica.node()?.last_answer(it);
-            view.replace_soon(lease, |it| {
-                answered(it).map_or(Duration::MAX, |at| at.elapsed())
+            let answered = |member: &MemberId| replica.node()?.last_answer(member);
+            view.replace_soon(lease, |member| {
+                answered(member).map_or(Duration::MAX, |at| at.elapsed())
             });
         }
         if is_quiesced {
@@ -212,11 +216,11 @@ impl MembershipChanges {
         let ordered = ordered.map(|step| membership::Change { based_on, step });
         let (change, reasons) = membership::decide(&view);
         self.placement.schedule(&reasons);
-        let is_paused = |it: &_| matches!(it, membership::Reason::HandOverPaused { .. });
+        let is_paused = |reason: &_| matches!(reason, membership::Reason::HandOverPaused { .. });
         let is_paused = reasons.iter().any(is_paused);
         // The next leader would not know the operator's goal.
-        let change =
-            change.filter(|it| self.goals.is_idle() || !matches!(it.step, Step::MoveLead(_)));
+        let change = change
+            .filter(|change| self.goals.is_idle() || !matches!(change.step, Step::MoveLead(_)));
         self.reasons = reasons;
         let has_lease = status.confirmed.is_some() || view.membership.has_single_voter();
         if ordered.is_none() && !has_lease {
@@ -305,8 +309,8 @@ impl MembershipChanges {
                 silent_for,
                 superseded: death == Some(membership::Death::Superseded),
                 departed: death == Some(membership::Death::Departed),
-                leaving: left || rolled_back.iter().any(|(it, _)| it == member),
-                preference: session.map_or(Preference::Neutral, |it| it.preference),
+                leaving: left || rolled_back.iter().any(|(affected, _)| affected == member),
+                preference: session.map_or(Preference::Neutral, |session| session.preference),
                 is_unfit: repair.is_out(member),
                 site: None,
                 is_steady: false,
@@ -345,7 +349,8 @@ fn evict(host: &Host, view: &View) {
     if !view.confirmed || !view.membership.committed {
         return;
     }
-    let (members, group) = (view.membership.members(), host.group());
+    let members = view.membership.members();
+    let group = host.group();
     let removed = |to: MemberId| Control::Removed {
         group,
         from: view.leader.boot,
@@ -362,7 +367,11 @@ fn evict(host: &Host, view: &View) {
             Some(charter_id) => Some(charter_id) == host.charter_id(),
             // A learner can resign before it announces the charter. The notice would erase a disk of any charter.
             None => {
-                !session.durable && view.facts.get(&session.member).is_some_and(|it| it.leaving)
+                !session.durable
+                    && view
+                        .facts
+                        .get(&session.member)
+                        .is_some_and(|facts| facts.leaving)
             }
         };
         if is_ours && !members.contains(&session.member) {

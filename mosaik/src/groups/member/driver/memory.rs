@@ -125,7 +125,7 @@ impl Memory {
         let is_idle = host.running().is_none() && matches!(status.phase, Phase::Founding(_));
         let idle = || (is_idle && !host.member().record().is_bound()).then(|| host.held())?;
         let stranded = self.stranded().filter(|_| !status.online);
-        status.held = stranded.map(|it| it.charter_id).or_else(idle);
+        status.held = stranded.map(|log| log.charter_id).or_else(idle);
         let Some(charter) = status.held else {
             return;
         };
@@ -185,8 +185,10 @@ impl Memory {
         let is_asked = recovery.is_asked() || self.is_overdue(host);
         let log = own_log(host, is_asked);
         let is_served = |id: &CharterId| !host.member().served(*id).is_zero();
-        self.follows = log.map(|it| it.charter_id).filter(is_served);
-        self.stranded = log.filter(|_| self.follows.is_none()).map(|it| (it, since));
+        self.follows = log.map(|log| log.charter_id).filter(is_served);
+        self.stranded = log
+            .filter(|_| self.follows.is_none())
+            .map(|log| (log, since));
         self.waits = holder;
         if let Some(ours) = host.dormant() {
             let next = self.successor(host, ours);
@@ -215,9 +217,9 @@ impl Memory {
         let voters = state
             .membership
             .iter()
-            .flat_map(|it| it.configs().flatten());
+            .flat_map(|membership| membership.configs().flatten());
         let unfenced = voters
-            .filter(|it| host.member().departure(it).1.is_none())
+            .filter(|voter| host.member().departure(voter).1.is_none())
             .copied()
             .collect();
         let charter = descendant(host, log.charter_id, state.floor);
@@ -236,8 +238,12 @@ impl Memory {
 
     /// The announced charter that replaces the dormant log of `ours`.
     fn successor(&mut self, host: &Host, ours: CharterId) -> Option<CharterId> {
-        let (mut announced, now) = (host.member().candidates(), rt::now());
-        if let Some(own) = announced.iter().find(|it| it.charter.charter_id == ours) {
+        let mut announced = host.member().candidates();
+        let now = rt::now();
+        if let Some(own) = announced
+            .iter()
+            .find(|announced| announced.charter.charter_id == ours)
+        {
             // A charter that has ended claims no commands.
             self.pinned_until = if own.commands {
                 now + KEEPS_CHARTER
@@ -245,37 +251,42 @@ impl Memory {
                 now
             };
         }
-        announced.retain(|it| {
-            let id = it.charter.charter_id;
+        announced.retain(|announced| {
+            let id = announced.charter.charter_id;
             let is_due = id == ours
-                || it.charter.succeeds(ours)
+                || announced.charter.succeeds(ours)
                 || self.next == Some(id)
                 || self.pinned_until <= now;
-            is_due && it.serves()
+            is_due && announced.serves()
         });
-        joins_first(&announced, self.next.or(Some(ours))).map(|it| it.charter.charter_id)
+        joins_first(&announced, self.next.or(Some(ours)))
+            .map(|announced| announced.charter.charter_id)
     }
 
     /// Whether a stranded writer asks for a recovery, and this writer must found the descendant now.
     fn is_founder(&mut self, host: &Host, own: Stranded, since: Instant) -> bool {
-        let (member, me) = (host.member(), host.me());
+        let member = host.member();
+        let me = host.me();
         let others = member.stances();
         let logs = others
             .iter()
-            .filter_map(|(it, stance)| Some((*it, stance.stranded?)))
+            .filter_map(|(writer, stance)| Some((*writer, stance.stranded?)))
             .chain([(me, own)]);
         let logs = logs.filter(|(_, log)| log.charter_id == own.charter_id);
-        let named: Vec<_> = others.iter().filter_map(|(_, it)| it.defers_to).collect();
-        let is_chosen = !named.is_empty() && named.iter().all(|it| *it == me);
+        let named: Vec<_> = others
+            .iter()
+            .filter_map(|(_, stance)| stance.defers_to)
+            .collect();
+        let is_chosen = !named.is_empty() && named.iter().all(|writer| *writer == me);
         let is_followed = others
             .iter()
-            .any(|(_, it)| it.follows == Some(own.charter_id));
+            .any(|(_, stance)| stance.follows == Some(own.charter_id));
         if !is_chosen && !logs.clone().any(|(_, log)| log.is_asked) {
             return false;
         }
         let best = logs
-            .max_by_key(|(it, log)| (log.last, Reverse(*it)))
-            .map_or(me, |(it, _)| it);
+            .max_by_key(|(writer, log)| (log.last, Reverse(*writer)))
+            .map_or(me, |(writer, _)| writer);
         // A writer that has founded is no longer stranded, and announces its charter a little later.
         let founds = |tie| match tie {
             Tie::Bound => true,
@@ -283,7 +294,7 @@ impl Memory {
         };
         let is_founded = others
             .iter()
-            .any(|(_, it)| it.stranded.is_none() && it.ballot.tie.is_some_and(founds));
+            .any(|(_, stance)| stance.stranded.is_none() && stance.ballot.tie.is_some_and(founds));
         self.waits = if is_founded || has_descendant(host, own.charter_id) {
             Some("another writer has founded a charter".into())
         } else if let Some(waits) = later_charter(host, own.charter_id) {
@@ -312,8 +323,9 @@ impl Memory {
 pub(super) fn followed(host: &Host) -> Option<&Charter> {
     let running = host
         .running()
-        .filter(|it| !it.has_raft() && !host.is_development())?;
-    let (charter, machine) = (running.charter(), running.machine());
+        .filter(|running| !running.has_raft() && !host.is_development())?;
+    let charter = running.charter();
+    let machine = running.machine();
     let holds = machine.is_established()
         && machine.superseded.is_none()
         && (host.is_on_disk(charter) || host.was_online(charter.charter_id))
@@ -322,12 +334,14 @@ pub(super) fn followed(host: &Host) -> Option<&Charter> {
 }
 
 fn is_volatile(host: &Host) -> bool {
-    followed(host).is_some_and(|it| !host.is_on_disk(it))
+    followed(host).is_some_and(|charter| !host.is_on_disk(charter))
 }
 
 /// The log that this writer holds outside the membership, if a descendant could start from it.
 fn own_log(host: &Host, is_asked: bool) -> Option<Stranded> {
-    let charter_id = host.dormant().or(followed(host).map(|it| it.charter_id))?;
+    let charter_id = host
+        .dormant()
+        .or(followed(host).map(|charter| charter.charter_id))?;
     let (purged, last) = host.log().ends();
     // A log in memory must not become the only copy of a durable charter.
     let is_fit = host.resolved().durable || is_volatile(host);
@@ -342,12 +356,13 @@ fn has_descendant(host: &Host, of: CharterId) -> bool {
     host.member()
         .rivals(of)
         .iter()
-        .any(|it| it.charter.succeeds(of))
+        .any(|rival| rival.charter.succeeds(of))
 }
 
 /// Makes a descendant from the id alone, because a dormant log does not store its charter.
 fn descendant(host: &Host, parent: CharterId, floor: u64) -> Charter {
-    let (member, known) = (host.member(), followed(host));
+    let member = host.member();
+    let known = followed(host);
     let epoch = known
         .map_or(fencing::epoch_of_id(parent), fencing::epoch)
         .max(floor);
@@ -356,7 +371,9 @@ fn descendant(host: &Host, parent: CharterId, floor: u64) -> Charter {
         group: host.group(),
         founders: BTreeSet::from([host.me()]),
         parent: Some(parent),
-        generation: known.map_or(0, |it| it.generation).saturating_add(1),
+        generation: known
+            .map_or(0, |charter| charter.generation)
+            .saturating_add(1),
         round: member.record().round.saturating_add(1),
         timing: member.timing(),
         terms: member.terms(),

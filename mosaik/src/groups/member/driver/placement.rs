@@ -22,7 +22,8 @@ const TRANSFER: Duration = Duration::from_secs(2);
 
 /// Sends this member's standing to its peers if the standing has changed. Returns whether it has.
 pub(super) fn share_standing(host: &Host) -> bool {
-    let (member, spreading) = (host.member(), host.peer_table().spreading());
+    let member = host.member();
+    let spreading = host.peer_table().spreading();
     let mut wishes = *host.shared().wishes().borrow();
     if let Some(replica) = host.replica() {
         wishes.is_failing |= replica.comparison().recorder().gates().avoids_lead();
@@ -86,12 +87,15 @@ impl Placement {
                 continue;
             }
             let session = host.member().peer_session(&member);
-            let stint = (session.map(|it| it.serial), view.preference(&member));
+            let stint = (
+                session.map(|session| session.serial),
+                view.preference(&member),
+            );
             let known = before.get(&member).filter(|(known, _)| *known == stint);
             let since = known.map_or_else(rt::now, |(_, since)| *since);
             self.working.insert(member, (stint, since));
             (view.facts.entry(member))
-                .and_modify(|it| it.is_steady = since.elapsed() >= STEADY_AFTER);
+                .and_modify(|facts| facts.is_steady = since.elapsed() >= STEADY_AFTER);
         }
     }
 
@@ -138,7 +142,12 @@ pub(super) fn guard(
         // The failure detector takes seconds to notice a crash, and only a new entry shows whether a disk works.
         let fenced = rt::timeout(TRANSFER, replica.fence()).await;
         fenced.map_err(|_| ChangeError::Outdated)??;
-        let stored = join_all(needed.iter().map(|it| node.is_ready(it, ready(true)))).await;
+        let stored = join_all(
+            needed
+                .iter()
+                .map(|member| node.is_ready(member, ready(true))),
+        )
+        .await;
         if stored.contains(&false) {
             return Err(ChangeError::Outdated);
         }
@@ -155,7 +164,8 @@ pub(super) fn guard(
 
 /// All versions must compute the same rank, or their leaders would undo each other's moves.
 fn rank(group: GroupId, peer: PeerId) -> u64 {
-    let (mut hasher, mut bytes) = (blake3::Hasher::new(), [0; 8]);
+    let mut hasher = blake3::Hasher::new();
+    let mut bytes = [0; 8];
     hasher.update(group.as_bytes()).update(peer.as_bytes());
     hasher.finalize_xof().fill(&mut bytes);
     u64::from_le_bytes(bytes)

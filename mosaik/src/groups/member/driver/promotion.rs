@@ -50,26 +50,34 @@ impl Promotion {
 
     /// Returns `None` while the membership is unknown.
     fn awaits_vote(&self, host: &Host, online_for: Duration) -> Option<bool> {
-        let (running, member, me) = (host.running()?, host.member(), host.me());
+        let running = host.running()?;
+        let member = host.member();
+        let me = host.me();
         let charter = running.charter();
         if !member.writer() || (host.needs_disk(charter) && !host.resolved().durable) {
             return Some(false);
         }
         let membership = running.machine().membership?;
         let is_passed_over = self.returns_to == Some(charter.charter_id)
-            && membership.members().iter().all(|it| it.peer != me.peer)
-            && membership.learners.iter().any(|it| member.is_connected(it));
+            && membership
+                .members()
+                .iter()
+                .all(|member| member.peer != me.peer)
+            && membership
+                .learners
+                .iter()
+                .any(|learner| member.is_connected(learner));
         if is_passed_over || membership.configs().all(|voters| voters.contains(&me)) {
             return Some(false);
         }
         // A voter that only this writer cannot reach is not replaced.
         let report = running.leader().and_then(|leader| host.health_of(&leader));
         let is_lost_to_leader = |voter: &MemberId| match &report {
-            Some(it) => {
-                let lease = it.timing.unwrap_or_default().election_max;
+            Some(health) => {
+                let lease = health.timing.unwrap_or_default().election_max;
                 online_for < lease * REPORTED_WITHIN
-                    || it.unreached.contains(voter)
-                    || it.verdict.failing.contains_key(voter)
+                    || health.unreached.contains(voter)
+                    || health.verdict.failing.contains_key(voter)
             }
             // A leader before version 0.1.2 reports nothing.
             None => online_for < host.resolved().options.evict_after.saturating_mul(2),

@@ -68,7 +68,7 @@ impl Quiescence {
 
     /// The members without which this leader has quiesced. The set is never empty.
     pub(super) fn left_out(&self) -> Option<&BTreeSet<MemberId>> {
-        Some(&self.absent).filter(|it| self.is_quiesced() && !it.is_empty())
+        Some(&self.absent).filter(|absent| self.is_quiesced() && !absent.is_empty())
     }
 
     /// If the group has quiesced since the last call, returns the members that were left out.
@@ -116,7 +116,11 @@ impl Quiescence {
     /// Passes an event to the protocol and executes the outputs. `content` says that the membership
     /// needs no change.
     pub(super) fn handle(&mut self, host: &Host, timing: &Measured, content: bool, event: Event) {
-        let Some((status, node)) = host.running().and_then(|it| it.raft()).zip(host.node()) else {
+        let Some((status, node)) = host
+            .running()
+            .and_then(|running| running.raft())
+            .zip(host.node())
+        else {
             return;
         };
         self.update_absent(host, &status, node);
@@ -154,13 +158,11 @@ impl Quiescence {
         };
         if self.quiesce.has_begun() {
             let since = Some(self.absent_since);
-            return self.absent.retain(|it| last_contact(it) < since);
+            return self.absent.retain(|member| last_contact(member) < since);
         }
         self.absent.clear();
-        let (me, is_crowded) = (
-            host.me(),
-            self.awake.as_ref().is_some_and(Awake::is_one_of_many),
-        );
+        let me = host.me();
+        let is_crowded = self.awake.as_ref().is_some_and(Awake::is_one_of_many);
         let membership = status
             .membership
             .as_ref()
@@ -172,8 +174,10 @@ impl Quiescence {
         let base = host.resolved().timing.unwrap_or(running.charter().timing);
         let lease = base.min(node.timing()).election_max;
         let mut absent = membership.members();
-        absent.retain(|it| *it != me && last_contact(it).is_none_or(|at| at.elapsed() >= lease));
-        if membership.is_quorum(|it| !absent.contains(it)) {
+        absent.retain(|member| {
+            *member != me && last_contact(member).is_none_or(|at| at.elapsed() >= lease)
+        });
+        if membership.is_quorum(|member| !absent.contains(member)) {
             (self.absent, self.absent_since) = (absent, rt::now());
         }
     }
@@ -188,7 +192,8 @@ impl Quiescence {
         let leader = running.leader();
         let led = leader.and_then(|leader| measured.leader_timing(host, leader));
         let led = led.unwrap_or(timing);
-        let (min, max) = (led.election_min, led.election_max);
+        let min = led.election_min;
+        let max = led.election_max;
         let watched = (!watch.show.is_empty()).then(|| WatchGuard {
             local_member: host.member().clone(),
             peers: watch.show.iter().map(|member| member.peer).collect(),
@@ -215,7 +220,7 @@ fn facts(
     let me = host.me();
     let membership = status.membership.as_ref();
     let mut others = membership.map(|known| known.members()).unwrap_or_default();
-    others.retain(|it| *it != me && !absent.contains(it));
+    others.retain(|member| *member != me && !absent.contains(member));
     Facts {
         me,
         leader: status.leader,

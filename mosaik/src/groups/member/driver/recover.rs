@@ -246,7 +246,8 @@ impl Recovery {
             }
         };
         let lasting = self.lasting(lost.charter.charter_id);
-        let (since, stopped_for) = (lasting.since, lasting.stopped_for);
+        let since = lasting.since;
+        let stopped_for = lasting.stopped_for;
         let reports = reports(host, &lost);
         let loss = self.loss(host, &lost, since, &reports);
         let next = match self.known(host, rivals, &lost.charter, &loss, stopped_for) {
@@ -321,7 +322,7 @@ impl Recovery {
         let has_disk = |member: &MemberId| {
             host.member()
                 .peer_session(member)
-                .is_some_and(|it| it.durable)
+                .is_some_and(|session| session.durable)
         };
         let durable = host.is_on_disk(&lost.charter) || reports.keys().any(has_disk);
         let others = reports.iter().map(|(member, report)| {
@@ -358,7 +359,9 @@ impl Recovery {
 
     /// Sends this member's log position and intent to the other members.
     fn report(&mut self, host: &Host, lost: &LostCharter, names: Option<MemberId>, bound: bool) {
-        let (me, group, now) = (host.me(), host.group(), rt::now());
+        let me = host.me();
+        let group = host.group();
+        let now = rt::now();
         let report = Report {
             charter_id: lost.charter.charter_id,
             last: lost.replica.last,
@@ -591,9 +594,8 @@ fn lost(host: &Host, is_leaving: bool) -> Result<LostCharter, RecoverError> {
     let running = host.running().ok_or(RecoverError::NotMember)?;
     let charter = running.charter();
     let status = running.raft_status().ok_or(RecoverError::NotMember)?;
-    let (Some(membership), Some(last)) = (&status.membership, status.last) else {
-        return Err(RecoverError::NotMember);
-    };
+    let membership = status.membership.as_ref().ok_or(RecoverError::NotMember)?;
+    let last = status.last.ok_or(RecoverError::NotMember)?;
     if running.machine().superseded.is_some() {
         return Err(RecoverError::Superseded);
     }
@@ -623,7 +625,8 @@ fn lost(host: &Host, is_leaving: bool) -> Result<LostCharter, RecoverError> {
 
 /// Returns the valid reports of the charter's other connected members.
 fn reports(host: &Host, lost: &LostCharter) -> VecMap<MemberId, Report> {
-    let (now, members) = (rt::now(), lost.membership.members());
+    let now = rt::now();
+    let members = lost.membership.members();
     let sessions = host.member().peer_sessions();
     let reports = sessions.iter().filter_map(|peer_session| {
         let (at, report) = peer_session.report?;
@@ -683,8 +686,8 @@ pub(super) fn unheard_holder<'a>(
 /// Describes a stranded writer that has the state of a later charter. A descendant of `ours` would lack that state.
 pub(super) fn later_charter(host: &Host, ours: CharterId) -> Option<String> {
     let date = |id| (fencing::epoch_of_id(id), id);
-    host.member().stances().iter().find_map(|(holder, it)| {
-        let later = it.stranded?.charter_id;
+    host.member().stances().iter().find_map(|(holder, stance)| {
+        let later = stance.stranded?.charter_id;
         (date(later) > date(ours)).then(|| {
             format!("{holder} has the state of the later charter {later}; recover on that node, or end that charter")
         })
@@ -695,10 +698,10 @@ pub(super) fn later_charter(host: &Host, ours: CharterId) -> Option<String> {
 fn stranded_logs(host: &Host, lost: &LostCharter) -> impl Iterator<Item = (MemberId, Stranded)> {
     let is_fit = |writer| {
         let session = host.member().peer_session(&writer);
-        session.is_some_and(|it| it.durable || !host.needs_disk(&lost.charter))
+        session.is_some_and(|session| session.durable || !host.needs_disk(&lost.charter))
     };
     let stances = host.member().stances().into_iter();
-    let logs = stances.filter_map(|(writer, it)| Some((writer, it.stranded?)));
+    let logs = stances.filter_map(|(writer, stance)| Some((writer, stance.stranded?)));
     logs.filter(move |(writer, log)| log.charter_id == lost.charter.charter_id && is_fit(*writer))
 }
 
@@ -711,18 +714,23 @@ fn later_writer(
 ) -> Option<MemberId> {
     // A writer that has founded is no longer stranded, and announces its charter a little later.
     let has_founded = |writer: &MemberId| {
-        let tie = host.member().stance_of(writer).and_then(|it| it.ballot.tie);
-        tie.is_some_and(|it| it != Tie::Holds(lost.charter.charter_id))
+        let tie = host
+            .member()
+            .stance_of(writer)
+            .and_then(|stance| stance.ballot.tie);
+        tie.is_some_and(|tie| tie != Tie::Holds(lost.charter.charter_id))
     };
     let best = stranded_logs(host, lost).max_by_key(|(writer, log)| (log.last, Reverse(*writer)));
     // A survivor of a version before 0.1.3 would found a second descendant.
     let is_behind = |log: Stranded| {
         let mut survivors = loss.survivors.iter();
-        survivors.all(|(member, it)| it.last < log.last && host.member().knows_stance(&member.peer))
+        survivors.all(|(member, survivor)| {
+            survivor.last < log.last && host.member().knows_stance(&member.peer)
+        })
     };
     let later = best.filter(|(_, log)| is_behind(*log));
     stopped_for
-        .filter(|it| !lost.membership.members().contains(it))
+        .filter(|writer| !lost.membership.members().contains(writer))
         .filter(has_founded)
         .or(later.map(|(writer, _)| writer))
 }
@@ -757,7 +765,7 @@ fn step(
     let stances = host.member().stances();
     let followers = stances
         .iter()
-        .filter(|(_, it)| it.follows == Some(lost.charter.charter_id));
+        .filter(|(_, stance)| stance.follows == Some(lost.charter.charter_id));
     if let Some(list) = list(silent.chain(followers.map(|(writer, _)| writer))) {
         let waits =
             format!("these peers are connected and do not report that the quorum is lost: {list}");

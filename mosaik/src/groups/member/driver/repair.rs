@@ -300,7 +300,8 @@ impl Repair {
 
     /// Passes the peers to the comparison, and takes its finding.
     fn read_finding(&mut self, host: &mut Host, has_new_peers: bool) {
-        let (member, me) = (host.member().clone(), host.me());
+        let member = host.member().clone();
+        let me = host.me();
         let membership = host.membership();
         let is_online = host.is_online();
         let Some(running) = host.running_mut() else {
@@ -309,7 +310,11 @@ impl Repair {
         let comparison = running.replica().comparison().clone();
         let is_new = comparison.set_status(membership.as_ref(), is_online);
         if has_new_peers || is_new {
-            let votes = |member: &MemberId| membership.as_ref().is_some_and(|it| it.votes(member));
+            let votes = |member: &MemberId| {
+                membership
+                    .as_ref()
+                    .is_some_and(|membership| membership.votes(member))
+            };
             let mut peers = member.peer_sessions();
             peers.retain(|session| votes(&me) || votes(&session.member));
             running.inform(&member, peers);
@@ -354,16 +359,21 @@ impl Repair {
         source: PeerSession,
     ) -> BoxFuture<'static, Fetched> {
         let replica = host.replica();
-        let applied = replica.map(|it| it.comparison().recorder().position());
+        let applied = replica.map(|replica| replica.comparison().recorder().position());
         let purged = host.log().ends().0.map(|purged| purged.index);
-        let least = applied.and_then(|it| it.index).max(purged).unwrap_or(0);
+        let least = applied
+            .and_then(|position| position.index)
+            .max(purged)
+            .unwrap_or(0);
         let kind = Kind::Snapshot { least };
         let header = header(host.member(), id, source.member, kind);
         let is_ordered = self.order.is_some();
         let has_saved = self.exports.has_current.clone();
         // No majority backs an order, so the state that it replaces is always saved.
         let saves = is_ordered || self.exports.is_due();
-        let image = replica.filter(|_| saves).and_then(|it| it.image());
+        let image = replica
+            .filter(|_| saves)
+            .and_then(|replica| replica.image());
         let saving = image.map(|image| host.parts().save_state(id, image));
         let store = SnapshotStore::fresh(host.parts().dir.as_deref(), host.group(), id);
         async move {
@@ -443,7 +453,8 @@ impl Repair {
             self.history.count_repair(new.why, is_ordered);
         }
         let late = || "its log has moved past the snapshot; try again".to_owned();
-        let (order, result) = (new.order, is_installed.then_some(()).ok_or_else(late));
+        let order = new.order;
+        let result = is_installed.then_some(()).ok_or_else(late);
         // The operator may have given up.
         Ok(move || drop(order.map(|order| order.done.send(result))))
     }

@@ -14,7 +14,7 @@ pub(super) fn is_awaited(host: &Host) -> bool {
     if let Some(seat) = host.shared().seat() {
         return seat.gate != Gate::Open;
     }
-    let is_shared = (host.member().stances().iter()).any(|(_, it)| it.is_withheld);
+    let is_shared = (host.member().stances().iter()).any(|(_, stance)| stance.is_withheld);
     host.peer_table()
         .restore_mode()
         .holds(host.group(), is_shared)
@@ -22,7 +22,7 @@ pub(super) fn is_awaited(host: &Host) -> bool {
 
 /// Whether a placed group takes no commands, although it is not empty.
 pub(super) fn is_frozen(host: &Host) -> bool {
-    host.shared().seat().is_some_and(|it| it.is_frozen)
+    host.shared().seat().is_some_and(|seat| seat.is_frozen)
 }
 
 /// Whether this member or its leader is frozen while their placer is offline or lost.
@@ -30,15 +30,17 @@ fn is_in_doubt(host: &Host) -> bool {
     let Some(seat) = host.shared().seat() else {
         return false;
     };
-    let leader = host.leader().and_then(|it| host.member().stance_of(&it));
-    let has_commands = host.replica().is_some_and(|it| it.has_commands());
-    seat.is_in_doubt || (has_commands && leader.is_some_and(|it| it.is_withheld))
+    let leader = host
+        .leader()
+        .and_then(|leader| host.member().stance_of(&leader));
+    let has_commands = host.replica().is_some_and(|replica| replica.has_commands());
+    seat.is_in_doubt || (has_commands && leader.is_some_and(|stance| stance.is_withheld))
 }
 
 /// Holds back this node's calls and proposals, or lets them pass.
 pub(super) fn update(host: &Host, catch_up: &mut CatchUp) {
-    let replica = host.running().map(|it| it.replica());
-    let is_empty = replica.is_none_or(|it| !it.has_commands());
+    let replica = host.running().map(|running| running.replica());
+    let is_empty = replica.is_none_or(|replica| !replica.has_commands());
     let waits = is_empty && is_awaited(host);
     if let Some(replica) = replica {
         replica.gate().set_barred(waits || is_frozen(host));
@@ -71,7 +73,7 @@ pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
         if host
             .shared()
             .seat()
-            .is_some_and(|it| it.gate != Gate::AwaitsImport)
+            .is_some_and(|seat| seat.gate != Gate::AwaitsImport)
         {
             (status.awaits_placer, status.unavailable) = (true, Some(Unavailable::NotFounded));
         }

@@ -91,14 +91,15 @@ impl Rivals {
         let running = host.running().filter(|_| !host.is_development());
         running.is_some_and(|ours| {
             self.rivals.iter().any(|other| {
-                let (charter, other_id) = (ours.charter(), other.charter.charter_id);
+                let charter = ours.charter();
+                let other_id = other.charter.charter_id;
                 // A charter names only its parent, so the generations must tell of further ancestors.
                 let may_descend = charter.succeeds(other_id)
                     || charter.generation.saturating_sub(other.charter.generation) > 1;
                 // A descendant is as old as the state that it continues.
-                let date = |it: &Charter| {
-                    let origin = it.parent.unwrap_or(it.charter_id);
-                    [origin, it.charter_id].map(|id| (fencing::epoch_of_id(id), id))
+                let date = |charter: &Charter| {
+                    let origin = charter.parent.unwrap_or(charter.charter_id);
+                    [origin, charter.charter_id].map(|id| (fencing::epoch_of_id(id), id))
                 };
                 let is_older = date(&other.charter) < date(charter) && !may_descend;
                 is_older && other.commands && self.is_confirmed(other) && ours.machine().commands
@@ -110,8 +111,8 @@ impl Rivals {
     pub(super) fn ended(&self) -> impl Iterator<Item = &Charter> {
         self.rivals
             .iter()
-            .filter(|it| !it.serves() && !it.commands)
-            .map(|it| &it.charter)
+            .filter(|rival| !rival.serves() && !rival.commands)
+            .map(|rival| &rival.charter)
     }
 
     /// Describes the other announced charters for the status.
@@ -160,7 +161,7 @@ impl Rivals {
         let keeps = keeps_to(host, ours);
         let follows = host
             .running()
-            .filter(|it| !it.has_raft() && !self.rivals.is_empty())?;
+            .filter(|running| !running.has_raft() && !self.rivals.is_empty())?;
         let joined = host.member().described(follows.charter());
         // An in-memory charter that no node holds cannot return. A charter founded later then
         // replaces it.
@@ -210,7 +211,8 @@ fn keeps_to(host: &mut Host, ours: CharterId) -> bool {
 
 /// Whether the catalog lists a node that holds the charter.
 pub(super) fn is_held(host: &Host, charter: CharterId) -> bool {
-    let (catalog, group) = (host.peer_table().catalog(), host.group());
+    let catalog = host.peer_table().catalog();
+    let group = host.group();
     let mut entries = catalog.iter();
     entries.any(|entry| {
         let info = entry.group(group);

@@ -147,7 +147,7 @@ impl Driver {
     pub(crate) async fn start(mut parts: DriverParts) -> Result<Self, DriverExit> {
         parts.peer_table.set_stopped(parts.shared.id(), None);
         let (mut log, record) = parts.open_log().await?;
-        let has_charter = record.as_ref().is_some_and(|it| it.is_bound());
+        let has_charter = record.as_ref().is_some_and(|record| record.is_bound());
         let retired = retired::find(&parts, has_charter).await?;
         let dormant = orphan::settle(&parts, &mut log, record.as_ref(), retired.is_some()).await?;
         let state = log.state();
@@ -173,7 +173,7 @@ impl Driver {
             recovery: Recovery::restore(&state, host.shared().charter_requests().clone()),
             repair: Repair::default(),
             data_loss: DataLoss::default(),
-            health: Checkup::new(sickness.map(|it| it.why)),
+            health: Checkup::new(sickness.map(|sickness| sickness.why)),
             measured: Measured::restore(&state),
             promotion: Promotion::new(&host),
             tokens: Tokens::default(),
@@ -201,7 +201,7 @@ impl Driver {
     /// group, so this member is not online.
     async fn turn(&mut self) -> Result<(), DriverExit> {
         let shared = self.host.shared().clone();
-        if shared.seat().is_some_and(|it| it.exit.is_some()) {
+        if shared.seat().is_some_and(|seat| seat.exit.is_some()) {
             return Err(DriverExit::Asked);
         }
         {
@@ -270,7 +270,9 @@ impl Driver {
         if let Some(quiescence) = &self.quiescence {
             self.quiesce(quiescence.next_event(&self.host));
         }
-        let (host, rest, is_new) = (&self.host, self.quiescence.as_mut(), self.has_new_peers);
+        let host = &self.host;
+        let rest = self.quiescence.as_mut();
+        let is_new = self.has_new_peers;
         self.health
             .check(host, &self.measured, &self.repair, rest, is_new);
         self.canvass.update(&self.host, &self.base, &self.memory);
@@ -377,7 +379,8 @@ impl Driver {
         let Some((contradiction, replica)) = found.zip(self.host.replica()) else {
             return Ok(());
         };
-        let (replica, charter_id) = (replica.clone(), replica.charter_id());
+        let replica = replica.clone();
+        let charter_id = replica.charter_id();
         let lost = format!("acknowledged commands were lost: {contradiction}");
         self.data_loss.note_lost_commands(lost.clone());
         self.host.stop_serving();
@@ -504,7 +507,11 @@ impl Driver {
             Notice::RaftCalled(charter_id, _) => {
                 let is_ours =
                     self.host.charter_id() == Some(charter_id) && self.host.member().writer();
-                if let Some(running) = self.host.running().filter(|it| is_ours && !it.has_raft()) {
+                if let Some(running) = self
+                    .host
+                    .running()
+                    .filter(|running| is_ours && !running.has_raft())
+                {
                     info!(%charter_id, "becoming a member");
                     self.start_raft(running.charter().clone(), None).await?;
                 }
@@ -557,7 +564,7 @@ impl Driver {
             .host
             .running()
             .filter(|_| !self.repair.is_needed(&self.host));
-        let running = running.map(|it| (it.charter().clone(), it.replica().clone()));
+        let running = running.map(|running| (running.charter().clone(), running.replica().clone()));
         match running {
             Some((_, replica)) if replica.node().is_none() => member.stop_writing(),
             Some((charter, replica)) => {
@@ -568,7 +575,10 @@ impl Driver {
                 self.stop_replica().await;
                 self.builds.announce_stop(&self.host);
                 self.builds.store_stop(&self.host).await;
-                let snapshot = replica.store().current().map(|it| it.header().last);
+                let snapshot = replica
+                    .store()
+                    .current()
+                    .map(|snapshot| snapshot.header().last);
                 self.host.keep_committed_log(snapshot).await?;
                 self.follow(charter).await?;
             }
@@ -587,11 +597,12 @@ impl Driver {
     /// Stops the replica after a peer detected that this member's disk was rolled back.
     async fn on_rollback(&mut self, from: PeerId, rollback: Rollback) {
         let why = format!("{} says that {rollback}", from.short());
-        let (vote, last) = (self.host.log().vote(), self.host.log().ends().1);
+        let vote = self.host.log().vote();
+        let last = self.host.log().ends().1;
         let followed = vote
-            .filter(|it| it.committed)
-            .map(|it| it.term)
-            .max(last.map(|it| it.term));
+            .filter(|vote| vote.committed)
+            .map(|vote| vote.term)
+            .max(last.map(|last| last.term));
         let is_outdated = followed > Some(rollback.acknowledged.term);
         if is_outdated && !self.data_loss.is_excluded() && self.host.member().excuse(rollback) {
             warn!(
@@ -706,7 +717,8 @@ impl Driver {
         if self.memory.stranded().is_some() {
             return Ok(());
         }
-        let (host, is_leaving) = (&mut self.host, self.leaving.is_some());
+        let host = &mut self.host;
+        let is_leaving = self.leaving.is_some();
         let request = self.recovery.advance(host, &self.rivals, is_leaving);
         match request.await? {
             Some(RecoveryRequest::Bind(suspension)) => {
@@ -745,7 +757,8 @@ impl Driver {
         if is_quiesced && !self.has_left_out() {
             return;
         }
-        let (host, versions) = (&self.host, &mut self.versions);
+        let host = &self.host;
+        let versions = &mut self.versions;
         self.changes
             .plan(host, &self.health, &self.repair, versions, is_quiesced);
         if is_quiesced && !self.changes.is_content() {
@@ -769,12 +782,13 @@ impl Driver {
 
     /// Whether this leader has quiesced without an absent member.
     fn has_left_out(&self) -> bool {
-        (self.quiescence.as_ref()).is_some_and(|it| it.left_out().is_some())
+        (self.quiescence.as_ref()).is_some_and(|quiescence| quiescence.left_out().is_some())
     }
 
     /// Sends this writer's stance to its peers if it has changed.
     fn share_stance(&self) {
-        let (host, ballot) = (&self.host, self.canvass.ballot());
+        let host = &self.host;
+        let ballot = self.canvass.ballot();
         let stance = Stance {
             boot: host.me().boot,
             name: host.resolved().names.own.clone(),
@@ -785,7 +799,7 @@ impl Driver {
             ended: self.tokens.ended(),
             distance: self.measured.stretch().distance(),
             is_withheld: host.shared().holds_calls()
-                || host.shared().seat().is_some_and(|it| it.is_in_doubt),
+                || host.shared().seat().is_some_and(|seat| seat.is_in_doubt),
             is_incomplete: host.shared().incomplete().is_some(),
         };
         if host.member().set_stance(stance) {
@@ -795,7 +809,9 @@ impl Driver {
 
     /// Publishes the group's status if it has changed. The notes appear in the order of these calls.
     fn publish_status(&mut self) -> Result<(), DriverExit> {
-        let (host, repair, health) = (&self.host, &self.repair, &self.health);
+        let host = &self.host;
+        let repair = &self.repair;
+        let health = &self.health;
         let mut status = describe::begin(host, &self.data_loss, repair, health, &mut self.catch_up);
         repair.describe(host, &mut status);
         status.membership_notes.extend(self.changes.notes());
@@ -816,7 +832,9 @@ impl Driver {
         status.has_low_tokens = self.tokens.is_blocked();
         self.promotion.describe(host, &mut status);
         status.resting = self.is_quiesced();
-        status.timing = host.running().map(|it| self.measured.timing(it.charter()));
+        status.timing = host
+            .running()
+            .map(|running| self.measured.timing(running.charter()));
         if let Some(charter_id) = host.charter_id().filter(|_| status.online) {
             self.host.note_online(charter_id);
         }
@@ -876,7 +894,8 @@ impl Driver {
             opened => opened.map_err(DriverExit::halted)?,
         };
         self.measured.resume(&self.host, &charter);
-        let (is_replacing, timing) = (self.repair.take_replacing(), self.measured.timing(&charter));
+        let is_replacing = self.repair.take_replacing();
+        let timing = self.measured.timing(&charter);
         let running = start::raft(&self.host, charter, store, is_replacing, timing).await?;
         self.serve(running);
         Ok(())
@@ -921,11 +940,13 @@ impl Driver {
 
     /// Prepares the concerns for a new replica, and lets the replica serve requests.
     fn serve(&mut self, running: Running) {
-        let (replica, host) = (running.replica(), &self.host);
+        let replica = running.replica();
+        let host = &self.host;
         let after = host.resolved().options.quiesce_after;
         let timing = self.measured.timing(running.charter());
         self.quiescence = Some(Quiescence::new(after, timing));
-        let (joined, tasks) = ((replica.charter_id(), replica.me()), &host.parts().tasks);
+        let joined = (replica.charter_id(), replica.me());
+        let tasks = &host.parts().tasks;
         self.catch_up.begin(joined, host.shared(), tasks);
         self.repair.reset(Some(replica.comparison().finding()));
         self.health.reset();

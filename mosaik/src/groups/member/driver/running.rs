@@ -152,7 +152,8 @@ impl Running {
             let header = header(member, self.charter.charter_id, peer.member, Kind::Digests);
             (header, peer.serial, peer.conn.connection.clone())
         });
-        let (comparison, peers) = (self.replica.comparison(), peers.collect());
+        let comparison = self.replica.comparison();
+        let peers = peers.collect();
         self.informers.set(comparison, peers, &self.tasks);
     }
 
@@ -271,14 +272,17 @@ impl Running {
             >= ABANDONED_AFTER.max(node.timing().election_max * 4)
             && !self.replica.store().transfers().is_receiving()
             && !member.record().is_bound()
-            && !self.membership().is_some_and(|it| it.votes(&member.me()))
+            && !self
+                .membership()
+                .is_some_and(|membership| membership.votes(&member.me()))
             && !member.served(self.charter.charter_id).is_zero()
     }
 
     /// The claim with which a listed member announces its committed charter.
     pub(super) fn claim(&self, me: MemberId, machine: &MachineStatus) -> Option<Claim> {
         // A newcomer does not join a charter that has ended if there is any other.
-        let (lives, served) = (machine.superseded.is_none(), self.served.duration());
+        let lives = machine.superseded.is_none();
+        let served = self.served.duration();
         (self.committed && machine.lists(&me)).then(|| Claim {
             charter: self.charter.clone(),
             commands: machine.commands && lives,
@@ -288,7 +292,8 @@ impl Running {
 
     /// Routes the calls of the handles to the leader, if it is reachable.
     pub(super) fn route(&self, member: &Arc<LocalMember>, machine: &MachineStatus, tasks: &Tasks) {
-        let (shared, replica) = (member.shared(), &self.replica);
+        let shared = member.shared();
+        let replica = &self.replica;
         // Once an empty charter has ended, commands wait for the leader of the one that its members join.
         let ended = machine.superseded.as_ref();
         let moves_on = ended.is_some_and(Superseded::moves_on);
@@ -331,7 +336,9 @@ impl Running {
             && member
                 .peer_session(leader)
                 .is_some_and(|session| session.writer && session.conn.protocol() >= Protocol::V3)
-            && member.stance_of(leader).is_none_or(|it| it.is_withheld)
+            && member
+                .stance_of(leader)
+                .is_none_or(|stance| stance.is_withheld)
     }
 
     /// Returns the end of the charter once, when this member should act on it.

@@ -186,7 +186,8 @@ async fn write(path: &Path, header: &ExportHeader, mut parts: ImageReader) -> io
     let mut hasher = Box::new(header.hasher()?);
     let mut at = header.encode([0; 32])?.len() as u64;
     while let Some(part) = parts.next().await? {
-        let (file, len) = (file.clone(), part.len() as u64);
+        let file = file.clone();
+        let len = part.len() as u64;
         let append = move || {
             hasher.update(&part);
             file.write_at(at, &part).map(|()| hasher)

@@ -49,7 +49,8 @@ pub(super) async fn raft(
     // Raft keeps the ratio of its first election timeouts, and a deployment ends with this member's declaration.
     config.timing = host.resolved().timing.unwrap_or(timing);
     config.is_after_power_cut = power_cut::is_suspected(host.log());
-    let (local_member, charter_id) = (host.member().clone(), parts.charter_id);
+    let local_member = host.member().clone();
+    let charter_id = parts.charter_id;
     // The founding protocol is notified before the entry is acknowledged.
     let led = move || local_member.appended(charter_id);
     let log = RaftLog::new(host.log().clone()).on_leader_append(led);
@@ -58,7 +59,8 @@ pub(super) async fn raft(
         charter_id,
         panics: parts.panics.clone(),
     });
-    let (store, slots) = (parts.store.clone(), host.parts().slots.clone());
+    let store = parts.store.clone();
+    let slots = host.parts().slots.clone();
     let started = Node::start(config, log, machine, store, lines, slots, &tasks);
     let node = Box::pin(tasks.scope(started)).await;
     let node = node.map_err(DriverExit::halted)?;
@@ -89,7 +91,8 @@ pub(super) fn follower(
     tasks.spawn(review.run());
     let (status_tx, followed) = watch::channel(FollowStatus::default());
     let running = Running::new(charter, parts, None, followed, tasks.clone());
-    let (member, replica) = (host.member().clone(), running.replica().clone());
+    let member = host.member().clone();
+    let replica = running.replica().clone();
     let follow = move || tasks.spawn(follow::run(member, replica, machine, status_tx));
     Ok((running, follow))
 }
@@ -102,8 +105,9 @@ fn open_machine(
 ) -> Result<(RaftMachine, ReplicaParts, Box<Review>), DriverExit> {
     let charter_id = charter.charter_id;
     let progress = host.shared().progress().clone();
-    let (machine, log) = ((host.parts().machine)(), host.log().clone());
-    if log.committed().map(|it| it.index) < progress.get() {
+    let machine = (host.parts().machine)();
+    let log = host.log().clone();
+    if log.committed().map(|committed| committed.index) < progress.get() {
         // Local readers are about to see an older state, and the turn publishes its status only later.
         host.shared().set_blocked();
     }
@@ -123,7 +127,9 @@ fn open_machine(
         turns: host.parts().turns.clone(),
         names: Box::new(move |number| shared.program().name(number)),
     };
-    let first = store.current().map_or(0, |it| it.header().last.index + 1);
+    let first = store
+        .current()
+        .map_or(0, |snapshot| snapshot.header().last.index + 1);
     let review = Review::new(review, charter, first);
     let member = Arc::downgrade(host.member());
     let parts = ReplicaParts {
@@ -140,7 +146,11 @@ fn open_machine(
         panics: panic_poll(host, charter_id, &review)?,
         clocks: host.peer_table().clocks().clone(),
         alarm: host.shared().alarm.clone(),
-        may_fire_fairly: Box::new(move || member.upgrade().is_some_and(|it| it.all_know_stance())),
+        may_fire_fairly: Box::new(move || {
+            member
+                .upgrade()
+                .is_some_and(|member| member.all_know_stance())
+        }),
         is_barred: restore::is_awaited(host) || restore::is_frozen(host),
     };
     Ok((machine, parts, review))

@@ -115,13 +115,21 @@ impl Measured {
     /// The timing with which a leader sends its heartbeats.
     pub(super) fn leader_timing(&self, host: &Host, leader: MemberId) -> Option<Timing> {
         let running = host.running()?;
-        let (charter, own) = (running.charter(), self.timing(running.charter()));
+        let charter = running.charter();
+        let own = self.timing(charter);
         if leader == running.replica().me() {
             return Some(own);
         }
-        let health = host.health_of(&leader);
-        let theirs = health.map_or(charter.timing, |it| it.timing.unwrap_or(own));
-        Some(std::cmp::max_by_key(own, theirs, |it| it.election_max))
+        let theirs = match host.health_of(&leader) {
+            // Until the leader's first report, the timing of the founding applies.
+            None => charter.timing,
+            // A report leaves out the default timing.
+            Some(health) => health.timing.unwrap_or(own),
+        };
+        // With the faster of the two, a punctual leader would seem late.
+        Some(std::cmp::max_by_key(own, theirs, |timing| {
+            timing.election_max
+        }))
     }
 
     /// Gives Raft the timing that the round trips call for.
@@ -161,7 +169,7 @@ impl Measured {
         if measured.is_some() {
             let known = round_trips
                 .into_iter()
-                .filter_map(|(peer, it)| Some((peer, it?)));
+                .filter_map(|(peer, round_trip)| Some((peer, round_trip?)));
             self.store_round_trips(host, known.collect()).await?;
         }
         let timing = self.next_timing(host, measured.map(Timing::measured));
@@ -179,11 +187,13 @@ impl Measured {
             return None;
         }
         let me = running.replica().me();
-        let membership = running.membership().filter(|it| it.votes(&me))?;
+        let membership = running
+            .membership()
+            .filter(|membership| membership.votes(&me))?;
         let others = membership.configs().flatten().filter(|other| **other != me);
         let round_trips = others.map(|other| {
             let session = host.member().peer_session(other);
-            let fresh = session.and_then(|it| it.conn.round_trip());
+            let fresh = session.and_then(|session| session.conn.round_trip());
             (other.peer, fresh.or(self.stored.get(&other.peer).copied()))
         });
         Some(round_trips.collect())
@@ -209,7 +219,8 @@ impl Measured {
     /// Returns the timing to switch to, given the timing that the round trips call for.
     fn next_timing(&mut self, host: &Host, measured: Option<Timing>) -> Option<Timing> {
         let running = host.running()?;
-        let (node, me) = (running.replica().node()?, running.replica().me());
+        let node = running.replica().node()?;
+        let me = running.replica().me();
         let status = running.raft()?;
         let leads = status.role == Role::Leader;
         let current = self.base(running.charter());

@@ -29,20 +29,24 @@ impl Tokens {
 
     /// Records that the charter of the running replica ends.
     pub(super) fn note_end(&mut self, host: &Host) {
-        self.learn(host.replica().map(|it| (it.charter_id(), it.epoch())));
+        self.learn(
+            host.replica()
+                .map(|replica| (replica.charter_id(), replica.epoch())),
+        );
     }
 
     fn learn(&mut self, ended: impl IntoIterator<Item = (CharterId, u64)>) {
         let known = ended.into_iter().chain(self.ended);
         self.ended = known
-            .filter(|it| it.1 < fencing::MAX_EPOCH)
-            .max_by_key(|it| it.1);
+            .filter(|ended| ended.1 < fencing::MAX_EPOCH)
+            .max_by_key(|ended| ended.1);
     }
 
     /// Returns the item that this member must propose, if it leads and its tokens are too low.
     pub(super) fn update(&mut self, host: &Host, rivals: &Rivals) -> Option<Item> {
         self.is_blocked = false;
-        let (running, member) = (host.running()?, host.member());
+        let running = host.running()?;
+        let member = host.member();
         if running.machine().superseded.is_some() {
             self.note_end(host);
             return None;
@@ -57,17 +61,24 @@ impl Tokens {
                 .into_iter()
                 .filter(has_ended),
         );
-        self.learn(rivals.ended().map(|it| (it.charter_id, fencing::epoch(it))));
+        self.learn(
+            rivals
+                .ended()
+                .map(|charter| (charter.charter_id, fencing::epoch(charter))),
+        );
         let (_, epoch) = self.ended?;
         if epoch < running.replica().epoch() || !host.leads() || !host.is_online() {
             return None;
         }
         // An earlier version ignores the item, and would hand out smaller tokens as the next leader.
-        let writers = member.peer_sessions().into_iter().filter(|it| it.writer);
+        let writers = member
+            .peer_sessions()
+            .into_iter()
+            .filter(|session| session.writer);
         let mut writers = writers
-            .map(|it| it.member)
+            .map(|session| session.member)
             .chain(running.membership()?.members());
-        self.is_blocked = writers.any(|it| !member.knows_stance(&it.peer));
+        self.is_blocked = writers.any(|writer| !member.knows_stance(&writer.peer));
         (!self.is_blocked).then(|| Item::raising_floor(fencing::next_epoch(epoch)))
     }
 }

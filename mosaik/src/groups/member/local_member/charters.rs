@@ -64,7 +64,8 @@ impl MemberState {
         let mut announced = rivals(claims.filter(|(_, claim, _)| wanted(claim.charter.charter_id)));
         for rival in &mut announced {
             let mut sessions = self.roster.sessions();
-            rival.has_disk = sessions.any(|it| it.durable && rival.members.contains(&it.member));
+            rival.has_disk =
+                sessions.any(|session| session.durable && rival.members.contains(&session.member));
         }
         announced
     }

@@ -62,7 +62,10 @@ impl LocalMember {
     /// The free writers with which this member cannot found, because their options differ.
     pub(crate) fn unfit_founders(&self) -> Vec<(PeerId, PeerRefusal)> {
         let core = self.core();
-        let is_free = core.founding.as_ref().is_some_and(|it| it.is_free());
+        let is_free = core
+            .founding
+            .as_ref()
+            .is_some_and(|founding| founding.is_free());
         let free = core
             .roster
             .sessions()

@@ -57,7 +57,9 @@ impl LocalMember {
     /// Whether another member is known to have all files, if the group keeps files.
     pub(crate) fn is_complete(&self, member: &MemberId) -> bool {
         !self.shared().program().keeps_files
-            || self.stance_of(member).is_some_and(|it| !it.is_incomplete)
+            || self
+                .stance_of(member)
+                .is_some_and(|stance| !stance.is_incomplete)
     }
 
     /// The stance of a connected writer. A version before 0.1.3 has none.
@@ -72,7 +74,7 @@ impl LocalMember {
         let core = self.core();
         let sessions = core.roster.sessions();
         sessions
-            .filter_map(|it| Some((it.member, core.roster.stance_in(it)?.clone())))
+            .filter_map(|session| Some((session.member, core.roster.stance_in(session)?.clone())))
             .collect()
     }
 
@@ -95,11 +97,14 @@ impl LocalMember {
     /// Whether all members and all connected observers are known to run version 0.1.3 or later.
     pub(crate) fn all_know_stance(&self) -> bool {
         let membership = self.shared().status().borrow().membership.clone();
-        let connected = self.peer_sessions().into_iter().map(|it| it.member);
-        membership.is_some_and(|it| {
+        let connected = self
+            .peer_sessions()
+            .into_iter()
+            .map(|session| session.member);
+        membership.is_some_and(|membership| {
             connected
-                .chain(it.members())
-                .all(|it| self.knows_stance(&it.peer))
+                .chain(membership.members())
+                .all(|member| self.knows_stance(&member.peer))
         })
     }
 
@@ -108,7 +113,7 @@ impl LocalMember {
         self.core()
             .founding
             .as_ref()
-            .map(|it| (it.candidacy(), it.tie()))
+            .map(|founding| (founding.candidacy(), founding.tie()))
     }
 
     /// The other writers that are connected, listed in the catalog, or were lost lately. Leaves out the connected
@@ -131,7 +136,7 @@ impl LocalMember {
             }
         }
         for entry in catalog.iter() {
-            if let Some(info) = entry.group(self.group()).filter(|it| it.writer) {
+            if let Some(info) = entry.group(self.group()).filter(|info| info.writer) {
                 let tie = info.charter.map(|id| Tie::Holds(CharterId::from_bytes(id)));
                 writers.insert(
                     entry.peer(),
@@ -176,7 +181,7 @@ impl LocalMember {
             let ballot = core
                 .roster
                 .stance_in(session)
-                .map(|it| it.ballot)
+                .map(|stance| stance.ballot)
                 .unwrap_or_default();
             match session.writer && session.conn.protocol() >= Protocol::V3 {
                 true => writers.insert(
@@ -199,7 +204,7 @@ impl LocalMember {
             core.roster
                 .sessions()
                 .filter(|session| session.conn.protocol() < Protocol::V3)
-                .map(|it| it.member),
+                .map(|session| session.member),
         );
         backers.retain(|member| core.is_named(member));
         core.send(Input::Backed(backers));
@@ -212,14 +217,18 @@ impl LocalMember {
     pub(crate) fn is_unnamed(&self, peer: &PeerId) -> bool {
         let core = self.core();
         let session = core.roster.session(peer);
-        let stance = session.and_then(|it| core.roster.stance_in(it));
-        stance.is_some_and(|it| !self.resolved.names.allows(Some(&it.name)))
+        let stance = session.and_then(|session| core.roster.stance_in(session));
+        stance.is_some_and(|stance| !self.resolved.names.allows(Some(&stance.name)))
     }
 
     /// The number of writers that are this member or are connected, and that `founded_by` allows as founders.
     pub(crate) fn named_writers(&self) -> usize {
         let core = self.core();
-        let members = core.roster.sessions().map(|it| it.member).chain([core.me]);
+        let members = core
+            .roster
+            .sessions()
+            .map(|session| session.member)
+            .chain([core.me]);
         members.filter(|member| core.is_named(member)).count()
     }
 }

@@ -45,7 +45,8 @@ impl LocalMember {
     pub(crate) fn send_standing(&self, conn: &PeerConnection) {
         let mut core = self.core();
         if conn.protocol() >= Protocol::V2 {
-            let (group, standing) = (self.group(), core.standing.clone());
+            let group = self.group();
+            let standing = core.standing.clone();
             conn.send(Control::Standing { group, standing });
         } else {
             // The peer may have returned to an earlier version.
@@ -55,7 +56,8 @@ impl LocalMember {
 
     /// Makes a peer of a version before 0.1.2 open its session again, because only then it reads the preference.
     pub(crate) fn renew_session(&self, conn: &PeerConnection, presence: Presence) {
-        let (core, group) = (self.core(), self.group());
+        let core = self.core();
+        let group = self.group();
         let session = core.roster.session(&conn.connection.peer());
         // With tickets, the peer ignores a presence while it has a session.
         let admitted = session.filter(|_| !self.tickets().is_empty());
@@ -68,7 +70,7 @@ impl LocalMember {
             });
         }
         conn.send(Control::Present(presence));
-        if let Some(to) = admitted.map(|it| it.member.boot) {
+        if let Some(to) = admitted.map(|session| session.member.boot) {
             conn.send(Control::Admitted { group, to });
         }
         if let Some(session) = session {

@@ -116,7 +116,7 @@ impl Admissions {
         self.mesh
             .entry(&self.peer)?
             .group(group)
-            .filter(|it| it.writer)?
+            .filter(|info| info.writer)?
             .charter
     }
 

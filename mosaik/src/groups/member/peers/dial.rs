@@ -23,7 +23,8 @@ const FIRST_READING: Duration = Duration::from_secs(2);
 pub(super) async fn run(peer_table: PeerTable) {
     let dialers = PeerTasks::default();
     let mut members = Subset::default();
-    let (mut catalogs, mut groups) = (peer_table.catalogs(), peer_table.group_changes());
+    let mut catalogs = peer_table.catalogs();
+    let mut groups = peer_table.group_changes();
     loop {
         groups.mark_unchanged();
         let catalog = members.of(&catalogs.borrow_and_update(), Entry::is_member);
@@ -41,24 +42,29 @@ pub(super) async fn run(peer_table: PeerTable) {
 
 /// Whether a peer takes part in a group of this node.
 fn is_wanted(peer_table: &PeerTable, entry: &Entry) -> bool {
-    peer_table.local_members().iter().any(|it| it.wants(entry))
+    peer_table
+        .local_members()
+        .iter()
+        .any(|member| member.wants(entry))
 }
 
 /// Whether the entry's charter keeps a local writer from founding or recovering its group.
 fn is_awaited(peer_table: &PeerTable, entry: &Entry) -> bool {
-    peer_table.local_members().iter().any(|it| {
+    peer_table.local_members().iter().any(|member| {
         let holds = entry
-            .group(it.group())
+            .group(member.group())
             .is_some_and(|info| info.charter.is_some());
-        holds && it.writer() && !it.record().is_bound() && it.candidates().is_empty()
+        holds && member.writer() && !member.record().is_bound() && member.candidates().is_empty()
     })
 }
 
 /// Maintains a connection to a peer while a group needs it.
 async fn keep(peer_table: PeerTable, claim: Claim) {
-    let (mesh, peer) = (peer_table.mesh(), claim.peer);
+    let mesh = peer_table.mesh();
+    let peer = claim.peer;
     let mut has_suspected = false;
-    while claim.keep_if(|| (mesh.entry(&peer)).is_some_and(|it| is_wanted(&peer_table, &it))) {
+    while claim.keep_if(|| (mesh.entry(&peer)).is_some_and(|entry| is_wanted(&peer_table, &entry)))
+    {
         match mesh.connect(&peer).await {
             Ok(connection) => {
                 has_suspected = false;
@@ -73,7 +79,9 @@ async fn keep(peer_table: PeerTable, claim: Claim) {
             Err(error) => {
                 debug!(peer = %peer.short(), %error, "a peer that shares a group cannot be reached");
                 if !has_suspected
-                    && let Some(entry) = mesh.entry(&peer).filter(|it| is_awaited(&peer_table, it))
+                    && let Some(entry) = mesh
+                        .entry(&peer)
+                        .filter(|entry| is_awaited(&peer_table, entry))
                 {
                     has_suspected = true;
                     peer_table.discovery().suspect(&entry).await;

@@ -117,7 +117,7 @@ impl OperatorProof {
         if let Some(is_refused) = self.is_refused.get() {
             return *is_refused;
         }
-        let proof = self.proofs.as_ref().map(|it| *it.own.as_bytes());
+        let proof = self.proofs.as_ref().map(|proofs| *proofs.own.as_bytes());
         let header = Header::Operator { proof };
         let verdict = within(TIMEOUT, header.ask(&self.connection)).await;
         let is_unguarded = match &verdict {
@@ -151,7 +151,7 @@ impl OperatorProof {
     ) -> Result<(), LinkError> {
         let verdict = match &self.proofs {
             None => Verdict::NotNeeded,
-            Some(proofs) if proof.is_some_and(|it| self.check(it)) => {
+            Some(proofs) if proof.is_some_and(|proof| self.check(proof)) => {
                 Verdict::Accepted(*proofs.own.as_bytes())
             }
             Some(_) => {
@@ -164,7 +164,10 @@ impl OperatorProof {
     }
 
     fn check(&self, proof: [u8; 32]) -> bool {
-        let is_valid = self.proofs.as_ref().is_some_and(|it| it.expected == proof);
+        let is_valid = self
+            .proofs
+            .as_ref()
+            .is_some_and(|proofs| proofs.expected == proof);
         self.is_proved.fetch_or(is_valid, Ordering::AcqRel);
         is_valid
     }

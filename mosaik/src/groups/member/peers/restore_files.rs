@@ -23,7 +23,8 @@ pub(crate) struct RestoreRecord {
 
 impl RestoreRecord {
     pub(crate) fn read(dir: &Path) -> io::Result<Self> {
-        let (is_lifted, path) = (fs::exists(&dir.join(LIFTED))?, dir.join(AWAITED));
+        let is_lifted = fs::exists(&dir.join(LIFTED))?;
+        let path = dir.join(AWAITED);
         let text = match !is_lifted && fs::exists(&path)? {
             true => fs::read(&path)?,
             false => Vec::new(),
@@ -36,7 +37,7 @@ impl RestoreRecord {
         };
         let lines = text
             .split(u8::is_ascii_whitespace)
-            .filter(|it| !has_mode && !it.is_empty());
+            .filter(|line| !has_mode && !line.is_empty());
         let waiting = lines.map(parse).collect::<Option<_>>().ok_or_else(|| {
             let why = format!("`{AWAITED}` is damaged; remove it, and start with `await_restore`");
             io::Error::new(io::ErrorKind::InvalidData, why)
@@ -50,7 +51,7 @@ impl RestoreRecord {
 }
 
 pub(super) fn store_waiting(dir: &Path, groups: &BTreeSet<GroupId>) -> io::Result<()> {
-    let lines: String = groups.iter().map(|it| format!("{it}\n")).collect();
+    let lines: String = groups.iter().map(|group| format!("{group}\n")).collect();
     fs::store(dir, &dir.join(AWAITED), lines.as_bytes())
 }
 

@@ -100,7 +100,8 @@ impl RestoreMode {
             Some(RestoreStage::Sharing) | None => {}
         }
         if is_shared {
-            self.waiting.send_if_modified(|it| it.insert(group));
+            self.waiting
+                .send_if_modified(|waiting| waiting.insert(group));
             self.begin(RestoreStage::Sharing);
         }
         self.waiting.borrow().contains(&group)
@@ -157,7 +158,7 @@ impl RestoreMode {
         let mut catalogs = self.mesh.discovery.snapshots();
         let source = loop {
             if catalogs
-                .wait_for(|it| it.iter().any(|entry| has_lift(&entry)))
+                .wait_for(|catalog| catalog.iter().any(|entry| has_lift(&entry)))
                 .await
                 .is_err()
             {
@@ -185,7 +186,7 @@ impl RestoreMode {
             .catalog()
             .iter()
             .filter(has_lift)
-            .map(|it| (rt::random_u64(), it))
+            .map(|entry| (rt::random_u64(), entry))
             .collect();
         sources.order_by_key(|(lot, _)| *lot);
         let asked = sources.into_iter().take(MAX_ASKED).map(|(_, entry)| {
@@ -202,7 +203,7 @@ impl RestoreMode {
                 self.mesh
                     .entry(&entry.peer())
                     .filter(has_lift)
-                    .map(|it| it.peer())
+                    .map(|entry| entry.peer())
                     .ok_or(())
             }
             .boxed()

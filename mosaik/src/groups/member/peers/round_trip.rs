@@ -27,7 +27,8 @@ pub(super) struct RoundTrips {
 impl RoundTrips {
     /// Returns `None` until two pings are answered, and while a ping is overdue.
     pub(super) fn current(&self) -> Option<Duration> {
-        let (median, sent) = (self.median()?, self.sent?);
+        let median = self.median()?;
+        let sent = self.sent?;
         (self.question.is_none() || sent.elapsed() <= OVERDUE + median * 2).then_some(median)
     }
 
@@ -46,13 +47,15 @@ impl RoundTrips {
 
     /// Returns whether another ping must confirm a change.
     pub(super) fn on_answer(&mut self, question: u64) -> bool {
-        let answered = self.question.take_if(|it| *it == question);
+        let answered = self.question.take_if(|asked| *asked == question);
         let Some(took) = answered.and(self.sent).map(|at| at.elapsed()) else {
             return false;
         };
         self.samples = [Some(took), self.samples[0], self.samples[1]];
-        self.is_repeat =
-            !self.is_repeat && self.median().is_none_or(|it| it.abs_diff(took) > SURPRISE);
+        self.is_repeat = !self.is_repeat
+            && self
+                .median()
+                .is_none_or(|median| median.abs_diff(took) > SURPRISE);
         self.is_repeat
     }
 

@@ -60,7 +60,8 @@ async fn serve(
     };
     start_control(peer_table, connection, halves);
     while let Some(accepted) = acceptor.next().await {
-        let (table, connection) = (peer_table.clone(), connection.clone());
+        let table = peer_table.clone();
+        let connection = connection.clone();
         peer_table.tasks().spawn(async move {
             if let Err(error) = stream(&table, &connection, accepted, operator).await {
                 debug!(peer = %connection.peer().short(), %error, "a stream of a group ended");
@@ -144,7 +145,8 @@ fn start_control(peer_table: &PeerTable, connection: &Connection, halves: Halves
     let (conn, messages) = peer_table.open(connection.clone(), session);
     let link = Link::<Control, Control>::resume(halves, MAX_CONTROL);
     let Link { tx, rx } = link;
-    let (tasks, receiving) = (peer_table.tasks(), peer_table.clone());
+    let tasks = peer_table.tasks();
+    let receiving = peer_table.clone();
     let sending = conn.clone();
     tasks.spawn(async move {
         let mut tx = tx.into_half();
@@ -155,7 +157,8 @@ fn start_control(peer_table: &PeerTable, connection: &Connection, halves: Halves
         }
     });
     tasks.spawn(async move {
-        let (mut rx, conn) = (rx, conn);
+        let mut rx = rx;
+        let conn = conn;
         let error = receive(&receiving, &conn, &mut rx).await;
         debug!(?error, "the control stream ended");
         let code = match error {

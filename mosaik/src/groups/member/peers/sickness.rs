@@ -42,7 +42,7 @@ impl Sickness {
     /// Announces a sickness, or its end, in the messages that the peer knows.
     pub(super) fn announce(group: GroupId, sickness: Option<&Self>, conn: &PeerConnection) {
         if conn.protocol() >= Protocol::V2 {
-            let why = sickness.map(|it| it.reason().into());
+            let why = sickness.map(|sickness| sickness.reason().into());
             conn.send(Control::Sick { group, why });
         }
         if conn.protocol() >= Protocol::V4

@@ -70,7 +70,7 @@ impl WeakPeerTable {
                 table
                     .connect(peer)
                     .await
-                    .is_ok_and(|it| it.operator.is_proved())
+                    .is_ok_and(|conn| conn.operator.is_proved())
             })
         }))
     }
@@ -153,8 +153,8 @@ impl PeerTable {
             inner: Arc::new_cyclic(inner),
         };
         let serving = peer_table.clone();
-        mesh.serve(connections, move |it| {
-            serve::run(serving.clone(), it, serve_operator)
+        mesh.serve(connections, move |conn| {
+            serve::run(serving.clone(), conn, serve_operator)
         });
         tasks.spawn(dial::run(peer_table.clone()));
         tasks.spawn(node_heartbeat::run(peer_table.clone()));
@@ -173,8 +173,8 @@ impl PeerTable {
         loop {
             rt::sleep(COMPARE_INTERVAL).await;
             let mut unknown = self.unproved_members();
-            unknown.retain(|it| it.operator.mismatch().is_none());
-            let exchanges = Vec::from_iter(unknown.iter().map(|it| it.operator.present()));
+            unknown.retain(|conn| conn.operator.mismatch().is_none());
+            let exchanges = Vec::from_iter(unknown.iter().map(|conn| conn.operator.present()));
             join_all(exchanges).await;
         }
     }
@@ -183,15 +183,16 @@ impl PeerTable {
     pub(crate) fn secret_mismatches(&self) -> Vec<(PeerId, SecretMismatch)> {
         let members = self.unproved_members().into_iter();
         members
-            .filter_map(|it| Some((it.connection.peer(), it.operator.mismatch()?)))
+            .filter_map(|conn| Some((conn.connection.peer(), conn.operator.mismatch()?)))
             .collect()
     }
 
     /// The connections to the fellow members that have not proved this node's operator's secret.
     fn unproved_members(&self) -> Vec<PeerConnection> {
-        let (mut conns, members) = (self.writers(), self.local_members());
+        let mut conns = self.writers();
+        let members = self.local_members();
         conns.retain(|conn| {
-            conn.operator.is_missing() && members.iter().any(|it| it.writes_with(conn))
+            conn.operator.is_missing() && members.iter().any(|member| member.writes_with(conn))
         });
         conns
     }
@@ -540,8 +541,8 @@ impl PeerTable {
                 writer: local_member.writer(),
                 charter: local_member.announced_charter(),
             };
-            let has_got_disk = |it: &[u8; 16]| {
-                CharterId::from_bytes(*it).began_in_memory() && local_member.has_disk()
+            let has_got_disk = |charter: &[u8; 16]| {
+                CharterId::from_bytes(*charter).began_in_memory() && local_member.has_disk()
             };
             details.extend(info.charter.filter(has_got_disk).map(Offer::OnDisk));
             let replica = local_member.serving().borrow().clone();
@@ -554,7 +555,7 @@ impl PeerTable {
         }
         let state = self.state();
         let sick = (state.sick.iter())
-            .filter(|(id, _)| !local_members.iter().any(|it| it.group() == **id));
+            .filter(|(id, _)| !local_members.iter().any(|member| member.group() == **id));
         for (_, sickness) in sick {
             let info = GroupInfo {
                 name: sickness.name.clone(),
@@ -594,7 +595,8 @@ impl PeerTable {
     ) -> (PeerConnection, mpsc::Receiver<Control>) {
         let (control, messages) = mpsc::channel(BACKLOG);
         let inner = &self.inner;
-        let (mesh, news) = (inner.mesh.clone(), inner.admissions.clone());
+        let mesh = inner.mesh.clone();
+        let news = inner.admissions.clone();
         let admissions = Admissions::new(connection.peer(), mesh, news);
         let conn = PeerConnection::new(
             connection,

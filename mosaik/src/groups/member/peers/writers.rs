@@ -107,7 +107,8 @@ impl Writers {
 
     /// Records how the program has entered a group.
     pub(crate) fn enter(&self, name: &str, is_writer: bool, is_guarded: bool) {
-        let (mut state, group) = (lock(&self.0), GroupId::from_name(name));
+        let mut state = lock(&self.0);
+        let group = GroupId::from_name(name);
         let is_drained = state.is_drained || (state.has_retired && !is_guarded);
         match is_writer && is_drained {
             true => state.drained.insert(group, name.into()),
@@ -149,7 +150,7 @@ impl Writers {
     pub(crate) fn note_client(&self, keys: GroupKeys) -> Arc<ClientKey> {
         let key = Arc::new(ClientKey(keys));
         let mut state = lock(&self.0);
-        state.client_keys.retain(|it| it.strong_count() > 0);
+        state.client_keys.retain(|keys| keys.strong_count() > 0);
         state.client_keys.push(Arc::downgrade(&key));
         key
     }
@@ -158,7 +159,7 @@ impl Writers {
         let keys = lock(&self.0).client_keys.clone();
         keys.iter()
             .filter_map(Weak::upgrade)
-            .any(|it| it.0.find(&fits).is_some())
+            .any(|keys| keys.0.find(&fits).is_some())
     }
 
     /// A proof in one group also counts for the requester's orders in groups without a key.
@@ -231,7 +232,7 @@ impl Writers {
         let state = lock(&self.0);
         let awaits_order = state
             .ordered
-            .is_some_and(|it| it.elapsed() < BETWEEN_ORDERS);
+            .is_some_and(|ordered| ordered.elapsed() < BETWEEN_ORDERS);
         state.is_drained || state.proved_drains > 0 || awaits_order
     }
 }

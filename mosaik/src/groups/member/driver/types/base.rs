@@ -109,11 +109,15 @@ impl BaseSchema {
 
     async fn store_schemas(&mut self, host: &Host) -> Result<(), DriverExit> {
         let schemas = host.schemas().clone();
-        // During a replay, the replica passes through earlier schemas.
-        let (Some(running), Some(_)) = (host.running(), host.shared().progress().get()) else {
+        let Some(running) = host.running() else {
             return Ok(());
         };
-        let (now, machine) = (schemas.get(), running.machine());
+        // During a replay, the replica passes through earlier schemas.
+        if host.shared().progress().get().is_none() {
+            return Ok(());
+        }
+        let now = schemas.get();
+        let machine = running.machine();
         schemas.upgrade().has_values |= machine.commands || machine.switched_at.is_some();
         let mut base = now.extended_base(|number| machine.used.has(number));
         if now.state.tag.number == 0 && host.is_online() {
@@ -361,7 +365,8 @@ fn yields(
         Ordering::Equal => {}
     }
     // Among equals the older types win, because the newer program translates.
-    let (our_id, their_id) = (base.id(), joined.base.id());
+    let our_id = base.id();
+    let their_id = joined.base.id();
     if joined.runs == Ok(Runs::Previous) {
         return true;
     }

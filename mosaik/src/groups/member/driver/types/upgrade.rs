@@ -180,7 +180,10 @@ impl Upgrading {
             .iter()
             .map(|one| (one.member.peer, (one.serial, one.conn.connection.clone())));
         self.survey.ask(host.group(), peers.collect(), false, false);
-        let mut away = host.membership().map(|it| it.members()).unwrap_or_default();
+        let mut away = host
+            .membership()
+            .map(|membership| membership.members())
+            .unwrap_or_default();
         away.remove(&host.me());
         let schemas = host.schemas();
         let own = *self.program.get_or_insert_with(|| schemas.ids());
@@ -222,7 +225,8 @@ impl Upgrading {
         switch.is_ordered |= is_ordered;
         let (failed, failure) = oneshot::channel();
         self.attempt = Some(failure);
-        let (local_member, surveyed) = (host.member().clone(), self.survey.serials());
+        let local_member = host.member().clone();
+        let surveyed = self.survey.serials();
         changes.occupy(Box::pin(async move {
             if let Err(why) = try_switch(&local_member, &replica, switch, surveyed).await {
                 error!(why, "the group cannot switch to the new types");

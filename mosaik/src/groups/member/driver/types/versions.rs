@@ -77,7 +77,9 @@ impl Versions {
 
     fn record_announcements(&mut self, host: &Host, membership: Option<&Membership>) {
         let sessions = host.member().peer_sessions();
-        let reports = sessions.iter().map(|it| (it.member, &*it.announced));
+        let reports = sessions
+            .iter()
+            .map(|session| (session.member, &*session.announced));
         match membership {
             Some(known) => self.by_member.record_members(reports, &known.members()),
             None => self.by_member.record_any(reports),
@@ -117,8 +119,12 @@ impl Versions {
             return;
         }
         let announcements = host.member().with_roster(|roster| roster.announcements());
-        let running = host.running().and_then(|it| Some((it, it.raft()?)));
-        let membership = running.as_ref().and_then(|(_, it)| it.membership.as_ref());
+        let running = host
+            .running()
+            .and_then(|running| Some((running, running.raft()?)));
+        let membership = running
+            .as_ref()
+            .and_then(|(_, status)| status.membership.as_ref());
         if self.announcements != announcements {
             self.announcements = announcements;
             self.seen = None;
@@ -174,7 +180,8 @@ impl Versions {
         };
         let used = running.machine().used;
         let program = host.shared().program();
-        let (by_member, known) = (&self.by_member, &mut self.outdated);
+        let by_member = &self.by_member;
+        let known = &mut self.outdated;
         for member in membership.members() {
             programs.insert(member, judge(&used, by_member.commands(&member)));
         }
@@ -403,7 +410,8 @@ mod tests {
     #[test]
     #[ignore = "long"]
     fn promotion_and_first_use_exclude_each_other() {
-        let (mut used, mut voted) = (0, 0);
+        let mut used = 0;
+        let mut voted = 0;
         for seed in 0..12 {
             let world = World::new(seed);
             world.set_conditions(Conditions {
