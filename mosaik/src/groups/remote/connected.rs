@@ -122,14 +122,14 @@ impl Client {
         let leader = shared.status().borrow().leader?;
         let own = peer_table
             .local_member(&shared.id())
-            .and_then(|it| it.announced_charter());
+            .and_then(|member| member.announced_charter());
         let catalog = peer_table.catalog();
         let others = catalog
             .iter()
-            .filter_map(|it| it.group(shared.id())?.charter);
+            .filter_map(|entry| entry.group(shared.id())?.charter);
         if others
             .chain(own)
-            .any(|it| it != *route.charter_id().as_bytes())
+            .any(|charter| charter != *route.charter_id().as_bytes())
         {
             return None;
         }
@@ -153,7 +153,9 @@ impl Drop for Client {
     fn drop(&mut self) {
         let shared = self.shared.clone();
         self.shared.tasks().spawn(async move {
-            shared.status().send_modify(|it| it.end("left".into()));
+            shared
+                .status()
+                .send_modify(|status| status.end("left".into()));
             ClientSession::close(&shared, GOODBYE).await;
             shared.end(CloseReason::Closed);
             shared.tasks().cancel();
@@ -207,7 +209,7 @@ impl KeptClients {
             let clients = &mut lock(&self.state).clients;
             let at = clients
                 .iter()
-                .rposition(|(_, it)| it.purpose.as_ref() == Some(purpose))?;
+                .rposition(|(_, client)| client.purpose.as_ref() == Some(purpose))?;
             clients.remove(at)
         };
         client.renew(&purpose.options, peer_table)?;

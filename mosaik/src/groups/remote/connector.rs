@@ -243,7 +243,7 @@ impl ConnectorState {
     ) {
         let held: Vec<(PeerId, CharterId)> = holders.iter().copied().chain(own).collect();
         let mut in_memory: VecSet<_> = held.iter().map(|(_, charter)| *charter).collect();
-        in_memory.retain(|it| is_in_memory(*it));
+        in_memory.retain(|charter| is_in_memory(*charter));
         let eligible = self
             .pinned
             .as_mut()
@@ -372,10 +372,15 @@ impl Connector {
             let holders =
                 connector.holders(listed.of(&catalog.borrow_and_update(), Entry::is_member));
             known.follow_imports(&holders, &catalog.borrow());
-            let is_in_memory = |it| connector.peer_table.is_in_memory(connector.shared.id(), it);
+            let is_in_memory = |charter| {
+                connector
+                    .peer_table
+                    .is_in_memory(connector.shared.id(), charter)
+            };
             known.list(holders, own, is_in_memory);
             known.retry_renewed(&catalog.borrow());
-            let (members, own) = (&known.members, known.own);
+            let members = &known.members;
+            let own = known.own;
             let current = known.served.as_ref().map(Served::current);
             let decision = known.selection.decide(rt::now(), members, own, current);
             connector.publish_status(&known);
@@ -392,8 +397,8 @@ impl Connector {
                 serves = changed(known.served.as_mut()) => {
                     if !serves {
                         known.lost(&connector.shared);
-                    } else if let Some(current) = current.filter(|it| it.is_doubtful)
-                        && known.served.as_ref().is_some_and(|it| it.is_better(None))
+                    } else if let Some(current) = current.filter(|current| current.is_doubtful)
+                        && known.served.as_ref().is_some_and(|served| served.is_better(None))
                     {
                         // The doubt has passed.
                         dials.clear();
@@ -429,7 +434,9 @@ impl Connector {
     ) -> BoxFuture<'static, (PeerId, Result<Served, Unserved>)> {
         let dialed = async move {
             let mut served = self.connect(peer, own.as_ref()).await?;
-            let Some(current) = current.filter(|it| it.is_doubtful || it.leader.is_some()) else {
+            let Some(current) =
+                current.filter(|current| current.is_doubtful || current.leader.is_some())
+            else {
                 return Ok(served);
             };
             let doubted = current.leader.filter(|_| current.is_doubtful);
@@ -542,7 +549,8 @@ impl Connector {
             };
             drop(serving.while_served(forward_status).await);
         });
-        let (charter_id, member) = (gateway.replica().charter_id(), gateway.replica().me());
+        let charter_id = gateway.replica().charter_id();
+        let member = gateway.replica().me();
         Ok(self.served(
             (charter_id, member),
             (MemberRoute::Local(gateway), translation),

@@ -32,7 +32,9 @@ impl Detour {
         from: Cursor,
         reset: Cursor,
     ) -> Option<(Self, (Page, Cursor))> {
-        let is_same_history = from.charter.is_none_or(|it| Some(it) == reset.charter)
+        let is_same_history = from
+            .charter
+            .is_none_or(|charter| Some(charter) == reset.charter)
             && from.import.zip(reset.import).is_none_or(|(a, b)| a == b);
         if !is_same_history || reset.after <= from.after {
             return None;
@@ -48,14 +50,14 @@ impl Detour {
         let holders = connector.holders(&connector.peer_table.catalog());
         let holders = holders
             .into_iter()
-            .filter(|(_, it)| Some(*it) == reset.charter);
+            .filter(|(_, charter)| Some(*charter) == reset.charter);
         let connector = &connector;
         let attempts = holders.map(|(peer, _)| async move {
             let served = connector.connect(peer, None).await;
             let served =
                 served.inspect_err(|why| debug!(%peer, %why, "no events from this member"));
             // A member that is not online may hold entries that the group has lost.
-            let served = served.ok().filter(|it| it.now.leader.is_some())?;
+            let served = served.ok().filter(|served| served.now.leader.is_some())?;
             let until = reset.after;
             let detour = Self { served, until };
             let page = detour.page(from).await?;

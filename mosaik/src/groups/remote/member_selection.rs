@@ -152,7 +152,10 @@ impl MemberSelection {
         jitter: impl FnOnce(Duration) -> Duration,
     ) {
         self.dialing.remove(&peer);
-        let mut backoff = self.failures.get(&peer).map_or(BACKOFF, |it| it.backoff);
+        let mut backoff = self
+            .failures
+            .get(&peer)
+            .map_or(BACKOFF, |failure| failure.backoff);
         let until = now + jitter(backoff.step());
         self.failures.insert(peer, Failure { until, backoff });
         self.tried.insert(peer, now);
@@ -195,7 +198,8 @@ mod tests {
             .map(|(peer, _)| peer);
         let members: Vec<PeerId> = members.collect();
         assert_eq!(members, [2, 4, 3, 1].map(peer));
-        let (mut choice, mut now) = (MemberSelection::default(), rt::now());
+        let mut choice = MemberSelection::default();
+        let mut now = rt::now();
         for expected in [2, 4, 3, 1] {
             let decision = choice.decide(now, &members, None, None);
             assert_eq!(decision, Decision::Connect(peer(expected)));
@@ -237,7 +241,8 @@ mod tests {
         let decide =
             |choice: &mut MemberSelection, now| choice.decide(now, &members, None, current);
         assert_eq!(decide(&mut choice, now), Decision::Connect(peer(2)));
-        let (mut at, mut pauses) = (now, Vec::new());
+        let mut at = now;
+        let mut pauses = Vec::new();
         for _ in 0..10 {
             choice.failed(at, peer(2), |pause| pause);
             let Decision::Wait(Some(until)) = decide(&mut choice, at) else {
@@ -308,7 +313,8 @@ mod tests {
     async fn local_member_is_preferred_and_kept() {
         let mut choice = MemberSelection::default();
         let members = [peer(1), peer(2)];
-        let (now, own) = (rt::now(), Some(peer(7)));
+        let now = rt::now();
+        let own = Some(peer(7));
         choice.connected(now, peer(7));
         let decision = choice.decide(now, &members, own, None);
         assert_eq!(decision, Decision::Connect(peer(7)));

@@ -100,7 +100,8 @@ mod tests {
 
     #[tokio::test]
     async fn leaderless_charter_stays_pinned_for_a_minute() {
-        let (began, mut pinned) = (rt::now(), PinnedCharter::new(on_disk(5)));
+        let began = rt::now();
+        let mut pinned = PinnedCharter::new(on_disk(5));
         let until = began + KEEPS_CHARTER;
         assert_eq!(pinned.on_leader_lost(began), until);
         let later = began + KEEPS_CHARTER / 2;
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn unheld_charter_admits_only_successors() {
-        let (old, young) = (on_disk(1), on_disk(9));
+        let old = on_disk(1);
+        let young = on_disk(9);
         let ours = on_disk(5);
         for (ours, is_in_memory, expected) in [
             (ours, false, vec![ours]),
