@@ -88,10 +88,12 @@ impl TaskControl {
     /// Starts a watchdog. If it is neither [fed](Watchdog::feed) nor dropped within `limit`, the task fails and is
     /// cancelled.
     pub fn watchdog(&self, limit: Duration) -> Watchdog {
-        let (run, limit) = (self.0.clone(), limit.min(MAX_LIMIT));
+        let run = self.0.clone();
+        let limit = limit.min(MAX_LIMIT);
         let mut patience = lock(&self.0.patience);
         *patience = limit.max(*patience);
-        let (fed, dropped) = (Arc::new(Mutex::new(rt::now())), run.ended.child_token());
+        let fed = Arc::new(Mutex::new(rt::now()));
+        let dropped = run.ended.child_token();
         let watchdog = Watchdog {
             fed: fed.clone(),
             _running: dropped.clone().drop_guard(),
@@ -199,7 +201,7 @@ impl TaskControl {
         let mut hung = self.0.hung.subscribe();
         let limit = hung.wait_for(Option::is_some).await;
         // `self` owns the sender, so the channel stays open.
-        limit.ok().and_then(|it| *it).unwrap_or_default()
+        limit.ok().and_then(|limit| *limit).unwrap_or_default()
     }
 }
 

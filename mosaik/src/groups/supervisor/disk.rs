@@ -66,8 +66,9 @@ impl DiskKeeper {
             let failure = failure.wait_for(Option::is_some).await.ok()?;
             let failure = failure.as_ref()?;
             if !failure.is_disk_full() && !matches!(failure, Failure::Closed) {
-                self.failures
-                    .send_modify(|it| *it = (it.0.saturating_add(1), failure.to_string()));
+                self.failures.send_modify(|failures| {
+                    *failures = (failures.0.saturating_add(1), failure.to_string())
+                });
             }
             Some(failure.to_string())
         };
@@ -84,7 +85,8 @@ impl DiskKeeper {
 
     /// Moves the damaged logs aside. Returns whether that succeeded.
     pub(crate) async fn replace(&self, damage: OpenError) -> bool {
-        let (dir, why) = (self.dir.clone(), self.damage.clone().unwrap_or(damage));
+        let dir = self.dir.clone();
+        let why = self.damage.clone().unwrap_or(damage);
         let damage = why.to_string();
         match rt::blocking(move || aside::move_aside(&dir, &why)).await {
             Ok(folder) => {

@@ -58,15 +58,15 @@ impl NodeFacts {
     pub(crate) fn members(&self) -> impl Iterator<Item = MemberId> {
         let groups = self.joined.iter().chain(&self.clients);
         groups
-            .filter_map(|it| it.status.membership.as_ref())
-            .flat_map(|it| it.members())
+            .filter_map(|group| group.status.membership.as_ref())
+            .flat_map(|membership| membership.members())
     }
 
     pub(crate) fn of(node: &Node) -> Self {
         let joined: Vec<_> = lock(&node.state)
             .joined
             .values()
-            .map(|it| it.shared.clone())
+            .map(|joined| joined.shared.clone())
             .collect();
         let joined = joined
             .iter()
@@ -80,7 +80,7 @@ impl NodeFacts {
             .iter()
             .map(|((_, side), shared)| (*side, GroupFacts::of_handle(shared)));
         let mut clients = node.clients();
-        clients.retain(|it| !it.is_internal.load(Relaxed));
+        clients.retain(|client| !client.is_internal.load(Relaxed));
         clients.retain(|client| {
             let is_online = client.status().borrow().online;
             client.placer().is_none() || !is_online || client.unfit_method().is_some()
@@ -95,7 +95,10 @@ impl NodeFacts {
         Self {
             joined,
             failed: failed.collect(),
-            clients: clients.iter().map(|it| GroupFacts::of_handle(it)).collect(),
+            clients: clients
+                .iter()
+                .map(|client| GroupFacts::of_handle(client))
+                .collect(),
             unjoined,
             marker,
             disk_failures,
@@ -158,19 +161,25 @@ impl GroupFacts {
         let tasks = lock(&shared.task_records).clone();
         let timer_loop = *lock(&shared.alarm.looping);
         let (commands, queries) = shared.calls();
-        let voters = status.membership.iter().flat_map(|it| &it.voters);
-        let zone_of = |it: MemberId| member?.standing_of(&it.peer)?.zone;
+        let voters = status
+            .membership
+            .iter()
+            .flat_map(|membership| &membership.voters);
+        let zone_of = |fellow: MemberId| member?.standing_of(&fellow.peer)?.zone;
         let zones: Vec<_> = voters.copied().filter_map(zone_of).collect();
-        let members = status.membership.iter().flat_map(|it| it.members());
+        let members = status
+            .membership
+            .iter()
+            .flat_map(|membership| membership.members());
         let spans_zones = members
             .filter_map(zone_of)
-            .any(|it| Some(&it) != zones.first());
+            .any(|zone| Some(&zone) != zones.first());
         Self {
             name: shared.name().into(),
             id: shared.id(),
             status,
             closed,
-            placed_for: shared.placed_at().map(|it| it.elapsed()),
+            placed_for: shared.placed_at().map(|placed| placed.elapsed()),
             is_dynamic: shared.program().is_dynamic(),
             version: shared.progress().get(),
             obstacle,
@@ -185,7 +194,7 @@ impl GroupFacts {
             queries,
             zones,
             spans_zones,
-            has_optional_proof: member.is_some_and(|it| it.keys().is_optional())
+            has_optional_proof: member.is_some_and(|member| member.keys().is_optional())
                 || shared.has_optional_proof.load(Relaxed),
             replica: replica.map(|replica| ReplicaFacts::of(shared, &replica)),
         }
@@ -230,7 +239,9 @@ impl ReplicaFacts {
             switches: schemas.get().state.tag.number,
             has_failed_switch,
             has_retired_items,
-            log_bytes: replica.log().sizes(|it| it.bytes(it.first()..it.next())),
+            log_bytes: replica
+                .log()
+                .sizes(|sizes| sizes.bytes(sizes.first()..sizes.next())),
             snapshot_bytes: replica.store().bytes_on_disk(),
             copy_time: replica.copy_time(),
             incoming_snapshot: replica.store().transfers().incoming(),

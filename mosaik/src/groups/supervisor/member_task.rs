@@ -130,7 +130,7 @@ impl MemberTask {
             if ended != CloseReason::Closed {
                 self.node.note_failed(&self.shared, Side::Member);
             } else if *stop.borrow() == Stop::Leave
-                || self.shared.seat().is_some_and(|it| it.exit.is_some())
+                || self.shared.seat().is_some_and(|seat| seat.exit.is_some())
             {
                 writers.remove(&self.shared.id());
             } else {

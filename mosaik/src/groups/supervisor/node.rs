@@ -222,7 +222,8 @@ impl Node {
         is_led: IsLed,
         placement: Arc<dyn Placement>,
     ) -> Arc<Self> {
-        let (peer, tasks) = (peer_table.mesh().me, peer_table.mesh().tasks.clone());
+        let peer = peer_table.mesh().me;
+        let tasks = peer_table.mesh().tasks.clone();
         let node = Arc::new(Self {
             event_budget: Arc::new(EventBudget::new(config.event_memory)),
             config,
@@ -415,7 +416,7 @@ impl Node {
     /// The clients that have a handle.
     pub(crate) fn clients(&self) -> Vec<Arc<GroupInner>> {
         let mut clients = self.all_clients();
-        clients.retain(|it| !it.is_unused.load(Ordering::Acquire));
+        clients.retain(|client| !client.is_unused.load(Ordering::Acquire));
         clients
     }
 
@@ -440,8 +441,8 @@ impl Node {
         };
         // The session of a client may need a member on this node, so all sessions close first.
         let clients = self.all_clients();
-        let callers = joined.iter().map(|it| &it.shared).chain(&clients);
-        let closing: Vec<_> = callers.map(|it| self.close_session(it)).collect();
+        let callers = joined.iter().map(|joined| &joined.shared).chain(&clients);
+        let closing: Vec<_> = callers.map(|caller| self.close_session(caller)).collect();
         join_all(closing).await;
         for group in &joined {
             group
@@ -461,7 +462,9 @@ impl Node {
         }
         for client in self.all_clients() {
             client.end(CloseReason::Closed);
-            client.status().send_modify(|it| it.end("left".into()));
+            client
+                .status()
+                .send_modify(|status| status.end("left".into()));
         }
         self.kept.clear();
         let says_goodbye = !joined.is_empty();
@@ -514,7 +517,8 @@ impl Node {
         let dir = self.config.dir.clone()?;
         let opens = !std::mem::replace(&mut lock(&self.state).opening, true);
         if opens {
-            let (node, dir) = (self.clone(), dir.clone());
+            let node = self.clone();
+            let dir = dir.clone();
             self.tasks.spawn(async move { node.keep_open(dir).await });
         }
         let mut open = self.durable.subscribe();
@@ -575,7 +579,8 @@ impl Node {
             let status = joined.shared.status().borrow();
             matches!(status.unavailable, Some(Unavailable::Storage { .. }))
         });
-        let asked = waiting.map(|it| (self.is_led)(&self.peer_table, it.shared.name().into()));
+        let asked =
+            waiting.map(|joined| (self.is_led)(&self.peer_table, joined.shared.name().into()));
         join_all(asked.collect::<Vec<_>>()).await.contains(&true)
     }
 }

@@ -100,10 +100,14 @@ impl Turn {
     async fn begin(shared: Arc<GroupInner>, replica: Arc<Replica>) -> Option<Self> {
         let deposed = replica.node()?.leads_no_longer();
         let permit = replica.permit()?;
-        let (revoked, own) = (permit.revoked.clone(), replica.clone());
+        let revoked = permit.revoked.clone();
+        let own = replica.clone();
         let watched = shared.clone();
         let mut lost = async move {
-            let other = |now: Option<_>| now.is_none_or(|it| !Arc::ptr_eq(&it, &own)).then_some(());
+            let other = |now: Option<_>| {
+                now.is_none_or(|current| !Arc::ptr_eq(&current, &own))
+                    .then_some(())
+            };
             tokio::select! {
                 biased;
                 () = revoked.cancelled() => {}
@@ -149,7 +153,8 @@ impl Turn {
 
 /// Waits until `find` returns a value. Its argument is the local replica while that leads and is online.
 async fn watch_lead<T>(shared: &GroupInner, find: impl Fn(Option<Arc<Replica>>) -> Option<T>) -> T {
-    let (mut routes, mut status) = (shared.routes(), shared.status().subscribe());
+    let mut routes = shared.routes();
+    let mut status = shared.status().subscribe();
     loop {
         let is_online = status.borrow_and_update().online;
         let leading = match current_route(&mut routes) {

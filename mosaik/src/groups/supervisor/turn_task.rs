@@ -118,7 +118,7 @@ impl TurnTask {
         };
         if supervisor.leads() {
             joined.shared.alarm.tasks.add(supervisor.id);
-            record(&joined.shared, |it| it.leader_tasks += 1);
+            record(&joined.shared, |records| records.leader_tasks += 1);
         }
         tasks.spawn(supervisor.run(stop.clone()).instrument(span));
         Supervised(stop.drop_guard())
@@ -155,12 +155,14 @@ impl Supervisor {
         let ended = async {
             drop(
                 status
-                    .wait_for(|it| matches!(it.phase, Phase::Ended(_)))
+                    .wait_for(|status| matches!(status.phase, Phase::Ended(_)))
                     .await,
             )
         };
         // Only a shutdown lets the task end its step.
-        let (set, shared, id) = (self.set.clone(), self.shared.clone(), self.id);
+        let set = self.set.clone();
+        let shared = self.shared.clone();
+        let id = self.id;
         let dropped = async {
             stop.cancelled().await;
             if set.stopping.is_cancelled() {
@@ -201,19 +203,21 @@ impl Supervisor {
     /// Releases the last turn, unless its work continues.
     async fn finish(mut self, is_overdue: bool) {
         if is_overdue {
-            let (task, limit) = (&self.task.name, self.node.config.task_grace);
+            let task = &self.task.name;
+            let limit = self.node.config.task_grace;
             error!(
                 group = self.shared.name(),
                 "{task} is given up, because a task of its group has not ended a step within the `task_grace` of {limit:?}"
             );
         }
-        let (tasks, shared) = (self.node.tasks.clone(), self.shared.clone());
+        let tasks = self.node.tasks.clone();
+        let shared = self.shared.clone();
         if self.leads() {
-            record(&shared, |it| it.leader_tasks -= 1);
+            record(&shared, |records| records.leader_tasks -= 1);
             if self.set.stopping.is_cancelled() && lock(&shared.task_records).leader_tasks == 0 {
                 tasks.spawn(async move {
                     rt::sleep(IDLE_LEAD).await;
-                    record(&shared, |it| it.has_stopped = true);
+                    record(&shared, |records| records.has_stopped = true);
                 });
             }
         }
@@ -285,7 +289,7 @@ impl Supervisor {
         self.release = Some(turn.release);
         let grant = turn.grant;
         let _ends = grant.ended.clone().drop_guard();
-        let Some(network) = self.node.network.get().and_then(|it| it.upgrade()) else {
+        let Some(network) = self.node.network.get().and_then(|weak| weak.upgrade()) else {
             return Ok(());
         };
         if let Some(permit) = &grant.permit
@@ -305,7 +309,8 @@ impl Supervisor {
             network,
         };
         let stopping = self.set.stopping.clone();
-        let (alarm, id) = (self.leads().then(|| self.shared.alarm.clone()), self.id);
+        let alarm = self.leads().then(|| self.shared.alarm.clone());
+        let id = self.id;
         let in_step = AtomicBool::new(false);
         let stopped = async {
             stopping.cancelled().await;
@@ -338,7 +343,8 @@ impl Supervisor {
             .await
             .map_err(|_| blocks())?;
         let control = hold.control.clone();
-        let (shared, id) = (self.shared.clone(), self.id);
+        let shared = self.shared.clone();
+        let id = self.id;
         advance(&shared, id, |retry| match retry {
             Retry::Due(_) => Retry::Running,
             other => other,
@@ -371,10 +377,13 @@ impl Supervisor {
         debug!(token = hold.token(), "the task starts");
         let (done, running) = oneshot::channel();
         (self.running, self.control) = (Some(running), Some(hold.control.clone()));
-        let (body, id, counted) = (self.task.body.clone(), self.id, Counted::new(&self.shared));
+        let body = self.task.body.clone();
+        let id = self.id;
+        let counted = Counted::new(&self.shared);
         let task = async move {
-            let (lost, control, permit) =
-                (hold.lost(), hold.control.clone(), hold.grant.permit.clone());
+            let lost = hold.lost();
+            let control = hold.control.clone();
+            let permit = hold.grant.permit.clone();
             let body = control
                 .clone()
                 .scope(Box::pin(async move { body(hold).await }));
@@ -394,7 +403,8 @@ impl Supervisor {
             // The supervisor may have stopped.
             drop(done.send(outcome));
         };
-        let (tasks, mut task) = (&self.node.tasks, task.in_current_span().boxed());
+        let tasks = &self.node.tasks;
+        let mut task = task.in_current_span().boxed();
         // Blocked workers renew no lease. A leader task is fenced, so it leaves the workers only if there is just one.
         if rt::worker_threads().is_some_and(|workers| workers == 1 || !self.leads()) {
             task = rt::poll_aside(tasks.scope(task).boxed()).boxed();
@@ -477,9 +487,9 @@ impl Supervisor {
         };
         // A log that shows only warnings has no spans.
         warn!(group = self.shared.name(), "{failures}");
-        record(&self.shared, |it| {
-            it.failures += 1;
-            it.failing.insert(self.id, failures);
+        record(&self.shared, |records| {
+            records.failures += 1;
+            records.failing.insert(self.id, failures);
         });
         if let Some((term, since)) = &mut self.lead {
             if self.failures == 1 {
@@ -493,7 +503,9 @@ impl Supervisor {
     fn forget_failures(&mut self) {
         self.restart.reset();
         (self.failures, self.blamed, self.longest_retry) = (0, 0, Duration::ZERO);
-        record(&self.shared, |it| drop(it.failing.remove(&self.id)));
+        record(&self.shared, |records| {
+            drop(records.failing.remove(&self.id))
+        });
     }
 
     fn is_marked(&self) -> bool {
@@ -514,8 +526,8 @@ struct Counted(Arc<GroupInner>);
 
 impl Counted {
     fn new(shared: &Arc<GroupInner>) -> Self {
-        record(shared, |it| {
-            (it.turns, it.running) = (it.turns + 1, it.running + 1)
+        record(shared, |records| {
+            (records.turns, records.running) = (records.turns + 1, records.running + 1)
         });
         Self(shared.clone())
     }
@@ -523,7 +535,7 @@ impl Counted {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        record(&self.0, |it| it.running -= 1);
+        record(&self.0, |records| records.running -= 1);
     }
 }
 
@@ -531,7 +543,7 @@ impl Drop for Counted {
 fn record(shared: &GroupInner, edit: impl FnOnce(&mut TaskRecords)) {
     let mut records = lock(&shared.task_records);
     edit(&mut records);
-    shared.wish(|it| it.is_failing = records.is_unfit());
+    shared.wish(|wishes| wishes.is_failing = records.is_unfit());
 }
 
 /// Records whether a task has found its node unfit. Once all voters are unfit, the lead stays where it is.
