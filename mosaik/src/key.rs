@@ -34,7 +34,7 @@ pub trait KeySource {
 
 impl KeySource for Ctx {
     fn name_of_group(ctx: &Self) -> &str {
-        ctx.seated_name().unwrap_or_default()
+        ctx.assigned_name().unwrap_or_default()
     }
 }
 

@@ -221,9 +221,9 @@ pub(crate) mod layer {
         },
         api::{caller::Caller, layer_task::LayerTask},
         common::{
+            assignment::{Exit, Gate},
             hooks::{Locator, Placer, Reporter, Responder},
             right::Right,
-            seat::{Exit, Gate},
         },
         machine::layer::{
             Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, REACHED, Worth,

@@ -44,7 +44,7 @@ impl Hold {
         let keys = family.operator.clone();
         let id = rt::random_u64();
         // The command's own thread blocks on files, and may be interrupted. A hold that is not released lapses.
-        Tasks::new(Span::current()).spawn(operator.keepers.track_future(async move {
+        Tasks::new(Span::current()).spawn(operator.renewals.track_future(async move {
             let answer = keys.hold(id, LEASE).await;
             let is_taken = answer.is_ok();
             drop(reply.send(answer));

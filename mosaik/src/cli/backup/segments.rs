@@ -149,7 +149,7 @@ impl<'a> Delivery<'a> {
         let view = report.best().context("no member answers")?;
         // A topic that awaits a restore is blank, and answers no reader.
         if !view.awaits_restore() {
-            self.courier.pin(&self.operator.keepers).await?;
+            self.courier.pin(&self.operator.renewals).await?;
         }
         let results = join_all(view.members.iter().map(|member| work(self, member.peer))).await;
         let mut voters = 0;

@@ -153,7 +153,7 @@ async fn pin_topics<'a>(
         if answer.with_context(|| format!("no member of `{}` answers", printable(group)))? {
             let mut courier = saver.access.courier(saver.network, group);
             if !links.unheld.contains(group) {
-                let pinned = Box::pin(courier.pin(&operator.keepers)).await;
+                let pinned = Box::pin(courier.pin(&operator.renewals)).await;
                 pinned
                     .with_context(|| format!("cannot pin the files of `{group}`"))
                     .map_err(Failure::Lasting)?;

@@ -298,7 +298,7 @@ impl Groups {
             Ok(tasks) => tasks.unwrap_or_default(),
             Err(why) => return self.refused(of, &name, options, why),
         };
-        program.seated_name = options.generation.map(|_| name.as_str().into());
+        program.assigned_name = options.generation.map(|_| name.as_str().into());
         if let Some(relation) = options.relation.0.clone() {
             program.schemas().relate(relation);
         }

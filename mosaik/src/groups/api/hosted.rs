@@ -28,7 +28,7 @@ impl Groups {
     }
 
     /// The number of members that other placers have put on this node.
-    pub(crate) fn seats_beside(&self, placer: GroupId) -> usize {
+    pub(crate) fn memberships_beside(&self, placer: GroupId) -> usize {
         let state = lock(&self.inner.state);
         let placers = state
             .joined

@@ -61,8 +61,8 @@ impl SoloGroups {
 
     /// Founds a group, unless it exists. Panics if the type is invalid, or is not the group's type.
     #[track_caller]
-    pub(crate) fn open<M: Application>(&self, name: &str, has_seat: bool) -> Group<M> {
-        Group::typed(self.open_erased(StateType::of::<M>(), type_name::<M>(), name, has_seat))
+    pub(crate) fn open<M: Application>(&self, name: &str, has_assignment: bool) -> Group<M> {
+        Group::typed(self.open_erased(StateType::of::<M>(), type_name::<M>(), name, has_assignment))
     }
 
     #[track_caller]
@@ -71,12 +71,12 @@ impl SoloGroups {
         of: &'static StateType,
         type_name: &str,
         name: &str,
-        has_seat: bool,
+        has_assignment: bool,
     ) -> JoinedGroup {
         let mut groups = lock(&self.groups);
         if !groups.contains_key(name) {
             let revision = lock(&self.revisions).get(&of.program.id).copied();
-            match SoloGroup::found(of, name, has_seat, revision, self.inputs.clone()) {
+            match SoloGroup::found(of, name, has_assignment, revision, self.inputs.clone()) {
                 Ok(group) => groups.insert(name.into(), Arc::new(group)),
                 Err(why) => panic!("the group `{name}` is refused: {why}"),
             };
@@ -110,14 +110,14 @@ impl SoloGroup {
     fn found(
         of: &'static StateType,
         name: &str,
-        has_seat: bool,
+        has_assignment: bool,
         revision: Option<u32>,
         inputs: Arc<Mutex<Inputs>>,
     ) -> Result<Self, String> {
-        let seated_name = has_seat.then(|| Arc::<str>::from(name));
-        let (program, local, machines) = empty(of, seated_name.clone(), revision)?;
+        let assigned_name = has_assignment.then(|| Arc::<str>::from(name));
+        let (program, local, machines) = empty(of, assigned_name.clone(), revision)?;
         let separate =
-            Box::new(move || empty(of, seated_name.clone(), revision).map(|parts| parts.2));
+            Box::new(move || empty(of, assigned_name.clone(), revision).map(|parts| parts.2));
         let mut setup = Setup {
             program,
             ..Setup::default()
@@ -198,11 +198,11 @@ impl SoloGroup {
 
 fn empty(
     of: &'static StateType,
-    seated_name: Option<Arc<str>>,
+    assigned_name: Option<Arc<str>>,
     revision: Option<u32>,
 ) -> Result<(Program, AnyLocal, Machines), String> {
     let (mut program, _) = Program::of_type(of.program).map_err(|why| why.to_string())?;
-    program.seated_name = seated_name;
+    program.assigned_name = assigned_name;
     if let Some(revision) = revision {
         let schemas = program.schemas();
         schemas.set_base(schemas.current_at(revision)?);

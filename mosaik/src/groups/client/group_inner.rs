@@ -20,11 +20,11 @@ use crate::{
     discovery::Discovery,
     groups::{
         common::{
+            assignment::Assignment,
             error::{GroupError, RecoverError, Refusal, Unavailable, Unsupported},
             event,
             hooks::{Locator, Placer, Reporter, Responder},
             outside_calls::OutsideCalls,
-            seat::Seat,
             status::{GroupStatus, Incomplete, Phase},
             task_failures::TaskRecords,
             wishes::Wishes,
@@ -92,7 +92,7 @@ pub(crate) struct GroupInner {
     pub(crate) is_unused: AtomicBool,
     responder: Option<Weak<dyn Responder>>,
     reporters: Mutex<Vec<Weak<dyn Reporter>>>,
-    has_seat: bool,
+    has_assignment: bool,
     /// Set on the member or a client of a placed group, with the time at which it was made.
     placed: Option<(Placer, Instant)>,
     pub(crate) locator: Option<Arc<dyn Locator>>,
@@ -110,7 +110,7 @@ pub(crate) struct Setup {
     pub(crate) discovery: Option<Discovery>,
     pub(crate) fail_fast: bool,
     pub(crate) responder: Option<Weak<dyn Responder>>,
-    pub(crate) has_seat: bool,
+    pub(crate) has_assignment: bool,
     pub(crate) placer: Option<Placer>,
     pub(crate) locator: Option<Arc<dyn Locator>>,
     pub(crate) solo: Option<Arc<Solo>>,
@@ -218,7 +218,7 @@ impl GroupInner {
             has_optional_proof: AtomicBool::new(false),
             is_unused: AtomicBool::new(false),
             responder: setup.responder,
-            has_seat: setup.has_seat,
+            has_assignment: setup.has_assignment,
             placed: setup.placer.map(|placer| (placer, rt::now())),
             locator: setup.locator,
             solo: setup.solo,
@@ -270,8 +270,8 @@ impl GroupInner {
     }
 
     /// The host's orders, if this is the member of a placed group.
-    pub(crate) fn seat(&self) -> Option<Seat> {
-        self.has_seat.then(|| self.wishes.borrow().seat)
+    pub(crate) fn assignment(&self) -> Option<Assignment> {
+        self.has_assignment.then(|| self.wishes.borrow().assignment)
     }
 
     /// Why this member is incomplete. A member of a group without files never is.

@@ -1,6 +1,6 @@
 //! The hooks by which a higher layer takes part in a member or a client.
 //!
-//! A [seat](super::seat) says whether a member may found and serve, and its [wishes](super::wishes) whether it is complete.
+//! An [assignment](super::assignment) says whether a member may found and serve, and its [wishes](super::wishes) whether it is complete.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;

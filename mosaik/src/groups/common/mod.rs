@@ -1,5 +1,6 @@
 //! The public types that all parts of a group use: its options, status, events and errors.
 
+pub(crate) mod assignment;
 pub(crate) mod error;
 pub(crate) mod event;
 pub(crate) mod hooks;
@@ -10,7 +11,6 @@ pub(crate) mod orders;
 pub(crate) mod outside_calls;
 pub(crate) mod pending;
 pub(crate) mod right;
-pub(crate) mod seat;
 pub(crate) mod status;
 pub(crate) mod task_failures;
 pub(crate) mod wishes;

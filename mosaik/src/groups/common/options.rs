@@ -142,7 +142,7 @@ pub struct Options {
     pub retain_exports_bytes: u64,
     /// Whether a setter has set `evict_after`, perhaps to its default.
     pub(crate) declares_evict_after: Uncompared,
-    /// Set on a member with a seat. Members of two generations refuse each other.
+    /// Set on a member with an assignment. Members of two generations refuse each other.
     pub(crate) generation: Option<u128>,
     /// Whether only a placer may open the members.
     pub(crate) is_placed: Uncompared,

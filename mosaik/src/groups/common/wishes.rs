@@ -14,5 +14,5 @@ pub(crate) struct Wishes {
     pub(crate) pinned: Option<(PeerId, u64)>,
     /// The number of files that the member has yet to fetch. `None` until it has compared its files with a current state.
     pub(crate) missing_files: Option<usize>,
-    pub(crate) seat: super::seat::Seat,
+    pub(crate) assignment: super::assignment::Assignment,
 }

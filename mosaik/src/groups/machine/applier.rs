@@ -639,7 +639,7 @@ impl Applier {
             emitter: None,
             timers: None,
             settings: None,
-            seated_name: None,
+            assigned_name: None,
             lost_event: Default::default(),
         }
     }

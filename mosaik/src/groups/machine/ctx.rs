@@ -44,7 +44,7 @@ pub struct Ctx {
     pub(super) emitter: Option<Arc<Emitter>>,
     pub(super) timers: Option<Arc<Scope>>,
     pub(super) settings: Option<Arc<Settings>>,
-    pub(super) seated_name: Option<Arc<str>>,
+    pub(super) assigned_name: Option<Arc<str>>,
     /// Why the first lost event of the command is lost.
     pub(super) lost_event: OnceCell<String>,
 }
@@ -217,9 +217,9 @@ impl Ctx {
         (self.index, self.item, self.command)
     }
 
-    /// The group's name, if the member has a seat.
-    pub(crate) fn seated_name(&self) -> Option<&str> {
-        self.seated_name.as_deref()
+    /// The group's name, if the member has an assignment.
+    pub(crate) fn assigned_name(&self) -> Option<&str> {
+        self.assigned_name.as_deref()
     }
 
     pub(crate) fn settings(&self) -> Option<&Settings> {
@@ -250,7 +250,7 @@ impl Ctx {
             emitter: self.emitter.clone(),
             timers: self.timers.clone(),
             settings: self.settings.clone(),
-            seated_name: self.seated_name.clone(),
+            assigned_name: self.assigned_name.clone(),
             lost_event: OnceCell::new(),
             ..*self
         }
@@ -279,7 +279,7 @@ impl Ctx {
             emitter: None,
             timers: None,
             settings: None,
-            seated_name: None,
+            assigned_name: None,
             lost_event: Default::default(),
         }
     }
@@ -317,7 +317,7 @@ mod tests {
             emitter: None,
             timers: None,
             settings: None,
-            seated_name: None,
+            assigned_name: None,
             lost_event: Default::default(),
         };
         ctx.begin_command(command);

@@ -46,8 +46,8 @@ pub(crate) struct Program {
     /// See [`Interface::keeps_files`].
     pub(crate) keeps_files: bool,
     pub(crate) guarded: Vec<GuardedCommand>,
-    /// The group's name, if the member has a seat.
-    pub(crate) seated_name: Option<Arc<str>>,
+    /// The group's name, if the member has an assignment.
+    pub(crate) assigned_name: Option<Arc<str>>,
     announced: Arc<Announced>,
     names: VecMap<u64, Cow<'static, str>>,
     rules: Arc<Rules>,
@@ -123,7 +123,7 @@ impl Program {
             previous_rules: previous.unwrap_or(current).0.rules().clone(),
             schemas: Arc::new(Selector::new(schema, old)),
             served: None,
-            seated_name: None,
+            assigned_name: None,
         };
         Ok((program, interface.fingerprint()?))
     }

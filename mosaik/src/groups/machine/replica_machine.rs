@@ -58,7 +58,7 @@ pub(crate) struct Machine {
     schemas: Arc<Selector>,
     /// The emitters of the current type and of the previous type.
     emitters: [Option<Arc<Emitter>>; 2],
-    seated_name: Option<Arc<str>>,
+    assigned_name: Option<Arc<str>>,
     recent_panics: Arc<RecentPanics>,
     /// The only field that machines do not share.
     last_batch: BatchNotes,
@@ -71,7 +71,7 @@ impl Machine {
             state: Opaque::new(Arc::new(LiveState::new(of, program))),
             schemas: program.schemas().clone(),
             emitters: program.emitters.clone(),
-            seated_name: program.seated_name.clone(),
+            assigned_name: program.assigned_name.clone(),
             recent_panics: program.recent_panics.clone(),
             last_batch: BatchNotes::default(),
         }
@@ -83,7 +83,7 @@ impl Machine {
             state: self.state.clone(),
             schemas: self.schemas.clone(),
             emitters: self.emitters.clone(),
-            seated_name: self.seated_name.clone(),
+            assigned_name: self.assigned_name.clone(),
             recent_panics: self.recent_panics.clone(),
             last_batch: BatchNotes::default(),
         }
@@ -311,7 +311,7 @@ impl Machine {
             emitter: self.emitters[usize::from(selection.runs == Ok(Runs::Previous))].clone(),
             timers: self.state.timers.clone().map(scope),
             settings: selection.settings.clone(),
-            seated_name: self.seated_name.clone(),
+            assigned_name: self.assigned_name.clone(),
             ..ctx.of_first_command()
         }
     }

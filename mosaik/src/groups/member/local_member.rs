@@ -276,9 +276,11 @@ impl LocalMember {
 
     /// The charter for the catalog. A key announces none until its directory has confirmed the founding.
     pub(crate) fn announced_charter(&self) -> Option<[u8; 16]> {
-        let claim = self
-            .claim()
-            .filter(|_| self.shared.seat().is_none_or(|seat| seat.gate.is_founded()))?;
+        let claim = self.claim().filter(|_| {
+            self.shared
+                .assignment()
+                .is_none_or(|assignment| assignment.gate.is_founded())
+        })?;
         Some(*claim.charter.charter_id.as_bytes())
     }
 

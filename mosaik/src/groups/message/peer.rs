@@ -414,7 +414,7 @@ pub(crate) struct Stance {
     pub(crate) ended: Option<(CharterId, u64)>,
     /// The round trip to a majority, if it has lengthened the writer's timeouts.
     pub(crate) distance: Duration,
-    /// Whether the writer may not serve. Without a seat, it is empty and awaits a restore. With a seat, it is empty behind its
+    /// Whether the writer may not serve. Without an assignment, it is empty and awaits a restore. With an assignment, it is empty behind its
     /// gate, or in doubt.
     pub(crate) is_withheld: bool,
     /// Whether the writer may lack files.

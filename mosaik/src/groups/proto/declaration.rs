@@ -23,7 +23,7 @@ pub(crate) struct Declaration {
     /// `None` means that the timing is measured.
     pub(crate) timing: Option<Timing>,
     pub(crate) durable: bool,
-    /// The generation of a member with a seat.
+    /// The generation of a member with an assignment.
     pub(crate) generation: Option<u128>,
     /// The classes of the tickets that members and clients must carry.
     pub(crate) tickets: Vec<String>,

@@ -33,7 +33,7 @@ pub(crate) enum Disk {
 }
 
 /// Opens the storage, and publishes its state to the groups.
-pub(crate) struct DiskKeeper {
+pub(crate) struct DiskSupervisor {
     pub(crate) dir: PathBuf,
     /// Whether damaged logs are replaced.
     pub(crate) heals: bool,
@@ -49,7 +49,7 @@ pub(crate) struct DiskKeeper {
     pub(crate) refused: Option<OpenError>,
 }
 
-impl DiskKeeper {
+impl DiskSupervisor {
     /// Opens the storage and waits until it fails. Returns the error if the logs should be replaced.
     ///
     /// `opening` is released once the result of opening is published.

@@ -130,7 +130,10 @@ impl MemberTask {
             if ended != CloseReason::Closed {
                 self.node.note_failed(&self.shared, Side::Member);
             } else if *stop.borrow() == Stop::Leave
-                || self.shared.seat().is_some_and(|seat| seat.exit.is_some())
+                || self
+                    .shared
+                    .assignment()
+                    .is_some_and(|assignment| assignment.exit.is_some())
             {
                 writers.remove(&self.shared.id());
             } else {
@@ -256,7 +259,9 @@ impl MemberTask {
         let node = &self.node;
         let mut names = node.config.names.clone();
         // The directory chooses the founders of a key.
-        names.founded_by.take_if(|_| self.shared.seat().is_some());
+        names
+            .founded_by
+            .take_if(|_| self.shared.assignment().is_some());
         self.shared.program().set_event_budget(&node.event_budget);
         let parts = DriverParts {
             shared: self.shared.clone(),

@@ -14,7 +14,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use tracing::{Instrument as _, info_span, warn};
 
 use super::{
-    disk::{Disk, DiskKeeper, REOPEN},
+    disk::{Disk, DiskSupervisor, REOPEN},
     resources::Resources,
     task_set::TaskSet,
     unjoined::Unjoined,
@@ -285,7 +285,7 @@ impl Node {
             program,
             awaited,
             responder: resolved.options.responder.0.clone(),
-            has_seat: generation.is_some(),
+            has_assignment: generation.is_some(),
             placer: generation.and_then(|_| self.placement.placer_of(name)),
             ..self.setup(&resolved.options)
         };
@@ -339,7 +339,7 @@ impl Node {
                 // One placed group must not stop the node with all the others.
                 if *side == Side::Member
                     && is_refused
-                    && shared.seat().is_none()
+                    && shared.assignment().is_none()
                     && is_needed(shared.name())
                 {
                     return shared.clone();
@@ -540,7 +540,7 @@ impl Node {
     /// Keeps the disk storage open. After a failure, reopens the storage, which verifies its
     /// contents.
     async fn keep_open(&self, dir: PathBuf) {
-        let mut keeper = DiskKeeper {
+        let mut disk_supervisor = DiskSupervisor {
             dir,
             heals: self.config.heal,
             disk: self.durable.clone(),
@@ -555,10 +555,10 @@ impl Node {
             if lock(&self.state).stopping {
                 return;
             }
-            if let Some(damage) = keeper.serve(opening).await
+            if let Some(damage) = disk_supervisor.serve(opening).await
                 && self.is_led_elsewhere().await
                 && !lock(&self.state).stopping
-                && keeper.replace(damage).await
+                && disk_supervisor.replace(damage).await
             {
                 continue;
             }

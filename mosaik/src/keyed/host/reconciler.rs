@@ -198,7 +198,7 @@ impl Reconciler {
             (Duty::Found, Some(record)) => {
                 let shared = self.member(record).joined().shared.clone();
                 // The member's driver reads this in `Host::may_found`. `news` repeats the turn once the member leads.
-                shared.wish(|wishes| wishes.seat.gate = Gate::MayFound);
+                shared.wish(|wishes| wishes.assignment.gate = Gate::MayFound);
                 if shared.status().borrow().leads_quorum() {
                     // The key's own log must have the hold before the key serves, because it works without the directory.
                     let is_held = host.schemas().get().state.is_held;
@@ -283,14 +283,17 @@ impl Reconciler {
             .filter(|record| record.stage != Stage::SetAside)?;
         let member = self.member(record);
         let shared = &member.joined().shared;
-        shared.wish(|wishes| wishes.seat.is_frozen = record.freeze.is_some());
+        shared.wish(|wishes| wishes.assignment.is_frozen = record.freeze.is_some());
         let gate = match record.stage {
             Stage::Founded if record.terms.needs_import => Gate::AwaitsImport,
             Stage::Founded => Gate::Open,
             _ => Gate::Closed,
         };
-        if shared.seat().is_some_and(|seat| seat.gate != gate) {
-            shared.wish(|wishes| wishes.seat.gate = gate);
+        if shared
+            .assignment()
+            .is_some_and(|assignment| assignment.gate != gate)
+        {
+            shared.wish(|wishes| wishes.assignment.gate = gate);
             self.host.access.reach.groups.peer_table().announce();
         }
         self.publish();
@@ -333,14 +336,14 @@ impl Reconciler {
         }
         let member = self.member(record);
         let shared = &member.joined().shared;
-        shared.wish(|wishes| wishes.seat.exit = Some(exit));
+        shared.wish(|wishes| wishes.assignment.exit = Some(exit));
         member.when().ended().await;
         self.held.member = None;
         self.is_saved = shared
-            .seat()
-            .is_some_and(|seat| seat.exit == Some(Exit::Saved));
+            .assignment()
+            .is_some_and(|assignment| assignment.exit == Some(Exit::Saved));
         ensure!(
-            self.is_saved || (exit == Exit::Stop && shared.seat().is_some()),
+            self.is_saved || (exit == Exit::Stop && shared.assignment().is_some()),
             "its state cannot be saved as an export, so its data stay; the log has the cause"
         );
         Ok(())
@@ -432,7 +435,7 @@ fn news(member: &Group<()>) -> impl Future<Output = ()> + Send + use<> {
     let mut status = shared.status().subscribe();
     let mut wishes = shared.wishes().subscribe();
     let facts = move || {
-        let is_evicted = shared.seat().map(|seat| seat.is_evicted);
+        let is_evicted = shared.assignment().map(|assignment| assignment.is_evicted);
         let status = shared.status().borrow();
         (
             status.online,

@@ -318,7 +318,7 @@ impl Host {
                     .spreading()
                     .zone()
                     .map(|zone| zone.to_string()),
-                load: groups.seats_beside(self.directory.id()),
+                load: groups.memberships_beside(self.directory.id()),
                 is_willing: !is_unfit && others.is_empty() && objection == Ok(None),
             },
             founders: self.founders,
@@ -371,7 +371,7 @@ impl KeyHost for Host {
     fn awaited_key(&self) -> Option<String> {
         let groups = &self.access.reach.groups;
         let me = self.access.me();
-        let load = groups.seats_beside(self.directory.id()) + lock(&self.keys).len();
+        let load = groups.memberships_beside(self.directory.id()) + lock(&self.keys).len();
         let may_replace = self.is_new.get() == Some(&true) && load < MAX_HOSTED;
         let entries = self.directory.look(|directory| directory.entries.clone());
         let catalog = self.access.reach.catalog();
@@ -450,6 +450,6 @@ fn key_record(directory: &Directory, key: &str, link: &LinkId) -> KeyRecord {
 }
 
 pub(super) fn is_evicted(member: &Group<()>) -> bool {
-    let seat = member.joined().shared.seat();
-    seat.is_some_and(|seat| seat.is_evicted)
+    let assignment = member.joined().shared.assignment();
+    assignment.is_some_and(|assignment| assignment.is_evicted)
 }

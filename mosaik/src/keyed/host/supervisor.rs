@@ -191,10 +191,10 @@ fn mark_doubts(host: &Host, has_directory: bool) {
         .filter_map(|held| held.member.as_ref().zip(held.record))
     {
         let shared = &member.joined().shared;
-        let seat = shared.seat().unwrap_or_default();
-        let is_in_doubt = seat.is_frozen && directory != Some(record.directory);
-        if is_in_doubt != seat.is_in_doubt {
-            shared.wish(|wishes| wishes.seat.is_in_doubt = is_in_doubt);
+        let assignment = shared.assignment().unwrap_or_default();
+        let is_in_doubt = assignment.is_frozen && directory != Some(record.directory);
+        if is_in_doubt != assignment.is_in_doubt {
+            shared.wish(|wishes| wishes.assignment.is_in_doubt = is_in_doubt);
         }
     }
 }

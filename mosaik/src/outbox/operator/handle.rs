@@ -52,7 +52,7 @@ pub struct Operator {
     /// The receivers of outboxes that have stored none.
     assumed: Mutex<VecMap<LinkId, String>>,
     /// The tasks that keep holds, and the pins of topics.
-    pub(crate) keepers: TaskTracker,
+    pub(crate) renewals: TaskTracker,
 }
 
 impl Operator {
@@ -63,7 +63,7 @@ impl Operator {
             connections: Mutex::default(),
             pace: Arc::new(Pace::new(MAX_CALLS)),
             assumed: Mutex::default(),
-            keepers: TaskTracker::new(),
+            renewals: TaskTracker::new(),
         }
     }
 

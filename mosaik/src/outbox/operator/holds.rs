@@ -52,7 +52,7 @@ impl Operator {
                 answers.push(answer(connection.group.clone(), taken));
                 let renews = !me.is_command() || self.has_older_member(&connection.group);
                 let renewal = keep(connection, hold_id(me.boot()), renews, reply, ended);
-                Tasks::new(Span::current()).spawn(self.keepers.track_future(renewal));
+                Tasks::new(Span::current()).spawn(self.renewals.track_future(renewal));
             }
         }
         try_join_all(answers).await?;
@@ -67,8 +67,8 @@ impl Operator {
 
     /// Waits for the release of the holds that were dropped.
     pub(crate) async fn released(&self) {
-        self.keepers.close();
-        self.keepers.wait().await;
+        self.renewals.close();
+        self.renewals.wait().await;
     }
 }
 

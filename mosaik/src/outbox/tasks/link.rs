@@ -566,7 +566,7 @@ impl<'a> Link<'a> {
     async fn follow_deleted_sender(&self, from: Position) -> Result<bool, Stop> {
         let own = self.outbox.turn.group.joined();
         let (head, _) = self.outbox.head().await;
-        if own.shared.seat().is_none() || !is_fresh(&head) {
+        if own.shared.assignment().is_none() || !is_fresh(&head) {
             return Ok(false);
         }
         let reach = Reach {

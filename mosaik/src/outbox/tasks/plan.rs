@@ -63,7 +63,7 @@ async fn run(turn: Turn, at: usize) {
     match turn.fields.outboxes.get(at).map(|outbox| &outbox.target) {
         Some(Target::Group(receiver)) => {
             let has_lanes = turn.fields.outboxes[at].lanes.is_some();
-            if has_lanes || turn.group.joined().shared.seat().is_some() {
+            if has_lanes || turn.group.joined().shared.assignment().is_some() {
                 lanes::run(&turn, at, receiver).await;
             } else {
                 Link::run(&turn.outbox(at).await, receiver).await;

@@ -52,7 +52,7 @@ pub(in crate::groups::admin) fn is_upkeep(
             goal: Goal::Remove(_),
             ..
         }
-        | Order::Retire { .. } => member.shared().seat().is_some() && member.is_member(conn),
+        | Order::Retire { .. } => member.shared().assignment().is_some() && member.is_member(conn),
         Order::Attempt { .. } | Order::Seal | Order::Drain | Order::Undo => false,
     }
 }

@@ -66,7 +66,7 @@ pub(in crate::groups::admin) fn execute<'a>(
 
 /// Like `retire`, as a part of a drain that can be undone. A placed group stays with its new host.
 pub(super) async fn drain(peer_table: &PeerTable, name: &str) -> Answer {
-    if seated(peer_table, name).is_none() {
+    if assigned(peer_table, name).is_none() {
         peer_table
             .own_writers()
             .note_drained(GroupId::from_name(name));
@@ -76,14 +76,14 @@ pub(super) async fn drain(peer_table: &PeerTable, name: &str) -> Answer {
 
 /// Makes this node an observer of the group. A trial only asks whether the leader would agree.
 pub(super) async fn retire(peer_table: &PeerTable, name: &str, is_trial: bool) -> Answer {
-    match seated(peer_table, name) {
+    match assigned(peer_table, name) {
         Some((shared, placer)) => evict(peer_table, &shared, placer, is_trial).await,
         None => give_up(peer_table, name, is_trial).await,
     }
 }
 
 /// This node's member of the group, if a host has placed it here.
-fn seated(peer_table: &PeerTable, name: &str) -> Option<(Arc<GroupInner>, Placer)> {
+fn assigned(peer_table: &PeerTable, name: &str) -> Option<(Arc<GroupInner>, Placer)> {
     let member = peer_table.local_member(&GroupId::from_name(name))?;
     Some((member.shared().clone(), member.shared().placer()?))
 }
@@ -109,11 +109,15 @@ async fn evict(
     if is_trial {
         return Ok(last);
     }
-    shared.wish(|wishes| wishes.seat.is_evicted = true);
+    shared.wish(|wishes| wishes.assignment.is_evicted = true);
     let pursuit = Pursuit::new(peer_table, shared.name(), shared.peer());
     let waits = Err(Failure::not_yet(placer.moving));
-    let is_seated = || shared.seat().is_some_and(|seat| seat.exit.is_none());
-    while is_seated() || shared.routes().borrow().is_ok() {
+    let is_assigned = || {
+        shared
+            .assignment()
+            .is_some_and(|assignment| assignment.exit.is_none())
+    };
+    while is_assigned() || shared.routes().borrow().is_ok() {
         // A member that ends forgets its leader, which the answer should name.
         let current = outcome(&status());
         if current.leader.is_some() {
@@ -121,7 +125,7 @@ async fn evict(
         }
         if !pursuit.repeats(&waits).await {
             // A move that has begun continues.
-            shared.wish(|wishes| wishes.seat.is_evicted = false);
+            shared.wish(|wishes| wishes.assignment.is_evicted = false);
             return waits;
         }
     }

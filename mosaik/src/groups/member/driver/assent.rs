@@ -70,7 +70,7 @@ impl Canvass {
         // Beside writers that declare several founders or remember a charter, a single founder would found a second charter unasked.
         self.is_needed =
             self.is_needed || founders > 1 || host.remembers() || member.has_met_assent();
-        if !self.is_needed || host.shared().seat().is_some() {
+        if !self.is_needed || host.shared().assignment().is_some() {
             return skip(host);
         }
         let Some((candidacy, tie)) = member.candidacy() else {

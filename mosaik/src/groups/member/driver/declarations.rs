@@ -138,7 +138,7 @@ fn voters(host: &Host, charter: &Charter, membership: &Membership) -> Voters {
 fn writers(host: &Host, voters: &Voters) -> VecMap<PeerId, Arc<Declaration>> {
     let mut nodes = VecMap::new();
     // An observer does not meet all writers. The group of a placer reports for all its placed groups.
-    if !host.member().writer() || host.shared().seat().is_some() {
+    if !host.member().writer() || host.shared().assignment().is_some() {
         return nodes;
     }
     for (voter, declaration) in voters {

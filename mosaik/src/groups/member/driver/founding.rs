@@ -178,7 +178,7 @@ fn refused_holders(
     refused: &[(PeerId, PeerRefusal)],
 ) -> Vec<Holder> {
     // A directory knows whether its key has been founded.
-    if host.shared().seat().is_some() {
+    if host.shared().assignment().is_some() {
         return Vec::new();
     }
     let refused = refused.iter().map(|(peer, refusal)| {
@@ -210,7 +210,7 @@ fn refused_holders(
 /// Lists the connected writers that have values on their disks, and whose replicas do not run.
 fn sick_holders(host: &Host) -> Vec<Holder> {
     // A directory knows whether its key has been founded.
-    if host.shared().seat().is_some() {
+    if host.shared().assignment().is_some() {
         return Vec::new();
     }
     let sick = host.peer_table().sick_peers(&host.group()).into_iter();

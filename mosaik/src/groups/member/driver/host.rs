@@ -14,7 +14,7 @@ use super::{
     power_cut,
     running::{Request, Running},
 };
-use crate::groups::common::seat::Gate;
+use crate::groups::common::assignment::Gate;
 use crate::{
     groups::{
         client::group_inner::GroupInner,
@@ -493,10 +493,10 @@ impl Host {
 
     /// A writer that has held a charter never founds again, because that history may live on elsewhere.
     pub(super) fn may_found(&self) -> bool {
-        if let Some(seat) = self.shared().seat() {
+        if let Some(assignment) = self.shared().assignment() {
             // The bans below are needless here. The host grants this gate only after a linearizable read has shown the
             // generation as unfounded, and the member serves nothing until that founding is committed.
-            return seat.gate == Gate::MayFound && self.held().is_none();
+            return assignment.gate == Gate::MayFound && self.held().is_none();
         }
         // A node with lost logs may have forgotten a charter, and `founded_by` reserves the founding for other nodes.
         self.held().is_none() && self.founding_ban().is_none() && self.parts.name_ban().is_none()

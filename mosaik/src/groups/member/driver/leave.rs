@@ -10,7 +10,7 @@ use tracing::{debug, info, warn};
 use super::{host::Host, orphan, parts::Stop};
 use crate::{
     groups::{
-        common::seat::Exit,
+        common::assignment::Exit,
         message::peer::{Control, LastMembership, LeaveReason},
         proto::membership::{Membership, quorum},
         storage::{
@@ -223,7 +223,10 @@ pub(super) fn keeps_vote(host: &Host) -> bool {
 
 /// If the member will start again from its log, lets its replica leave a snapshot.
 pub(super) fn plan_last_snapshot(host: &Host) {
-    let is_erased = host.shared().seat().is_some_and(|seat| seat.exit.is_some());
+    let is_erased = host
+        .shared()
+        .assignment()
+        .is_some_and(|assignment| assignment.exit.is_some());
     if let Some(replica) = host.replica()
         && host.stop_request() == Stop::Shutdown
         && !is_erased
@@ -260,7 +263,7 @@ pub(super) async fn note_left(host: &Host, keeps_vote: bool) {
 /// Saves the state of a key as an export, if its host asks for that. The replica must have stopped.
 pub(super) async fn save_for_host(host: &mut Host) {
     let shared = host.shared();
-    let remover = match shared.seat().and_then(|seat| seat.exit) {
+    let remover = match shared.assignment().and_then(|assignment| assignment.exit) {
         Some(Exit::Save) => None,
         Some(Exit::SaveExpiring) => shared.placer().map(|placer| placer.group),
         Some(Exit::Stop | Exit::Saved) | None => return,
@@ -272,7 +275,7 @@ pub(super) async fn save_for_host(host: &mut Host) {
     match saved {
         Ok(true) => host
             .shared()
-            .wish(|wishes| wishes.seat.exit = Some(Exit::Saved)),
+            .wish(|wishes| wishes.assignment.exit = Some(Exit::Saved)),
         Ok(false) => {}
         Err(error) => warn!(?error, "the state of the key is not saved"),
     }

@@ -142,7 +142,7 @@ impl Memory {
             }
             None => String::new(),
         };
-        let last_resort = match host.shared().seat() {
+        let last_resort = match host.shared().assignment() {
             Some(_) => "a backup can restore the key",
             None => &format!("{end} starts the group afresh"),
         };

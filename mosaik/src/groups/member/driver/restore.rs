@@ -4,15 +4,15 @@
 
 use super::{catch_up::CatchUp, host::Host};
 use crate::groups::common::{
+    assignment::Gate,
     error::Unavailable,
-    seat::Gate,
     status::{GroupStatus, Phase},
 };
 
 /// Whether the group must wait for as long as it is empty.
 pub(super) fn is_awaited(host: &Host) -> bool {
-    if let Some(seat) = host.shared().seat() {
-        return seat.gate != Gate::Open;
+    if let Some(assignment) = host.shared().assignment() {
+        return assignment.gate != Gate::Open;
     }
     let is_shared = (host.member().stances().iter()).any(|(_, stance)| stance.is_withheld);
     host.peer_table()
@@ -22,19 +22,21 @@ pub(super) fn is_awaited(host: &Host) -> bool {
 
 /// Whether a placed group takes no commands, although it is not empty.
 pub(super) fn is_frozen(host: &Host) -> bool {
-    host.shared().seat().is_some_and(|seat| seat.is_frozen)
+    host.shared()
+        .assignment()
+        .is_some_and(|assignment| assignment.is_frozen)
 }
 
 /// Whether this member or its leader is frozen while their placer is offline or lost.
 fn is_in_doubt(host: &Host) -> bool {
-    let Some(seat) = host.shared().seat() else {
+    let Some(assignment) = host.shared().assignment() else {
         return false;
     };
     let leader = host
         .leader()
         .and_then(|leader| host.member().stance_of(&leader));
     let has_commands = host.replica().is_some_and(|replica| replica.has_commands());
-    seat.is_in_doubt || (has_commands && leader.is_some_and(|stance| stance.is_withheld))
+    assignment.is_in_doubt || (has_commands && leader.is_some_and(|stance| stance.is_withheld))
 }
 
 /// Holds back this node's calls and proposals, or lets them pass.
@@ -72,8 +74,8 @@ pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
         (status.online, status.unavailable) = (false, Some(Unavailable::AwaitsRestore));
         if host
             .shared()
-            .seat()
-            .is_some_and(|seat| seat.gate != Gate::AwaitsImport)
+            .assignment()
+            .is_some_and(|assignment| assignment.gate != Gate::AwaitsImport)
         {
             (status.awaits_placer, status.unavailable) = (true, Some(Unavailable::NotFounded));
         }

@@ -201,7 +201,10 @@ impl Driver {
     /// group, so this member is not online.
     async fn turn(&mut self) -> Result<(), DriverExit> {
         let shared = self.host.shared().clone();
-        if shared.seat().is_some_and(|seat| seat.exit.is_some()) {
+        if shared
+            .assignment()
+            .is_some_and(|assignment| assignment.exit.is_some())
+        {
             return Err(DriverExit::Asked);
         }
         {
@@ -663,10 +666,10 @@ impl Driver {
             self.stop_replica().await;
             // An operator cannot export a dormant log beforehand.
             if let Some(charter_id) = self.host.log_charter().filter(|_| {
-                (is_spare && self.host.remembers()) || self.host.shared().seat().is_some()
+                (is_spare && self.host.remembers()) || self.host.shared().assignment().is_some()
             }) {
                 let is_saved = Box::pin(memory::export(&mut self.host, charter_id, None)).await?;
-                if !is_saved && self.host.shared().seat().is_some() {
+                if !is_saved && self.host.shared().assignment().is_some() {
                     // An operator that has disconnected finds the cause in the status.
                     let _ = operator.send(Err(CharterError::Unsaved));
                     return Err(DriverExit::storage(CharterError::Unsaved));
@@ -799,7 +802,10 @@ impl Driver {
             ended: self.tokens.ended(),
             distance: self.measured.stretch().distance(),
             is_withheld: host.shared().holds_calls()
-                || host.shared().seat().is_some_and(|seat| seat.is_in_doubt),
+                || host
+                    .shared()
+                    .assignment()
+                    .is_some_and(|assignment| assignment.is_in_doubt),
             is_incomplete: host.shared().incomplete().is_some(),
         };
         if host.member().set_stance(stance) {

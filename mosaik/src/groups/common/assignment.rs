@@ -2,7 +2,7 @@
 
 /// Only a member with a generation reads these orders.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Seat {
+pub(crate) struct Assignment {
     pub(crate) gate: Gate,
     /// Whether a drain or a removal waits for the host to move the member away.
     pub(crate) is_evicted: bool,
