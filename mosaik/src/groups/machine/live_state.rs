@@ -132,6 +132,8 @@ impl LiveState {
     }
 
     pub(super) fn install(&self, stored: StoredState<Replace>) {
+        // An export on another thread must not pair the new state with the old timers.
+        let _in_step = self.in_step();
         stored.install(self.timers.as_deref());
     }
 
