@@ -4,6 +4,7 @@ use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 use syn::{Expr, LitBool, LitInt, LitStr, parse::ParseStream, spanned::Spanned as _};
 
+use super::units;
 use crate::path::Runtime;
 
 /// Maximum length of a name, in bytes.
@@ -56,9 +57,13 @@ fn is_constant(value: &Expr) -> bool {
     match value {
         Expr::Group(group) => is_constant(&group.expr),
         Expr::Macro(_) => true,
-        Expr::Path(it) => match it.path.get_ident() {
+        Expr::Path(expr) => match expr.path.get_ident() {
             Some(word) => !word.to_string().contains(char::is_lowercase),
-            None => it.path.segments.iter().all(|it| it.ident != "Self"),
+            None => expr
+                .path
+                .segments
+                .iter()
+                .all(|segment| segment.ident != "Self"),
         },
         _ => false,
     }
@@ -143,18 +148,7 @@ pub(crate) fn count(literal: &LitInt, least: u64) -> syn::Result<u64> {
 
 /// Parses a duration such as `"5s"` into milliseconds.
 pub(crate) fn duration(literal: &LitStr) -> syn::Result<u64> {
-    let text = literal.value();
-    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let unit = match &text[digits.len()..] {
-        "ms" => Some(1),
-        "s" => Some(1_000),
-        "m" => Some(60_000),
-        "h" => Some(3_600_000),
-        "d" => Some(86_400_000),
-        _ => None,
-    };
-    let millis = unit.zip(digits.parse::<u64>().ok());
-    match millis.and_then(|(unit, n)| n.checked_mul(unit)) {
+    match units::millis(&literal.value()) {
         Some(0) => Err(syn::Error::new(
             literal.span(),
             "this must be longer than 0",
@@ -173,21 +167,8 @@ pub(crate) fn size(input: ParseStream<'_>) -> syn::Result<u64> {
         "write a number and a unit of `KiB`, `MiB`, `GiB` or `TiB` in quotes, like `\"50GiB\"`";
     let literal: LitStr = input
         .parse()
-        .map_err(|it| syn::Error::new(it.span(), FORM))?;
-    let text = literal.value();
-    let in_unit = |(unit, shift): (&str, u32)| {
-        Some(
-            text.strip_suffix(unit)?
-                .trim_end()
-                .parse::<u64>()
-                .ok()?
-                .saturating_mul(1 << shift),
-        )
-    };
-    match [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40)]
-        .into_iter()
-        .find_map(in_unit)
-    {
+        .map_err(|error| syn::Error::new(error.span(), FORM))?;
+    match units::bytes(&literal.value()) {
         Some(bytes) if (64 << 10..=1 << 40).contains(&bytes) => Ok(bytes),
         Some(_) => Err(syn::Error::new(
             literal.span(),

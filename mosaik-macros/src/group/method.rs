@@ -131,11 +131,15 @@ pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>
     if kind == Kind::Timer && errors.is_empty() {
         errors.extend(timers::check(signature, &parsed.arguments, every.is_some()));
     }
-    if let Some(wrapper) = wrapper.as_ref().filter(|_| errors.is_empty()) {
+    // After an error the arguments may be incomplete, and further checks would only add noise.
+    if errors.is_empty()
+        && let Some(wrapper) = &wrapper
+    {
         errors.extend(wrapper.check(signature, &parsed.arguments));
         wrapper.allow_unused(&mut function.sig);
     }
-    let (signature, attributes) = (&function.sig, &function.attrs);
+    let signature = &function.sig;
+    let attributes = &function.attrs;
     let method = Method {
         kind,
         every,
@@ -164,7 +168,8 @@ fn take_kind(
     function: &mut ImplItemFn,
     errors: &mut Vec<syn::Error>,
 ) -> (Option<Kind>, Option<Wrapper>) {
-    let (mut kind, mut wrapper) = (None, None);
+    let mut kind = None;
+    let mut wrapper = None;
     function.attrs.retain(|attribute| {
         let Some(found) = kind_of(attribute) else {
             return true;
@@ -244,9 +249,11 @@ pub(super) fn clashes(methods: &mut [Method]) -> Vec<syn::Error> {
         let of = methods[at].ident.unraw();
         let taken = format!("{of}_many");
         let other = methods.iter().find(|other| other.ident.unraw() == taken);
-        let Some(other) = other.filter(|_| methods[at].has_many && methods[at].sendable) else {
+        let Some(other) = other else { continue };
+        if !methods[at].has_many || !methods[at].sendable {
+            // No method of that name is generated, so nothing collides.
             continue;
-        };
+        }
         let text = format!(
             "`{taken}` is generated to send many `{of}` at once: give this {} another name",
             other.kind

@@ -33,6 +33,7 @@ mod delete;
 mod delivery;
 #[cfg(feature = "dht")]
 mod dht;
+mod each_member;
 mod encoding;
 mod export;
 mod groups;
@@ -70,6 +71,7 @@ mod timers;
 mod topic;
 mod typed;
 mod ui;
+mod units;
 mod variables;
 mod verify;
 mod wait;

@@ -1,4 +1,8 @@
 //! Adds the names of nodes to the output of commands.
+//!
+//! Operators know their nodes by name, but reports and errors hold only ids. A subcommand that has
+//! the id looks it up in [`known`] while it writes its output. Errors are the exception: many arrive
+//! from other nodes as finished text, so [`Sentence::decode`] has to find the ids in them.
 
 use std::{sync::OnceLock, time::Duration};
 
@@ -34,6 +38,7 @@ pub(super) async fn start(mut builder: Builder) -> anyhow::Result<Network> {
     Ok(network)
 }
 
+/// Returns the names that the command's node has learned so far, or none before that node starts.
 pub(super) fn known() -> PeerNames {
     #[cfg(feature = "sim")]
     if let Some(names) = super::console::with(|attached| attached.node.get().map(Discovery::names))
@@ -49,19 +54,20 @@ pub(super) async fn learn_members(network: &Network, reports: &[GroupReport]) {
     let mut members = reports
         .iter()
         .flat_map(GroupReport::answers)
-        .flat_map(|it| &it.members);
-    if members.any(|it| names.get(it.peer).is_none()) {
+        .flat_map(|answer| &answer.members);
+    if members.any(|member| names.get(member.peer).is_none()) {
         network.survey(ANSWER_TIME).await;
     }
 }
 
 /// Asks for the names of the unknown nodes that a command's error mentions.
 pub(super) async fn learn_blamed(network: &Network, end: &anyhow::Result<End>) {
-    if let Err(error) = end
-        && known()
-            .mentioned(&Sentence::decode(&format!("{error:#}")))
-            .contains(&None)
-    {
+    let Err(error) = end else {
+        return;
+    };
+    let message = Sentence::decode(&format!("{error:#}"));
+    let mentions_unknown_node = known().mentioned(&message).contains(&None);
+    if mentions_unknown_node {
         network.survey(ANSWER_TIME).await;
     }
 }
@@ -75,7 +81,8 @@ pub(super) fn after_lines(text: &str) -> String {
 
 /// Adds a line with the name below each line that begins with a full id. The members' notes get names too.
 pub(super) fn below_ids(text: &str) -> String {
-    let (names, mut lines) = (known(), Vec::new());
+    let names = known();
+    let mut lines = Vec::new();
     for line in text.split('\n') {
         let is_note = line.starts_with("    ");
         lines.push(if is_note {
@@ -86,8 +93,8 @@ pub(super) fn below_ids(text: &str) -> String {
         let peer = line
             .split_whitespace()
             .next()
-            .and_then(|it| it.parse::<PeerId>().ok());
-        if let Some(name) = peer.and_then(|it| names.get(it)) {
+            .and_then(|word| word.parse::<PeerId>().ok());
+        if let Some(name) = peer.and_then(|peer| names.get(peer)) {
             let indent = line.len() - line.trim_start().len() + 2;
             lines.push(format!("{:indent$}name: {name}", ""));
         }

@@ -88,7 +88,9 @@ impl Place<'_> {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        (self.turn, self.queue) = (None, None);
+        // Both hold the queue, so they must go before its remaining users are counted.
+        self.turn = None;
+        self.queue = None;
         self.close_if(|open| Arc::strong_count(open) == 1);
     }
 }
@@ -122,7 +124,8 @@ mod tests {
         let contention = Contention::default();
         for (left, expected) in [(MAX_WAIT * 9, MAX_WAIT), (MAX_WAIT / 2, MAX_WAIT / 2)] {
             let _stalled = contention.join(1, true);
-            let (mut place, began) = (contention.join(1, true).unwrap(), rt::now());
+            let mut place = contention.join(1, true).unwrap();
+            let began = rt::now();
             place.wait(began + left).await;
             assert_eq!((place.has_turn(), began.elapsed()), (false, expected));
             assert!(!place.is_for(Some(1)) && contention.join(1, false).is_none());

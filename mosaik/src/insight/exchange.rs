@@ -124,7 +124,8 @@ async fn describe(
 ) -> Result<Description, String> {
     // Any peer can fetch the schema of a group, which has the defaults.
     let is_public = matches!(kind, Described::Group | Described::Topic);
-    let draft = admitted_draft(insight, kind, name, asker.filter(|_| !is_public)).await?;
+    let asker = if is_public { None } else { asker };
+    let draft = admitted_draft(insight, kind, name, asker).await?;
     Ok(rt::compute(move || draft.finish(kind)).await)
 }
 
@@ -278,9 +279,11 @@ pub(crate) async fn survey(
     search: BoxFuture<'_, ()>,
 ) -> Survey {
     let mesh = &insight.sources.mesh;
-    let (mut catalogs, turns) = (mesh.discovery.snapshots(), Semaphore::new(MAX_ASKING));
-    let (mut search, mut asked, mut asking) =
-        (search.fuse(), BTreeSet::new(), FuturesUnordered::new());
+    let mut catalogs = mesh.discovery.snapshots();
+    let turns = Semaphore::new(MAX_ASKING);
+    let mut search = search.fuse();
+    let mut asked = BTreeSet::new();
+    let mut asking = FuturesUnordered::new();
     let mut nodes = Vec::new();
     catalogs.mark_changed();
     loop {

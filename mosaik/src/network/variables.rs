@@ -77,7 +77,8 @@ const KNOWN: &[(&str, Form)] = &[
 ];
 
 fn form(variable: &str) -> Option<Form> {
-    Some(KNOWN.iter().find(|it| it.0 == variable)?.1)
+    let (_, form) = KNOWN.iter().find(|(name, _)| *name == variable)?;
+    Some(*form)
 }
 
 /// Whether the variable names a file whose text counts literally.
@@ -200,9 +201,9 @@ pub(crate) fn unknown((name, value): &(OsString, OsString)) -> Option<Unknown> {
     {
         return None;
     }
-    let known = KNOWN.iter().map(|it| it.0);
+    let known = KNOWN.iter().map(|(name, _)| *name);
     let ranked = known.map(|known| (distance(rest, &known[PREFIX.len()..]), known));
-    let (distance, nearest) = ranked.min_by_key(|it| it.0)?;
+    let (distance, nearest) = ranked.min_by_key(|(distance, _)| *distance)?;
     let flaw = match word == name {
         true => "is unknown to mosaik",
         false => "has stray characters in its name",
@@ -219,7 +220,7 @@ pub(crate) fn unknown((name, value): &(OsString, OsString)) -> Option<Unknown> {
 /// Whether Kubernetes sets this variable for a Service such as `mosaik` or `mosaik-http`.
 fn is_service_link(name: &str, value: &str) -> bool {
     let words: Vec<_> = name.split('_').collect();
-    let has_port = |it: &[&str]| matches!(it, ["PORT", _, "TCP" | "UDP" | "SCTP"]);
+    let has_port = |words: &[&str]| matches!(words, ["PORT", _, "TCP" | "UDP" | "SCTP"]);
     name.ends_with("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
         || name.ends_with("_PORT") && value.contains("://")

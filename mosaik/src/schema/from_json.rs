@@ -67,6 +67,19 @@ impl Schema {
         })
     }
 
+    /// Encodes a variant of an enum from one JSON value for each of its unnamed fields. Errors call the enum `name`.
+    pub(crate) fn encode_variant(
+        &self,
+        name: &str,
+        variant: &str,
+        fields: &[String],
+    ) -> Result<Vec<u8>, String> {
+        let path = member(name, variant);
+        let fields = fields.iter().map(|json| checked(&path, json));
+        let fields = fields.collect::<Result<Vec<_>, _>>()?;
+        self.write(|writer| writer.root_variant(variant, &path, &fields))
+    }
+
     /// Encodes a tuple or a struct from one object with the names of its members.
     pub(crate) fn encode_named(&self, object: &str) -> Result<Vec<u8>, String> {
         let object = checked("arguments", object)?;
@@ -154,7 +167,8 @@ impl Schema {
         let bytes = std::mem::take(&mut writer.out);
         // Only the second table knows the fixed lengths.
         if let Some(lengths) = self.lengths() {
-            (writer.table, writer.checks_lengths) = (lengths.table(), true);
+            writer.table = lengths.table();
+            writer.checks_lengths = true;
             steps(&mut writer)?;
         }
         Ok(bytes)
@@ -182,10 +196,41 @@ struct Writer<'a> {
 impl<'a> Writer<'a> {
     fn root(&mut self, path: &str, json: &str) -> Written {
         let root = self.table.get(Table::ROOT);
-        let names = self.argument_names.filter(|_| json.starts_with('{'));
-        match names.and_then(|names| argument_fields(root, names)) {
-            Some(fields) => self.fields(&fields, path, json),
-            None => self.guided(self.guide, Table::ROOT, path, json),
+        if json.starts_with('{')
+            && let Some(names) = self.argument_names
+            && let Some(fields) = argument_fields(root, names)
+        {
+            // A method's arguments are a tuple, but the caller has given them by name.
+            return self.fields(&fields, path, json);
+        }
+        self.guided(self.guide, Table::ROOT, path, json)
+    }
+
+    fn root_variant(&mut self, name: &str, path: &str, fields: &[&str]) -> Written {
+        let unknown = || format!("`{path}` is no variant with {} field(s)", fields.len());
+        let Type::Enum { variants, .. } = self.table.get(Table::ROOT) else {
+            return Err(unknown());
+        };
+        let index = variants
+            .iter()
+            .position(|variant| is_named(&variant.name, name))
+            .ok_or_else(unknown)?;
+        self.put(&index)?;
+
+        let variant = &variants[index];
+        let guide = self.guide.member(&variant.name);
+        // The enum itself is the first level of nesting.
+        self.depth = 1;
+        match (&variant.body, fields) {
+            (Body::Unit, []) => Ok(()),
+            (Body::NewType(ty), [json]) => self.guided(guide, *ty, path, json),
+            (Body::Tuple(types), _) if types.len() == fields.len() => {
+                for (at, (ty, json)) in types.iter().zip(fields).enumerate() {
+                    self.guided(guide.item(at), *ty, &format!("{path}[{at}]"), json)?;
+                }
+                Ok(())
+            }
+            _ => Err(unknown()),
         }
     }
 
@@ -203,7 +248,10 @@ impl<'a> Writer<'a> {
             Type::Struct {
                 body: Body::Struct(fields),
                 ..
-            } => fields.iter().map(|it| (it.name.clone(), it.ty)).collect(),
+            } => fields
+                .iter()
+                .map(|field| (field.name.clone(), field.ty))
+                .collect(),
             _ => numbered(&[Table::ROOT]),
         };
         if let Some((name, ty)) = wanted.get(given.len()) {
@@ -275,8 +323,10 @@ impl<'a> Writer<'a> {
         let is_hex = is_bytes && json.starts_with('"');
         // Portable JSON has a `Vec<u8>` only as an array. The second pass sees no difference between that and bytes.
         let is_hex = is_hex && (!self.is_portable || self.checks_lengths || *ty == Type::Bytes);
-        let Some(format) = guide.format().or(is_hex.then_some(Format::Hex)) else {
-            return Ok(None);
+        let format = match guide.format() {
+            Some(format) => format,
+            None if is_hex => Format::Hex,
+            None => return Ok(None),
         };
         let text = serde_json::from_str::<String>(json);
         let is_enum = matches!(ty, Type::Enum { .. });
@@ -351,7 +401,7 @@ impl<'a> Writer<'a> {
     fn not_finite(&self, json: &str) -> Option<f64> {
         let text = json.strip_prefix('"')?.strip_suffix('"')?;
         let is_taken = self.is_portable && NOT_FINITE.contains(&text);
-        text.parse().ok().filter(|_| is_taken)
+        if is_taken { text.parse().ok() } else { None }
     }
 
     fn body(&mut self, body: &Body, path: &str, json: &str) -> Written {
@@ -366,8 +416,8 @@ impl<'a> Writer<'a> {
     fn fields(&mut self, fields: &[Field], path: &str, json: &str) -> Written {
         let mut values = vec![None; fields.len()];
         for (key, value) in entries(path, json)? {
-            let Some(at) = fields.iter().position(|it| is_named(&it.name, &key)) else {
-                let known = listed(fields.iter().map(|it| &it.name));
+            let Some(at) = fields.iter().position(|field| is_named(&field.name, &key)) else {
+                let known = listed(fields.iter().map(|field| &field.name));
                 let path = member(path, &key);
                 return Err(format!("`{path}` is unknown: the fields are {known}"));
             };
@@ -378,10 +428,12 @@ impl<'a> Writer<'a> {
         for (index, (field, value)) in fields.iter().zip(values).enumerate() {
             let path = member(path, &field.name);
             let is_optional = matches!(self.table.get(field.ty), Type::Option(_));
-            if is_optional && value.is_none() {
+            let value = if is_optional && value.is_none() {
                 self.guide.note_omitted_option(&field.name);
-            }
-            let value = value.or(is_optional.then_some("null"));
+                Some("null")
+            } else {
+                value
+            };
             match (value, self.guide.default_of(&field.name)) {
                 (Some(value), _) => {
                     self.guided(self.guide.field(index, &field.name), field.ty, &path, value)?;
@@ -389,7 +441,9 @@ impl<'a> Writer<'a> {
                 (None, Some(default)) => {
                     let default = checked(&path, default)?;
                     // A default is complete, so a faulty peer's defaults cannot multiply.
-                    self.plainly(|it| it.guided(Guide::default(), field.ty, &path, default))?;
+                    self.plainly(|writer| {
+                        writer.guided(Guide::default(), field.ty, &path, default)
+                    })?;
                 }
                 (None, None) => return Err(format!("`{path}` is missing")),
             }
@@ -406,11 +460,13 @@ impl<'a> Writer<'a> {
             },
         };
         let found = given.and_then(|(name, body)| {
-            let index = variants.iter().position(|it| is_named(&it.name, &name))?;
+            let index = variants
+                .iter()
+                .position(|variant| is_named(&variant.name, &name))?;
             Some((index, member(path, &name), body))
         });
         let Some((index, path, body)) = found else {
-            let known = listed(variants.iter().map(|it| &it.name));
+            let known = listed(variants.iter().map(|variant| &variant.name));
             return Err(misfit(format_args!("one of {known}"), path, json));
         };
         self.put(&index)?;
@@ -445,7 +501,8 @@ impl<'a> Writer<'a> {
 
     /// A key that is no string is written as JSON inside a string.
     fn map(&mut self, key_type: Ref, value_type: Ref, path: &str, json: &str) -> Written {
-        let (entries, mut seen) = (entries(path, json)?, BTreeSet::new());
+        let entries = entries(path, json)?;
+        let mut seen = BTreeSet::new();
         self.put(&entries.len())?;
         for (key, value) in entries {
             // Each nested value copies the path, so a long key must not be part of it.
@@ -461,7 +518,8 @@ impl<'a> Writer<'a> {
     }
 
     fn key(&mut self, ty: Ref, path: &str, key: &str) -> Written {
-        let (quoted, start) = (serde_json::Value::from(key).to_string(), self.out.len());
+        let quoted = serde_json::Value::from(key).to_string();
+        let start = self.out.len();
         if self.checks_lengths {
             return match self.quoted_keys.pop_front() {
                 Some(false) => self.item(0, ty, path, checked(path, key)?),
@@ -483,14 +541,17 @@ impl<'a> Writer<'a> {
 
 /// Refuses the forms that only the other dialects take, and each number that its sender may have rounded.
 fn check_portable(guide: Guide<'_>, ty: &Type, path: &str, json: &str) -> Written {
-    let text = json.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+    let text = json
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'));
     let digits = text.unwrap_or(json).trim_start_matches('-');
-    let is_exact = text.is_some() || digits.parse().is_ok_and(|it: u64| it <= MAX_EXACT);
-    let format = guide
-        .format()
-        .or((*ty == Type::Bytes).then_some(Format::Hex));
+    let is_exact = text.is_some() || digits.parse().is_ok_and(|number: u64| number <= MAX_EXACT);
+    let format = match guide.format() {
+        None if *ty == Type::Bytes => Some(Format::Hex),
+        format => format,
+    };
     let is_wide = matches!(ty, Type::I64 | Type::I128 | Type::U64 | Type::U128);
-    let is_decimal = digits.bytes().all(|it| it.is_ascii_digit());
+    let is_decimal = digits.bytes().all(|byte| byte.is_ascii_digit());
     let wanted = match format {
         Some(Format::Integer(_)) if is_exact => return Ok(()),
         None if !is_wide || (is_exact && is_decimal) => return Ok(()),
@@ -556,13 +617,16 @@ fn float<T: FromStr + Copy + Into<f64>>(
     is_portable: bool,
 ) -> Result<T, String> {
     let is_integer = !is_portable && !json.contains(['.', 'e', 'E']);
-    let mut mantissa = json.chars().take_while(|it| !matches!(it, 'e' | 'E'));
-    let is_zero = !mantissa.any(|it| matches!(it, '1'..='9'));
+    let mut mantissa = json.chars().take_while(|c| !matches!(c, 'e' | 'E'));
+    let is_zero = !mantissa.any(|c| matches!(c, '1'..='9'));
     let fits = |number: f64| match is_integer {
         true => format!("{number:.0}") == json,
         false => number.is_finite() && (is_zero || number != 0.0),
     };
-    let number = json.parse::<T>().ok().filter(|it| fits((*it).into()));
+    let number = json
+        .parse::<T>()
+        .ok()
+        .filter(|number| fits((*number).into()));
     let bits = 8 * size_of::<T>();
     number.ok_or_else(|| misfit(format_args!("a number that fits f{bits}"), path, json))
 }

@@ -31,7 +31,9 @@ pub(crate) struct KeyedNames {
 
 impl KeyedNames {
     pub(crate) fn of<'a>(lines: impl IntoIterator<Item = &'a Group>) -> Self {
-        let names = lines.into_iter().filter_map(|it| keyed::split(&it.name));
+        let names = lines
+            .into_iter()
+            .filter_map(|line| keyed::split(&line.name));
         Self {
             families: names.map(|(family, _)| family.to_owned()).collect(),
             plain: VecSet::new(),
@@ -78,23 +80,29 @@ impl KeyedNames {
     /// Makes the problems equal that many keys share. The caller then merges equal problems.
     pub(crate) fn fold<'a>(&self, problems: impl IntoIterator<Item = &'a mut Problem>) {
         let mut kinds: VecMap<_, Vec<&mut Problem>> = VecMap::new();
-        for it in problems {
-            let line = self.line(&it.subject.name);
-            if it.subject.kind == Kind::Group && line != it.subject.name {
+        for problem in problems {
+            let line = self.line(&problem.subject.name);
+            if problem.subject.kind == Kind::Group && line != problem.subject.name {
                 // These two alerts stand for many kinds of problems. Without a code, only the remedy tells the kind.
-                let remedy = (it.code == Code::Unknown).then(|| it.remedy.clone());
-                let kind = matches!(it.alert, Alert::General | Alert::Incident)
-                    .then_some((it.code, remedy));
+                let remedy = (problem.code == Code::Unknown).then(|| problem.remedy.clone());
+                let kind = matches!(problem.alert, Alert::General | Alert::Incident)
+                    .then_some((problem.code, remedy));
                 kinds
-                    .entry((line, it.severity, it.alert, it.blocks_readiness, kind))
+                    .entry((
+                        line,
+                        problem.severity,
+                        problem.alert,
+                        problem.blocks_readiness,
+                        kind,
+                    ))
                     .or_default()
-                    .push(it);
+                    .push(problem);
             }
         }
         for ((line, ..), alike) in kinds {
             let keys: VecSet<_> = alike
                 .iter()
-                .filter_map(|it| Some(keyed::split(&it.subject.name)?.1))
+                .filter_map(|problem| Some(keyed::split(&problem.subject.name)?.1))
                 .collect();
             if keys.len() <= MAX_SEPARATE {
                 continue;
@@ -112,7 +120,9 @@ impl KeyedNames {
                 subject: Subject::new(Kind::Group, &line),
                 ..first
             };
-            alike.into_iter().for_each(|it| it.clone_from(&folded));
+            alike
+                .into_iter()
+                .for_each(|problem| problem.clone_from(&folded));
         }
     }
 }
@@ -128,7 +138,7 @@ impl Status {
         let plain = self
             .groups
             .iter()
-            .filter(move |it| names.family(&it.name).is_none());
+            .filter(move |group| names.family(&group.name).is_none());
         plain.chain(&self.keyed)
     }
 }
@@ -154,7 +164,9 @@ impl Group {
         counts.offline += u64::from(!key.is_online);
         counts.led += u64::from(key.role == Role::Leader);
         if !key.voters.is_empty() && (self.voters.is_empty() || key.spare < self.spare) {
-            (self.voters, self.spare) = (key.voters.clone(), key.spare);
+            // The line shows the voters of the key that tolerates the fewest failures.
+            self.voters = key.voters.clone();
+            self.spare = key.spare;
         }
         // A sum would change with each new key, which an alert would take for an election.
         self.term = self.term.max(key.term);
@@ -174,7 +186,7 @@ impl Group {
             match self
                 .outboxes
                 .iter_mut()
-                .find(|it| (&it.name, &it.to) == (&outbox.name, &outbox.to))
+                .find(|known| (&known.name, &known.to) == (&outbox.name, &outbox.to))
             {
                 Some(sum) => sum.add(outbox),
                 None => self.outboxes.push(outbox.clone()),
@@ -185,7 +197,7 @@ impl Group {
 
 impl OutboxStatus {
     fn add(&mut self, other: &Self) {
-        let urgency = |it: &Self| (it.severity.map(std::cmp::Reverse), it.flow);
+        let urgency = |outbox: &Self| (outbox.severity.map(std::cmp::Reverse), outbox.flow);
         if urgency(other) > urgency(self) {
             (self.severity, self.flow, self.cause) =
                 (other.severity, other.flow, other.cause.clone());

@@ -136,7 +136,7 @@ impl Endpoint {
         for (at, second) in bind.iter().enumerate() {
             if let Some(first) = bind[..at]
                 .iter()
-                .find(|it| it.is_ipv4() == second.is_ipv4())
+                .find(|earlier| earlier.is_ipv4() == second.is_ipv4())
             {
                 return Err(BindError::SameIpVersion(*first, *second));
             }
@@ -227,7 +227,8 @@ impl Endpoint {
         addr: &PeerAddr,
         alpn: Alpn,
     ) -> Result<Connection, ConnectError> {
-        let (routes, inner) = (&self.shared.routes, self.inner().clone());
+        let routes = &self.shared.routes;
+        let inner = self.inner().clone();
         let inner = inner.ok_or(ConnectError::Closed)?;
         let Route {
             addr: target,
@@ -370,9 +371,10 @@ impl Connection {
     pub(super) fn direct_paths(&self) -> Vec<DirectPath> {
         let paths = self.0.paths();
         let direct = paths.iter().filter_map(|path| {
-            let (&LocalTransportAddr::Ip(ip), &TransportAddr::Ip(remote)) =
-                (path.local_addr(), path.remote_addr())
-            else {
+            let &LocalTransportAddr::Ip(ip) = path.local_addr() else {
+                return None;
+            };
+            let &TransportAddr::Ip(remote) = path.remote_addr() else {
                 return None;
             };
             // A link-local address needs the scope id, which only the remote address has.
@@ -642,7 +644,8 @@ mod tests {
     /// Returns a dialer, an acceptor, and an unanswered incoming connection whose dial was
     /// cancelled.
     async fn half_open() -> (Endpoint, Endpoint, Incoming) {
-        let (dialer, acceptor) = (endpoint().await, endpoint().await);
+        let dialer = endpoint().await;
+        let acceptor = endpoint().await;
         let addr = acceptor.addr().borrow().clone();
         let incoming = {
             let mut dial = Box::pin(dialer.connect(&addr, Alpn::Streams));
@@ -738,7 +741,8 @@ mod tests {
     #[tokio::test]
     async fn close_after_unanswered_dial_is_fast() {
         is_soon(async || {
-            let (dialer, acceptor) = (endpoint().await, endpoint().await);
+            let dialer = endpoint().await;
+            let acceptor = endpoint().await;
             let addr = acceptor.addr().borrow().clone();
             let mut dial = Box::pin(dialer.connect(&addr, Alpn::Streams));
             let arrives = rt::timeout(Duration::from_millis(200), &mut dial).await;

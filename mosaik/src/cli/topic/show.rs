@@ -38,12 +38,15 @@ pub(super) async fn list(
         "no node was found\n{}",
         network.explain()
     );
-    let groups = survey.nodes.iter().flat_map(|it| &it.offers.groups);
+    let groups = survey.nodes.iter().flat_map(|node| &node.offers.groups);
     let groups: VecSet<&str> = groups.map(String::as_str).collect();
     let kinds = stream::iter(groups).map(|group| async move {
         // A group whose members are silent may be a topic, so its failure is shown.
         let is_plain = is_topic(network.groups(), group).await == Some(false);
-        group.strip_prefix(GROUP_PREFIX).filter(|_| !is_plain)
+        if is_plain {
+            return None;
+        }
+        group.strip_prefix(GROUP_PREFIX)
     });
     let topics: Vec<&str> = kinds
         .buffered(MAX_ASKED)
@@ -74,9 +77,10 @@ pub(super) async fn list(
 }
 
 pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyhow::Result<()> {
-    let (view, members) = (operator.get(topic).await?, operator.members(topic).await?);
+    let view = operator.get(topic).await?;
+    let members = operator.members(topic).await?;
     let mut postponed = Vec::new();
-    if view.shares.iter().any(|it| it.open > 0) {
+    if view.shares.iter().any(|share| share.open > 0) {
         match operator.postponed(topic).await {
             Ok(shares) => postponed = shares,
             Err(error) => note(escaped(&format!("the postponed jobs are unknown: {error}"))),
@@ -96,20 +100,22 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
         ("end", view.end.to_string()),
         ("segments", view.segments.to_string()),
     ];
-    rows.extend((!view.lost.is_empty()).then(|| ("lost", offsets(&view.lost))));
-    for it in &view.consumers {
+    if !view.lost.is_empty() {
+        rows.push(("lost", offsets(&view.lost)));
+    }
+    for consumer in &view.consumers {
         rows.push((
             "consumer",
             format!(
                 "{}: at offset {}, {} behind",
-                it.name,
-                it.position.offset(),
-                it.lag
+                consumer.name,
+                consumer.position.offset(),
+                consumer.lag
             ),
         ));
     }
-    for it in &view.shares {
-        let pause = if it.is_paused {
+    for share in &view.shares {
+        let pause = if share.is_paused {
             "; paused by its dead letters"
         } else {
             ""
@@ -118,31 +124,31 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
             "share",
             format!(
                 "{}: {} open, {} dead letter(s), {} missed{pause}",
-                it.name, it.open, it.dead_letters, it.missed
+                share.name, share.open, share.dead_letters, share.missed
             ),
         ));
     }
-    for it in &postponed {
-        let secs = it.due_in_millis.div_ceil(1000);
+    for delay in &postponed {
+        let secs = delay.due_in_millis.div_ceil(1000);
         let text = format!(
             "{}: {} job(s), the next is due in {secs} s",
-            it.share, it.jobs
+            delay.share, delay.jobs
         );
         rows.push(("postponed", text));
     }
-    rows.extend(members.iter().map(|it| {
+    rows.extend(members.iter().map(|replica| {
         (
-            if it.is_voter { "voter" } else { "learner" },
-            member(it, files),
+            if replica.is_voter { "voter" } else { "learner" },
+            member(replica, files),
         )
     }));
-    for it in &view.schemas {
-        let keys = if it.has_key { ", with keys" } else { "" };
+    for schema in &view.schemas {
+        let keys = if schema.has_key { ", with keys" } else { "" };
         rows.push((
             "schema",
-            format!("last used at offset {}{keys}", it.last_offset),
+            format!("last used at offset {}{keys}", schema.last_offset),
         ));
-        rows.extend(it.definition.lines().map(|it| ("", it.into())));
+        rows.extend(schema.definition.lines().map(|line| ("", line.into())));
     }
     let rows = rows
         .iter()
@@ -151,14 +157,14 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
         [headline(&view)]
             .into_iter()
             .chain(rows)
-            .map(|it| escaped(&it)),
+            .map(|line| escaped(&line)),
     )
 }
 
 pub(super) async fn verify(operator: &Operator, topic: &str, json: bool) -> anyhow::Result<()> {
     let members = operator.verify(topic).await?;
-    print(members.iter().map(|it| {
-        let text = member(it, |check| match check.bad.len() {
+    print(members.iter().map(|replica| {
+        let text = member(replica, |check| match check.bad.len() {
             0 => format!("{} sound file(s)", check.sound),
             bad => format!(
                 "{} sound file(s), and {bad} damaged or absent, with {}",
@@ -166,11 +172,11 @@ pub(super) async fn verify(operator: &Operator, topic: &str, json: bool) -> anyh
                 offsets(&check.bad)
             ),
         });
-        line(json, it, &text)
+        line(json, replica, &text)
     }))?;
-    let checks = || members.iter().filter_map(|it| it.answer.as_ref());
+    let checks = || members.iter().filter_map(|member| member.answer.as_ref());
     ensure!(
-        checks().all(|it| it.bad.is_empty()),
+        checks().all(|check| check.bad.is_empty()),
         "files are damaged or absent; the members now fetch those of which a sound copy exists, and {} names the rest",
         suggest("topic show {}", &[topic])
     );
@@ -189,17 +195,17 @@ pub(super) fn line(json: bool, value: &impl Serialize, text: &str) -> String {
     }
 }
 
-pub(super) fn limits(it: TopicLimits) -> String {
-    let lag = if it.keeps_unread {
+pub(super) fn limits(limits: TopicLimits) -> String {
+    let lag = if limits.keeps_unread {
         "block"
     } else {
         "drop-oldest"
     };
     format!(
         "retain {}, retain-bytes {}, remember {}, lag {lag}",
-        span(it.retain_millis),
-        size(it.retain_bytes),
-        span(it.remember_millis)
+        span(limits.retain_millis),
+        size(limits.retain_bytes),
+        span(limits.remember_millis)
     )
 }
 
@@ -207,7 +213,7 @@ pub(super) fn limits(it: TopicLimits) -> String {
 pub(super) fn offsets(segments: &[RangeInclusive<u64>]) -> String {
     let runs = segments.chunk_by(|a, b| a.end().saturating_add(1) == *b.start());
     let runs: Vec<_> = runs
-        .map(|it| format!("{} to {}", it[0].start(), it[it.len() - 1].end()))
+        .map(|run| format!("{} to {}", run[0].start(), run[run.len() - 1].end()))
         .collect();
     format!("offsets {}", runs.join(", "))
 }
@@ -221,7 +227,10 @@ fn headline(view: &TopicView) -> String {
         size(view.limits.retain_bytes),
         view.consumers.len(),
         view.shares.len(),
-        view.shares.iter().map(|it| it.dead_letters).sum::<usize>()
+        view.shares
+            .iter()
+            .map(|share| share.dead_letters)
+            .sum::<usize>()
     );
     line.extend(
         view.stall
@@ -240,24 +249,27 @@ fn member<T>(member: &MemberView<T>, describe: fn(&T) -> String) -> String {
     )
 }
 
-fn files(it: &MemberFiles) -> String {
-    let mut text = match (it.missing, it.is_complete) {
+fn files(files: &MemberFiles) -> String {
+    let mut text = match (files.missing, files.is_complete) {
         (0, true) => "has all segments".into(),
         (0, false) => "is catching up".into(),
         (missing, _) => format!("lacks {missing} segment(s)"),
     };
-    text.extend(
-        (!it.nowhere.is_empty()).then(|| format!("; no member has {}", offsets(&it.nowhere))),
-    );
-    text.extend((it.damaged > 0).then(|| {
-        format!(
+    if !files.nowhere.is_empty() {
+        text += &format!("; no member has {}", offsets(&files.nowhere));
+    }
+    if files.damaged > 0 {
+        text += &format!(
             "; {} file(s) were damaged or gone since its start",
-            it.damaged
-        )
-    }));
-    text.extend((it.foreign > 0).then(|| format!("; {} foreign file(s)", it.foreign)));
+            files.damaged
+        );
+    }
+    if files.foreign > 0 {
+        text += &format!("; {} foreign file(s)", files.foreign);
+    }
     text.extend(
-        it.trouble
+        files
+            .trouble
             .as_ref()
             .map(|why| format!("; cannot write: {why}")),
     );

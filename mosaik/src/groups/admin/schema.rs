@@ -6,7 +6,7 @@ use data_encoding::HEXLOWER;
 use tracing::{debug, warn};
 
 use super::{
-    ask::{self, Unanswered},
+    ask::{self, OrderError, Unanswered},
     message::{AdminAction, AdminResponse},
     report::{GroupReport, ReportError},
     upgrade_order::{ORDER_TIMEOUT, Upgrade},
@@ -86,6 +86,16 @@ pub enum UpgradeError {
     /// The leader could not carry out the order. The text has the cause.
     #[error("the leader reports: {}", .0.replace(char::is_control, " "))]
     Failed(String),
+}
+
+impl From<OrderError> for UpgradeError {
+    fn from(error: OrderError) -> Self {
+        match error {
+            OrderError::Refused(why) => Self::Refused(why),
+            OrderError::Busy => Self::Failed(ask::BUSY.into()),
+            OrderError::Unanswered(why) => Self::Unanswered(why),
+        }
+    }
 }
 
 impl Groups {
@@ -201,7 +211,7 @@ impl Groups {
         after: Option<u64>,
     ) -> Result<Count, Unanswered> {
         if let Some(member) = self.own_member(group, peer) {
-            let count = rt::timeout(ask::TIMEOUT, member.early_values(after)).await;
+            let count = rt::timeout(ask::TIMEOUT, early_values::own_count(&member, after)).await;
             return count.or(Err(Unanswered::TimedOut));
         }
         let steps =
@@ -216,7 +226,7 @@ impl Groups {
         is_full: bool,
     ) -> Result<SchemaStatus, Unanswered> {
         if let Some(member) = self.own_member(group, peer) {
-            return Ok(member.schema_status(is_full));
+            return Ok(SchemaStatus::of(&member, is_full));
         }
         let steps = |conn: PeerConnection| SchemaStatus::fetch(conn.connection, group, is_full);
         ask::ask(self.peer_table(), peer, ask::TIMEOUT, steps).await
@@ -266,8 +276,6 @@ impl Groups {
         let asked = self.send_order((report.id, leader), what, key, ORDER_TIMEOUT + ask::TIMEOUT);
         match asked.await? {
             AdminResponse::Upgraded(result) => Ok((result.map_err(UpgradeError::Failed)?, early)),
-            AdminResponse::Refused(why) => Err(UpgradeError::Refused(why)),
-            AdminResponse::Busy => Err(UpgradeError::Failed("it is busy; try again".into())),
             _ => Err(Unanswered::unexpected().into()),
         }
     }

@@ -164,7 +164,8 @@ async fn serve_request(
                 return timers::send(local_member, Operator::resume(halves, key)).await;
             }
             AdminAction::Steer(order) => {
-                let is_proved = local_member.is_guarded() || key != options::derived(None);
+                let is_proved =
+                    local_member.resolved().is_guarded() || key != options::derived(None);
                 let from = steer::Requester::of(conn, is_proved);
                 AdminResponse::Steered(steer::execute(peer_table, local_member, order, from).await)
             }
@@ -211,8 +212,12 @@ pub(super) async fn execute(
         AdminAction::DropResults => {
             AdminResponse::Compacted(Box::pin(compact_order::drop_results(local_member)).await)
         }
-        AdminAction::Repair(from) => verify::repair(local_member, |it| it.repair(from)).await,
-        AdminAction::AcceptWithEffects => verify::repair(local_member, |it| it.accept(true)).await,
+        AdminAction::Repair(from) => {
+            verify::repair(local_member, |comparison| comparison.repair(from)).await
+        }
+        AdminAction::AcceptWithEffects => {
+            verify::repair(local_member, |comparison| comparison.accept(true)).await
+        }
         AdminAction::Export
         | AdminAction::ExportWithFloor
         | AdminAction::ExportWithFiles

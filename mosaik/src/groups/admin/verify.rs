@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::{
+    ask::UNEXPECTED,
     message::{AdminAction, AdminResponse},
     report::{MemberRole, ReportError},
 };
@@ -96,7 +97,7 @@ impl Groups {
         };
         let ordered = self.order_member(report.id, best.peer, AdminAction::Verify, key);
         let AdminResponse::Verified(verified) = ordered.await? else {
-            return Err(failed("it sent an unexpected response".into()));
+            return Err(failed(UNEXPECTED.into()));
         };
         let verified = verified.map_err(failed)?;
         let mut members = verified.members;
@@ -156,13 +157,23 @@ impl Groups {
         runs_effects: bool,
     ) -> Result<Vec<PeerId>, RepairError> {
         let report = self.report(name).await?;
-        let answers = report.parts.iter().filter_map(|it| it.answer.as_ref().ok());
-        let members: Vec<_> = answers.filter(|it| it.role != MemberRole::Ended).collect();
+        let answers = report
+            .parts
+            .iter()
+            .filter_map(|part| part.answer.as_ref().ok());
+        let members: Vec<_> = answers
+            .filter(|answer| answer.role != MemberRole::Ended)
+            .collect();
         let source = members.iter().find(|member| member.peer == from);
         let charter = source.and_then(|source| source.charter);
         let charter = charter.ok_or(RepairError::NoMember)?;
-        let others = members.iter().filter(|it| it.charter == Some(charter));
-        let others: Vec<_> = others.map(|it| it.peer).filter(|it| *it != from).collect();
+        let others = members
+            .iter()
+            .filter(|answer| answer.charter == Some(charter));
+        let others: Vec<_> = others
+            .map(|answer| answer.peer)
+            .filter(|peer| *peer != from)
+            .collect();
         let repair = AdminAction::Repair(from);
         let accept = match runs_effects {
             true => AdminAction::AcceptWithEffects,
@@ -184,7 +195,7 @@ impl Groups {
     ) -> Result<(), RepairError> {
         let result = match self.order_member(group, peer, what, key).await? {
             AdminResponse::Repaired(result) => result,
-            _ => Err("it sent an unexpected response".into()),
+            _ => Err(UNEXPECTED.into()),
         };
         result.map_err(|why| RepairError::Failed { peer, why })
     }
@@ -196,19 +207,17 @@ impl Groups {
         what: AdminAction,
         key: Option<&str>,
     ) -> Result<AdminResponse, RepairError> {
-        let why = match self
-            .send_order((group, peer), what, key, ORDER_TIMEOUT)
-            .await
-        {
-            Ok(AdminResponse::Refused(why)) => return Err(RepairError::Refused(why)),
-            Ok(AdminResponse::Busy) => "it is busy; try again".into(),
-            Ok(response) => return Ok(response),
-            Err(why) if what == AdminAction::AcceptWithEffects => {
-                self.explain_silence(peer, Protocol::V4, &why)
-            }
-            Err(why) => self.explain_silence(peer, Protocol::V2, &why),
+        let needed = match what {
+            AdminAction::AcceptWithEffects => Protocol::V4,
+            _ => Protocol::V2,
         };
-        Err(RepairError::Failed { peer, why })
+        let response = self
+            .send_order((group, peer), what, key, ORDER_TIMEOUT)
+            .await;
+        response.map_err(|error| match self.explain_failure(peer, needed, error) {
+            Ok(why) => RepairError::Failed { peer, why },
+            Err(refusal) => RepairError::Refused(refusal),
+        })
     }
 }
 

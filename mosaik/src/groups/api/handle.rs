@@ -24,7 +24,7 @@ use crate::{
             error::Refusal,
             options::{Durability, Options, ResolvedOptions, setters},
         },
-        machine::{Application, Program, ProgramType, StateMachine, StateType, host},
+        machine::{Application, Machine, Program, ProgramType, StateMachine, StateType},
         member::{driver::Stop, peers::PeerTable},
         remote::{Connected, Purpose},
         schema::{GroupTypes, Selector},
@@ -132,7 +132,7 @@ impl Groups {
         state
             .joined
             .get(&GroupId::from_name(name))
-            .map(|it| (*it.options).clone())
+            .map(|joined| (*joined.options).clone())
     }
 
     /// The caller of this node's member of a group, if that member runs with these options.
@@ -252,7 +252,9 @@ impl Groups {
         for group in joined {
             let mut records = lock(&group.shared.task_records);
             records.has_stopped = true;
-            group.shared.wish(|it| it.is_failing = records.is_unfit());
+            group
+                .shared
+                .wish(|wishes| wishes.is_failing = records.is_unfit());
         }
     }
 
@@ -296,11 +298,11 @@ impl Groups {
             Ok(tasks) => tasks.unwrap_or_default(),
             Err(why) => return self.refused(of, &name, options, why),
         };
-        program.seated_name = options.generation.map(|_| name.as_str().into());
+        program.assigned_name = options.generation.map(|_| name.as_str().into());
         if let Some(relation) = options.relation.0.clone() {
             program.schemas().relate(relation);
         }
-        let (local, hosted) = host(of, &program);
+        let machine = Machine::new(of, &program);
         let dialer = Some(self.inner.dialer(&program, &resolved));
         let shared = self.inner.host(&name, program, &resolved);
         let stop = watch::Sender::new(Stop::No);
@@ -311,7 +313,7 @@ impl Groups {
             stop: stop.clone(),
             dialer,
             node: Arc::downgrade(&self.inner),
-            local: Arc::new(local),
+            local: Arc::new(machine.local()),
         };
         state.joined.insert(id, joined.clone());
         if resolved.durable {
@@ -325,8 +327,8 @@ impl Groups {
             node: self.inner.clone(),
             shared,
             resolved,
-            hosted: Arc::new(hosted),
-            separate: Arc::new(move || host(of, hosting.program()).1()),
+            hosted: Arc::new(move || machine.share()),
+            separate: Arc::new(move || Machine::new(of, hosting.program())),
             stop,
         };
         for task in tasks {
@@ -402,7 +404,10 @@ impl Groups {
                 ..options.clone()
             },
         });
-        if let Some(kept) = purpose.as_ref().and_then(|it| self.inner.kept_client(it)) {
+        if let Some(kept) = purpose
+            .as_ref()
+            .and_then(|purpose| self.inner.kept_client(purpose))
+        {
             return caller_of(kept, timeout);
         }
         match self.resolve(of, name, options, false) {

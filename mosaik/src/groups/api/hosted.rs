@@ -28,7 +28,7 @@ impl Groups {
     }
 
     /// The number of members that other placers have put on this node.
-    pub(crate) fn seats_beside(&self, placer: GroupId) -> usize {
+    pub(crate) fn memberships_beside(&self, placer: GroupId) -> usize {
         let state = lock(&self.inner.state);
         let placers = state
             .joined
@@ -62,7 +62,7 @@ impl Groups {
             .serving()
             .borrow()
             .clone();
-        let replica = replica.filter(|it| it.gate().is_closed())?;
+        let replica = replica.filter(|replica| replica.gate().is_closed())?;
         replica.fence().await.ok().map(drop)
     }
 
@@ -157,8 +157,8 @@ impl Groups {
         let mut all = lock(&self.inner.singletons);
         if let Some(found) = all
             .iter()
-            .filter_map(|it| it.upgrade()?.downcast::<T>().ok())
-            .find(|it| fits(it))
+            .filter_map(|weak| weak.upgrade()?.downcast::<T>().ok())
+            .find(|existing| fits(existing))
         {
             return found;
         }

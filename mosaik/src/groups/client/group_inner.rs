@@ -20,11 +20,11 @@ use crate::{
     discovery::Discovery,
     groups::{
         common::{
+            assignment::Assignment,
             error::{GroupError, RecoverError, Refusal, Unavailable, Unsupported},
             event,
             hooks::{Locator, Placer, Reporter, Responder},
             outside_calls::OutsideCalls,
-            seat::Seat,
             status::{GroupStatus, Incomplete, Phase},
             task_failures::TaskRecords,
             wishes::Wishes,
@@ -60,7 +60,6 @@ pub(crate) struct GroupInner {
     tasks: Tasks,
     route: watch::Sender<Result<Option<LeaderRoute>, CloseReason>>,
     status: watch::Sender<GroupStatus>,
-    asked: watch::Sender<RecoveryRequests>,
     wishes: watch::Sender<Wishes>,
     /// Used to find out why the group is unavailable.
     discovery: Option<Discovery>,
@@ -72,7 +71,7 @@ pub(crate) struct GroupInner {
     /// The time of the last warning about a wait, and whether that warning included a cause.
     reported: Mutex<Option<(Instant, bool)>>,
     unfit_call: Mutex<Option<UnfitCall>>,
-    charter_requests: CharterRequests,
+    charter_requests: Arc<CharterRequests>,
     founding_delay: FoundingDelay,
     pub(crate) commands: Tally,
     pub(crate) queries: Tally,
@@ -93,7 +92,7 @@ pub(crate) struct GroupInner {
     pub(crate) is_unused: AtomicBool,
     responder: Option<Weak<dyn Responder>>,
     reporters: Mutex<Vec<Weak<dyn Reporter>>>,
-    has_seat: bool,
+    has_assignment: bool,
     /// Set on the member or a client of a placed group, with the time at which it was made.
     placed: Option<(Placer, Instant)>,
     pub(crate) locator: Option<Arc<dyn Locator>>,
@@ -111,7 +110,7 @@ pub(crate) struct Setup {
     pub(crate) discovery: Option<Discovery>,
     pub(crate) fail_fast: bool,
     pub(crate) responder: Option<Weak<dyn Responder>>,
-    pub(crate) has_seat: bool,
+    pub(crate) has_assignment: bool,
     pub(crate) placer: Option<Placer>,
     pub(crate) locator: Option<Arc<dyn Locator>>,
     pub(crate) solo: Option<Arc<Solo>>,
@@ -132,44 +131,6 @@ struct UnfitCall {
     method: u64,
     schema: Option<SchemaTag>,
     at: Instant,
-}
-
-/// Recovery requests from operators to the driver.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RecoveryRequests {
-    /// The number of unanswered requests.
-    pub(crate) waiting: u32,
-    /// The number of results that the driver has published, and the error of the latest result.
-    pub(crate) answered: (u64, Option<RecoverError>),
-}
-
-/// Counts as a waiting recovery request until it is dropped.
-struct RecoveryWaiter<'a> {
-    asked: &'a watch::Sender<RecoveryRequests>,
-    /// The number of results that were published before this request.
-    seen: u64,
-}
-
-impl<'a> RecoveryWaiter<'a> {
-    fn new(asked: &'a watch::Sender<RecoveryRequests>) -> Self {
-        let mut seen = 0;
-        asked.send_modify(|asked| {
-            asked.waiting = asked.waiting.saturating_add(1);
-            seen = asked.answered.0;
-        });
-        Self { asked, seen }
-    }
-}
-
-impl Drop for RecoveryWaiter<'_> {
-    fn drop(&mut self) {
-        self.asked.send_modify(|asked| {
-            // An answered request has already been removed from the count.
-            if asked.answered.0 == self.seen {
-                asked.waiting = asked.waiting.saturating_sub(1);
-            }
-        });
-    }
 }
 
 /// Why a group no longer accepts commands from this node.
@@ -235,7 +196,6 @@ impl GroupInner {
             tasks: tasks.clone(),
             route,
             status: watch::Sender::default(),
-            asked: watch::Sender::default(),
             wishes: watch::Sender::default(),
             discovery: setup.discovery,
             fail_fast: setup.fail_fast,
@@ -243,7 +203,7 @@ impl GroupInner {
             awaits_check: AtomicBool::new(false),
             reported: Mutex::default(),
             unfit_call: Mutex::default(),
-            charter_requests: CharterRequests::default(),
+            charter_requests: Arc::default(),
             founding_delay: FoundingDelay::new(),
             commands: Tally::default(),
             queries: Tally::default(),
@@ -258,7 +218,7 @@ impl GroupInner {
             has_optional_proof: AtomicBool::new(false),
             is_unused: AtomicBool::new(false),
             responder: setup.responder,
-            has_seat: setup.has_seat,
+            has_assignment: setup.has_assignment,
             placed: setup.placer.map(|placer| (placer, rt::now())),
             locator: setup.locator,
             solo: setup.solo,
@@ -310,8 +270,8 @@ impl GroupInner {
     }
 
     /// The host's orders, if this is the member of a placed group.
-    pub(crate) fn seat(&self) -> Option<Seat> {
-        self.has_seat.then(|| self.wishes.borrow().seat)
+    pub(crate) fn assignment(&self) -> Option<Assignment> {
+        self.has_assignment.then(|| self.wishes.borrow().assignment)
     }
 
     /// Why this member is incomplete. A member of a group without files never is.
@@ -332,7 +292,7 @@ impl GroupInner {
     /// Keeps placement from taking the lead from `leader` in the current term.
     pub(crate) fn pin(&self, leader: PeerId) {
         let term = self.status.borrow().term;
-        self.wish(|it| it.pinned = term.map(|term| (leader, term)));
+        self.wish(|wishes| wishes.pinned = term.map(|term| (leader, term)));
     }
 
     pub(crate) fn reported(&self) -> &Mutex<Option<(Instant, bool)>> {
@@ -620,13 +580,9 @@ impl GroupInner {
         });
     }
 
-    /// Admin requests to end or resume the local charter.
-    pub(crate) fn charter_requests(&self) -> &CharterRequests {
+    /// Admin requests to end, resume or recover the local charter.
+    pub(crate) fn charter_requests(&self) -> &Arc<CharterRequests> {
         &self.charter_requests
-    }
-
-    pub(crate) fn asked(&self) -> &watch::Sender<RecoveryRequests> {
-        &self.asked
     }
 
     /// Asks the driver to found a descendant charter, and waits until there is one.
@@ -639,14 +595,10 @@ impl GroupInner {
         // A group is offline some seconds before the connections to its lost voters time out.
         let mut status = self.status.subscribe();
         let is_decided =
-            |it: &GroupStatus| !matches!(it.unavailable, Some(Unavailable::NoProgress(_)));
+            |status: &GroupStatus| !matches!(status.unavailable, Some(Unavailable::NoProgress(_)));
         drop(rt::timeout(CONNECTION_IDLE * 3 / 2, status.wait_for(is_decided)).await);
-        let mut asked = self.asked.subscribe();
-        let asking = RecoveryWaiter::new(&self.asked);
-        let answered = asked.wait_for(|asked| asked.answered.0 > asking.seen);
-        match rt::timeout(RECOVERY, answered).await {
-            Ok(Ok(asked)) => asked.answered.1.clone().map_or(Ok(()), Err),
-            Ok(Err(_)) => Err(RecoverError::Closed),
+        match rt::timeout(RECOVERY, self.charter_requests.recover()).await {
+            Ok(result) => result,
             Err(_) => {
                 let waits = self.status.borrow().recovery.clone();
                 let waits = waits.unwrap_or_else(|| "the member has reported no progress".into());

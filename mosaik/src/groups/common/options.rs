@@ -142,7 +142,7 @@ pub struct Options {
     pub retain_exports_bytes: u64,
     /// Whether a setter has set `evict_after`, perhaps to its default.
     pub(crate) declares_evict_after: Uncompared,
-    /// Set on a member with a seat. Members of two generations refuse each other.
+    /// Set on a member with an assignment. Members of two generations refuse each other.
     pub(crate) generation: Option<u128>,
     /// Whether only a placer may open the members.
     pub(crate) is_placed: Uncompared,
@@ -322,7 +322,7 @@ impl Names {
     pub(crate) fn allows(&self, name: Option<&str>) -> bool {
         self.founded_by
             .as_ref()
-            .is_none_or(|names| names.iter().any(|it| Some(&**it) == name))
+            .is_none_or(|names| names.iter().any(|founder| Some(&**founder) == name))
     }
 }
 
@@ -400,8 +400,8 @@ impl Options {
         let options = (founders, self.voters, self.evict_after, self.recover_after);
         if !self.member_tickets.is_empty() {
             // No version without this option has such a digest. Its members would give the state to any client.
-            let classes =
-                [&self.tickets, &self.member_tickets].map(|it| Vec::from_iter(it.classes()));
+            let classes = [&self.tickets, &self.member_tickets]
+                .map(|validators| Vec::from_iter(validators.classes()));
             return digest("member options", &(options, classes, self.generation));
         }
         if let Some(generation) = self.generation {

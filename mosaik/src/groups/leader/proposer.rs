@@ -75,17 +75,17 @@ impl InFlight {
         result: SubmitResult,
         progress: &Arc<AppliedIndex>,
     ) -> Option<SubmitResult> {
-        let (
-            Self::Forwarded(_, local),
-            Ok((at, ItemReply::Applied(_) | ItemReply::Panicked { .. })),
-        ) = (&mut *self, &result)
-        else {
+        let Self::Forwarded(_, local) = &mut *self else {
+            return Some(result);
+        };
+        let Ok((at, ItemReply::Applied(_) | ItemReply::Panicked { .. })) = &result else {
             return Some(result);
         };
         let Some(local) = local.take_pending() else {
             return Some(result);
         };
-        let (index, progress) = (at.index, progress.clone());
+        let index = at.index;
+        let progress = progress.clone();
         *self = Self::Passed(Box::pin(async move {
             progress.wait_for(index).await;
             // A replica that has installed a snapshot has no result.
@@ -431,12 +431,13 @@ impl ProposerTask {
         }
         batch
             .iter()
-            .any(|it| it.admitted.permit.is_some())
+            .any(|proposal| proposal.admitted.permit.is_some())
             .then_some(term)
     }
 
     fn stamp(&mut self, items: Vec<Item>) -> Entry {
-        let (term, now) = (self.node.term(), rt::now());
+        let term = self.node.term();
+        let now = rt::now();
         let since = match self.stamped {
             Some((stamped, at)) if stamped == term => at,
             _ => now,
@@ -515,7 +516,7 @@ mod tests {
     use super::*;
     use crate::groups::{
         machine::{
-            ErasedMachine, number,
+            Machine, number,
             tests::versions::{Sum, calls},
         },
         proto::{
@@ -528,7 +529,7 @@ mod tests {
     const PEER: PeerId = PeerId::from_bytes([1; 32]);
 
     fn supported() -> SupportedCommands {
-        SupportedCommands::new(PEER, Arc::new(ErasedMachine::new::<Sum<2>>()))
+        SupportedCommands::new(PEER, Arc::new(Machine::plain::<Sum<2>>()))
     }
 
     /// The gaps for one other voter that knows none of these commands.
@@ -599,7 +600,8 @@ mod tests {
             permits: Permits::default(),
         };
         let handed_over = |sequence| {
-            let (proposer, admitted) = (&proposer, submission(sequence, 8).admitted);
+            let proposer = &proposer;
+            let admitted = submission(sequence, 8).admitted;
             ask(move |reply_to| proposer.hand_over(admitted, reply_to))
         };
         let mut first = handed_over(0).now_or_never().unwrap();

@@ -29,7 +29,7 @@ use crate::{
 pub(crate) struct SupportedCommands {
     me: PeerId,
     /// Used to decode commands.
-    machine: Arc<dyn Machine>,
+    machine: Arc<Machine>,
     /// Whether the state can lack room for a command.
     has_layer: bool,
     has_gaps: AtomicBool,
@@ -61,7 +61,7 @@ pub(crate) struct Admitted {
 
 impl SupportedCommands {
     /// Initially admits all commands that `machine`, the program of `me`, knows.
-    pub(crate) fn new(me: PeerId, machine: Arc<dyn Machine>) -> Self {
+    pub(crate) fn new(me: PeerId, machine: Arc<Machine>) -> Self {
         Self {
             me,
             has_layer: machine.layer().is_some(),
@@ -177,7 +177,8 @@ impl SupportedCommands {
                 .machine
                 .lacks_room(batch.count, batch.commands, &rt::unix_millis)
         {
-            let (command, peer) = (NO_ROOM, self.me);
+            let command = NO_ROOM;
+            let peer = self.me;
             return Err(SubmitError::Unsupported { command, peer });
         }
         Ok(())

@@ -6,7 +6,8 @@ use super::{
     Application,
     captured::Captured,
     converted::Converted,
-    erased_machine::{ErasedMachine, IntoCurrent, guarded, state_of},
+    erased_state::{ErasedState, IntoCurrent, state_of},
+    guard::guarded,
     layer::{Content, Worth},
     outage::Outage,
     state_type::{DynState, StateType, typed, wrong_type},
@@ -52,7 +53,7 @@ impl PreviousType {
 /// The state of the previous type.
 pub(super) struct PreviousState {
     of: PreviousType,
-    old: ErasedMachine,
+    pub(super) old: ErasedState,
     current: &'static StateType,
     /// The encoding rules of the current type.
     rules: Arc<Rules>,
@@ -69,7 +70,7 @@ impl PreviousState {
         schemas: Arc<Selector>,
         outage: Arc<Outage>,
     ) -> Self {
-        let mut old = ErasedMachine::of(of.state, old_rules);
+        let mut old = ErasedState::new(of.state, old_rules);
         old.local.outage = outage;
         old.into_current = Some(of.convert);
         let source = old.local.unconverted(Runs::Current);
@@ -87,11 +88,6 @@ impl PreviousState {
             rules,
             converted: Arc::new(Converted::new(schemas, source, Box::new(convert))),
         }
-    }
-
-    /// Returns a machine that shares the state.
-    pub(super) fn machine(&self) -> ErasedMachine {
-        self.old.clone()
     }
 
     /// Converts a copy of the state to the current type. An error says why the switch fails.
@@ -126,7 +122,7 @@ fn contents(of: &StateType, state: &dyn DynState) -> Vec<Content> {
 }
 
 fn check_kept(old: &[Content], mut new: Vec<Content>) -> Result<(), String> {
-    let declared = Vec::from_iter(new.iter().map(|it| it.field));
+    let declared = Vec::from_iter(new.iter().map(|content| content.field));
     for Content {
         field,
         what,
@@ -135,7 +131,7 @@ fn check_kept(old: &[Content], mut new: Vec<Content>) -> Result<(), String> {
     } in old
     {
         let is_declared = declared.contains(field);
-        match new.iter().position(|it| it.facts == *facts) {
+        match new.iter().position(|content| content.facts == *facts) {
             Some(at) => drop(new.remove(at)),
             None if *worth == Worth::Always || (*worth == Worth::WhileDeclared && is_declared) => {
                 return Err(format!(

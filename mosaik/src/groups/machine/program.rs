@@ -46,8 +46,8 @@ pub(crate) struct Program {
     /// See [`Interface::keeps_files`].
     pub(crate) keeps_files: bool,
     pub(crate) guarded: Vec<GuardedCommand>,
-    /// The group's name, if the member has a seat.
-    pub(crate) seated_name: Option<Arc<str>>,
+    /// The group's name, if the member has an assignment.
+    pub(crate) assigned_name: Option<Arc<str>>,
     announced: Arc<Announced>,
     names: VecMap<u64, Cow<'static, str>>,
     rules: Arc<Rules>,
@@ -85,7 +85,8 @@ impl Program {
         current: &Traced,
         previous: Option<&Traced>,
     ) -> Result<(Self, [u8; 32]), InterfaceError> {
-        let (interface, schema) = (&current.0, current.1.clone()?);
+        let interface = &current.0;
+        let schema = current.1.clone()?;
         let old = previous.map(|previous| previous.1.clone()).transpose()?;
         if let Some(old) = &old {
             let count = schema
@@ -122,7 +123,7 @@ impl Program {
             previous_rules: previous.unwrap_or(current).0.rules().clone(),
             schemas: Arc::new(Selector::new(schema, old)),
             served: None,
-            seated_name: None,
+            assigned_name: None,
         };
         Ok((program, interface.fingerprint()?))
     }
@@ -134,13 +135,23 @@ impl Program {
         interface.event::<()>();
         let journal = Arc::default();
         let names = schema.methods();
-        let names = names.filter_map(|it| Some((it.number?, it.name.to_owned().into())));
+        let names =
+            names.filter_map(|method| Some((method.number?, method.name.to_owned().into())));
         Self {
             named: schema.is_named,
             names: names.collect(),
             emitters: [interface.event.map(|of| Emitter::new(of, journal)), None],
             schemas: Arc::new(Selector::new(ProgramSchema::fetched(schema).into(), None)),
             served: Some(Mutex::default()),
+            ..Self::default()
+        }
+    }
+
+    /// Returns a program with an empty schema.
+    #[cfg(test)]
+    pub(super) fn with_rules(rules: Arc<Rules>) -> Self {
+        Self {
+            rules,
             ..Self::default()
         }
     }

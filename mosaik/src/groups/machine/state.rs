@@ -6,10 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    entry::Check,
-    erased_machine::{ReadBack, Replace, RestoreIn},
-    import::Imports,
-    used_commands::UsedCommands,
+    captured::ReadBack, entry::Check, erased_state::Replace, import::Imports,
+    replica_machine::RestoreIn, used_commands::UsedCommands,
 };
 use crate::{
     groups::{
@@ -179,6 +177,10 @@ impl Digests {
                 at: index,
                 digest: self.running,
             });
+            debug_assert!(
+                self.remembered.len() <= DIGESTS,
+                "a restore would reject these digests"
+            );
         }
     }
 

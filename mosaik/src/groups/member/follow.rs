@@ -327,7 +327,7 @@ pub(crate) async fn run(
     let mut failures = 0;
     let mut compaction = Compaction::new(Limits::default());
     loop {
-        let sources = local_member.announcers(replica.charter_id());
+        let sources = local_member.with_roster(|roster| roster.announcers(replica.charter_id()));
         turn += 1;
         if let Some(source) = sources.get(turn % sources.len().max(1)).copied() {
             let follower = Follower {
@@ -463,7 +463,8 @@ async fn follow(
     stay: &mut Stay,
     reported: &watch::Sender<FollowStatus>,
 ) -> Result<(), FollowError> {
-    let (source, charter_id) = (stay.source, follower.replica.charter_id());
+    let source = stay.source;
+    let charter_id = follower.replica.charter_id();
     let header = GroupHeader {
         group: local_member.group(),
         charter_id,
@@ -480,7 +481,12 @@ async fn follow(
     let halves = halves.map_err(|_| LinkError::Truncated)??;
     let mut link = Link::<(), Frame>::resume(halves, wire::MAX_FRAME);
     loop {
-        let has_others = || local_member.announcers(charter_id).len() > 1;
+        let has_others = || {
+            local_member
+                .with_roster(|roster| roster.announcers(charter_id))
+                .len()
+                > 1
+        };
         let leaves = stay.until.filter(|_| has_others());
         let frame = async {
             tokio::select! {
@@ -648,7 +654,8 @@ async fn compact(
     compaction.expire_through(*store.expired().borrow());
     compaction.set_stored(store.bytes_on_disk());
     let covered = || LogId::behind(store.current().map(|snapshot| snapshot.header().last));
-    let (before, applied) = (covered(), LogId::behind(machine.last()));
+    let before = covered();
+    let applied = LogId::behind(machine.last());
     if log.sizes(|log| compaction.snapshot(log, before, applied)) || machine.owes_checkpoint() {
         machine.checkpoint().await?;
     }
@@ -668,21 +675,6 @@ async fn compact(
     Ok(())
 }
 
-impl LocalMember {
-    /// Returns the connected members that announce this charter.
-    fn announcers(&self, charter_id: CharterId) -> Vec<MemberId> {
-        let announcing = |peer_session: &super::local_member::PeerSession| {
-            peer_session.announces() == Some(charter_id)
-        };
-        let peer_sessions = self.peer_sessions();
-        let members = peer_sessions
-            .into_iter()
-            .filter(announcing)
-            .map(|peer_session| peer_session.member);
-        members.collect()
-    }
-}
-
 #[cfg(test)]
 crate::fuzz::formats::pin_types!("groups/frame to an observer": Frame);
 
@@ -693,7 +685,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::{
         groups::{
-            machine::{Ctx, ErasedMachine, StateMachine},
+            machine::{Ctx, Machine, StateMachine},
             proto::compaction::Length,
             storage::{Kind as RecordKind, Storage},
         },
@@ -737,11 +729,12 @@ pub(crate) mod tests {
             every: length(4 * mib),
             keep: length(mib),
         });
-        let (group, charter_id) = (GroupId::from_name("g"), CharterId::from_bytes([1; 16]));
+        let group = GroupId::from_name("g");
+        let charter_id = CharterId::from_bytes([1; 16]);
         let storage = Storage::volatile(&Tasks::new(tracing::Span::none()));
         let log = storage.open_group(group).await.unwrap();
         let store = SnapshotStore::memory(group, charter_id);
-        let machine = Box::new(ErasedMachine::new::<Nothing>());
+        let machine = Machine::plain::<Nothing>();
         let machine = RaftMachine::new(machine, store.clone(), log.clone(), Arc::default());
         let (mut machine, _) = machine.unwrap();
         let mut snapshots = 0;

@@ -15,7 +15,11 @@ use super::{comparison::Comparison, peers::PeerConnection};
 use crate::{
     compact::VecMap,
     groups::{
-        machine::{FatalError, recorder::Recorder, stored_panics},
+        machine::{
+            FatalError,
+            recorder::{Gates, Recorder},
+            stored_panics,
+        },
         message::peer::{GroupHeader, Header, Kind},
         proto::{
             founding::charter::CharterId,
@@ -134,7 +138,7 @@ impl PanicPoll {
                 return;
             }
             // The verdict depends on whether the replay is contradicted.
-            recorder.until(|gates| !gates.is_unjudged).await;
+            recorder.until(Gates::is_judged).await;
             let Some(question) = recorder.panics(Panics::question) else {
                 tokio::select! {
                     biased;
@@ -145,7 +149,9 @@ impl PanicPoll {
             };
             match Box::pin(self.poll(question)).await {
                 Some(verdict) => self.decide(question.place, verdict),
-                None if recorder.panics(|it| it.awaited.is_some() && it.withholds()) => {
+                None if recorder
+                    .panics(|panics| panics.awaited.is_some() && panics.withholds()) =>
+                {
                     rt::sleep(SLOW_RETRY).await
                 }
                 None => rt::sleep(RETRY).await,
@@ -245,7 +251,9 @@ impl PanicPoll {
 
     async fn inform_members(&self) {
         let membership = self.comparison.membership();
-        let mut members = membership.map(|it| it.members()).unwrap_or_default();
+        let mut members = membership
+            .map(|membership| membership.members())
+            .unwrap_or_default();
         members.remove(&self.me);
         let results = join_all(members.into_iter().map(|member| self.inform(member))).await;
         for error in results.into_iter().filter_map(Result::err) {
@@ -307,7 +315,9 @@ impl PanicPoll {
     fn peer(&self, member: &MemberId) -> Option<(Peer, PeerConnection)> {
         let (serial, conn) = (self.session)(member)?;
         let known = lock(&self.peers).get(member).copied();
-        let peer = known.filter(|it| it.serial == serial).unwrap_or_default();
+        let peer = known
+            .filter(|peer| peer.serial == serial)
+            .unwrap_or_default();
         Some((Peer { serial, ..peer }, conn))
     }
 
@@ -315,7 +325,7 @@ impl PanicPoll {
     async fn answer_soon(&self, question: &Question) -> Answer {
         let reached = async {
             let recorder = self.recorder();
-            recorder.until(|gates| !gates.is_unjudged).await;
+            recorder.until(Gates::is_judged).await;
             let has_result = |panics: &Panics| panics.answer(question, true) != Answer::Behind;
             recorder.until_applied(&has_result).await;
         };
@@ -332,8 +342,7 @@ impl PanicPoll {
     }
 
     fn answer(&self, question: &Question) -> Answer {
-        let gates = self.recorder().gates();
-        let is_sound = !gates.is_out && !gates.is_contradicted && gates.failed_switch.is_none();
+        let is_sound = self.recorder().gates().may_testify();
         self.recorder()
             .panics(|panics| panics.answer(question, is_sound))
     }

@@ -65,7 +65,7 @@ pub(crate) struct Replica {
     progress: Arc<AppliedIndex>,
     applied: Applied,
     /// Answers queries from other nodes.
-    checker: Arc<dyn Machine>,
+    checker: Arc<Machine>,
     comparison: Arc<Comparison>,
     panics: Arc<PanicPoll>,
     gate: Arc<SupportedCommands>,
@@ -81,7 +81,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) store: SnapshotStore,
     pub(crate) applied: Applied,
     pub(crate) progress: Arc<AppliedIndex>,
-    pub(crate) checker: Arc<dyn Machine>,
+    pub(crate) checker: Arc<Machine>,
     pub(crate) comparison: Arc<Comparison>,
     pub(crate) panics: Arc<PanicPoll>,
     pub(crate) clocks: Clocks,
@@ -194,7 +194,9 @@ impl Replica {
         let expiry = self.expiry();
         let mut facts = self.applied.watch_facts();
         let failure = async {
-            let failed = facts.wait_for(|it| it.snapshot_failure.is_some()).await;
+            let failed = facts
+                .wait_for(|facts| facts.snapshot_failure.is_some())
+                .await;
             failed.ok()?.snapshot_failure.clone()
         };
         tokio::select! {
@@ -226,7 +228,8 @@ impl Replica {
     /// The fencing token, if this member leads. Waits until all imports of earlier terms are applied.
     pub(crate) async fn leader_token(&self) -> Option<u64> {
         let node = self.node()?;
-        let (term, deposed) = (node.term(), node.leads_no_longer());
+        let term = node.term();
+        let deposed = node.leads_no_longer();
         let mut progress = self.applied.watch();
         let has_begun = |known: &MachineStatus| known.applied.is_some_and(|at| at.term == term);
         let floor = tokio::select! {
@@ -286,8 +289,7 @@ impl Replica {
 
     /// Whether the state will be replaced with the state of a peer. Its answers and events may have been wrong.
     pub(crate) fn is_disowned(&self) -> bool {
-        let gates = self.comparison.recorder().gates();
-        gates.is_out || gates.is_replaced
+        self.comparison.recorder().gates().is_disowned()
     }
 
     /// Returns an image of the state, which may already hold some entries after its last entry. Returns
@@ -394,13 +396,14 @@ impl Replica {
         is_member: impl Fn() -> bool,
     ) -> Result<(), SubmitError> {
         if conn.operator.is_missing() {
-            let right = rights::needed(item, guarded, &*self.checker);
+            let right = rights::needed(item, guarded, &self.checker);
             if !rights::is_granted(right, conn, self.charter_id, is_member) {
                 let action = rights::action(item, guarded);
                 conn.operator
                     .log
                     .lacks_secret(&self.name, action.as_deref().unwrap_or("a hold or upkeep"));
-                let (command, peer) = (NEEDS_OPERATOR, self.me.peer);
+                let command = NEEDS_OPERATOR;
+                let peer = self.me.peer;
                 return Err(SubmitError::Unsupported { command, peer });
             }
         }

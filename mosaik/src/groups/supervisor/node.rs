@@ -14,7 +14,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use tracing::{Instrument as _, info_span, warn};
 
 use super::{
-    disk::{Disk, DiskKeeper, REOPEN},
+    disk::{Disk, DiskSupervisor, REOPEN},
     resources::Resources,
     task_set::TaskSet,
     unjoined::Unjoined,
@@ -30,7 +30,7 @@ use crate::{
             error::{Refusal, Unavailable},
             hooks::Placer,
             options::{Names, Options, ResolvedOptions},
-            status::{GroupStatus, Phase},
+            status::{GroupStatus, LocalState, Phase},
         },
         machine::event_budget::EventBudget,
         machine::{AnyLocal, Program},
@@ -222,7 +222,8 @@ impl Node {
         is_led: IsLed,
         placement: Arc<dyn Placement>,
     ) -> Arc<Self> {
-        let (peer, tasks) = (peer_table.mesh().me, peer_table.mesh().tasks.clone());
+        let peer = peer_table.mesh().me;
+        let tasks = peer_table.mesh().tasks.clone();
         let node = Arc::new(Self {
             event_budget: Arc::new(EventBudget::new(config.event_memory)),
             config,
@@ -284,14 +285,16 @@ impl Node {
             program,
             awaited,
             responder: resolved.options.responder.0.clone(),
-            has_seat: generation.is_some(),
+            has_assignment: generation.is_some(),
             placer: generation.and_then(|_| self.placement.placer_of(name)),
             ..self.setup(&resolved.options)
         };
         let shared = self.open(name, setup, &self.tasks);
         shared.status().send_modify(|status| {
             status.durable = resolved.durable;
-            status.is_loading = resolved.durable;
+            if resolved.durable {
+                status.local_state = LocalState::Loading;
+            }
         });
         // The member before this one may have stopped.
         self.peer_table.set_sickness(shared.id(), None);
@@ -336,7 +339,7 @@ impl Node {
                 // One placed group must not stop the node with all the others.
                 if *side == Side::Member
                     && is_refused
-                    && shared.seat().is_none()
+                    && shared.assignment().is_none()
                     && is_needed(shared.name())
                 {
                     return shared.clone();
@@ -413,7 +416,7 @@ impl Node {
     /// The clients that have a handle.
     pub(crate) fn clients(&self) -> Vec<Arc<GroupInner>> {
         let mut clients = self.all_clients();
-        clients.retain(|it| !it.is_unused.load(Ordering::Acquire));
+        clients.retain(|client| !client.is_unused.load(Ordering::Acquire));
         clients
     }
 
@@ -438,8 +441,8 @@ impl Node {
         };
         // The session of a client may need a member on this node, so all sessions close first.
         let clients = self.all_clients();
-        let callers = joined.iter().map(|it| &it.shared).chain(&clients);
-        let closing: Vec<_> = callers.map(|it| self.close_session(it)).collect();
+        let callers = joined.iter().map(|joined| &joined.shared).chain(&clients);
+        let closing: Vec<_> = callers.map(|caller| self.close_session(caller)).collect();
         join_all(closing).await;
         for group in &joined {
             group
@@ -459,7 +462,9 @@ impl Node {
         }
         for client in self.all_clients() {
             client.end(CloseReason::Closed);
-            client.status().send_modify(|it| it.end("left".into()));
+            client
+                .status()
+                .send_modify(|status| status.end("left".into()));
         }
         self.kept.clear();
         let says_goodbye = !joined.is_empty();
@@ -512,7 +517,8 @@ impl Node {
         let dir = self.config.dir.clone()?;
         let opens = !std::mem::replace(&mut lock(&self.state).opening, true);
         if opens {
-            let (node, dir) = (self.clone(), dir.clone());
+            let node = self.clone();
+            let dir = dir.clone();
             self.tasks.spawn(async move { node.keep_open(dir).await });
         }
         let mut open = self.durable.subscribe();
@@ -534,7 +540,7 @@ impl Node {
     /// Keeps the disk storage open. After a failure, reopens the storage, which verifies its
     /// contents.
     async fn keep_open(&self, dir: PathBuf) {
-        let mut keeper = DiskKeeper {
+        let mut disk_supervisor = DiskSupervisor {
             dir,
             heals: self.config.heal,
             disk: self.durable.clone(),
@@ -549,10 +555,10 @@ impl Node {
             if lock(&self.state).stopping {
                 return;
             }
-            if let Some(damage) = keeper.serve(opening).await
+            if let Some(damage) = disk_supervisor.serve(opening).await
                 && self.is_led_elsewhere().await
                 && !lock(&self.state).stopping
-                && keeper.replace(damage).await
+                && disk_supervisor.replace(damage).await
             {
                 continue;
             }
@@ -573,7 +579,8 @@ impl Node {
             let status = joined.shared.status().borrow();
             matches!(status.unavailable, Some(Unavailable::Storage { .. }))
         });
-        let asked = waiting.map(|it| (self.is_led)(&self.peer_table, it.shared.name().into()));
+        let asked =
+            waiting.map(|joined| (self.is_led)(&self.peer_table, joined.shared.name().into()));
         join_all(asked.collect::<Vec<_>>()).await.contains(&true)
     }
 }

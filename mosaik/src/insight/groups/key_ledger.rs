@@ -38,7 +38,10 @@ impl KeyLedger {
 
     /// Releases the handles that have ended.
     pub(super) fn sweep(&mut self) {
-        let has_ended = |it: &mut Arc<GroupInner>| matches!(&*it.routes().borrow(), Err(why) if *why != CloseReason::Superseded);
+        let has_ended = |group: &mut Arc<GroupInner>| match &*group.routes().borrow() {
+            Err(why) => *why != CloseReason::Superseded,
+            Ok(_) => false,
+        };
         for shared in self.open.extract_if(.., has_ended) {
             count(&mut self.ended, &shared);
         }
@@ -48,15 +51,16 @@ impl KeyLedger {
     pub(super) fn totals(&mut self) -> VecMap<String, Group> {
         self.sweep();
         let mut totals = self.ended.clone();
-        self.open.iter().for_each(|it| count(&mut totals, it));
+        self.open.iter().for_each(|group| count(&mut totals, group));
         totals
     }
 }
 
 fn count(totals: &mut VecMap<String, Group>, shared: &GroupInner) {
-    let Some((family, _)) =
-        keyed::split(shared.name()).filter(|_| !shared.is_internal.load(Acquire))
-    else {
+    if shared.is_internal.load(Acquire) {
+        return;
+    }
+    let Some((family, _)) = keyed::split(shared.name()) else {
         return;
     };
     let line = totals

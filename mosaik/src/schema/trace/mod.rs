@@ -150,7 +150,9 @@ fn trace_with_tracer(ty: Readable, effort: Effort) -> (Result<Traced, TraceError
             Err(_) => {}
         }
     }
-    if let (Ok(traced), false) = (&mut traced, effort == Effort::Stated) {
+    if effort != Effort::Stated
+        && let Ok(traced) = &mut traced
+    {
         traced.lengths = tracer.measure(ty, &traced.announced);
     }
     (traced, tracer)
@@ -641,7 +643,8 @@ impl Tracer {
         let name = key.name.to_owned();
         let ty = Type::Struct { name, body };
         let named = self.named(key);
-        let (at, before) = (named.at as usize, named.defined);
+        let at = named.at as usize;
+        let before = named.defined;
         named.defined = true;
         // In compared samples, the same container can be empty at one position and filled at
         // another.

@@ -11,7 +11,7 @@ use crate::{
     streams::{AbandonReason, Feed, JobResult},
     topics::{
         machine::feed_name,
-        member::{keeper::Keeper, queues::Queue},
+        member::{queues::Queue, replica::TopicReplica},
         proto::{
             dispatcher::{Dispatcher, RELAY},
             exchange::{End, Try},
@@ -28,30 +28,34 @@ pub(super) struct Relay {
 }
 
 impl Relay {
-    pub(super) fn new(keeper: &Keeper, lead: &Lead<Log>, name: &str) -> anyhow::Result<Self> {
+    pub(super) fn new(
+        replica: &TopicReplica,
+        lead: &Lead<Log>,
+        name: &str,
+    ) -> anyhow::Result<Self> {
         let mut options = TopicOptions {
-            tickets: keeper.access.reach.options.tickets.clone(),
+            tickets: replica.access.reach.options.tickets.clone(),
             online_when: 0,
             ..TopicOptions::DEFAULT
         };
-        let group = keeper.group.clone();
+        let group = replica.group.clone();
         let share = name.to_owned();
         let is_worker = move |peer: &Entry| {
             group.look(|log| {
                 log.shares
                     .get(&share)
-                    .is_some_and(|it| it.workers.contains(&peer.peer()))
+                    .is_some_and(|share| share.workers.contains(&peer.peer()))
             })
         };
         options
             .consumer_requires
-            .add(Arc::new(keeper.access.is_member()));
+            .add(Arc::new(replica.access.is_member()));
         options.producer_requires.add(Arc::new(is_worker));
         // A stored claim may have proved an earlier key. A worker's client or member proves its key to each new leader.
         options
             .producer_requires
-            .add(Arc::new(keeper.access.knows_key()));
-        let topic = feed_name(keeper.group.name(), name);
+            .add(Arc::new(replica.access.knows_key()));
+        let topic = feed_name(replica.group.name(), name);
         let feed = lead
             .network()
             .streams()
@@ -89,8 +93,8 @@ impl Relay {
             // Jobs that wait behind their keys leave the appetite as it is.
             let has_more = answer
                 .as_ref()
-                .is_some_and(|it| it.has_more || !it.jobs.is_empty());
-            for (job, failures) in answer.into_iter().flat_map(|it| it.jobs) {
+                .is_some_and(|answer| answer.has_more || !answer.jobs.is_empty());
+            for (job, failures) in answer.into_iter().flat_map(|answer| answer.jobs) {
                 let pushed = self.feed.push(job.key, &wire::encode(&job)?, failures);
                 self.open
                     .insert(pushed.map_err(anyhow::Error::msg)?, Try::of(&job, failures));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{keeper::Keeper, seek};
+use super::{replica::TopicReplica, seek};
 use crate::{
     rt,
     streams::Key,
@@ -17,21 +17,21 @@ use crate::{
     },
 };
 
-pub(super) async fn read(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
-    let page = confirmed(keeper, read).await?;
+pub(super) async fn read(replica: &TopicReplica, read: &Read) -> Result<Page, Failure> {
+    let page = confirmed(replica, read).await?;
     if !read.waits || page.after != page.through {
         return Ok(page);
     }
     let has_news = |log: &Log| log.end != page.through || check_holder(log, read).is_err();
-    let group = &keeper.group;
+    let group = &replica.group;
     tokio::select! {
         biased;
-        () = keeper.until(|log| has_news(log).then_some(())) => {}
+        () = replica.until(|log| has_news(log).then_some(())) => {}
         () = group.when().offline() => {}
         () = rt::sleep(LONG_POLL) => {}
     }
     confirmed(
-        keeper,
+        replica,
         &Read {
             start: Start::After(page.through),
             ..read.clone()
@@ -41,23 +41,23 @@ pub(super) async fn read(keeper: &Keeper, read: &Read) -> Result<Page, Failure> 
 }
 
 /// A replica that lags may serve datums. It catches up before it chooses a start, or reports an error.
-async fn confirmed(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
-    check_online(keeper)?;
-    if read.charter.is_some() && read.charter != keeper.access.charter() {
+async fn confirmed(replica: &TopicReplica, read: &Read) -> Result<Page, Failure> {
+    check_online(replica)?;
+    if read.charter.is_some() && read.charter != replica.access.charter() {
         return Err(Failure::unavailable(
             "the reader and the member do not follow the same charter yet",
         ));
     }
     if read.waits
         && matches!(read.start, Start::After(_) | Start::AfterOffset(_))
-        && let Ok(page) = page(keeper, read).await
+        && let Ok(page) = page(replica, read).await
     {
         return Ok(page);
     }
-    Box::pin(keeper.group.read(|_| ()))
+    Box::pin(replica.group.read(|_| ()))
         .await
         .map_err(Failure::unavailable)?;
-    match page(keeper, read).await {
+    match page(replica, read).await {
         Err(Failure::Read(ReadError::Dropped { .. })) if read.start == Start::Oldest => {
             Err(Failure::unavailable("the start has moved"))
         }
@@ -65,20 +65,22 @@ async fn confirmed(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
     }
 }
 
-pub(super) fn check_online(keeper: &Keeper) -> Result<(), Failure> {
-    if !keeper.group.is_online() {
-        let obstacle = keeper.group.joined().shared.obstacle();
+pub(super) fn check_online(replica: &TopicReplica) -> Result<(), Failure> {
+    if !replica.group.is_online() {
+        let obstacle = replica.group.joined().shared.obstacle();
         return Err(Failure::Unavailable(
-            obstacle.map_or("the member is not online".into(), |it| it.to_string()),
+            obstacle.map_or("the member is not online".into(), |obstacle| {
+                obstacle.to_string()
+            }),
         ));
     }
     Ok(())
 }
 
-async fn page(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
-    keeper.look(|log| check_holder(log, read)).await?;
-    let offset = seek::offset_of(keeper, &read.start).await?;
-    let (after, blocks) = seek::blocks_after(keeper, offset).await?;
+async fn page(replica: &TopicReplica, read: &Read) -> Result<Page, Failure> {
+    replica.look(|log| check_holder(log, read)).await?;
+    let offset = seek::offset_of(replica, &read.start).await?;
+    let (after, blocks) = seek::blocks_after(replica, offset).await?;
     if matches!(read.start, Start::After(asked) if asked != after && offset > 0) {
         return Err(ReadError::OtherHistory.into());
     }
@@ -86,8 +88,8 @@ async fn page(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
     for block in &blocks {
         select(block, offset, read.keys.as_ref(), &mut runs);
     }
-    let is_new = |id| !read.layouts.contains(&id) && runs.iter().any(|it| it.layout == id);
-    let (end, layouts) = keeper
+    let is_new = |id| !read.layouts.contains(&id) && runs.iter().any(|run| run.layout == id);
+    let (end, layouts) = replica
         .look(|log| (log.end.offset, log.layouts_where(is_new)))
         .await;
     Ok(Page {
@@ -100,17 +102,14 @@ async fn page(keeper: &Keeper, read: &Read) -> Result<Page, Failure> {
 }
 
 fn check_holder(log: &Log, read: &Read) -> Result<(), ReadError> {
-    let holds = |(name, holder): &(String, u64)| {
-        log.consumers
-            .get(name)
-            .and_then(|it| it.holder)
-            .is_some_and(|it| it.0 == *holder)
+    let Some((name, holder)) = &read.holder else {
+        // A reader without a name cannot be replaced.
+        return Ok(());
     };
-    read.holder
-        .as_ref()
-        .is_none_or(holds)
-        .then_some(())
-        .ok_or(ReadError::Replaced)
+    match log.consumers.get(name).and_then(|consumer| consumer.holder) {
+        Some((current, _)) if current == *holder => Ok(()),
+        _ => Err(ReadError::Replaced),
+    }
 }
 
 /// Adds the block's datums after `offset` that have one of the keys. A datum without a stored key is left to the consumer.
@@ -123,9 +122,11 @@ fn select(block: &Block, offset: u64, keys: Option<&BTreeSet<Key>>, runs: &mut V
             records,
         })
     };
-    let (mut open, mut at) = (None, 0);
+    let mut open = None;
+    let mut at = 0;
     for (own, (record, bytes)) in (block.after.offset + 1..).zip(Record::all(&block.records)) {
-        if own > offset && keys.is_none_or(|keys| record.key.is_none_or(|it| keys.contains(&it))) {
+        if own > offset && keys.is_none_or(|keys| record.key.is_none_or(|key| keys.contains(&key)))
+        {
             open.get_or_insert((block.position(own), at));
             if keys.is_none() {
                 break;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tracing::debug;
 
 use super::{
-    chores::SURVEY,
-    keeper::{Keeper, RECHECK},
+    maintenance::{MAX_SURVEY_PAUSE, MIN_SURVEY_PAUSE},
+    replica::{RECHECK, TopicReplica},
 };
 use crate::{
     id::PeerId,
@@ -19,123 +19,132 @@ use crate::{
     },
 };
 
-pub(crate) async fn run(keeper: &Keeper) {
-    // An empty replica lacks nothing, so the replica must catch up first. The keeper keeps the channel open.
-    let mut status = keeper.group.joined().shared.status().subscribe();
+pub(crate) async fn run(replica: &TopicReplica) {
+    // An empty replica lacks nothing, so the replica must catch up first. `replica` keeps the channel open.
+    let mut status = replica.group.joined().shared.status().subscribe();
     drop(status.wait_for(|status| status.works()).await);
     let range = |log: &Log| (log.start, log.released());
     loop {
-        let seen = keeper.look(range).await;
-        let mut missing = compare(keeper).await;
+        let seen = replica.look(range).await;
+        let mut missing = compare(replica).await;
         if !missing.is_empty() {
-            fetch_all(keeper, missing).await;
-            missing = compare(keeper).await;
+            fetch_all(replica, missing).await;
+            missing = compare(replica).await;
         }
         rt::sleep(if missing.is_empty() {
-            SURVEY.0
+            MIN_SURVEY_PAUSE
         } else {
             RECHECK
         })
         .await;
-        if keeper.holdings.borrow().is_complete {
+        if replica.holdings.borrow().is_complete {
             tokio::select! {
                 biased;
-                () = keeper.has_lost.notified() => {}
-                () = keeper.until(|log| (range(log) != seen).then_some(())) => {}
-                () = rt::sleep(if missing.is_empty() { SURVEY.1 } else { RECHECK }) => {}
+                () = replica.has_lost.notified() => {}
+                () = replica.until(|log| (range(log) != seen).then_some(())) => {}
+                () = rt::sleep(if missing.is_empty() { MAX_SURVEY_PAUSE } else { RECHECK }) => {}
             }
         }
     }
 }
 
 /// Lets the group know whether this member is complete.
-pub(crate) async fn inform_group(keeper: &Keeper) {
-    let shared = &keeper.group.joined().shared;
-    let (mut status, mut holdings) = (shared.status().subscribe(), keeper.holdings.subscribe());
-    while status.wait_for(|it| it.online).await.is_ok() {
-        compare(keeper).await;
+pub(crate) async fn inform_group(replica: &TopicReplica) {
+    let shared = &replica.group.joined().shared;
+    let mut status = shared.status().subscribe();
+    let mut holdings = replica.holdings.subscribe();
+    while status.wait_for(|status| status.online).await.is_ok() {
+        compare(replica).await;
         loop {
             let missing = {
-                let it = holdings.borrow_and_update();
-                if it.is_complete { 0 } else { it.missing.max(1) }
+                let current = holdings.borrow_and_update();
+                if current.is_complete {
+                    0
+                } else {
+                    // The files may not have been counted yet, and zero would claim that none is missing.
+                    current.missing.max(1)
+                }
             };
-            shared.wish(|it| it.missing_files = Some(missing));
+            shared.wish(|wishes| wishes.missing_files = Some(missing));
             tokio::select! {
                 biased;
-                _ = status.wait_for(|it| !it.online) => break,
+                _ = status.wait_for(|status| !status.online) => break,
                 _ = holdings.changed() => {}
             }
         }
         // The others may release segments while this member is offline.
-        shared.wish(|it| it.missing_files = None);
+        shared.wish(|wishes| wishes.missing_files = None);
     }
 }
 
 /// Returns the missing segments, and publishes the member's holdings.
-async fn compare(keeper: &Keeper) -> BTreeSet<SegmentId> {
+async fn compare(replica: &TopicReplica) -> BTreeSet<SegmentId> {
     let lacking = |log: &Log| {
-        let held = keeper.held.borrow();
+        let held = replica.held.borrow();
         let missing: BTreeSet<_> = log
             .released_segments()
-            .map(|it| it.id)
-            .filter(|it| !held.contains(it))
+            .map(|segment| segment.id)
+            .filter(|id| !held.contains(id))
             .collect();
-        (missing, log.sealed().all(|it| held.contains(&it)))
+        (missing, log.sealed().all(|id| held.contains(&id)))
     };
-    let (missing, has_sealed) = keeper.look(lacking).await;
-    keeper.note(|it| {
-        it.nowhere.retain(|id| missing.contains(id));
-        (it.missing, it.is_complete) = (missing.len(), missing.len() == it.nowhere.len());
+    let (missing, has_sealed) = replica.look(lacking).await;
+    replica.note(|holdings| {
+        holdings.nowhere.retain(|id| missing.contains(id));
+        holdings.missing = missing.len();
+        holdings.is_complete = missing.len() == holdings.nowhere.len();
     });
     if missing.is_empty() && has_sealed {
-        keeper.set_trouble(None);
+        replica.set_trouble(None);
     }
     missing
 }
 
-async fn fetch_all(keeper: &Keeper, missing: BTreeSet<SegmentId>) {
-    let me = keeper.group.peer();
-    let mut sources: Vec<_> = keeper
+async fn fetch_all(replica: &TopicReplica, missing: BTreeSet<SegmentId>) {
+    let me = replica.group.peer();
+    let mut sources: Vec<_> = replica
         .access
         .hosts()
         .into_iter()
-        .filter(|it| *it != me)
-        .map(|it| (it, None))
+        .filter(|peer| *peer != me)
+        .map(|peer| (peer, None))
         .collect();
     let listed = sources.len();
     // The oldest segments may be dropped before their turn comes.
     for id in missing.into_iter().rev() {
         // A file that cannot be read is replaced.
-        let is_settled = keeper.look(|log| id.end.offset <= log.start.offset).await
-            || matches!(keeper.verify(id).await, Ok(true));
+        let is_settled = replica.look(|log| id.end.offset <= log.start.offset).await
+            || matches!(replica.verify(id).await, Ok(true));
         let lacking = match is_settled {
             true => None,
-            false if keeper.check_room().await.is_err() => return,
-            false => fetch(keeper, id, &mut sources).await,
+            false if replica.check_room().await.is_err() => return,
+            false => fetch(replica, id, &mut sources).await,
         };
-        let members = keeper.group.members();
+        let members = replica.group.members();
         let is_nowhere = |lacking: &Vec<_>| {
             lacking.len() == listed
                 && !members.is_empty()
                 && members
                     .iter()
-                    .all(|it| it.peer == me || lacking.contains(&it.peer))
+                    .all(|member| member.peer == me || lacking.contains(&member.peer))
         };
-        keeper.holdings.send_if_modified(|it| match &lacking {
-            Some(lacking) if is_nowhere(lacking) => it.nowhere.insert(id),
-            Some(_) => it.nowhere.remove(&id),
-            None => {
-                it.nowhere.remove(&id);
-                it.missing = it.missing.saturating_sub(1);
-                true
-            }
-        });
+        replica
+            .holdings
+            .send_if_modified(|holdings| match &lacking {
+                Some(lacking) if is_nowhere(lacking) => holdings.nowhere.insert(id),
+                Some(_) => holdings.nowhere.remove(&id),
+                None => {
+                    holdings.nowhere.remove(&id);
+                    holdings.missing = holdings.missing.saturating_sub(1);
+                    true
+                }
+            });
     }
 }
 
 /// Stores one segment, or returns the nodes that lack it. A source that fails is removed.
 async fn fetch(
-    keeper: &Keeper,
+    replica: &TopicReplica,
     id: SegmentId,
     sources: &mut Vec<(PeerId, Option<Host>)>,
 ) -> Option<Vec<PeerId>> {
@@ -144,10 +153,10 @@ async fn fetch(
         let fetched = async {
             let host = match host {
                 Some(host) => host,
-                None => host.insert(keeper.access.dial(*peer).await?),
+                None => host.insert(replica.access.dial(*peer).await?),
             };
             match host.ask::<Option<Bytes>>(&Request::Fetch(id)).await? {
-                Some(file) => keeper
+                Some(file) => replica
                     .put(id, file)
                     .await
                     .map(|()| true)
@@ -159,7 +168,7 @@ async fn fetch(
             Ok(true) => return None,
             Ok(false) => lacking.push(*peer),
             Err(error) => {
-                debug!(topic = keeper.access.topic(), peer = %peer.short(), %error, "a segment cannot be fetched");
+                debug!(topic = replica.access.topic(), peer = %peer.short(), %error, "a segment cannot be fetched");
                 sources.remove(lacking.len());
             }
         }

@@ -2,12 +2,10 @@
 
 use std::{collections::BTreeSet, future::ready, time::Duration};
 
-use tokio::sync::oneshot;
-
 use super::message::{Answer, Failure, Outcome};
 use crate::{
     groups::{
-        member::local_member::{GoalOrder, LocalMember, Progress},
+        member::local_member::{GoalRequest, LocalMember, Progress},
         proto::membership::Goal,
         raft::Node,
     },
@@ -34,12 +32,11 @@ async fn run(member: &LocalMember, goal: Goal, is_trial: bool) -> Answer {
     // The entry proves that this member leads, and shows whose disks work.
     replica.fence().await.map_err(|_| deposed())?;
     let (fresh, has_laggards) = call_roll(member, node).await;
-    let (handed_over, (answer, answered)) = (node.leads_no_longer(), oneshot::channel());
-    member.order_goal(GoalOrder {
+    let handed_over = node.leads_no_longer();
+    let answered = member.order_goal(GoalRequest {
         goal,
         fresh,
         is_trial,
-        answer,
     });
     let answered = rt::timeout(STEP, answered).await;
     let answered = answered.map_err(|_| Failure::not_yet("a change is not committed yet"))?;
@@ -48,7 +45,7 @@ async fn run(member: &LocalMember, goal: Goal, is_trial: bool) -> Answer {
             let membership = node.status().borrow().membership.clone();
             Ok(Outcome {
                 leader: Some(replica.me().peer),
-                voters: membership.map_or(0, |it| it.voters.len()),
+                voters: membership.map_or(0, |membership| membership.voters.len()),
             })
         }
         Ok(Progress::HandsOver) => Err(match rt::timeout(STEP, handed_over).await {
@@ -64,11 +61,18 @@ async fn run(member: &LocalMember, goal: Goal, is_trial: bool) -> Answer {
 /// Returns the members that soon hold the whole log, and whether a connected member is not among them.
 async fn call_roll(member: &LocalMember, node: &Node) -> (BTreeSet<MemberId>, bool) {
     let membership = node.status().borrow().membership.clone();
-    let mut connected = membership.map(|it| it.members()).unwrap_or_default();
-    connected.retain(|it| member.is_connected(it));
-    let stored = join_all(connected.iter().map(|it| node.is_ready(it, ready(true)))).await;
+    let mut connected = membership
+        .map(|membership| membership.members())
+        .unwrap_or_default();
+    connected.retain(|fellow| member.is_connected(fellow));
+    let stored = join_all(
+        connected
+            .iter()
+            .map(|fellow| node.is_ready(fellow, ready(true))),
+    )
+    .await;
     let has_laggards = stored.contains(&false);
     let fresh = connected.into_iter().zip(stored);
-    let fresh = fresh.filter_map(|(it, has_stored)| has_stored.then_some(it));
+    let fresh = fresh.filter_map(|(fellow, has_stored)| has_stored.then_some(fellow));
     (fresh.collect(), has_laggards)
 }

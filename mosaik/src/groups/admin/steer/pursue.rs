@@ -9,7 +9,7 @@ use super::{
 use crate::{
     groups::{
         admin::{
-            ask::{self, TIMEOUT, Unanswered},
+            ask::{self, OrderError, TIMEOUT, Unanswered},
             message::{AdminAction, AdminResponse},
             report::MemberReport,
         },
@@ -85,7 +85,7 @@ impl<'a> Pursuit<'a> {
         let why = &format!("the group has no leader; {show} lists the voters that answer");
         let leader = self.leader().await.ok_or_else(|| Failure::not_yet(why))?;
         let own = self.peer_table.local_member(&self.group());
-        if let Some(member) = own.filter(|it| it.me().peer == leader) {
+        if let Some(member) = own.filter(|member| member.me().peer == leader) {
             if !member.keys().accepts(key) {
                 return Err(Failure::Refused(Refusal::Key));
             }
@@ -107,18 +107,18 @@ impl<'a> Pursuit<'a> {
             return answer;
         }
         let report = self.report_of(leader).await;
-        let report = report.filter(|it| it.leads() && it.works());
+        let report = report.filter(|report| report.leads() && report.works());
         let report = report.ok_or_else(|| Failure::not_yet("the new leader is not online"))?;
         if report
             .members
             .iter()
-            .any(|it| goal == Goal::Remove(it.peer))
+            .any(|listed| goal == Goal::Remove(listed.peer))
         {
             return answer;
         }
         Ok(Outcome {
             leader: Some(leader),
-            voters: report.members.iter().filter(|it| it.voter).count(),
+            voters: report.members.iter().filter(|listed| listed.voter).count(),
         })
     }
 
@@ -130,11 +130,9 @@ impl<'a> Pursuit<'a> {
         order: Order,
         time_limit: Duration,
     ) -> Answer {
-        let (what, group) = (AdminAction::Steer(order), self.group());
-        let answer = async {
-            let (_conn, mut link) = ask::order(self.peer_table, peer, what, key, group).await?;
-            ask::verdict(&mut link, peer, time_limit).await
-        };
+        let what = AdminAction::Steer(order);
+        let answer =
+            ask::send_remote_order(self.peer_table, (self.group(), peer), what, key, time_limit);
         let not_yet =
             |why: &dyn std::fmt::Display| Failure::NotYet(format!("{}: {why}", peer.short()));
         let needed = match order {
@@ -148,31 +146,38 @@ impl<'a> Pursuit<'a> {
         };
         match answer.await {
             Ok(AdminResponse::Steered(answer)) => answer,
-            Ok(AdminResponse::Refused(why)) => Err(Failure::Refused(why)),
-            Ok(AdminResponse::Busy) => Err(not_yet(&"it is busy with other operator requests")),
+            Err(OrderError::Refused(why)) => Err(Failure::Refused(why)),
+            Err(OrderError::Busy) => Err(not_yet(&"it is busy with other operator requests")),
             Ok(_) => Err(not_yet(&Unanswered::unexpected())),
-            Err(Unanswered::NoPart) if self.name == NO_GROUP => Err(dropped()),
-            Err(Unanswered::NoPart) => Err(match self.report_of(peer).await {
-                Some(report) => match report.sickness() {
-                    Some(why) => does_not_run(self.name, peer, why),
-                    None => dropped(),
-                },
-                None => not_yet(&Unanswered::NoPart),
-            }),
-            Err(why) => Err(not_yet(&why)),
+            Err(OrderError::Unanswered(Unanswered::NoPart)) if self.name == NO_GROUP => {
+                Err(dropped())
+            }
+            Err(OrderError::Unanswered(Unanswered::NoPart)) => {
+                Err(match self.report_of(peer).await {
+                    Some(report) => match report.sickness() {
+                        Some(why) => does_not_run(self.name, peer, why),
+                        None => dropped(),
+                    },
+                    None => not_yet(&Unanswered::NoPart),
+                })
+            }
+            Err(OrderError::Unanswered(why)) => Err(not_yet(&why)),
         }
     }
 
     async fn leader(&mut self) -> Option<PeerId> {
         let named = match self.informant {
-            Some(peer) => self.report_of(peer).await.and_then(|it| it.leader),
+            Some(peer) => self.report_of(peer).await.and_then(|report| report.leader),
             None => None,
         };
         self.informant = match named {
             Some(leader) => Some(leader),
             None => {
                 let report = ask::report(self.peer_table, self.name.into()).await.ok()?;
-                report.best().filter(|it| it.leads()).map(|it| it.peer)
+                report
+                    .best()
+                    .filter(|best| best.leads())
+                    .map(|best| best.peer)
             }
         };
         self.informant

@@ -50,7 +50,7 @@ impl Turns {
 pub(super) struct Pace {
     recorder: Arc<Recorder>,
     /// Shares the replica's state.
-    checker: Arc<dyn Machine>,
+    checker: Arc<Machine>,
     /// The last applied index, and when the review first saw it.
     seen: (Option<u64>, Instant),
     /// The indices of the last point and of the last attempt to digest the state.
@@ -65,7 +65,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub(super) fn new(recorder: Arc<Recorder>, checker: Arc<dyn Machine>, turns: Turns) -> Self {
+    pub(super) fn new(recorder: Arc<Recorder>, checker: Arc<Machine>, turns: Turns) -> Self {
         let now = rt::now();
         Self {
             recorder,
@@ -142,7 +142,8 @@ impl Pace {
         if has_state || lacks_point && (is_due || requested.is_some()) {
             // A peer's point replaces a turn that is near. A later turn stays, so that each group holds one at most.
             self.turn.take_if(|turn| *turn <= now + BURST);
-            let (recorder, checker) = (self.recorder.clone(), self.checker.clone());
+            let recorder = self.recorder.clone();
+            let checker = self.checker.clone();
             rt::blocking(move || recorder.capture(index, has_state.then_some(&*checker))).await;
             // If an entry came between, the capture wakes nobody.
             self.seen.1 = rt::now();

@@ -17,9 +17,9 @@ use crate::{
         machine::{
             FatalError, Machine,
             applied_index::AppliedIndex,
-            erased_machine::FrozenState,
-            recorder::{Capture, Gates, Position, Recorder, Wish},
+            recorder::{Capture, Cause, Gates, Position, Recorder, Wish},
             stored_panics,
+            stored_state::FrozenState,
         },
         proto::{
             comparison::{
@@ -55,7 +55,7 @@ pub(crate) struct ReviewParts {
     pub(crate) me: MemberId,
     pub(crate) recorder: Arc<Recorder>,
     /// Shares the replica's state.
-    pub(crate) checker: Arc<dyn Machine>,
+    pub(crate) checker: Arc<Machine>,
     pub(crate) log: GroupLog,
     pub(crate) progress: Arc<AppliedIndex>,
     pub(crate) names: Names,
@@ -155,8 +155,8 @@ impl Review {
             .recorder
             .review_panics(|panics| panics.set_confirmed(memory.confirmed_end()));
         parts.recorder.change_gates(|gates| {
-            gates.keeps_log = !judge.has_passed();
-            gates.is_unjudged = !judge.has_passed();
+            gates.set(Cause::NeedsLog, !judge.has_passed());
+            gates.set(Cause::Unjudged, !judge.has_passed());
         });
         Box::new(Self {
             pace: Pace::new(
@@ -304,7 +304,9 @@ impl Review {
         }
         let parts = &self.parts;
         if difference.is_outvoted {
-            parts.recorder.change_gates(|gates| gates.is_out = true);
+            parts
+                .recorder
+                .change_gates(|gates| gates.set(Cause::OutOfService, true));
         }
         let commands = alarm::commands(&difference, &parts.log, &parts.checker, &parts.names).await;
         let text = alarm::describe(&difference, &commands);
@@ -322,9 +324,17 @@ impl Review {
 
     fn note_contradiction(&mut self, difference: Option<Difference>) {
         let is_cleared = self.judge.has_passed();
-        let changed = difference.map(|it| (it.last, alarm::describe_replay(&it, is_cleared)));
+        let changed = difference.map(|difference| {
+            (
+                difference.last,
+                alarm::describe_replay(&difference, is_cleared),
+            )
+        });
         // An overruled replica lacks the effects of a command, and repairs itself.
-        let is_overruled = self.parts.recorder.panics(|it| it.overruled().is_some());
+        let is_overruled = self
+            .parts
+            .recorder
+            .panics(|panics| panics.overruled().is_some());
         let stray = self.judge.stray().filter(|_| !is_overruled);
         let found = changed.or(stray.map(|at| (at, alarm::describe_stray(at))));
         match (&found, &self.contradiction) {
@@ -359,8 +369,12 @@ impl Review {
         }
         let mut sources = overruled.by;
         // Those members may be gone, after another member has copied them.
-        let differing = self.difference.iter().flat_map(|(it, _)| &it.peers);
-        sources.extend(differing.filter(|member| peers.get(*member).is_some_and(|it| !it.is_out)));
+        let differing = self
+            .difference
+            .iter()
+            .flat_map(|(difference, _)| &difference.peers);
+        sources
+            .extend(differing.filter(|member| peers.get(*member).is_some_and(|peer| !peer.is_out)));
         Some(sources)
     }
 
@@ -389,18 +403,21 @@ impl Review {
         let is_contradicted = self.contradiction.is_some();
         let difference = self.difference.as_ref();
         self.change_gates(|gates| {
-            gates.is_out = self.out.is_some();
-            gates.keeps_log = !has_passed && self.marked.is_none();
-            gates.is_unjudged = !has_passed && !is_contradicted;
-            gates.is_contradicted = is_contradicted;
-            gates.differs = difference.is_some_and(|(it, _)| it.aspect != Aspect::Events);
+            gates.set(Cause::OutOfService, self.out.is_some());
+            gates.set(Cause::NeedsLog, !has_passed && self.marked.is_none());
+            gates.set(Cause::Unjudged, !has_passed && !is_contradicted);
+            gates.set(Cause::Contradicted, is_contradicted);
+            gates.set(
+                Cause::Differs,
+                difference.is_some_and(|(difference, _)| difference.aspect != Aspect::Events),
+            );
         });
     }
 
     /// Why the replica answers nothing, although it is not out of service.
     fn doubt(&self) -> Option<String> {
         let gates = self.parts.recorder.gates();
-        if gates.is_torn {
+        if gates.has(Cause::Torn) {
             return Some(
                 "this member cannot read its snapshot to undo a panic, and keeps trying".into(),
             );
@@ -421,17 +438,20 @@ impl Review {
     /// Whether one side of a difference has failed to switch. That side answers nothing, and repairs itself.
     fn is_missed_switch(&self, difference: &Difference, peers: &Reports) -> bool {
         let schema = self.parts.recorder.position().schema;
-        let is_before = |member: &MemberId| peers.get(member).is_some_and(|it| it.schema < schema);
-        self.parts.recorder.gates().failed_switch.is_some()
+        let is_before =
+            |member: &MemberId| peers.get(member).is_some_and(|peer| peer.schema < schema);
+        self.parts.recorder.gates().has(Cause::FailedSwitch)
             || !difference.is_outvoted && difference.peers.iter().all(is_before)
     }
 
     /// Checks that the state keeps its digest when it is encoded and decoded.
     async fn check_stability(&mut self) {
-        let (checker, small) = (self.parts.checker.clone(), lock(&self.small).take());
+        let checker = self.parts.checker.clone();
+        let small = lock(&self.small).take();
         let is_stable = rt::blocking(move || {
             small.into_iter().chain([checker.freeze()]).all(|state| {
-                let (began, digest) = (rt::now(), state.digest());
+                let began = rt::now();
+                let digest = state.digest();
                 let (rounds, limit) = STABILITY_ROUNDS;
                 let mut rounds = (0..rounds).take_while(|n| *n == 0 || began.elapsed() < limit);
                 rounds.all(|_| state.digest_of_copy() == digest)
@@ -483,14 +503,17 @@ impl Review {
 
     /// Answers the operators who have chosen this replica as the right one.
     fn answer_choices(&mut self) {
-        let choices = std::mem::take(&mut lock(&self.comparison.inbox).choices);
-        for Choice { runs_effects, done } in choices {
-            let is_outvoted = self.difference.as_ref().is_some_and(|it| it.0.is_outvoted);
+        for order in self.comparison.choices.take_all() {
+            let Choice { runs_effects } = order.request;
+            let is_outvoted = self
+                .difference
+                .as_ref()
+                .is_some_and(|difference| difference.0.is_outvoted);
             let gates = self.parts.recorder.gates();
             let has_stray = self.judge.has_stray() || self.parts.recorder.has_stray();
-            let result = if is_outvoted || gates.failed_switch.is_some() {
+            let result = if is_outvoted || gates.has(Cause::FailedSwitch) {
                 Err("it is out of service, and repairs itself from the other members".into())
-            } else if gates.is_torn {
+            } else if gates.has(Cause::Torn) {
                 Err("it has no state until it has undone a panic; try again".into())
             } else if has_stray && !runs_effects {
                 Err(alarm::REPEATS_EFFECTS.into())
@@ -501,8 +524,7 @@ impl Review {
                 (self.out, self.contradiction, self.recorded) = (None, None, None);
                 Ok(())
             };
-            // The operator may have given up.
-            drop(done.send(result));
+            order.reply(result);
         }
     }
 
@@ -538,8 +560,11 @@ impl Review {
             (stamp.1, *held) = (stamp.1 + u64::from(is_new), report);
             is_new
         });
-        let differing = self.difference.iter().flat_map(|(it, _)| &it.peers);
-        let is_sound = |member: &&MemberId| peers.get(*member).is_some_and(|it| it.has_voice);
+        let differing = self
+            .difference
+            .iter()
+            .flat_map(|(difference, _)| &difference.peers);
+        let is_sound = |member: &&MemberId| peers.get(*member).is_some_and(|peer| peer.has_voice);
         let sources = sources.unwrap_or_else(|| differing.filter(is_sound).copied().collect());
         let difference = self.difference.as_ref().filter(|_| !is_out);
         let notes = [
@@ -564,12 +589,13 @@ impl Review {
 
     /// Describes a difference of results or states from a member in service, or from earlier results.
     fn open_difference(&self, peers: &Reports) -> Option<&String> {
-        let serves = |member: &MemberId| peers.get(member).is_some_and(|it| !it.is_out);
-        let is_open = |it: &Difference| it.aspect != Aspect::Events && it.peers.iter().any(serves);
-        let difference = self
-            .difference
-            .as_ref()
-            .filter(|(it, _)| is_open(it) && !self.is_missed_switch(it, peers));
+        let serves = |member: &MemberId| peers.get(member).is_some_and(|peer| !peer.is_out);
+        let is_open = |difference: &Difference| {
+            difference.aspect != Aspect::Events && difference.peers.iter().any(serves)
+        };
+        let difference = self.difference.as_ref().filter(|(difference, _)| {
+            is_open(difference) && !self.is_missed_switch(difference, peers)
+        });
         let changed = self.contradiction.as_ref().map(|(_, text)| text);
         changed.or(difference.map(|(_, text)| text))
     }

@@ -10,10 +10,11 @@ use tracing::warn;
 use super::{
     orphan,
     parts::{DriverExit, DriverParts, Stop},
+    phase::{Damage, ReplicaPhase, Suspension},
     power_cut,
     running::{Request, Running},
 };
-use crate::groups::common::seat::Gate;
+use crate::groups::common::assignment::Gate;
 use crate::{
     groups::{
         client::group_inner::GroupInner,
@@ -55,9 +56,7 @@ pub(super) struct Host {
     parts: DriverParts,
     member: Arc<LocalMember>,
     log: GroupLog,
-    running: Option<Running>,
-    /// The charter and membership of a replica that recovery has stopped, so that another member can found.
-    suspended: Option<(CharterId, Membership)>,
+    phase: ReplicaPhase,
     /// The snapshots of a group without a disk. Like the log, they outlive the replica that made them.
     snapshots: Option<SnapshotStore>,
     /// The charter that this node prefers: the last charter under which it was online, unless that
@@ -134,7 +133,7 @@ impl Host {
     pub(super) fn is_unattended(&self) -> bool {
         self.member
             .declarations()
-            .all(|it| it.founders == 1 && !it.durable)
+            .all(|declaration| declaration.founders == 1 && !declaration.durable)
     }
 
     /// Whether this member and all voters declare one founder.
@@ -162,8 +161,26 @@ impl Host {
         self.announced.is_some()
     }
 
+    pub(super) fn phase(&self) -> &ReplicaPhase {
+        &self.phase
+    }
+
+    pub(super) fn suspension(&self) -> Option<&Suspension> {
+        match &self.phase {
+            ReplicaPhase::Suspended(suspension) => Some(suspension),
+            _ => None,
+        }
+    }
+
     pub(super) fn is_suspended(&self) -> bool {
-        self.suspended.is_some()
+        self.suspension().is_some()
+    }
+
+    pub(super) fn damage(&self) -> Option<&Damage> {
+        match &self.phase {
+            ReplicaPhase::Damaged(damage) => Some(damage),
+            _ => None,
+        }
     }
 
     pub(super) fn kept(&self) -> Option<CharterId> {
@@ -175,7 +192,10 @@ impl Host {
     }
 
     pub(super) fn running(&self) -> Option<&Running> {
-        self.running.as_ref()
+        match &self.phase {
+            ReplicaPhase::Running(running) => Some(running),
+            _ => None,
+        }
     }
 
     pub(super) fn replica(&self) -> Option<&Arc<Replica>> {
@@ -193,12 +213,16 @@ impl Host {
 
     /// The charter of the running replica.
     pub(super) fn charter_id(&self) -> Option<CharterId> {
-        self.running().map(|it| it.charter().charter_id)
+        self.running().map(|running| running.charter().charter_id)
     }
 
     /// The charter of the running or suspended replica.
     pub(super) fn own_charter(&self) -> Option<CharterId> {
-        self.charter_id().or(self.suspended.as_ref().map(|it| it.0))
+        match &self.phase {
+            ReplicaPhase::Running(running) => Some(running.charter().charter_id),
+            ReplicaPhase::Suspended(suspension) => Some(suspension.lost.charter.charter_id),
+            ReplicaPhase::Stopped | ReplicaPhase::Damaged(_) => None,
+        }
     }
 
     pub(super) fn leader(&self) -> Option<MemberId> {
@@ -211,30 +235,33 @@ impl Host {
 
     /// The last membership that is known.
     pub(super) fn membership(&self) -> Option<Membership> {
-        match &self.running {
-            Some(running) => running.membership(),
-            None => self.suspended.as_ref().map(|it| it.1.clone()),
+        match &self.phase {
+            ReplicaPhase::Running(running) => running.membership(),
+            ReplicaPhase::Suspended(suspension) => Some(suspension.lost.membership.clone()),
+            ReplicaPhase::Stopped | ReplicaPhase::Damaged(_) => None,
         }
     }
 
     /// Returns this member and all connected members that do not run another charter.
     pub(super) fn live(&self) -> BTreeSet<MemberId> {
         let sessions = self.member.peer_sessions().into_iter();
-        let members = sessions.map(|it| it.member).chain([self.me()]);
+        let members = sessions.map(|session| session.member).chain([self.me()]);
         let is_live = |member: &MemberId| self.member.is_live(member, self.own_charter());
         members.filter(is_live).collect()
     }
 
     /// Whether the live members are a quorum. Each turn asks this several times, so it allocates nothing.
     pub(super) fn has_quorum(&self, membership: &Membership) -> bool {
-        membership.is_quorum(|it| self.member.is_live(it, self.own_charter()))
+        membership.is_quorum(|member| self.member.is_live(member, self.own_charter()))
     }
 
     /// Whether Raft runs, and the live members are a quorum.
     fn reaches_quorum(&self) -> bool {
         let status = self.raft_status();
-        let membership = status.as_ref().and_then(|it| it.membership.as_ref());
-        membership.is_some_and(|it| self.has_quorum(it))
+        let membership = status
+            .as_ref()
+            .and_then(|status| status.membership.as_ref());
+        membership.is_some_and(|membership| self.has_quorum(membership))
     }
 
     /// The health that another member has sent under the running charter.
@@ -260,7 +287,8 @@ impl Host {
             peer: parts.shared.peer(),
             boot: state.boot,
         };
-        let (shared, resolved) = (parts.shared.clone(), parts.resolved.clone());
+        let shared = parts.shared.clone();
+        let resolved = parts.resolved.clone();
         let found = resolved.durable.then(|| found(&state));
         let run = Run {
             peer: me.peer,
@@ -273,8 +301,7 @@ impl Host {
             parts,
             member,
             log,
-            running: None,
-            suspended: None,
+            phase: ReplicaPhase::Stopped,
             snapshots: None,
             kept: None,
             retired,
@@ -292,23 +319,24 @@ impl Host {
     }
 
     pub(super) fn running_mut(&mut self) -> Option<&mut Running> {
-        self.running.as_mut()
+        self.phase.running_mut()
     }
 
     /// The sources of events that the loop waits for at the same time.
     pub(super) fn events(&mut self) -> (&mut watch::Receiver<Stop>, Option<&mut Running>) {
-        (&mut self.parts.stop, self.running.as_mut())
+        (&mut self.parts.stop, self.phase.running_mut())
     }
 
     pub(super) fn keep(&mut self, charter_id: Option<CharterId>) {
         self.kept = charter_id;
-        self.forgotten.take_if(|it| Some(*it) == charter_id);
+        self.forgotten
+            .take_if(|forgotten| Some(*forgotten) == charter_id);
     }
 
     /// Takes a new replica, calls `prepare`, and then lets the replica serve requests.
     pub(super) fn serve(&mut self, running: Running, prepare: impl FnOnce(&Self)) {
         let replica = running.replica().clone();
-        self.running = Some(running);
+        self.phase.enter(ReplicaPhase::Running(Box::new(running)));
         prepare(self);
         self.member.serving().send_replace(Some(replica));
     }
@@ -319,17 +347,25 @@ impl Host {
         self.parts.shared.set_route(None);
     }
 
-    /// Stops the replica, or ends its suspension.
+    /// Returns to [`ReplicaPhase::Stopped`] from any phase, and waits for the replica's tasks.
     pub(super) async fn stop_replica(&mut self) {
-        self.suspended = None;
-        if let Some(mut running) = self.running.take() {
+        if let ReplicaPhase::Running(mut running) = std::mem::take(&mut self.phase) {
             running.stop().await;
         }
     }
 
     /// Keeps this member in the charter of its stopped replica.
-    pub(super) fn suspend(&mut self, charter_id: CharterId, membership: Membership) {
-        self.suspended = Some((charter_id, membership));
+    pub(super) fn suspend(&mut self, suspension: Box<Suspension>) {
+        self.phase.enter(ReplicaPhase::Suspended(suspension));
+    }
+
+    /// Records that the stopped replica cannot start from its snapshot.
+    pub(super) fn mark_damaged(&mut self, charter: Charter, error: &OpenError) {
+        let damage = Damage {
+            charter,
+            why: error.to_string(),
+        };
+        self.phase.enter(ReplicaPhase::Damaged(Box::new(damage)));
     }
 
     /// Verifies the snapshot, and replaces it if it is damaged. Call this before the state in memory
@@ -350,7 +386,8 @@ impl Host {
     /// Reads the replica's status and passes changes to the founding protocol and the handles.
     pub(super) fn refresh(&mut self) -> Result<Option<Request>, DriverExit> {
         let reaches_quorum = self.reaches_quorum();
-        let Some(running) = &mut self.running else {
+        let Some(running) = self.phase.running_mut() else {
+            // A suspended member still holds its charter, and may resume it.
             if !self.is_suspended() {
                 self.announce(None);
             }
@@ -365,7 +402,10 @@ impl Host {
             Some(halt) => return Err(DriverExit::halted(halt)),
             None => {}
         }
-        if let Some(reason) = running.raft_status().and_then(|it| it.stopped.clone()) {
+        if let Some(reason) = running
+            .raft_status()
+            .and_then(|status| status.stopped.clone())
+        {
             return Ok(Some(Request::Rebuild(running.charter().clone(), reason)));
         }
         if running.report(&self.member, &machine) {
@@ -379,7 +419,7 @@ impl Host {
         if std::mem::replace(&mut self.announced_import, machine.import) != machine.import {
             self.parts.peer_table.announce();
         }
-        if let Some(running) = &self.running {
+        if let Some(running) = self.running() {
             running.route(&self.member, &machine, &self.parts.tasks);
         }
         Ok(None)
@@ -448,15 +488,15 @@ impl Host {
         known
             .into_iter()
             .flatten()
-            .find(|it| !self.has_forgotten(*it))
+            .find(|charter_id| !self.has_forgotten(*charter_id))
     }
 
     /// A writer that has held a charter never founds again, because that history may live on elsewhere.
     pub(super) fn may_found(&self) -> bool {
-        if let Some(seat) = self.shared().seat() {
+        if let Some(assignment) = self.shared().assignment() {
             // The bans below are needless here. The host grants this gate only after a linearizable read has shown the
             // generation as unfounded, and the member serves nothing until that founding is committed.
-            return seat.gate == Gate::MayFound && self.held().is_none();
+            return assignment.gate == Gate::MayFound && self.held().is_none();
         }
         // A node with lost logs may have forgotten a charter, and `founded_by` reserves the founding for other nodes.
         self.held().is_none() && self.founding_ban().is_none() && self.parts.name_ban().is_none()
@@ -519,9 +559,14 @@ impl Host {
         self.dormant
     }
 
+    /// The charter of the log, if this writer remembers that charter.
+    pub(super) fn remembered_log(&self) -> Option<CharterId> {
+        orphan::logged_charter(&self.log).filter(|logged| self.held() == Some(*logged))
+    }
+
     /// Keeps the log of the stopped replica, if it is of a remembered charter. Returns whether it is.
     pub(super) fn make_dormant(&mut self) -> bool {
-        self.dormant = orphan::logged_charter(&self.log).filter(|it| self.held() == Some(*it));
+        self.dormant = self.remembered_log();
         self.dormant.is_some()
     }
 }
@@ -534,6 +579,7 @@ impl Host {
 
     /// Opens the log again. The replica must have stopped.
     pub(super) async fn reopen_log(&mut self) -> Result<(), DriverExit> {
+        debug_assert!(self.phase.is_stopped());
         let opened = self.parts.storage.open_group(self.group()).await;
         self.log = opened.map_err(DriverExit::storage)?;
         Ok(())
@@ -573,6 +619,7 @@ impl Host {
     /// Erases the log and becomes a new incarnation. The new member prefers to join the charter
     /// `kept` or a descendant of it. The replica must have stopped.
     pub(super) async fn replace_boot(&mut self, kept: Option<CharterId>) -> Result<(), DriverExit> {
+        debug_assert!(self.phase.is_stopped());
         let before = self.member.me();
         let me = MemberId {
             boot: rt::random_u64(),
@@ -622,6 +669,7 @@ impl Host {
         &mut self,
         snapshot: Option<LogId>,
     ) -> Result<(), DriverExit> {
+        debug_assert!(self.phase.is_stopped());
         self.write(vec![Op::SetMetadata(log_metadata::FOUNDING_KEY, None)])
             .await?;
         let committed = self.log.committed().max(self.log.ends().0).max(snapshot);
@@ -652,6 +700,7 @@ impl Host {
         charter: &Charter,
         mut also: Vec<Op>,
     ) -> Result<(), DriverExit> {
+        debug_assert!(self.phase.is_stopped());
         let unnamed = || DriverExit::halted("the log does not name its charter");
         let ancestor = self.log_charter().ok_or_else(unnamed)?;
         if ancestor == charter.charter_id {
@@ -663,8 +712,8 @@ impl Host {
         also.push(Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name)));
         // A writer outside the membership has no vote, and the descendant's terms must follow those of the log.
         let (purged, last) = self.log.ends();
-        let term = last.or(purged).map_or(0, |it| it.term);
-        if self.log.vote().map_or(0, |it| it.term) < term {
+        let term = last.or(purged).map_or(0, |last| last.term);
+        if self.log.vote().map_or(0, |vote| vote.term) < term {
             also.push(Op::Vote(Vote {
                 term,
                 candidate: self.me(),
@@ -716,7 +765,10 @@ impl Host {
 
     /// Returns the in-memory store of this charter. Drops the store of any other charter.
     fn memory_store(&mut self, id: CharterId) -> SnapshotStore {
-        let store = self.snapshots.take().filter(|it| it.charter_id() == id);
+        let store = self
+            .snapshots
+            .take()
+            .filter(|store| store.charter_id() == id);
         let store = store.unwrap_or_else(|| SnapshotStore::memory(self.group(), id));
         self.snapshots.insert(store).clone()
     }

@@ -164,10 +164,14 @@ impl MembershipChanges {
         is_quiesced: bool,
     ) {
         self.content = false;
-        let Some((running, status)) = host.running().and_then(|it| Some((it, it.raft()?))) else {
+        let Some((running, status)) = host
+            .running()
+            .and_then(|running| Some((running, running.raft()?)))
+        else {
             return;
         };
-        let (replica, timing) = (running.replica(), running.charter().timing);
+        let replica = running.replica();
+        let timing = running.charter().timing;
         let current = host.node().map_or(timing, raft::Node::timing);
         let lease = current.election_max;
         let heartbeat = timing.heartbeat.max(current.heartbeat);
@@ -195,9 +199,9 @@ impl MembershipChanges {
         evict(host, &view);
         let is_own_time = view.options.evict_after == host.resolved().options.evict_after;
         if host.resolved().replaces_soon() && is_own_time && !host.is_on_disk(running.charter()) {
-            let answered = |it: &MemberId| replica.node()?.last_answer(it);
-            view.replace_soon(lease, |it| {
-                answered(it).map_or(Duration::MAX, |at| at.elapsed())
+            let answered = |member: &MemberId| replica.node()?.last_answer(member);
+            view.replace_soon(lease, |member| {
+                answered(member).map_or(Duration::MAX, |at| at.elapsed())
             });
         }
         if is_quiesced {
@@ -212,11 +216,11 @@ impl MembershipChanges {
         let ordered = ordered.map(|step| membership::Change { based_on, step });
         let (change, reasons) = membership::decide(&view);
         self.placement.schedule(&reasons);
-        let is_paused = |it: &_| matches!(it, membership::Reason::HandOverPaused { .. });
+        let is_paused = |reason: &_| matches!(reason, membership::Reason::HandOverPaused { .. });
         let is_paused = reasons.iter().any(is_paused);
         // The next leader would not know the operator's goal.
-        let change =
-            change.filter(|it| self.goals.is_idle() || !matches!(it.step, Step::MoveLead(_)));
+        let change = change
+            .filter(|change| self.goals.is_idle() || !matches!(change.step, Step::MoveLead(_)));
         self.reasons = reasons;
         let has_lease = status.confirmed.is_some() || view.membership.has_single_voter();
         if ordered.is_none() && !has_lease {
@@ -283,7 +287,7 @@ impl MembershipChanges {
             sessions.filter(|session| members.contains(&session.member) || !apart(session));
         let connected: VecMap<MemberId, _> =
             sessions.map(|session| (session.member, session)).collect();
-        let rolled_back = host.member().rolled_back_peers();
+        let rolled_back = host.member().with_roster(|roster| roster.rolled_back());
         for member in members.iter().chain(connected.keys()) {
             let session = connected.get(member);
             let (lost, death, left) = host.member().departure(member);
@@ -305,8 +309,8 @@ impl MembershipChanges {
                 silent_for,
                 superseded: death == Some(membership::Death::Superseded),
                 departed: death == Some(membership::Death::Departed),
-                leaving: left || rolled_back.iter().any(|(it, _)| it == member),
-                preference: session.map_or(Preference::Neutral, |it| it.preference),
+                leaving: left || rolled_back.iter().any(|(affected, _)| affected == member),
+                preference: session.map_or(Preference::Neutral, |session| session.preference),
                 is_unfit: repair.is_out(member),
                 site: None,
                 is_steady: false,
@@ -345,14 +349,15 @@ fn evict(host: &Host, view: &View) {
     if !view.confirmed || !view.membership.committed {
         return;
     }
-    let (members, group) = (view.membership.members(), host.group());
+    let members = view.membership.members();
+    let group = host.group();
     let removed = |to: MemberId| Control::Removed {
         group,
         from: view.leader.boot,
         to: to.boot,
     };
     // A rolled-back disk still holds some data, so it is discarded only once the removal of its member is committed.
-    for (member, conn) in host.member().rolled_back_peers() {
+    for (member, conn) in host.member().with_roster(|roster| roster.rolled_back()) {
         if !members.contains(&member) {
             conn.send(removed(member));
         }
@@ -362,7 +367,11 @@ fn evict(host: &Host, view: &View) {
             Some(charter_id) => Some(charter_id) == host.charter_id(),
             // A learner can resign before it announces the charter. The notice would erase a disk of any charter.
             None => {
-                !session.durable && view.facts.get(&session.member).is_some_and(|it| it.leaving)
+                !session.durable
+                    && view
+                        .facts
+                        .get(&session.member)
+                        .is_some_and(|facts| facts.leaving)
             }
         };
         if is_ours && !members.contains(&session.member) {
@@ -379,7 +388,7 @@ fn own_facts(host: &Host, repair: &Repair, status: &Status) -> Facts {
         matched: status.last.map(|last| last.index),
         silent_for: Duration::ZERO,
         superseded: false,
-        departed: host.is_stopping() || repair.is_needed(),
+        departed: host.is_stopping() || repair.is_needed(host),
         leaving: leave::resigns(host),
         preference: host.member().standing().preference,
         is_unfit: false,

@@ -27,7 +27,7 @@
 //! A descendant starts from a snapshot of the founder's whole log, with a new membership and an
 //! empty log. No entry of the ancestor can therefore be mistaken for an entry of the descendant.
 
-use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
 use tracing::{info, warn};
 
@@ -35,12 +35,13 @@ use super::{
     founding::new_charter_id,
     host::{Host, founding_note},
     parts::DriverExit,
+    phase::{LostCharter, Suspension},
     rivals::Rivals,
 };
 use crate::{
     compact::VecMap,
     groups::{
-        client::group_inner::RecoveryRequests,
+        client::charter_requests::CharterRequests,
         common::{
             error::{RecoverError, peers},
             status::{GroupStatus, PeerRefusal},
@@ -59,7 +60,7 @@ use crate::{
         storage::{GroupState, Op, log_metadata},
     },
     id::{MemberId, PeerId},
-    rt::{self, Instant, watch},
+    rt::{self, Instant},
     status::suggest,
 };
 
@@ -81,9 +82,8 @@ const NAMED_FOR: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Recovery {
     /// The operators' requests.
-    asked: watch::Receiver<RecoveryRequests>,
+    asked: Arc<CharterRequests>,
     loss: Option<OngoingLoss>,
-    bound: Option<Bound>,
     /// The last report sent, and its time.
     reported: Option<(Instant, Report)>,
     /// A status message that says what recovery is waiting for.
@@ -99,7 +99,7 @@ pub(super) struct Recovery {
 /// The change of the replica that recovery asks for.
 pub(super) enum RecoveryRequest {
     /// Stop the replica, then call [`Recovery::bind`].
-    Bind(Box<Bound>),
+    Bind(Box<Suspension>),
     /// Start Raft again, because no descendant has appeared.
     Resume(Charter),
     /// Discard the replica, and join this descendant.
@@ -145,41 +145,18 @@ enum Step {
     Proceed(MemberId),
 }
 
-/// Raft is stopped, so that another member can found.
-#[derive(Debug)]
-pub(super) struct Bound {
-    lost: LostCharter,
-    founder: MemberId,
-    unfenced: BTreeSet<MemberId>,
-    since: Instant,
-}
-
-/// A charter without a quorum, and this member's replica of it.
-#[derive(Clone, Debug)]
-struct LostCharter {
-    charter: Charter,
-    membership: Membership,
-    replica: Replica,
-}
-
 impl Recovery {
     /// Restores the persisted part of the state after a restart.
-    pub(super) fn restore(state: &GroupState, asked: watch::Receiver<RecoveryRequests>) -> Self {
+    pub(super) fn restore(state: &GroupState, asked: Arc<CharterRequests>) -> Self {
         Self {
             asked,
             loss: None,
-            bound: None,
             reported: None,
             waits: None,
             refounded: 0,
             unfenced: BTreeSet::new(),
             yielded: log_metadata::yielded(&state.metadata),
         }
-    }
-
-    /// Waits until the operators' requests change.
-    pub(super) async fn news(&mut self) -> bool {
-        self.asked.changed().await.is_ok()
     }
 
     fn yielded_to(&self, ours: CharterId) -> Option<CharterId> {
@@ -189,25 +166,6 @@ impl Recovery {
 
     pub(super) fn is_lost(&self) -> bool {
         self.loss.is_some()
-    }
-
-    /// The stranded writer for which all survivors have stopped. Such a writer receives no reports.
-    pub(super) fn defers_to(&self, host: &Host) -> Option<MemberId> {
-        let Bound {
-            lost,
-            founder,
-            since,
-            ..
-        } = self.bound.as_ref()?;
-        let is_bound = |it: &Report| it.bound && it.names == Some(*founder);
-        let is_ready =
-            since.elapsed() < BOUND_REPORTS && reports(host, lost).values().all(is_bound);
-        (is_ready && !lost.membership.members().contains(founder)).then_some(*founder)
-    }
-
-    /// Clears the bound state when the replica is stopped or replaced.
-    pub(super) fn release(&mut self) {
-        self.bound = None;
     }
 
     /// Restarts the timeout for automatic recovery.
@@ -268,8 +226,8 @@ impl Recovery {
         rivals: &Rivals,
         is_leaving: bool,
     ) -> Result<Option<RecoveryRequest>, DriverExit> {
-        if self.bound.is_some() {
-            return Ok(self.stay_bound(host, rivals));
+        if let Some(suspension) = host.suspension() {
+            return Ok(self.stay_bound(host, rivals, suspension));
         }
         let lost = match lost(host, is_leaving) {
             Ok(lost) => lost,
@@ -288,7 +246,8 @@ impl Recovery {
             }
         };
         let lasting = self.lasting(lost.charter.charter_id);
-        let (since, stopped_for) = (lasting.since, lasting.stopped_for);
+        let since = lasting.since;
+        let stopped_for = lasting.stopped_for;
         let reports = reports(host, &lost);
         let loss = self.loss(host, &lost, since, &reports);
         let next = match self.known(host, rivals, &lost.charter, &loss, stopped_for) {
@@ -329,7 +288,7 @@ impl Recovery {
         self.waits = None;
         let unfenced = loss.unfenced();
         Ok(if founder != host.me() {
-            Some(RecoveryRequest::Bind(Box::new(Bound {
+            Some(RecoveryRequest::Bind(Box::new(Suspension {
                 lost,
                 founder,
                 unfenced,
@@ -363,7 +322,7 @@ impl Recovery {
         let has_disk = |member: &MemberId| {
             host.member()
                 .peer_session(member)
-                .is_some_and(|it| it.durable)
+                .is_some_and(|session| session.durable)
         };
         let durable = host.is_on_disk(&lost.charter) || reports.keys().any(has_disk);
         let others = reports.iter().map(|(member, report)| {
@@ -400,7 +359,9 @@ impl Recovery {
 
     /// Sends this member's log position and intent to the other members.
     fn report(&mut self, host: &Host, lost: &LostCharter, names: Option<MemberId>, bound: bool) {
-        let (me, group, now) = (host.me(), host.group(), rt::now());
+        let me = host.me();
+        let group = host.group();
+        let now = rt::now();
         let report = Report {
             charter_id: lost.charter.charter_id,
             last: lost.replica.last,
@@ -432,39 +393,50 @@ impl Recovery {
 
     /// Tells the founder that Raft has stopped. If the log has grown meanwhile, returns the charter whose
     /// Raft must start again.
-    pub(super) fn bind(&mut self, host: &mut Host, mut bound: Bound) -> Option<Charter> {
-        let (lost, founder) = (&bound.lost, bound.founder);
+    pub(super) fn bind(
+        &mut self,
+        host: &mut Host,
+        mut suspension: Box<Suspension>,
+    ) -> Option<Charter> {
+        let lost = &suspension.lost;
+        let founder = suspension.founder;
         let (purged, last) = host.log().ends();
         if last.or(purged) != Some(lost.replica.last) {
             // A write was still in flight, and the founder must learn of it first.
-            return Some(bound.lost.charter);
+            return Some(suspension.lost.charter);
         }
         info!(%founder, "stopping Raft so that a descendant charter can be founded");
         self.lasting(lost.charter.charter_id).stopped_for = Some(founder);
         self.report(host, lost, Some(founder), true);
-        host.suspend(lost.charter.charter_id, lost.membership.clone());
-        bound.since = rt::now();
-        self.bound = Some(bound);
+        // Stopping Raft may have taken a while, and the promise counts from this report.
+        suspension.since = rt::now();
+        host.suspend(suspension);
         None
     }
 
     /// Waits for the descendant. Restarts Raft if no descendant appears in time.
-    fn stay_bound(&mut self, host: &Host, rivals: &Rivals) -> Option<RecoveryRequest> {
-        let bound = self.bound.as_ref()?;
-        let (lost, founder) = (bound.lost.clone(), bound.founder);
+    fn stay_bound(
+        &mut self,
+        host: &Host,
+        rivals: &Rivals,
+        suspension: &Suspension,
+    ) -> Option<RecoveryRequest> {
+        let lost = &suspension.lost;
+        let founder = suspension.founder;
         if let Some(descendant) =
             self.descendant(rivals, &lost.charter, Some(founder), self.is_asked())
         {
-            let unfenced = bound.unfenced.clone();
+            let unfenced = suspension.unfenced.clone();
             return Some(self.give_up(&descendant, unfenced));
         }
-        let bound_for = rt::now().duration_since(bound.since);
+        let bound_for = rt::now().duration_since(suspension.since);
         if bound_for >= BOUND_FOR {
             warn!(%founder, "no descendant charter was founded in time, restarting Raft");
-            return Some(RecoveryRequest::Resume(lost.charter));
+            return Some(RecoveryRequest::Resume(lost.charter.clone()));
         }
+        // The last report must expire before Raft restarts, or the founder would still rely on it.
         if bound_for < BOUND_REPORTS {
-            self.report(host, &lost, Some(founder), true);
+            self.report(host, lost, Some(founder), true);
         }
         self.waits = Some(format!("stopped, so that {founder} can found a descendant"));
         None
@@ -580,23 +552,27 @@ impl Recovery {
 
     /// Whether an operator has requested recovery.
     pub(super) fn is_asked(&self) -> bool {
-        self.asked.borrow().waiting > 0
+        self.asked.is_recovery_awaited()
     }
 
     /// Sends the result to all pending recovery requests.
     pub(super) fn answer(&mut self, host: &Host, why_not: Option<RecoverError>) {
-        host.shared().asked().send_if_modified(|asked| {
-            let (count, _) = asked.answered;
-            let asks = asked.waiting > 0;
-            if asks {
-                asked.answered = (count + 1, why_not);
-                asked.waiting = 0;
-            }
-            asks
-        });
-        // The driver's own update must not wake it.
-        self.asked.mark_unchanged();
+        let result = why_not.map_or(Ok(()), Err);
+        host.shared().charter_requests().finish_recovery(&result);
     }
+}
+
+/// The stranded writer for which all survivors have stopped. Such a writer receives no reports.
+pub(super) fn defers_to(host: &Host) -> Option<MemberId> {
+    let Suspension {
+        lost,
+        founder,
+        since,
+        ..
+    } = host.suspension()?;
+    let is_bound = |report: &Report| report.bound && report.names == Some(*founder);
+    let is_ready = since.elapsed() < BOUND_REPORTS && reports(host, lost).values().all(is_bound);
+    (is_ready && !lost.membership.members().contains(founder)).then_some(*founder)
 }
 
 /// The founding record of the only founder of a descendant.
@@ -618,9 +594,8 @@ fn lost(host: &Host, is_leaving: bool) -> Result<LostCharter, RecoverError> {
     let running = host.running().ok_or(RecoverError::NotMember)?;
     let charter = running.charter();
     let status = running.raft_status().ok_or(RecoverError::NotMember)?;
-    let (Some(membership), Some(last)) = (&status.membership, status.last) else {
-        return Err(RecoverError::NotMember);
-    };
+    let membership = status.membership.as_ref().ok_or(RecoverError::NotMember)?;
+    let last = status.last.ok_or(RecoverError::NotMember)?;
     if running.machine().superseded.is_some() {
         return Err(RecoverError::Superseded);
     }
@@ -650,7 +625,8 @@ fn lost(host: &Host, is_leaving: bool) -> Result<LostCharter, RecoverError> {
 
 /// Returns the valid reports of the charter's other connected members.
 fn reports(host: &Host, lost: &LostCharter) -> VecMap<MemberId, Report> {
-    let (now, members) = (rt::now(), lost.membership.members());
+    let now = rt::now();
+    let members = lost.membership.members();
     let sessions = host.member().peer_sessions();
     let reports = sessions.iter().filter_map(|peer_session| {
         let (at, report) = peer_session.report?;
@@ -710,8 +686,8 @@ pub(super) fn unheard_holder<'a>(
 /// Describes a stranded writer that has the state of a later charter. A descendant of `ours` would lack that state.
 pub(super) fn later_charter(host: &Host, ours: CharterId) -> Option<String> {
     let date = |id| (fencing::epoch_of_id(id), id);
-    host.member().stances().iter().find_map(|(holder, it)| {
-        let later = it.stranded?.charter_id;
+    host.member().stances().iter().find_map(|(holder, stance)| {
+        let later = stance.stranded?.charter_id;
         (date(later) > date(ours)).then(|| {
             format!("{holder} has the state of the later charter {later}; recover on that node, or end that charter")
         })
@@ -722,10 +698,10 @@ pub(super) fn later_charter(host: &Host, ours: CharterId) -> Option<String> {
 fn stranded_logs(host: &Host, lost: &LostCharter) -> impl Iterator<Item = (MemberId, Stranded)> {
     let is_fit = |writer| {
         let session = host.member().peer_session(&writer);
-        session.is_some_and(|it| it.durable || !host.needs_disk(&lost.charter))
+        session.is_some_and(|session| session.durable || !host.needs_disk(&lost.charter))
     };
     let stances = host.member().stances().into_iter();
-    let logs = stances.filter_map(|(writer, it)| Some((writer, it.stranded?)));
+    let logs = stances.filter_map(|(writer, stance)| Some((writer, stance.stranded?)));
     logs.filter(move |(writer, log)| log.charter_id == lost.charter.charter_id && is_fit(*writer))
 }
 
@@ -738,18 +714,23 @@ fn later_writer(
 ) -> Option<MemberId> {
     // A writer that has founded is no longer stranded, and announces its charter a little later.
     let has_founded = |writer: &MemberId| {
-        let tie = host.member().stance_of(writer).and_then(|it| it.ballot.tie);
-        tie.is_some_and(|it| it != Tie::Holds(lost.charter.charter_id))
+        let tie = host
+            .member()
+            .stance_of(writer)
+            .and_then(|stance| stance.ballot.tie);
+        tie.is_some_and(|tie| tie != Tie::Holds(lost.charter.charter_id))
     };
     let best = stranded_logs(host, lost).max_by_key(|(writer, log)| (log.last, Reverse(*writer)));
     // A survivor of a version before 0.1.3 would found a second descendant.
     let is_behind = |log: Stranded| {
         let mut survivors = loss.survivors.iter();
-        survivors.all(|(member, it)| it.last < log.last && host.member().knows_stance(&member.peer))
+        survivors.all(|(member, survivor)| {
+            survivor.last < log.last && host.member().knows_stance(&member.peer)
+        })
     };
     let later = best.filter(|(_, log)| is_behind(*log));
     stopped_for
-        .filter(|it| !lost.membership.members().contains(it))
+        .filter(|writer| !lost.membership.members().contains(writer))
         .filter(has_founded)
         .or(later.map(|(writer, _)| writer))
 }
@@ -784,7 +765,7 @@ fn step(
     let stances = host.member().stances();
     let followers = stances
         .iter()
-        .filter(|(_, it)| it.follows == Some(lost.charter.charter_id));
+        .filter(|(_, stance)| stance.follows == Some(lost.charter.charter_id));
     if let Some(list) = list(silent.chain(followers.map(|(writer, _)| writer))) {
         let waits =
             format!("these peers are connected and do not report that the quorum is lost: {list}");

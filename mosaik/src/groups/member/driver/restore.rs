@@ -4,17 +4,17 @@
 
 use super::{catch_up::CatchUp, host::Host};
 use crate::groups::common::{
+    assignment::Gate,
     error::Unavailable,
-    seat::Gate,
     status::{GroupStatus, Phase},
 };
 
 /// Whether the group must wait for as long as it is empty.
 pub(super) fn is_awaited(host: &Host) -> bool {
-    if let Some(seat) = host.shared().seat() {
-        return seat.gate != Gate::Open;
+    if let Some(assignment) = host.shared().assignment() {
+        return assignment.gate != Gate::Open;
     }
-    let is_shared = (host.member().stances().iter()).any(|(_, it)| it.is_withheld);
+    let is_shared = (host.member().stances().iter()).any(|(_, stance)| stance.is_withheld);
     host.peer_table()
         .restore_mode()
         .holds(host.group(), is_shared)
@@ -22,23 +22,27 @@ pub(super) fn is_awaited(host: &Host) -> bool {
 
 /// Whether a placed group takes no commands, although it is not empty.
 pub(super) fn is_frozen(host: &Host) -> bool {
-    host.shared().seat().is_some_and(|it| it.is_frozen)
+    host.shared()
+        .assignment()
+        .is_some_and(|assignment| assignment.is_frozen)
 }
 
 /// Whether this member or its leader is frozen while their placer is offline or lost.
 fn is_in_doubt(host: &Host) -> bool {
-    let Some(seat) = host.shared().seat() else {
+    let Some(assignment) = host.shared().assignment() else {
         return false;
     };
-    let leader = host.leader().and_then(|it| host.member().stance_of(&it));
-    let has_commands = host.replica().is_some_and(|it| it.has_commands());
-    seat.is_in_doubt || (has_commands && leader.is_some_and(|it| it.is_withheld))
+    let leader = host
+        .leader()
+        .and_then(|leader| host.member().stance_of(&leader));
+    let has_commands = host.replica().is_some_and(|replica| replica.has_commands());
+    assignment.is_in_doubt || (has_commands && leader.is_some_and(|stance| stance.is_withheld))
 }
 
 /// Holds back this node's calls and proposals, or lets them pass.
 pub(super) fn update(host: &Host, catch_up: &mut CatchUp) {
-    let replica = host.running().map(|it| it.replica());
-    let is_empty = replica.is_none_or(|it| !it.has_commands());
+    let replica = host.running().map(|running| running.replica());
+    let is_empty = replica.is_none_or(|replica| !replica.has_commands());
     let waits = is_empty && is_awaited(host);
     if let Some(replica) = replica {
         replica.gate().set_barred(waits || is_frozen(host));
@@ -70,8 +74,8 @@ pub(super) fn describe(host: &Host, status: &mut GroupStatus) {
         (status.online, status.unavailable) = (false, Some(Unavailable::AwaitsRestore));
         if host
             .shared()
-            .seat()
-            .is_some_and(|it| it.gate != Gate::AwaitsImport)
+            .assignment()
+            .is_some_and(|assignment| assignment.gate != Gate::AwaitsImport)
         {
             (status.awaits_placer, status.unavailable) = (true, Some(Unavailable::NotFounded));
         }

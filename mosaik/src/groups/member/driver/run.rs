@@ -49,6 +49,7 @@ use super::{
     data_loss::{DataLoss, Rescue},
     declarations::{self, Census},
     describe,
+    erase::EraseReason,
     founding::Founding,
     health::Checkup,
     host::{Host, founding_note},
@@ -57,6 +58,7 @@ use super::{
     memory::{self, Memory, MemoryRequest},
     orphan,
     parts::{DriverExit, DriverParts, Stop},
+    phase::ReplicaPhase,
     placement, power_cut,
     promotion::Promotion,
     quiesce::{self, Quiescence},
@@ -145,7 +147,7 @@ impl Driver {
     pub(crate) async fn start(mut parts: DriverParts) -> Result<Self, DriverExit> {
         parts.peer_table.set_stopped(parts.shared.id(), None);
         let (mut log, record) = parts.open_log().await?;
-        let has_charter = record.as_ref().is_some_and(|it| it.is_bound());
+        let has_charter = record.as_ref().is_some_and(|record| record.is_bound());
         let retired = retired::find(&parts, has_charter).await?;
         let dormant = orphan::settle(&parts, &mut log, record.as_ref(), retired.is_some()).await?;
         let state = log.state();
@@ -168,10 +170,10 @@ impl Driver {
             retirement: RetirementCheck::default(),
             rivals: Rivals::default(),
             arbiter: Arbiter::default(),
-            recovery: Recovery::restore(&state, host.shared().asked().subscribe()),
+            recovery: Recovery::restore(&state, host.shared().charter_requests().clone()),
             repair: Repair::default(),
             data_loss: DataLoss::default(),
-            health: Checkup::new(sickness.map(|it| it.why)),
+            health: Checkup::new(sickness.map(|sickness| sickness.why)),
             measured: Measured::restore(&state),
             promotion: Promotion::new(&host),
             tokens: Tokens::default(),
@@ -199,7 +201,10 @@ impl Driver {
     /// group, so this member is not online.
     async fn turn(&mut self) -> Result<(), DriverExit> {
         let shared = self.host.shared().clone();
-        if shared.seat().is_some_and(|it| it.exit.is_some()) {
+        if shared
+            .assignment()
+            .is_some_and(|assignment| assignment.exit.is_some())
+        {
             return Err(DriverExit::Asked);
         }
         {
@@ -268,7 +273,9 @@ impl Driver {
         if let Some(quiescence) = &self.quiescence {
             self.quiesce(quiescence.next_event(&self.host));
         }
-        let (host, rest, is_new) = (&self.host, self.quiescence.as_mut(), self.has_new_peers);
+        let host = &self.host;
+        let rest = self.quiescence.as_mut();
+        let is_new = self.has_new_peers;
         self.health
             .check(host, &self.measured, &self.repair, rest, is_new);
         self.canvass.update(&self.host, &self.base, &self.memory);
@@ -310,6 +317,7 @@ impl Driver {
         let until = deadlines.into_iter().flatten().fold(tick, Instant::min);
         let mut failure = self.host.parts().storage.failure();
         let member = self.host.member().clone();
+        let needs_repair = self.repair.is_needed(&self.host);
         let (stop, running) = self.host.events();
         tokio::select! {
             biased;
@@ -321,13 +329,11 @@ impl Driver {
             () = self.base.news() => {}
             () = self.upgrading.news() => {}
             () = self.catch_up.changed() => {}
-            () = self.repair.news() => {}
+            () = self.repair.news(needs_repair) => {}
             () = member.news() => {}
             Ok(()) = self.restore_stage.changed() => {}
             Ok(()) = self.wishes.changed() => rt::sleep(PACE).await,
             () = member.shared().charter_requests().news() => {}
-            // The sender lives as long as the group's handles.
-            true = self.recovery.news() => {}
             Some(()) = OptionFuture::from(running.map(Running::news)) => rt::sleep(PACE).await,
             () = rt::sleep_until(until) => {}
         }
@@ -376,7 +382,8 @@ impl Driver {
         let Some((contradiction, replica)) = found.zip(self.host.replica()) else {
             return Ok(());
         };
-        let (replica, charter_id) = (replica.clone(), replica.charter_id());
+        let replica = replica.clone();
+        let charter_id = replica.charter_id();
         let lost = format!("acknowledged commands were lost: {contradiction}");
         self.data_loss.note_lost_commands(lost.clone());
         self.host.stop_serving();
@@ -403,7 +410,7 @@ impl Driver {
         self.publish_status()?;
         if replica.node().is_none() {
             // The state is saved, and no quorum counts on a replica without Raft.
-            return self.replace_boot(Some(charter_id)).await;
+            return self.erase(EraseReason::Contradicted(charter_id)).await;
         }
         // The log stays until a leader with a quorum of other voters removes this incarnation.
         self.host.present_rolled_back();
@@ -436,8 +443,8 @@ impl Driver {
             Output::StopRaft(charter_id) => {
                 info!(%charter_id, "left the charter, stopping Raft");
                 self.stop_charter(charter_id).await;
-                // Founding stops only a charter that this member never saw established, or that has yielded without commands.
-                self.host.erase_keeping_boot().await?;
+                self.erase(EraseReason::CharterAbandoned(charter_id))
+                    .await?;
             }
             Output::Join { .. } if self.host.dormant().is_some() => {}
             Output::Join {
@@ -458,10 +465,11 @@ impl Driver {
                     None => info!(%charter_id, "no longer joining the charter"),
                 }
                 self.stop_charter(charter_id).await;
-                match self.host.make_dormant() {
-                    true => self.memory = Memory::after_leaving(&self.host),
-                    // The log is of no charter that this writer remembers, and that charter has lost, or has no announcer left.
-                    false => self.replace_boot(self.host.kept()).await?,
+                if self.host.make_dormant() {
+                    // The log may be the last copy of its charter, so it stays until a successor serves.
+                    self.memory = Memory::after_leaving(&self.host);
+                } else {
+                    self.erase(EraseReason::JoinCancelled).await?;
                 }
             }
             Output::Supersede { winner } => {
@@ -502,13 +510,18 @@ impl Driver {
             Notice::RaftCalled(charter_id, _) => {
                 let is_ours =
                     self.host.charter_id() == Some(charter_id) && self.host.member().writer();
-                if let Some(running) = self.host.running().filter(|it| is_ours && !it.has_raft()) {
+                if let Some(running) = self
+                    .host
+                    .running()
+                    .filter(|running| is_ours && !running.has_raft())
+                {
                     info!(%charter_id, "becoming a member");
                     self.start_raft(running.charter().clone(), None).await?;
                 }
             }
             // Every turn already checks whether to follow a different charter.
-            Notice::Announced(_) if self.host.running().is_some() || self.repair.is_needed() => {}
+            Notice::Announced(_)
+                if self.host.running().is_some() || self.repair.is_needed(&self.host) => {}
             Notice::Announced(charter) => {
                 let first = self.host.member().joins_first(self.host.log_charter());
                 self.observe(first.unwrap_or(charter)).await?;
@@ -535,8 +548,7 @@ impl Driver {
             self.retire(true).await?;
         } else if member.writer() || self.data_loss.is_excluded() {
             info!("removed from the membership, rejoining");
-            // After the removal, no quorum counts on this log.
-            self.replace_boot(self.host.log_charter()).await?;
+            self.erase(EraseReason::Removed).await?;
         }
         Ok(())
     }
@@ -551,8 +563,11 @@ impl Driver {
         if is_released {
             retired::mark(self.host.parts()).await?;
         }
-        let running = self.host.running().filter(|_| !self.repair.is_needed());
-        let running = running.map(|it| (it.charter().clone(), it.replica().clone()));
+        let running = self
+            .host
+            .running()
+            .filter(|_| !self.repair.is_needed(&self.host));
+        let running = running.map(|running| (running.charter().clone(), running.replica().clone()));
         match running {
             Some((_, replica)) if replica.node().is_none() => member.stop_writing(),
             Some((charter, replica)) => {
@@ -563,7 +578,10 @@ impl Driver {
                 self.stop_replica().await;
                 self.builds.announce_stop(&self.host);
                 self.builds.store_stop(&self.host).await;
-                let snapshot = replica.store().current().map(|it| it.header().last);
+                let snapshot = replica
+                    .store()
+                    .current()
+                    .map(|snapshot| snapshot.header().last);
                 self.host.keep_committed_log(snapshot).await?;
                 self.follow(charter).await?;
             }
@@ -571,8 +589,7 @@ impl Driver {
                 self.stop_replica().await;
                 self.builds.announce_stop(&self.host);
                 member.stop_writing();
-                // The leader has released this writer, or no charter has bound it. So no quorum counts on this log.
-                self.replace_boot(self.host.kept()).await?;
+                self.erase(EraseReason::Retired { is_released }).await?;
             }
         }
         self.host.peer_table().present_again(&member);
@@ -583,11 +600,12 @@ impl Driver {
     /// Stops the replica after a peer detected that this member's disk was rolled back.
     async fn on_rollback(&mut self, from: PeerId, rollback: Rollback) {
         let why = format!("{} says that {rollback}", from.short());
-        let (vote, last) = (self.host.log().vote(), self.host.log().ends().1);
+        let vote = self.host.log().vote();
+        let last = self.host.log().ends().1;
         let followed = vote
-            .filter(|it| it.committed)
-            .map(|it| it.term)
-            .max(last.map(|it| it.term));
+            .filter(|vote| vote.committed)
+            .map(|vote| vote.term)
+            .max(last.map(|last| last.term));
         let is_outdated = followed > Some(rollback.acknowledged.term);
         if is_outdated && !self.data_loss.is_excluded() && self.host.member().excuse(rollback) {
             warn!(
@@ -648,10 +666,10 @@ impl Driver {
             self.stop_replica().await;
             // An operator cannot export a dormant log beforehand.
             if let Some(charter_id) = self.host.log_charter().filter(|_| {
-                (is_spare && self.host.remembers()) || self.host.shared().seat().is_some()
+                (is_spare && self.host.remembers()) || self.host.shared().assignment().is_some()
             }) {
                 let is_saved = Box::pin(memory::export(&mut self.host, charter_id, None)).await?;
-                if !is_saved && self.host.shared().seat().is_some() {
+                if !is_saved && self.host.shared().assignment().is_some() {
                     // An operator that has disconnected finds the cause in the status.
                     let _ = operator.send(Err(CharterError::Unsaved));
                     return Err(DriverExit::storage(CharterError::Unsaved));
@@ -664,8 +682,7 @@ impl Driver {
             }
             self.host.forget().await?;
             self.rivals = Rivals::default();
-            // An operator has ordered this loss, and the arbiter has accepted the order.
-            self.replace_boot(None).await?;
+            self.erase(EraseReason::EndedByOperator).await?;
             // An operator that has disconnected can check the group's status later.
             let _ = operator.send(Ok(()));
         }
@@ -681,8 +698,9 @@ impl Driver {
             .advance(&mut self.host, &mut self.recovery, has_stranger)
             .await?
         {
-            // The dormant log is outside the membership. Unless its own charter still runs, it has been through `export`.
-            Some(MemoryRequest::Join(charter_id)) => self.replace_boot(charter_id).await?,
+            Some(MemoryRequest::Join(next)) => {
+                self.erase(EraseReason::DormantReplaced(next)).await?
+            }
             Some(MemoryRequest::Refound(charter, unfenced)) => {
                 self.stop_replica().await;
                 Box::pin(self.recovery.refound(&mut self.host, &charter, unfenced)).await?;
@@ -702,21 +720,21 @@ impl Driver {
         if self.memory.stranded().is_some() {
             return Ok(());
         }
-        let (host, is_leaving) = (&mut self.host, self.leaving.is_some());
+        let host = &mut self.host;
+        let is_leaving = self.leaving.is_some();
         let request = self.recovery.advance(host, &self.rivals, is_leaving);
         match request.await? {
-            Some(RecoveryRequest::Bind(bound)) => {
+            Some(RecoveryRequest::Bind(suspension)) => {
                 self.host.secure_snapshot().await;
                 self.stop_replica().await;
-                if let Some(charter) = self.recovery.bind(&mut self.host, *bound) {
+                if let Some(charter) = self.recovery.bind(&mut self.host, suspension) {
                     self.start_raft(charter, None).await?;
                 }
             }
             Some(RecoveryRequest::Resume(charter)) => self.start_raft(charter, None).await?,
             Some(RecoveryRequest::Join(descendant)) => {
                 (self.rivals, self.arbiter) = Default::default();
-                // The descendant is established from its founder's whole log, and replaces this history.
-                self.replace_boot(Some(descendant)).await?;
+                self.erase(EraseReason::Descendant(descendant)).await?;
                 self.recovery.answer(&self.host, None);
             }
             Some(RecoveryRequest::Refound(charter, unfenced)) => {
@@ -742,7 +760,8 @@ impl Driver {
         if is_quiesced && !self.has_left_out() {
             return;
         }
-        let (host, versions) = (&self.host, &mut self.versions);
+        let host = &self.host;
+        let versions = &mut self.versions;
         self.changes
             .plan(host, &self.health, &self.repair, versions, is_quiesced);
         if is_quiesced && !self.changes.is_content() {
@@ -766,23 +785,27 @@ impl Driver {
 
     /// Whether this leader has quiesced without an absent member.
     fn has_left_out(&self) -> bool {
-        (self.quiescence.as_ref()).is_some_and(|it| it.left_out().is_some())
+        (self.quiescence.as_ref()).is_some_and(|quiescence| quiescence.left_out().is_some())
     }
 
     /// Sends this writer's stance to its peers if it has changed.
     fn share_stance(&self) {
-        let (host, ballot) = (&self.host, self.canvass.ballot());
+        let host = &self.host;
+        let ballot = self.canvass.ballot();
         let stance = Stance {
             boot: host.me().boot,
             name: host.resolved().names.own.clone(),
             ballot,
             follows: self.memory.follows(),
             stranded: self.memory.stranded(),
-            defers_to: self.recovery.defers_to(host),
+            defers_to: recover::defers_to(host),
             ended: self.tokens.ended(),
             distance: self.measured.stretch().distance(),
             is_withheld: host.shared().holds_calls()
-                || host.shared().seat().is_some_and(|it| it.is_in_doubt),
+                || host
+                    .shared()
+                    .assignment()
+                    .is_some_and(|assignment| assignment.is_in_doubt),
             is_incomplete: host.shared().incomplete().is_some(),
         };
         if host.member().set_stance(stance) {
@@ -792,9 +815,11 @@ impl Driver {
 
     /// Publishes the group's status if it has changed. The notes appear in the order of these calls.
     fn publish_status(&mut self) -> Result<(), DriverExit> {
-        let (host, repair, health) = (&self.host, &self.repair, &self.health);
+        let host = &self.host;
+        let repair = &self.repair;
+        let health = &self.health;
         let mut status = describe::begin(host, &self.data_loss, repair, health, &mut self.catch_up);
-        repair.describe(&mut status);
+        repair.describe(host, &mut status);
         status.membership_notes.extend(self.changes.notes());
         health.describe(host, &mut status);
         let notes = &mut status.membership_notes;
@@ -813,7 +838,9 @@ impl Driver {
         status.has_low_tokens = self.tokens.is_blocked();
         self.promotion.describe(host, &mut status);
         status.resting = self.is_quiesced();
-        status.timing = host.running().map(|it| self.measured.timing(it.charter()));
+        status.timing = host
+            .running()
+            .map(|running| self.measured.timing(running.charter()));
         if let Some(charter_id) = host.charter_id().filter(|_| status.online) {
             self.host.note_online(charter_id);
         }
@@ -835,8 +862,7 @@ impl Driver {
             Some(Request::StartRaft(charter)) => self.start_raft(charter, None).await,
             Some(Request::Follow(charter)) => self.follow(charter).await,
             Some(Request::Observe(charter)) => self.observe(charter).await,
-            // Only an observer or a learner that was never admitted asks for this. Neither has a vote.
-            Some(Request::Rejoin(charter_id)) => self.replace_boot(Some(charter_id)).await,
+            Some(Request::Rejoin(charter_id)) => self.erase(EraseReason::Rejoin(charter_id)).await,
             Some(Request::Rebuild(charter, reason)) => {
                 self.host.count_rebuild(&reason)?;
                 self.stop_replica().await;
@@ -866,13 +892,16 @@ impl Driver {
         self.host.name_log(charter.charter_id, Some(run)).await?;
         let store = match self.host.open_store(charter.charter_id).await {
             Err(error @ OpenError::Damaged { .. }) => {
-                self.repair.on_damaged_snapshot(charter, &error);
+                // The log and the vote are intact, so a peer's snapshot is all that is missing.
+                self.repair.on_damaged_snapshot(&error);
+                self.host.mark_damaged(charter, &error);
                 return Ok(());
             }
             opened => opened.map_err(DriverExit::halted)?,
         };
         self.measured.resume(&self.host, &charter);
-        let (is_replacing, timing) = (self.repair.take_replacing(), self.measured.timing(&charter));
+        let is_replacing = self.repair.take_replacing();
+        let timing = self.measured.timing(&charter);
         let running = start::raft(&self.host, charter, store, is_replacing, timing).await?;
         self.serve(running);
         Ok(())
@@ -882,9 +911,7 @@ impl Driver {
     async fn observe(&mut self, charter: Charter) -> Result<(), DriverExit> {
         let before = self.host.charter_id();
         if before.is_some_and(|before| before != charter.charter_id) {
-            // The local log belongs to another charter. Even a descendant starts a new log, from
-            // its founder's state.
-            self.replace_boot(self.host.kept()).await?;
+            self.erase(EraseReason::ObserverMoves).await?;
         }
         self.stop_replica().await;
         self.join(charter, false).await
@@ -892,14 +919,14 @@ impl Driver {
 
     /// Joins an established charter as a new member. Data from a rolled-back disk is erased first.
     async fn join(&mut self, charter: Charter, fresh_boot: bool) -> Result<(), DriverExit> {
-        if fresh_boot || self.data_loss.is_excluded() {
-            // The charter may count on promises that this log does not hold. A new incarnation has made none, and
-            // copies the state from the established members.
-            self.replace_boot(self.host.kept()).await?;
+        // After an erasure, an announcement of the charter makes the new incarnation join it.
+        if fresh_boot {
+            self.erase(EraseReason::FormerFounder(&charter)).await
+        } else if self.data_loss.is_excluded() {
+            self.erase(EraseReason::Excluded).await
         } else {
-            self.follow(charter).await?;
+            self.follow(charter).await
         }
-        Ok(())
     }
 
     /// Follows the log of an established charter.
@@ -919,11 +946,13 @@ impl Driver {
 
     /// Prepares the concerns for a new replica, and lets the replica serve requests.
     fn serve(&mut self, running: Running) {
-        let (replica, host) = (running.replica(), &self.host);
+        let replica = running.replica();
+        let host = &self.host;
         let after = host.resolved().options.quiesce_after;
         let timing = self.measured.timing(running.charter());
         self.quiescence = Some(Quiescence::new(after, timing));
-        let (joined, tasks) = ((replica.charter_id(), replica.me()), &host.parts().tasks);
+        let joined = (replica.charter_id(), replica.me());
+        let tasks = &host.parts().tasks;
         self.catch_up.begin(joined, host.shared(), tasks);
         self.repair.reset(Some(replica.comparison().finding()));
         self.health.reset();
@@ -937,7 +966,6 @@ impl Driver {
 
     /// Stops the replica and waits for all its tasks to finish.
     async fn stop_replica(&mut self) {
-        self.recovery.release();
         self.repair.reset(None);
         self.host.stop_serving();
         // Wake the quiesced members, which may have to elect another leader.
@@ -950,14 +978,43 @@ impl Driver {
         self.quiescence = None;
     }
 
+    /// Stops the replica if it runs this charter, or waits for a snapshot of it.
     async fn stop_charter(&mut self, charter_id: CharterId) {
-        if self.host.charter_id() == Some(charter_id) || self.repair.is_damaged(charter_id) {
+        let charter = match self.host.phase() {
+            ReplicaPhase::Running(running) => running.charter(),
+            ReplicaPhase::Damaged(damage) => &damage.charter,
+            ReplicaPhase::Stopped | ReplicaPhase::Suspended(_) => return,
+        };
+        if charter.charter_id == charter_id {
             self.stop_replica().await;
         }
     }
 
-    /// Stops the replica, erases the log and becomes a new incarnation. See [`Host::replace_boot`].
-    async fn replace_boot(&mut self, kept: Option<CharterId>) -> Result<(), DriverExit> {
+    /// Erases the log. For all reasons but one, this also stops the replica and makes the member a
+    /// [new incarnation](Host::replace_boot).
+    async fn erase(&mut self, reason: EraseReason<'_>) -> Result<(), DriverExit> {
+        debug_assert!(
+            reason.holds(&self.host, &self.data_loss),
+            "the log of a {} replica must not be erased for {reason:?}",
+            self.host.phase().name()
+        );
+        // The charter that the new incarnation prefers, if several are announced.
+        let kept = match reason {
+            // Founding goes on, and may already have accepted another charter as this incarnation.
+            EraseReason::CharterAbandoned(_) => return self.host.erase_keeping_boot().await,
+            EraseReason::Contradicted(charter_id)
+            | EraseReason::Descendant(charter_id)
+            | EraseReason::Rejoin(charter_id) => Some(charter_id),
+            EraseReason::DormantReplaced(next) => next,
+            EraseReason::Removed => self.host.log_charter(),
+            EraseReason::EndedByOperator => None,
+            // These reasons choose no charter, so the earlier preference stands.
+            EraseReason::JoinCancelled
+            | EraseReason::FormerFounder(_)
+            | EraseReason::Excluded
+            | EraseReason::Retired { .. }
+            | EraseReason::ObserverMoves => self.host.kept(),
+        };
         self.stop_replica().await;
         self.host.replace_boot(kept).await?;
         self.founding.clear_timers();

@@ -75,6 +75,42 @@ pub(crate) enum Step {
     MoveLead(MemberId),
 }
 
+impl Step {
+    /// Whether the step keeps the rules that bind both the planner and an operator's goal.
+    pub(super) fn is_allowed(&self, view: &View) -> bool {
+        let membership = &view.membership;
+        // One change at a time: the last one is committed, and a joint membership is finished before anything else.
+        let finishes_joint = matches!(self, Self::FinishJoint | Self::FinishSwap);
+        if !view.confirmed
+            || !membership.committed
+            || finishes_joint != membership.leaving.is_some()
+        {
+            return false;
+        }
+        // Only a learner has the log that a new voter needs, and a leader hands over before it loses its vote.
+        let is_follower =
+            |member: &MemberId| *member != view.leader && membership.voters.contains(member);
+        match self {
+            Self::FinishJoint | Self::FinishSwap => true,
+            Self::HandOver(to) | Self::MoveLead(to) => is_follower(to),
+            Self::Voters {
+                promote,
+                remove,
+                evicted,
+            } => {
+                promote.is_subset(&membership.learners)
+                    && remove.iter().all(is_follower)
+                    && evicted.is_subset(remove)
+            }
+            Self::Swap { promote, demote } => {
+                membership.learners.contains(promote) && is_follower(demote)
+            }
+            Self::DropLearners(learners) => learners.is_subset(&membership.learners),
+            Self::AddLearners(writers) => writers.is_disjoint(&membership.members()),
+        }
+    }
+}
+
 /// The next change, if one is due.
 #[cfg(test)]
 pub(crate) fn plan(view: &View) -> Option<Change> {
@@ -91,6 +127,10 @@ pub(crate) fn explain(view: &View) -> Vec<Reason> {
 pub(crate) fn decide(view: &View) -> (Option<Change>, Vec<Reason>) {
     let mut reasons = Vec::new();
     let step = step(view, &mut reasons);
+    debug_assert!(
+        step.as_ref().is_none_or(|step| step.is_allowed(view)),
+        "{step:?} in {view:?}"
+    );
     let based_on = view.membership.log_id;
     (step.map(|step| Change { based_on, step }), reasons)
 }
@@ -119,6 +159,7 @@ fn step(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
         });
     }
     let leaves = leader_is_leaving(view);
+    // The successor needs time for its election, and a further entry would put it behind.
     if leaves
         && view
             .last_hand_over
@@ -276,7 +317,7 @@ fn change_voters(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     }
     replace(&mut removable, &mut ready, &mut draft);
     // A learner without the files is better than a voter that is gone, but no reason to grow.
-    let incomplete = ready.extract_if(.., |it| !view.is_complete(it));
+    let incomplete = ready.extract_if(.., |learner| !view.is_complete(learner));
     reasons.extend(incomplete.map(Reason::IncompleteLearner));
     let replaced = draft.clone();
     let excess = draft.size(view).saturating_sub(view.target());
@@ -355,6 +396,7 @@ fn ready(view: &View, removable: &RemovableVoters, reasons: &mut Vec<Reason>) ->
         }
     }
     ready.dedup_by_key(|m| m.peer);
+    // The last ordering counts most: complete files, then the placement, then the preference.
     ready.order_by_key(|m| (Reverse(view.preference(m)), *m));
     placement::order(view, view.membership.voters.iter().copied(), &mut ready);
     ready.order_by_key(|m| !view.is_complete(m));
@@ -511,8 +553,8 @@ fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let staying = membership.voters.iter().filter(stays).count();
     let slots = view.options.target().saturating_sub(staying) + SPARES;
     let members = membership.members();
-    let gone = |m: &&MemberId| view.health(m) <= MemberHealth::Silent;
-    let taken = boots(members.iter().filter(gone));
+    let may_return = |m: &&MemberId| view.health(m) <= MemberHealth::Silent;
+    let taken = boots(members.iter().filter(may_return));
     let mut candidates = Vec::new();
     for &member in view.facts.keys().filter(|m| !members.contains(m)) {
         let outdated = view.program(&member) == Program::Outdated;
@@ -528,6 +570,7 @@ fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let peers = boots(&membership.voters);
     candidates.order_by_key(|m| (Reverse(view.preference(m)), *m));
     placement::order(view, members.iter().copied(), &mut candidates);
+    // The new incarnation of a voter goes first, so that the peer gets its vote back.
     candidates.order_by_key(|m| Reverse(peers.contains_key(&m.peer)));
     let mut add = BTreeSet::new();
     for electable in [true, false] {
@@ -566,9 +609,10 @@ impl View {
         lease: Duration,
         unanswered_for: impl Fn(&MemberId) -> Duration,
     ) {
-        let (late, mut overdue) = (self.options.evict_after, self.membership.members());
+        let late = self.options.evict_after;
+        let mut overdue = self.membership.members();
         let soon = late.min(self.options.live_within + lease * REPLACE_AFTER);
-        overdue.retain(|it| silent_for(self, it) >= soon && unanswered_for(it) >= soon);
+        overdue.retain(|member| silent_for(self, member) >= soon && unanswered_for(member) >= soon);
         if overdue.is_disjoint(&self.membership.voters) {
             return;
         }

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// One member's knowledge of a panic. The encoding is part of the protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Answer {
     /// The member has no result for the entry yet.
     Behind,
@@ -29,7 +29,7 @@ pub(crate) enum Answer {
 }
 
 /// An answer, and the builds that bear on it. The encoding is part of the protocol.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Reply {
     pub(crate) answer: Answer,
     /// `None` for a version before 0.1.4, which keeps no records.
@@ -81,6 +81,10 @@ pub(crate) struct Round<'a> {
 impl Round<'_> {
     /// Returns `None` if the answers do not suffice. `is_complete` says that no further answer is expected.
     pub(crate) fn verdict(&self, is_complete: bool) -> Option<Verdict> {
+        debug_assert!(
+            self.replies.contains_key(&self.me),
+            "the local reply tells the two rounds apart"
+        );
         if self.has(Answer::Settled) {
             return Some(Verdict::Settle);
         }
@@ -88,6 +92,7 @@ impl Round<'_> {
         if !is_complete {
             return None;
         }
+        // A success needs no round, so a caller may have it already. It wins even against a majority.
         if self.has(Answer::Succeeded) {
             return Some(self.overrule(Answer::Succeeded));
         }
@@ -109,8 +114,13 @@ impl Round<'_> {
         let has_unaware = self.unaware().next().is_some();
         let is_agreed = self.is_majority(agrees) && !has_unaware;
         if is_member && is_first_round && is_agreed {
+            debug_assert!(
+                !self.has(Answer::Succeeded) && self.awaited().is_none(),
+                "a record must not undo a success that a caller may have got"
+            );
             return Some(Verdict::Store);
         }
+        // The panic has no majority, and a member with a later snapshot will never run the entry.
         if self.has(Answer::Past) {
             return Some(self.overrule(Answer::Past));
         }

@@ -81,7 +81,7 @@ impl BaseSchema {
         self.store_schemas(host).await?;
         self.copy_types(host).await?;
         self.drop_obsolete_base(host).await?;
-        let strangers = host.member().strangers();
+        let strangers = host.member().with_roster(|roster| roster.strangers());
         self.misfits.retain(|peer, _| strangers.contains_key(peer));
         self.readable.retain(|peer| strangers.contains_key(peer));
         self.yielding.retain(|peer| strangers.contains_key(peer));
@@ -109,11 +109,15 @@ impl BaseSchema {
 
     async fn store_schemas(&mut self, host: &Host) -> Result<(), DriverExit> {
         let schemas = host.schemas().clone();
-        // During a replay, the replica passes through earlier schemas.
-        let (Some(running), Some(_)) = (host.running(), host.shared().progress().get()) else {
+        let Some(running) = host.running() else {
             return Ok(());
         };
-        let (now, machine) = (schemas.get(), running.machine());
+        // During a replay, the replica passes through earlier schemas.
+        if host.shared().progress().get().is_none() {
+            return Ok(());
+        }
+        let now = schemas.get();
+        let machine = running.machine();
         schemas.upgrade().has_values |= machine.commands || machine.switched_at.is_some();
         let mut base = now.extended_base(|number| machine.used.has(number));
         if now.state.tag.number == 0 && host.is_online() {
@@ -251,7 +255,7 @@ impl BaseSchema {
                 self.yielding.insert(peer);
             }
             // A newer peer without a replica is about to take this member's base.
-            let outranks = host.member().schema_status(false).rank > status.rank;
+            let outranks = SchemaStatus::of(host.member(), false).rank > status.rank;
             if !outranks && self.misfits.insert(peer, why.clone()).as_ref() != Some(why) {
                 warn!(peer = %peer.short(), why, "this program cannot read the types of a peer");
             }
@@ -267,10 +271,19 @@ impl BaseSchema {
         if let Some(base) = extended {
             return Ok(adoption(base, self.stored.state.clone(), false));
         }
-        if !has_values && yields((&host.member().schema_status(false), ours), status, &joined) {
+        if !has_values
+            && yields(
+                (&SchemaStatus::of(host.member(), false), ours),
+                status,
+                &joined,
+            )
+        {
             info!(peer = %peer.short(), "adopting the schema of a peer");
             let base = joined.extended_base(|_| false);
-            let stranger = host.member().strangers().remove(&peer);
+            let stranger = host
+                .member()
+                .with_roster(|roster| roster.strangers())
+                .remove(&peer);
             self.source = stranger.map(|(_, connection)| connection);
             return Ok(adoption(base, state, true));
         }
@@ -299,7 +312,10 @@ impl BaseSchema {
 
     /// Whether this member may still take the base of a refused peer.
     pub(crate) fn is_examining(&self, host: &Host, peer: &PeerId) -> bool {
-        host.member().strangers().contains_key(peer) && self.strangers.answer(peer).is_none()
+        host.member()
+            .with_roster(|roster| roster.strangers())
+            .contains_key(peer)
+            && self.strangers.answer(peer).is_none()
     }
 
     /// The peers whose types this program cannot read.
@@ -349,7 +365,8 @@ fn yields(
         Ordering::Equal => {}
     }
     // Among equals the older types win, because the newer program translates.
-    let (our_id, their_id) = (base.id(), joined.base.id());
+    let our_id = base.id();
+    let their_id = joined.base.id();
     if joined.runs == Ok(Runs::Previous) {
         return true;
     }
@@ -372,7 +389,7 @@ fn has_charter(host: &Host, peer: &PeerId) -> bool {
 }
 
 fn end_doubt(host: &Host, peer: &PeerId) {
-    if host.member().end_doubt(peer) {
+    if host.member().with_roster(|roster| roster.end_doubt(peer)) {
         host.peer_table().add(host.member());
     }
 }

@@ -18,6 +18,7 @@ use crate::{
         leader::{proposer::MAX_ITEM, supported_commands::Pause},
         machine::{Item, ItemReply},
         member::{
+            early_values,
             local_member::{LocalMember, SwitchOrder},
             replica::Replica,
         },
@@ -85,8 +86,7 @@ impl Upgrading {
 
     fn answer(&mut self, result: &Result<(), String>) {
         for order in self.orders.drain(..) {
-            // The operator may have stopped waiting.
-            drop(order.send(result.clone()));
+            order.reply(result.clone());
         }
     }
 
@@ -99,8 +99,9 @@ impl Upgrading {
     ) {
         let schemas = host.schemas().clone();
         let now = schemas.get();
-        self.orders.extend(host.member().take_switch_orders());
-        self.orders.retain(|order| !order.is_closed());
+        self.orders
+            .extend(host.member().orders().switches.take_all());
+        self.orders.retain(|order| !order.is_withdrawn());
         if !now.awaits_switch() && !now.needs_refresh() {
             // The gate must admit the new commands before an operator learns of the switch.
             if !self.orders.is_empty() {
@@ -164,7 +165,7 @@ impl Upgrading {
             schemas.upgrade().early = EarlyCounts::default();
             return false;
         }
-        let watch = || host.member().clone().watch_early_values();
+        let watch = || early_values::watch(host.member().clone());
         self.counting.get_or_insert_with(watch);
         let me = host.me().peer;
         let early = &mut schemas.upgrade().early;
@@ -179,7 +180,10 @@ impl Upgrading {
             .iter()
             .map(|one| (one.member.peer, (one.serial, one.conn.connection.clone())));
         self.survey.ask(host.group(), peers.collect(), false, false);
-        let mut away = host.membership().map(|it| it.members()).unwrap_or_default();
+        let mut away = host
+            .membership()
+            .map(|membership| membership.members())
+            .unwrap_or_default();
         away.remove(&host.me());
         let schemas = host.schemas();
         let own = *self.program.get_or_insert_with(|| schemas.ids());
@@ -221,7 +225,8 @@ impl Upgrading {
         switch.is_ordered |= is_ordered;
         let (failed, failure) = oneshot::channel();
         self.attempt = Some(failure);
-        let (local_member, surveyed) = (host.member().clone(), self.survey.serials());
+        let local_member = host.member().clone();
+        let surveyed = self.survey.serials();
         changes.occupy(Box::pin(async move {
             if let Err(why) = try_switch(&local_member, &replica, switch, surveyed).await {
                 error!(why, "the group cannot switch to the new types");
@@ -264,9 +269,9 @@ async fn try_switch(
     }
     // An early variant fails the conversion, and must hold the switch back instead.
     let checked = replica.check_switch(switch.clone()).await;
-    let counts = !switch.is_ordered && local_member.may_have_early_values();
+    let counts = !switch.is_ordered && early_values::are_possible(local_member);
     let began = rt::now();
-    if counts && !local_member.recount_early_values().await.is_empty() {
+    if counts && !early_values::recount(local_member).await.is_empty() {
         debug!("early values hold the switch back");
         return Ok(());
     }
@@ -325,7 +330,7 @@ async fn pause_without_early_values<'a>(
 ) -> Option<Pause<'a>> {
     let pause = replica.gate().pause();
     let has_none = rt::timeout(counting * 2 + MAX_PAUSE, async {
-        replica.fence().await.is_ok() && local_member.recount_early_values().await.is_empty()
+        replica.fence().await.is_ok() && early_values::recount(local_member).await.is_empty()
     });
     (has_none.await == Ok(true)).then_some(pause)
 }

@@ -7,8 +7,8 @@ use futures::future::OptionFuture;
 use tracing::{Instrument, Span, debug, info, info_span, warn};
 
 use super::{
+    mover::{Mover, Progress},
     shared::{Held, Host, is_evicted},
-    steward::{Progress, Steward},
 };
 use crate::{
     groups::{
@@ -31,36 +31,38 @@ const SAVE_AGAIN: Duration = Duration::from_secs(60);
 /// A duty that fails for this time is a problem, and is then tried at this interval.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-pub(super) struct Keeper {
+pub(super) struct Reconciler {
     host: Arc<Host>,
     key: String,
     held: Held,
-    steward: Steward,
+    mover: Mover,
     failing_since: Option<Instant>,
     /// Whether the last member has stopped with an export.
     is_saved: bool,
 }
 
-impl Keeper {
+impl Reconciler {
     /// The member of a stored key is open when this returns.
     pub(super) fn start(host: &Arc<Host>, key: String, record: Option<Record>) {
-        let mut keeper = Self::new(host, key, record);
-        keeper.follow_record();
-        let span = keeper.span();
-        host.directory.tasks().spawn(keeper.run().instrument(span));
+        let mut reconciler = Self::new(host, key, record);
+        reconciler.follow_record();
+        let span = reconciler.span();
+        host.directory
+            .tasks()
+            .spawn(reconciler.run().instrument(span));
     }
 
     /// Erases a key that the directory lists without this host. The member opens only if the key's leader does not confirm that.
     pub(super) fn start_replaced(host: &Arc<Host>, key: String, record: Record) {
-        let mut keeper = Self::new(host, key, Some(record));
-        keeper.publish();
-        let span = keeper.span();
+        let mut reconciler = Self::new(host, key, Some(record));
+        reconciler.publish();
+        let span = reconciler.span();
         let task = async move {
-            if let Err(error) = Box::pin(keeper.erase_unopened()).await {
+            if let Err(error) = Box::pin(reconciler.erase_unopened()).await {
                 debug!("the key is opened before it is erased: {error:#}");
             }
-            keeper.follow_record();
-            keeper.run().await;
+            reconciler.follow_record();
+            reconciler.run().await;
         };
         host.directory.tasks().spawn(task.instrument(span));
     }
@@ -73,7 +75,7 @@ impl Keeper {
                 record,
                 ..Held::default()
             },
-            steward: Steward::default(),
+            mover: Mover::default(),
             failing_since: None,
             is_saved: false,
         }
@@ -84,10 +86,12 @@ impl Keeper {
     }
 
     async fn run(mut self) {
-        let (mut changes, mut pause) = (self.host.changes.subscribe(), RETRY);
+        let mut changes = self.host.changes.subscribe();
+        let mut pause = RETRY;
         loop {
             let news = self.held.member.as_ref().map(news);
-            let (before, result) = (self.local_duty(), Box::pin(self.turn()).await);
+            let before = self.local_duty();
+            let result = Box::pin(self.turn()).await;
             let retry = match self.note(result) {
                 Progress::Done if self.held.record.is_none() && self.local_duty() == Duty::Rest => {
                     lock(&self.host.keys).remove(&self.key);
@@ -143,17 +147,18 @@ impl Keeper {
     /// The duty according to this node's replica of the directory, which may be stale.
     fn local_duty(&self) -> Duty {
         let directory = &self.host.directory;
+        if !directory.is_online() {
+            return Duty::Rest;
+        }
         directory
-            .is_online()
-            .then(|| directory.local(|it| self.duty(it)))
-            .flatten()
+            .local(|directory| self.duty(directory))
             .unwrap_or(Duty::Rest)
     }
 
     fn is_planned(&self) -> bool {
         self.held
             .record
-            .is_some_and(|it| it.stage == Stage::Planned)
+            .is_some_and(|record| record.stage == Stage::Planned)
     }
 
     /// Whether a drain waits for a member whose founding was never confirmed.
@@ -170,12 +175,12 @@ impl Keeper {
         }
         match (self.local_duty(), &self.held.member) {
             (Duty::Rest, _) if !self.host.directory.is_online() => {
-                self.steward = Steward::default();
+                self.mover = Mover::default();
                 return Ok(Progress::Waits);
             }
             (Duty::Rest, _) if !self.is_abandoned() => return Ok(Progress::Done),
             (Duty::Serve(entry), Some(member)) => {
-                if let Some(progress) = self.steward.idle(&self.host, member, &entry) {
+                if let Some(progress) = self.mover.idle(&self.host, member, &entry) {
                     return Ok(progress);
                 }
             }
@@ -193,7 +198,7 @@ impl Keeper {
             (Duty::Found, Some(record)) => {
                 let shared = self.member(record).joined().shared.clone();
                 // The member's driver reads this in `Host::may_found`. `news` repeats the turn once the member leads.
-                shared.wish(|it| it.seat.gate = Gate::MayFound);
+                shared.wish(|wishes| wishes.assignment.gate = Gate::MayFound);
                 if shared.status().borrow().leads_quorum() {
                     // The key's own log must have the hold before the key serves, because it works without the directory.
                     let is_held = host.schemas().get().state.is_held;
@@ -212,7 +217,7 @@ impl Keeper {
             (Duty::Serve(entry), Some(record)) => {
                 let member = self.follow_record().context("the key has no member")?;
                 if self
-                    .steward
+                    .mover
                     .advance(&host, &self.key, &member, &entry)
                     .await?
                     == Progress::IsRemoved
@@ -272,17 +277,23 @@ impl Keeper {
     /// Opens the member and its gate as far as the record allows.
     fn follow_record(&mut self) -> Option<Group<()>> {
         self.publish();
-        let record = self.held.record.filter(|it| it.stage != Stage::SetAside)?;
+        let record = self
+            .held
+            .record
+            .filter(|record| record.stage != Stage::SetAside)?;
         let member = self.member(record);
         let shared = &member.joined().shared;
-        shared.wish(|it| it.seat.is_frozen = record.freeze.is_some());
+        shared.wish(|wishes| wishes.assignment.is_frozen = record.freeze.is_some());
         let gate = match record.stage {
             Stage::Founded if record.terms.needs_import => Gate::AwaitsImport,
             Stage::Founded => Gate::Open,
             _ => Gate::Closed,
         };
-        if shared.seat().is_some_and(|it| it.gate != gate) {
-            shared.wish(|it| it.seat.gate = gate);
+        if shared
+            .assignment()
+            .is_some_and(|assignment| assignment.gate != gate)
+        {
+            shared.wish(|wishes| wishes.assignment.gate = gate);
             self.host.access.reach.groups.peer_table().announce();
         }
         self.publish();
@@ -294,9 +305,10 @@ impl Keeper {
         let access = &self.host.access;
         let join = || {
             let mut options = access.reach.options.clone();
-            (options.founders, options.voters) =
-                (Some(record.terms.founders), record.terms.founders | 1);
-            (options.durable, options.generation) = (Durability::Required, Some(record.generation));
+            options.founders = Some(record.terms.founders);
+            options.voters = record.terms.founders | 1;
+            options.durable = Durability::Required;
+            options.generation = Some(record.generation);
             options.kind.0 = GroupKind::Key;
             options.relation.0 = Some(Relation::PlacedBy {
                 placer: self.host.schemas().clone(),
@@ -324,12 +336,14 @@ impl Keeper {
         }
         let member = self.member(record);
         let shared = &member.joined().shared;
-        shared.wish(|it| it.seat.exit = Some(exit));
+        shared.wish(|wishes| wishes.assignment.exit = Some(exit));
         member.when().ended().await;
         self.held.member = None;
-        self.is_saved = shared.seat().is_some_and(|it| it.exit == Some(Exit::Saved));
+        self.is_saved = shared
+            .assignment()
+            .is_some_and(|assignment| assignment.exit == Some(Exit::Saved));
         ensure!(
-            self.is_saved || (exit == Exit::Stop && shared.seat().is_some()),
+            self.is_saved || (exit == Exit::Stop && shared.assignment().is_some()),
             "its state cannot be saved as an export, so its data stay; the log has the cause"
         );
         Ok(())
@@ -383,7 +397,7 @@ impl Keeper {
             .set(&self.key, None)
             .await
             .context("its record cannot be removed")?;
-        (self.held.record, self.steward) = Default::default();
+        (self.held.record, self.mover) = Default::default();
         info!("this node no longer hosts the key");
         Ok(())
     }
@@ -395,13 +409,14 @@ impl Keeper {
             .then(|| self.failing_since.unwrap_or_else(rt::now));
         let lasts = self
             .failing_since
-            .is_some_and(|it| it.elapsed() >= PATIENCE);
-        let failure = result
-            .as_ref()
-            .err()
-            .filter(|_| lasts)
-            .map(|error| format!("{error:#}"));
-        if let Some(why) = failure.as_ref().filter(|_| failure != self.held.failure) {
+            .is_some_and(|since| since.elapsed() >= PATIENCE);
+        let failure = match &result {
+            Err(error) if lasts => Some(format!("{error:#}")),
+            _ => None,
+        };
+        if let Some(why) = &failure
+            && failure != self.held.failure
+        {
             warn!(why, "the host cannot look after this key");
         }
         self.held.failure = failure;
@@ -414,18 +429,22 @@ impl Keeper {
     }
 }
 
-/// Completes once the facts that a keeper reads differ from those at this call.
+/// Completes once the facts that a reconciler reads differ from those at this call.
 fn news(member: &Group<()>) -> impl Future<Output = ()> + Send + use<> {
     let shared = member.joined().shared.clone();
-    let (mut status, mut wishes) = (shared.status().subscribe(), shared.wishes().subscribe());
+    let mut status = shared.status().subscribe();
+    let mut wishes = shared.wishes().subscribe();
     let facts = move || {
-        let is_evicted = shared.seat().map(|it| it.is_evicted);
-        let it = shared.status().borrow();
+        let is_evicted = shared.assignment().map(|assignment| assignment.is_evicted);
+        let status = shared.status().borrow();
         (
-            it.online,
-            it.leads_quorum(),
-            it.missing.len(),
-            it.membership.as_ref().map(|it| it.log_id),
+            status.online,
+            status.leads_quorum(),
+            status.missing.len(),
+            status
+                .membership
+                .as_ref()
+                .map(|membership| membership.log_id),
             is_evicted,
         )
     };
