@@ -1,4 +1,7 @@
-//! The route to the leader of a group.
+//! The route on which a node's commands and reads reach the leader of a group.
+//!
+//! On the leader, the route is a function call. Another member opens a stream to the leader on
+//! first use. A client, which has no replica, sends its requests through a member.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -60,11 +63,14 @@ pub(crate) struct PeerRoute {
     /// Cancelled when another route replaces this one.
     tasks: Tasks,
     open: Mutex<Option<LeaderClient>>,
+    /// Pings the leader. Only set on a node that gets no Raft heartbeats.
     watch: Option<LeaderWatch>,
 }
 
 impl LeaderRoute {
-    /// A node that `is_outside` the membership gets no heartbeats, and watches the link by itself.
+    /// Creates the route to a leader on another node. `is_outside` says that this node is not in
+    /// the Raft membership. It then gets no heartbeats, so it pings the leader to notice a broken
+    /// connection.
     pub(crate) fn peer_route(
         local_member: Arc<LocalMember>,
         charter_id: CharterId,
@@ -171,7 +177,7 @@ impl LeaderRoute {
 
 impl OpenRoute<'_> {
     /// Waits for room, then hands an item over. If the future is dropped while it waits, the item
-    /// is not sent. Only a local route takes a `permit`.
+    /// is not sent. `permit` is a leader task's right to propose. Only a local route uses it.
     pub(crate) async fn send(
         &self,
         item: Item,
@@ -218,6 +224,7 @@ impl PeerRoute {
         if let Some(client) = open.as_ref().filter(|open| !open.is_closed()) {
             return Ok(client.clone());
         }
+        // To the caller, a leader that cannot be reached is the same as an unknown leader.
         let unreachable = SubmitError::NotLeader { leader: None };
         if self.tasks.is_cancelled() {
             return Err(unreachable);
@@ -242,6 +249,8 @@ impl PeerRoute {
         let (protocol, operator) = session
             .map(|session| (session.conn.protocol(), session.conn.operator))
             .ok_or(LinkError::Truncated)?;
+        // Prove the operator's secret first, if this node has one, because the leader rejects some
+        // items without that proof.
         tokio::select! {
             biased;
             () = operator.present() => {}

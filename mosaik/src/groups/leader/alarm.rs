@@ -1,7 +1,11 @@
 //! The task that proposes the firing of due timers while this member leads.
 //!
-//! The task proposes nothing until a timer is due, so the group quiesces meanwhile. One firing is in flight at
-//! a time, so commands get their turns during a backlog.
+//! A *firing* is a log item that makes each replica run the timers that are due. The task proposes nothing until a
+//! timer is due, so the group can quiesce meanwhile. Only one firing is in flight at a time, so commands still get into
+//! the log while many timers are overdue.
+//!
+//! Timers can emit events, which the application's leader tasks should see. So a firing first waits for those tasks to
+//! start.
 
 use std::{
     future::pending,
@@ -54,7 +58,8 @@ pub(crate) struct AlarmState {
 }
 
 impl AlarmState {
-    /// Waits until the last firing is applied, and the tasks have had a moment for its events.
+    /// Waits until the last firing is applied, and the leader tasks have had a moment to handle its events. A leader
+    /// task calls this before it stops for a shutdown.
     pub(crate) async fn settled(&self) {
         let fired = rt::timeout(MAX_WAIT, async { *self.fired.lock().await }).await;
         if let Ok(Some(fired)) = fired {
@@ -63,11 +68,12 @@ impl AlarmState {
     }
 }
 
-/// A loop of timers, as the leader reports it.
+/// A timer method that keeps being made due at once by itself or by a cycle of timers, as the leader reports it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Looping {
     pub(crate) method: &'static str,
-    /// Whether the other timers cannot fire, because a node may run a version before 0.1.3.
+    /// Whether the loop keeps the other timers from firing. `Item::FireFairly` would prevent that, but cannot be used
+    /// while a node may run a version before 0.1.3.
     pub(crate) starves: bool,
 }
 
@@ -87,10 +93,11 @@ pub(crate) struct Alarm {
     pub(crate) may_fire_fairly: MayFireFairly,
 }
 
-/// The alarm's state during one lead.
+/// The alarm's state during one term as the leader.
 #[derive(Default)]
 struct Lead {
     timer_loop: TimerLoop,
+    /// Whether the next firing is an `Item::FireFairly`, which lets the other due timers run before a looping one.
     is_fair: bool,
     /// The group time at which a timer was last set to a past time. Its lateness counts from then.
     set_at: u64,
@@ -121,8 +128,8 @@ impl Alarm {
     async fn lead(&self) {
         let mut progress = self.applied.watch();
         let mut lead = Lead::default();
-        // No turn begins before the earlier entries are applied. `self.applied` keeps the channel open, so no wait
-        // for progress fails.
+        // Leader tasks start only after the entries of earlier terms are applied, so wait for those entries too.
+        // `self.applied` keeps the channel open, so no wait for progress fails.
         let term = self.node.term();
         drop(
             progress
@@ -138,7 +145,7 @@ impl Alarm {
                 self.fire(&mut lead).await;
                 continue;
             }
-            // A command may have ended the loop.
+            // No timer is due, so any loop of timers is over. A command may have ended it.
             lead.timer_loop = TimerLoop::default();
             self.judge_loop(&mut lead);
             let elapsed = async {
@@ -177,6 +184,7 @@ impl Alarm {
         }
         let mut fired = self.state.fired.lock().await;
         if self.state.tasks.is_stopping() {
+            // The node is shutting down. Leave the timers to the next leader, whose tasks will see their events.
             drop(fired);
             return pending().await;
         }
@@ -203,7 +211,7 @@ impl Alarm {
                 "timers fire, although a leader task has not started within {TASK_START:?}"
             );
         }
-        // A period that has not begun is due at time 0.
+        // A periodic timer whose first period has not begun counts as due at time 0, which is no real lateness.
         if let Some(late) = due
             .filter(|due| *due > 0)
             .and_then(|due| self.now().checked_sub(due.max(lead.set_at)))
@@ -219,7 +227,8 @@ impl Alarm {
             .timer_loop
             .on_fired(timers.last_firing, timers.next, took);
         self.judge_loop(lead);
-        // Each panic is undone with a copy of the state. Commands keep half of the time.
+        // A timer has panicked, and undoing that takes a copy of the state. Pause for as long as the firing took, so
+        // that commands get half of the time.
         if progress.borrow().timer_panics.0 != panics {
             pause = pause.max(took.min(MAX_WAIT));
         }
@@ -228,9 +237,10 @@ impl Alarm {
         }
     }
 
-    /// Publishes the loop or its end, and chooses the kind of the next firing.
+    /// Reports a loop of timers or its end in the shared state, and chooses the kind of the next firing.
     fn judge_loop(&self, lead: &mut Lead) {
         let repeat = lead.timer_loop.confirmed();
+        // Timers run in the order of their due times, so a loop that sets past times overtakes the other timers.
         let overtakes = repeat.is_some_and(|repeat| repeat.behind > 0);
         lead.is_fair = overtakes && (self.may_fire_fairly)();
         let starves = overtakes && !lead.is_fair;

@@ -1,5 +1,8 @@
 //! This node's member of one group: its peer sessions and its founding state.
 //!
+//! The founding protocol forms the group's first cluster, whose identity is a *charter*. Once the charter is established,
+//! members announce it to their peers with a *claim*.
+//!
 //! Any task can pass an input to the founding protocol, which handles it immediately under one
 //! lock. The outputs are queued for the [driver](super::driver).
 //!
@@ -71,12 +74,13 @@ use crate::{
 const MAX_ADMIN_REQUESTS: usize = 2;
 /// How long enough eligible members must be connected before a charter is proposed.
 const SETTLE: Duration = Duration::from_millis(500);
-/// How long to wait for answers before proposing, and for acceptances before pledging.
+/// How long to wait for answers before proposing, and for acceptances before giving a charter up with a *pledge*, the
+/// promise never to hold an entry of it.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a member that has accepted a charter resends its messages.
 const RESEND: Duration = Duration::from_secs(1);
-/// If the quorum duration jumps by more than this, the new value came from another member. Longer
-/// than the interval between two driver turns.
+/// A claim says how long its charter has had a quorum. That duration normally grows by the time between two turns of
+/// the driver, which is less than this. So a larger jump means that the value was learned from another member.
 const LEARNED: Duration = Duration::from_secs(60);
 
 /// This node's member of one group.
@@ -84,8 +88,10 @@ const LEARNED: Duration = Duration::from_secs(60);
 pub(crate) struct LocalMember {
     shared: Arc<GroupInner>,
     resolved: Arc<ResolvedOptions>,
+    /// Identifies this member from its start to its stop, and names its build.
     run: Run,
     core: Mutex<MemberState>,
+    /// Wakes the driver.
     news: Notify,
     /// The running replica, which serves incoming streams.
     serving: watch::Sender<Option<Arc<Replica>>>,
@@ -110,7 +116,8 @@ struct MemberState {
     outputs: VecDeque<Output>,
     notices: VecDeque<Notice>,
     roster: Roster,
-    /// The state of the local disk at startup.
+    /// What this member found on its disk at startup. Peers compare that with what the member has acknowledged, to
+    /// detect a disk that was rolled back to an older image.
     found: Option<DiskState>,
     /// Whether a peer has detected that the local disk was rolled back.
     rolled_back: bool,
@@ -118,10 +125,12 @@ struct MemberState {
     promises: DurabilityRecord,
     /// The claim with which this member announces its established charter.
     claim: Option<Claim>,
+    /// This member's own part in the choice of the leader and the voters, such as its preference for leading.
     standing: Standing,
     stance: Arc<Stance>,
     /// The peers' runs that have stopped, until the driver takes them.
     stopped_runs: VecDeque<(Run, End)>,
+    /// The options that this member and the voters have declared.
     declarations: Arc<Declarations>,
 }
 
@@ -156,8 +165,8 @@ pub(crate) enum Notice {
     },
     /// This member should become an observer.
     Retire {
-        /// Whether a leader has confirmed that the member has no place. Otherwise only a member without a
-        /// charter retires.
+        /// Whether a leader has confirmed that the member is outside the membership. Without that confirmation, the
+        /// member retires only if it holds no charter.
         is_released: bool,
     },
     /// This observer should become a writer, because a drain is undone.
@@ -244,6 +253,8 @@ impl LocalMember {
             };
             core.founding = Some(founding);
             core.outputs.extend(out);
+            // With several founders, the writers must first agree on one proposer. The empty set keeps this member from
+            // proposing until `set_backers` names the writers that back it.
             if self.resolved.founders > 1 {
                 core.send(Input::Backed(BTreeSet::new()));
             }
@@ -274,7 +285,8 @@ impl LocalMember {
         }
     }
 
-    /// The charter for the catalog. A key announces none until its directory has confirmed the founding.
+    /// The charter to announce in the catalog. A shard of a keyed group announces none until its key directory has
+    /// confirmed the founding.
     pub(crate) fn announced_charter(&self) -> Option<[u8; 16]> {
         let claim = self.claim().filter(|_| {
             self.shared
@@ -388,8 +400,8 @@ impl LocalMember {
         })
     }
 
-    /// Returns the timing for a new charter: the declared timing, or one derived from the round
-    /// trips to the nearest writers that could fill the seats. Among many writers, some always answer late.
+    /// Returns the timing for a new charter: the declared timing, or one derived from measured round trips. Only the
+    /// nearest writers count, as many as the group needs voters, because among many writers some always answer late.
     pub(crate) fn timing(&self) -> Timing {
         self.resolved.timing.unwrap_or_else(|| {
             let peer_sessions = self.peer_sessions();
@@ -503,6 +515,7 @@ impl LocalMember {
             }
             return;
         }
+        // The claim has appeared or has been withdrawn, so all peers must hear of it.
         let peer_sessions: Vec<PeerSession> = core.roster.sessions().cloned().collect();
         let withdrawn = Control::Withdrawn {
             group: self.group(),
@@ -544,6 +557,7 @@ impl LocalMember {
         self.core().roster.session_with(member).cloned()
     }
 
+    /// Returns the parts of this member that `witnesses` needs to put a query to the voters.
     pub(super) fn witness(&self) -> witnesses::Witness<'_> {
         witnesses::Witness {
             group: self.group(),
@@ -616,7 +630,8 @@ impl LocalMember {
         core.found = core.found.map(DiskState::forgotten);
     }
 
-    /// Makes this member's presence pass the check that has found `rollback`. Returns `false` if it cannot.
+    /// Raises the disk state that this member reports, so that peers no longer detect `rollback`. The driver does this
+    /// if a later leader already relies on the member. Returns `false` if there is no disk state with a charter.
     pub(crate) fn excuse(&self, rollback: Rollback) -> bool {
         let mut core = self.core();
         let found = core
@@ -650,8 +665,8 @@ impl LocalMember {
             .any(|peer_session| peer_session.announces() == Some(charter_id))
     }
 
-    /// Serves a stream until `replica` is stopped, replaced or withheld. The peer then opens a new stream.
-    /// Otherwise, a stopped replica would keep returning errors on the old stream forever.
+    /// Serves a stream until `replica` is stopped or replaced, or is in doubt and must not answer. The peer then opens
+    /// a new stream. Otherwise, a stopped replica would keep returning errors on the old stream forever.
     pub(crate) async fn while_served(
         &self,
         replica: &Arc<Replica>,

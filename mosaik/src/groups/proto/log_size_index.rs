@@ -55,7 +55,9 @@ impl LogSizeIndex {
         self.before(range.end).saturating_sub(start)
     }
 
-    /// Returns the start of the longest range that ends before `end` and takes at most `bytes`.
+    /// Returns the start of a range that ends before `end` and takes at most `bytes`. The start is
+    /// rounded up to a mark, so the range can be up to one step shorter than the longest such
+    /// range.
     pub(crate) fn tail(&self, end: u64, bytes: u64) -> u64 {
         let enough = self.before(end).saturating_sub(bytes);
         let position = self.marks.partition_point(|mark| mark.before < enough);

@@ -1,7 +1,9 @@
 //! Keeps a client connected while any of its handles exists, and for a while afterwards.
 //!
-//! A client has the handles of one `connect` at a time. A later `connect` takes a kept client only if a new client
-//! would reach the same group, so it sees no difference but the speed.
+//! A program may call `connect` for each request, and drop the handle afterwards. So the node *keeps* an unused client
+//! with its session, and lends it to the next `connect` with the same arguments. A client serves the handles of one
+//! `connect` at a time. It is reused only if a new client would reach the same group, so the caller sees no difference
+//! but the speed.
 //!
 //! Gain in the simulation `handle_for_each_request_costs_one_entry`: a request takes one log entry with a kept client,
 //! and four without.
@@ -41,9 +43,11 @@ const GOODBYE: Duration = Duration::from_secs(30);
 pub(crate) struct Connected {
     client: Arc<Client>,
     kept: Weak<KeptClients>,
-    /// Whether the client was online before these handles, and they have not asked about that yet.
+    /// Whether the client was already online when these handles got it, and they have not yet called `when` or
+    /// `events`. The first event stream may then have to repeat `Online`.
     is_news: AtomicBool,
-    /// An event stream ends only with its client.
+    /// Whether the handles have subscribed to events. Such a client is not kept, because an event stream ends only when
+    /// its client closes.
     has_events: AtomicBool,
     /// While this value lives, the node accepts the client's key as an operator's proof.
     _key: Arc<dyn Send + Sync>,
@@ -67,6 +71,7 @@ impl Connected {
     pub(crate) fn events(&self) -> Events {
         self.has_events.store(true, Ordering::Relaxed);
         let status = self.shared().status().subscribe();
+        // Handles that have seen a version of the state have had a call answered, so they know that they are online.
         match self.is_news.swap(false, Ordering::Relaxed)
             && self.shared().progress().get().is_none()
         {
@@ -98,7 +103,7 @@ impl fmt::Debug for Connected {
     }
 }
 
-/// The arguments of a `connect`.
+/// The arguments of a `connect`. A kept client is reused only for equal arguments.
 #[derive(PartialEq)]
 pub(crate) struct Purpose {
     pub(crate) group: GroupId,
@@ -115,7 +120,8 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Prepares a kept client for new handles. Returns `None` if a new client might fare otherwise.
+    /// Prepares a kept client for new handles. Returns `None` if the client has lost its leader, or if a new client
+    /// might reach another cluster or reject the members' tickets.
     fn renew(&self, options: &Options, peer_table: &PeerTable) -> Option<()> {
         let shared = &self.shared;
         let route = shared.routes().borrow().clone().ok()??;
@@ -127,13 +133,15 @@ impl Client {
         let others = catalog
             .iter()
             .filter_map(|entry| entry.group(shared.id())?.charter);
+        // After a recovery or in a split brain, members announce another charter, which a new client might choose.
         if others
             .chain(own)
             .any(|charter| charter != *route.charter_id().as_bytes())
         {
             return None;
         }
-        // Equal options can have other validators. The client may be on its way to the leader.
+        // Options that compare equal can still have different ticket validators, so check the tickets again. Check both
+        // the serving member and the leader, because the client may be about to move to the leader.
         let tickets = options.all_tickets();
         for peer in [route.leader().peer, leader.peer] {
             if !tickets.is_empty() && peer != shared.peer() {
@@ -141,6 +149,7 @@ impl Client {
             }
         }
         *lock(&self.dialer.tickets) = tickets;
+        // Like those of a new client, the new handles have seen no version and have made no calls.
         shared.progress().reset();
         shared.commands.reset();
         shared.queries.reset();
@@ -199,7 +208,8 @@ impl KeptClients {
         })
     }
 
-    /// Takes the latest client of this purpose, so that surplus clients grow old.
+    /// Reuses a kept client with this purpose. Takes the one that was used last, so that surplus clients expire. If
+    /// that client cannot be renewed, it closes.
     pub(crate) fn take(
         self: &Arc<Self>,
         purpose: &Purpose,
@@ -239,7 +249,7 @@ impl KeptClients {
         }
     }
 
-    /// Closes the clients that are due, and returns the time of the next client.
+    /// Closes the clients that have expired, and returns when the next one expires.
     fn sweep(&self) -> Option<Instant> {
         let mut state = lock(&self.state);
         let count = state.clients.partition_point(|(at, _)| *at <= rt::now());

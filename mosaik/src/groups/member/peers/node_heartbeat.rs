@@ -34,7 +34,8 @@ use crate::{
 /// Corresponds to twelve groups on one site.
 const BUSY_HEARTBEAT_RATE: u64 = 200;
 
-/// The node heartbeats that one quiesced group needs.
+/// The *watch* of one quiesced group: the node heartbeats that it needs, and the silence that it
+/// tolerates. Dropping this value does not end the watch; `NodeHeartbeats::watch` does.
 #[derive(Clone, Debug)]
 pub(crate) struct WatchGuard {
     pub(crate) local_member: Arc<LocalMember>,
@@ -92,6 +93,8 @@ impl NodeHeartbeats {
     /// Sets or removes the watch of a group.
     pub(crate) fn watch(&self, group: GroupId, watched: Option<WatchGuard>) {
         let mut all = lock(&self.watched);
+        // `run` waits for a notification only while there is no watch. Otherwise it sees the change
+        // in its next round.
         let wakes = all.is_empty() && watched.is_some();
         match watched {
             Some(watched) => all.insert(group, watched),
@@ -112,7 +115,8 @@ impl NodeHeartbeats {
     /// The peers to send heartbeats to.
     fn peers(&self) -> BTreeSet<PeerId> {
         let all = lock(&self.watched);
-        // Most groups have the same peers. To collect them would first sort all duplicates.
+        // Most groups have the same peers. `collect` would sort all those duplicates before it
+        // drops them, while `extend` inserts one peer at a time.
         let mut peers = BTreeSet::new();
         peers.extend(all.values().flat_map(|watched| &watched.peers));
         peers

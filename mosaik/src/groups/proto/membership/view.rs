@@ -1,4 +1,7 @@
-//! The planner's input: the membership, facts about each member, and the options.
+//! The input of the planner, which decides on changes of the voters, the learners and the leader.
+//!
+//! The leader describes its group in a `View`: the Raft membership, facts about each member, and
+//! the options.
 
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -110,14 +113,16 @@ pub(crate) enum Reach {
     Farther,
     #[default]
     Equal,
-    /// The member reaches the same voters, and for a while also a further voter, or a majority much faster.
+    /// The member reaches all voters that the leader reaches. For some time it has also reached one
+    /// more, or has reached a majority much faster.
     Better,
 }
 
-/// The position of a member that asks for placement.
+/// The zone and rank of a member that asks for *placement*, which spreads voters and leaders over
+/// nodes and zones. A node asks for that with `Builder::spread` or `Builder::zone`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Site {
-    /// A member without a zone shares its fate with no other member.
+    /// The nodes of one zone may fail together. A member without a zone is taken to fail alone.
     pub(crate) zone: Option<Arc<str>>,
     /// A hash of the group and the peer. Among equals, the lowest rank votes and leads.
     pub(crate) rank: u64,
@@ -150,7 +155,8 @@ pub(crate) struct Facts {
     pub(crate) site: Option<Site>,
     /// Whether the member has been live and caught up for [`STEADY_AFTER`](super::STEADY_AFTER).
     pub(crate) is_steady: bool,
-    /// Whether the member has all files beside its state. Always set in a group without files.
+    /// Whether the member has all files that the group keeps outside its state, such as the
+    /// segments of a durable topic. Always set in a group without files.
     pub(crate) is_complete: bool,
 }
 
@@ -320,24 +326,26 @@ impl View {
         self.facts.get(member).is_none_or(|facts| facts.is_complete)
     }
 
-    /// One of `voters` that answers, but lacks files. A member that leaves may have the last copy of those.
+    /// Returns one of `voters` that answers, but lacks files. Such a voter matters when another
+    /// member leaves, because that member may have the last copy of the files.
     pub(crate) fn incomplete_among(&self, voters: &BTreeSet<MemberId>) -> Option<MemberId> {
         (voters.iter().copied()).find(|voter| self.answers(voter) && !self.is_complete(voter))
     }
 
-    /// An unfit member has no preference, and so comes after a member that avoids the lead.
+    /// A member's preference for leading. An unfit member gets `None`, which sorts below `Avoid`.
     pub(crate) fn preference(&self, member: &MemberId) -> Option<Preference> {
         let facts = self.facts.get(member).filter(|facts| !facts.is_unfit);
         facts.map(|facts| facts.preference)
     }
 
-    /// How well a member is suited to lead. The links count before the preference.
+    /// How well a member is suited to lead; greater is better. Its connections to the voters count
+    /// before its preference.
     pub(crate) fn fitness(&self, member: &MemberId) -> (Reach, Option<Preference>) {
         let reach = self.facts.get(member).map(|facts| facts.reach);
         (reach.unwrap_or_default(), self.preference(member))
     }
 
-    /// Orders the members as leaders, best first.
+    /// A key that sorts members by their suitability as the next leader, best first.
     pub(crate) fn succession(&self, member: &MemberId) -> impl Ord + use<> {
         let site = self.site(member).filter(|_| self.is_placed());
         (

@@ -1,7 +1,8 @@
 //! Replaces the database with a copy of its live rows. The file shrinks, and its freed pages are gone.
 //!
-//! The copy is made step by step from one read transaction, while commits continue. Those commits are then repeated on the copy.
-//! Only the last of them, and the rename, hold the writer up.
+//! The copy is made step by step from one read transaction, while commits continue. Those commits collect in a *backlog*,
+//! and are then repeated on the copy in rounds. The writer waits only for the last round, and for the rename that puts
+//! the copy in the place of the database.
 //!
 //! Until the rename, the old database and the WAL have all commits. The copy is synced before the rename, and then has all
 //! commits by itself. No later commit is made until the new name is durable. So a power cut at any step loses nothing.
@@ -35,18 +36,21 @@ use crate::{
 const STEP_BYTES: usize = if cfg!(test) { 4 << 10 } else { 4 << 20 };
 /// The most commits that wait in memory for the copy, in bytes: 256 MiB.
 const MAX_BACKLOG: usize = 256 << 20;
-/// After this number of attempts to catch up, the writer waits for the rest.
+/// The most rounds in which the copy catches up while commits continue. The writer then waits while the rest of the
+/// backlog is copied.
 const MAX_ROUNDS: u32 = 8;
-/// On a disk with less than [`fs::COPY_RESERVE`], the copy may still take this part of the free space. Such a disk needs the rewrite most.
+/// On a disk with less free space than [`fs::COPY_RESERVE`], the copy may still grow to a sixteenth of the free space,
+/// because such a disk needs the rewrite most.
 const SMALL_PART: u64 = 16;
 
 /// A copy in progress.
 pub(super) struct Rewrite {
     copy: Database,
+    /// Shutting this gate makes all further operations on the copy's file fail.
     gate: Arc<FileGate>,
     /// The rows at the start, until all of them are copied.
     source: Option<ReadTransaction>,
-    /// Where the rows begin that are not copied yet.
+    /// Where the rows begin that are not copied yet. A key consists of a group's id and a log index.
     next: Bound<[u8; 40]>,
     /// The bytes of the entries in the copy.
     copied: usize,
@@ -61,7 +65,7 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Returns `None` if the backlog is too large.
+    /// Adds a commit. Returns `None` if the backlog becomes too large, which makes the rewrite fail as `Outpaced`.
     pub(super) fn with(mut self, change: &Change) -> Option<Self> {
         self.bytes += change.ops().iter().map(Op::size).sum::<usize>();
         self.changes.push(change.clone());
@@ -73,7 +77,7 @@ impl Redb {
     /// Takes the next step, and returns whether the rewrite is complete. After an error, the next call begins again.
     pub(super) fn advance_rewrite(&self) -> Result<bool, RewriteError> {
         let mut running = lock(&self.rewrite);
-        // After a close, the files may belong to another engine.
+        // Stop if the engine has closed or failed. After a close, the files may belong to another engine.
         lock(&self.database).clone()?;
         let step = || match running.take() {
             None if !lock(&self.commits).has_garbage => Ok(None),
@@ -117,6 +121,8 @@ impl Redb {
         })
     }
 
+    /// Copies the next rows, or else repeats the backlog on the copy. Returns `None` once the copy has replaced the
+    /// database.
     fn continue_rewrite(&self, mut rewrite: Rewrite) -> Result<Option<Rewrite>, RewriteError> {
         if let Some(source) = &rewrite.source {
             let rows = self.with(|_| read_rows(source, rewrite.next.as_ref()))?;
@@ -142,8 +148,9 @@ impl Redb {
             txn.commit().map_err(of_copy)?;
             return Ok(Some(rewrite));
         }
+        // This is the last round. `commits` stays locked until the switch, so the copy misses no commit.
         complete(&rewrite.copy, &commits, &backlog).map_err(of_copy)?;
-        // The next start makes this check too, when the old database is gone.
+        // Load the copy as the next start will. A fault must show now, while the old database still exists.
         let copied = rewrite.copy.begin_read().map_err(of_copy)?;
         tables::load(&copy_of(&self.path), &copied).map_err(of_copy)?;
         drop(copied);
@@ -154,14 +161,15 @@ impl Redb {
         Ok(None)
     }
 
-    /// Returns the old database.
+    /// Renames the copy over the database, wipes the WAL, and continues on the copy. Returns the old database.
     fn switch_to(
         &self,
         rewrite: Rewrite,
         commits: &mut Commits,
     ) -> Result<Arc<Database>, RewriteError> {
         let dir = fs::Dir::open(self.dir()).map_err(of_copy)?;
-        // After an error, the name may stand for either file. So the engine fails, and the next start finds out.
+        // After an error, it is unknown which of the two files has the database's name. So `with` disables the engine,
+        // and the next start opens whichever file it finds.
         let renamed = self.with(|_| {
             let renamed = fs::rename(&copy_of(&self.path), &self.path).and_then(|()| dir.sync());
             renamed.map_err(|error| Error::file(&self.path, error))?;
@@ -206,7 +214,7 @@ fn copy_of(database: &Path) -> PathBuf {
     database.with_added_extension("new")
 }
 
-/// The key of an entry, and the sealed entry.
+/// The key of a log entry, and the entry as it is stored, with its checksum.
 type Row = ([u8; 40], Vec<u8>);
 
 fn read_rows(source: &ReadTransaction, from: Bound<&[u8; 40]>) -> Result<Vec<Row>, Error> {
@@ -250,6 +258,7 @@ fn complete(copy: &Database, commits: &Commits, backlog: &Backlog) -> Result<(),
     Ok(txn.commit()?)
 }
 
+/// Wraps an error that ends only the rewrite, and leaves the database in use.
 fn of_copy(error: impl fmt::Display) -> RewriteError {
     RewriteError::Copy(error.to_string())
 }
