@@ -1,7 +1,14 @@
-//! Checks that a type keeps all of a text that was made without that type.
+//! Checks that a Rust type loses nothing when it reads JSON that it has not written itself, such as hand-written input.
+//! A misspelled field or a rounded number then causes an error, instead of vanishing.
 //!
 //! serde buffers the content of `tag`, `untagged` and `flatten`, so a deserializer cannot see what a type drops or
-//! rounds. This check compares the text with what the type writes back.
+//! rounds. This check therefore decodes the *given* text, encodes the value again, and compares the *written* text with
+//! the given one.
+//!
+//! The two texts can differ without a loss: an alias renames a field, a default is left out, or a set reorders its
+//! items. So a field that is not written back gets a *trial*, which decodes the text with another value in that field
+//! to see whether the type notices. A number that is not written back in its place is looked for in the rest of the
+//! text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +21,7 @@ use super::{
 };
 use crate::{compact::Order as _, schema::reader::Source};
 
+/// The advice in the error for a text that needs too many trials.
 const REMEDY: &str = "use the primary names of fields, leave out defaults, or send less at once";
 
 /// Fails if the type rejects the text, ignores a field, or changes a number.
@@ -43,11 +51,12 @@ pub(crate) fn check_exact(text: &str, rewrite: Rewrite) -> Result<(), String> {
     check.missing_numbers(&kept)
 }
 
-/// Like [`check_exact`], for a datum that consists of one leaf.
+/// Like [`check_exact`], for a message that travels entirely as JSON, which is a single string in postcard.
 pub(crate) fn check_exact_datum(bytes: &[u8], rewrite: Rewrite) -> Result<(), String> {
     check_exact(text_of(bytes)?, rewrite)
 }
 
+/// One walk through the given text, side by side with the written text.
 struct Check<'t> {
     written: &'t str,
     rewrite: Rewrite,
@@ -76,6 +85,8 @@ struct Place<'p, 't> {
 struct Spare<'t>(BTreeMap<String, Vec<&'t str>>);
 
 impl<'t> Check<'t> {
+    /// Compares a given value and its children with the written ones. An ignored field fails at once, while missing
+    /// numbers are collected and judged after the walk.
     fn value(&mut self, place: Place<'_, 't>) -> Result<(), String> {
         let (kept_items, kept_entries) = match place.kept.map(|node| &node.content) {
             Some(Content::Array(items, _)) => (&items[..], &[][..]),
@@ -131,7 +142,11 @@ impl<'t> Check<'t> {
         Ok(())
     }
 
-    /// An alias or an omitted default is not written back either, but the type notices another value there.
+    /// Whether the type ignores a field that it has not written back. `neighbours` is the number of fields that it has
+    /// written in the same object.
+    ///
+    /// An alias or an omitted default is not written back either. To tell the cases apart, the trial puts an odd value
+    /// into the field. The field is ignored only if the type accepts that text, and still writes the same as before.
     fn is_ignored(
         &mut self,
         path: &str,
@@ -156,6 +171,7 @@ impl<'t> Check<'t> {
         Ok(outcome.is_accepted)
     }
 
+    /// If the value is a number, with or without quotes, records whether it is written back in the same place.
     fn scalar(&mut self, place: Place<'_, 't>) {
         let number = digits(place.given);
         let Some(wanted) = normal_form(number) else {
@@ -236,12 +252,14 @@ impl<'t> Spare<'t> {
         false
     }
 
-    /// Judges a given number that is written nowhere. The type may also have omitted that number, or changed its form.
+    /// Whether a given number that is written nowhere counts as rounded. Its absence alone does not prove that, because
+    /// the type may have left the number out, or written it as something other than a number.
     fn shows_rounding(&self, place: &Place<'_, '_>) -> bool {
         let given = place.given.text;
         let is_replaced = place
             .kept
             .is_some_and(|kept| normal_form(digits(kept)).is_some());
+        // Another number in the same place proves a change. Without one, a number in quotes is accepted.
         if is_replaced || !matches!(place.given.content, Content::Word) {
             return is_replaced;
         }
@@ -251,7 +269,8 @@ impl<'t> Spare<'t> {
         };
         let floats = [nearest_f32(given), nearest_f64(given)];
         let is_integer = given.parse::<u64>().is_ok() || given.parse::<i64>().is_ok();
-        // Another form may have come by way of a float.
+        // The number was rounded if its nearest float is written elsewhere. If it fits neither a 64-bit integer nor an
+        // `f64`, it counts as rounded anyway, because the type may have read it as a float before changing its form.
         floats.into_iter().flatten().any(is_spare) || !is_integer && !fits_f64(given)
     }
 }
