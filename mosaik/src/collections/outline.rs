@@ -1,4 +1,7 @@
 //! Recovers the names, kinds and types of a store's collections from its schema.
+//!
+//! The CLI and the `dynamic` client need this, because they work with stores whose Rust types they were not compiled
+//! with.
 
 use std::fmt;
 
@@ -58,19 +61,23 @@ impl Outline {
             .collect()
     }
 
+    /// Describes the collection at `index`. `command` is the name of its write command, such as `prices.write`.
     fn new(store: &GroupSchema, index: usize, command: &str) -> Self {
-        // Both types are lists of the form `(first, rest)`. The stamps precede the snapshots.
+        // The store's keys and its state are both nested pairs of the form `(first, rest)`, with one item for each
+        // collection. The state has the store's stamps as an extra first item, hence `index + 1`.
         let keys = store.keys().and_then(|keys| keys.list_item(index));
         let snapshot = store
             .state()
             .and_then(|state| state.schema.list_item(index + 1));
+        // A collection's `State::Keys` is a marker type that names its kind, or a tuple that begins with that marker.
         let marker = keys.map(|keys| keys.part(&[0]).unwrap_or(keys));
         let kind = match marker {
             Some(marker) if snapshot.is_some() => marker.name().and_then(Kind::marked),
             _ => None,
         };
         let part = |path: &[usize]| snapshot.as_ref()?.part(path);
-        // The paths lead into `State::Snapshot`.
+        // The paths lead into each kind's `State::Snapshot`. A step selects a field of a tuple, or with 0 the item of a
+        // `Vec` or an `Option`. For example, a set is `(Stamp, Vec<T>)`, so `[1, 0]` is `T`.
         let (key, value, priority) = match kind {
             Some(Kind::Map | Kind::SortedMap) => (part(&[1, 0, 0]), part(&[1, 0, 2]), None),
             Some(Kind::Set) => (part(&[1, 0]), None, None),

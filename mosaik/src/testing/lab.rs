@@ -151,7 +151,8 @@ impl Lab {
 
     /// Sets [`Ctx::caller`](crate::Ctx::caller) for all later commands, and returns the previous caller.
     ///
-    /// The first caller is the groups' leader. Timers, deliveries and `then` always see that leader.
+    /// Until this method is called, the caller is the groups' leader. Timers, messages from outboxes and the `then` command of an
+    /// effect always see that leader as their caller.
     pub fn set_caller(&self, caller: PeerId) -> PeerId {
         std::mem::replace(&mut self.groups.inputs().caller, caller)
     }
@@ -264,6 +265,7 @@ impl Lab {
         })
     }
 
+    /// Returns the lab's group behind a handle. Panics if the handle is not from this lab.
     #[track_caller]
     pub(super) fn own<M>(&self, group: &Group<M>) -> Arc<SoloGroup> {
         let own = self
@@ -277,6 +279,7 @@ impl Lab {
         lock(&self.stores).insert(store.name().into(), store);
     }
 
+    /// The lab's time after `duration`, in milliseconds since 1970, rounded up.
     #[track_caller]
     fn after(&self, duration: Duration) -> u64 {
         let end = u128::from(self.groups.inputs().now) + duration.as_nanos().div_ceil(1_000_000);
@@ -284,6 +287,7 @@ impl Lab {
         end.expect("a group's clock ends with the year 9999")
     }
 
+    /// Moves the clock forward to `time`. The clock never goes back, even for an overdue timer.
     fn reach(&self, time: u64) {
         let mut inputs = self.groups.inputs();
         inputs.now = inputs.now.max(time);

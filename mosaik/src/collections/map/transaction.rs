@@ -1,4 +1,7 @@
-//! A map in a transaction.
+//! The methods of a map inside a transaction.
+//!
+//! They work on a draft, which is the transaction's own copy of the map. Each method says what it
+//! *reads*, because a concurrent change to that part of the map conflicts with the transaction.
 
 use std::{ops::RangeBounds, time::Duration};
 
@@ -43,6 +46,8 @@ macro_rules! map {
             fn read(&self, key: &K) -> Option<&Stamped<V>> {
                 self.draft.track_read(|now, base, read| {
                     let value = now.get(key);
+                    // A value that this transaction has written does not depend on other writers,
+                    // so looking at it does not count as a read.
                     if !value.is_some_and(|value| self.draft.is_own(value.stamp())) {
                         base.read_key(key, read);
                     }

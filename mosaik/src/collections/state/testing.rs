@@ -1,4 +1,7 @@
 //! Shared test helpers: a replica, and checks of the properties that hold for every state.
+//!
+//! A *state* is the contents of one collection. A *stamp* is the version number of a written value,
+//! and a *mark* is a stamp together with the history in which it was issued.
 
 use std::{
     fmt::Debug,
@@ -53,7 +56,7 @@ impl From<u8> for CollidingKey {
     }
 }
 
-/// The moment at which both clocks read `millis`.
+/// The moment at which both the group's clock and its uptime read `millis`.
 fn at(millis: u64) -> Moment {
     Moment {
         clock: millis,
@@ -78,7 +81,8 @@ pub(crate) fn spans_below<K: From<u8> + Clone + Debug>(end: u8) -> impl Strategy
     (bound(), bound())
 }
 
-/// Optional marks whose stamps are small enough to have been issued.
+/// The expected marks of a compare-and-exchange. Their stamps are small, so that some of them match
+/// a stored value.
 pub(crate) fn guesses() -> impl Strategy<Value = Option<Mark>> {
     let mark = |stamp: u64| Mark {
         origin: Origin::default(),
@@ -248,6 +252,8 @@ fn check_double_buffer<S: State>(writes: &[S::Write], choices: usize, expected: 
         buffer
             .write()
             .write(write.clone(), &mut ignored.edit(&mut stamps));
+        // Each write uses five bits. Bit 0 publishes the state. If bits 1 and 2 are set too, a
+        // reader holds on to that copy. Bits 3 and 4 together release all held copies.
         let choices = choices.rotate_right(5 * n);
         if choices & 1 != 0 {
             shown = buffer.share();
@@ -361,8 +367,8 @@ pub(crate) fn check_reads<S: State, P, F: PartialEq + Debug, O: PartialEq + Debu
     }
 }
 
-/// Runs a compare-and-exchange by value for a caller whose possibly stale replica holds `behind`.
-/// `ask` submits one attempt.
+/// Runs a compare-and-exchange that expects the value `current`. `behind` is the value in the
+/// caller's replica, which may be stale. `ask` submits one attempt.
 pub(crate) fn exchange<T: PartialEq + Clone>(
     behind: Option<&super::shared::Stamped<T>>,
     current: Option<&T>,
