@@ -11,8 +11,10 @@ pub(crate) struct Authorization {
     required: RequiredTickets,
     /// The catalog entry that was checked.
     entry: Entry,
+    /// When the tickets expire, if they do.
     until: Option<SystemTime>,
-    /// The revision of the keys. It is read before the check, so that no replacement is missed.
+    /// A number that changes whenever a validator's keys are replaced, or `None` if they never are.
+    /// It is read before the check, so that a replacement during the check causes another check.
     revision: Option<u64>,
 }
 

@@ -258,8 +258,8 @@ impl Jwt {
         }
     }
 
-    /// Checks the signature. The token's `kid` selects among the keys of sets. Other keys have no
-    /// id, and are always tried.
+    /// Checks the signature, and returns the payload. The token's `kid` selects among the keys of
+    /// sets. Other keys have no id, and are always tried.
     fn open(&self, token: &Unverified<'_>) -> Result<Vec<u8>, Fault> {
         let sets: Vec<_> = self.key_sets.iter().map(JwtKeySet::keys).collect();
         let mut keys: Vec<_> = (sets.iter().flat_map(|set| set.iter()))
@@ -325,7 +325,9 @@ impl TicketValidator for Jwt {
         let token = Unverified::parse(&ticket.data)?;
         let check = |text: &[u8]| self.validity(&self.read(&token, text, holder.peer())?, now);
         let opened = self.open(&token);
-        // A fetch cannot help a token that has expired, or that is meant for another validator.
+        // Report an unknown key, so that the application can fetch the key set again. That cannot
+        // help a token that has expired or is meant for another validator, so check the unverified
+        // claims first. The token is rejected either way.
         if let (Err(Fault::UnknownKey), Some(id)) = (&opened, token.key_id())
             && let Ok(Ok(_) | Err(Rejection::NotYet(_))) = token.claims().map(|text| check(&text))
         {

@@ -1,4 +1,7 @@
-//! Finds out whether the topic of `pub` or `sub` is durable, and gets the key of its group.
+//! Finds out whether the topic of `mosaik pub` or `mosaik sub` is durable, and if so, gets the secret of its group.
+//!
+//! Unless an option says that the topic is durable, both subcommands start on a volatile topic. They change over if a
+//! durable topic of that name appears in the catalog.
 
 use std::{cell::Cell, pin::pin};
 
@@ -52,9 +55,11 @@ impl TopicAccess {
     }
 }
 
-/// Runs the command for a volatile topic. Returns `None` once the topic turns out to be durable.
+/// Runs `volatile`, the subcommand's work for a volatile topic. Cancels it and returns `None` if the topic turns out to
+/// be durable, so that the caller can start again on the durable topic.
 ///
-/// The command sets the flag before it reads input or prints a datum. After that, a change of topics would hide that datums were not stored.
+/// `volatile` sets the flag in its argument before it reads input or prints a message. From then on, a durable topic
+/// causes an error, because changing over would hide that the earlier messages were not stored.
 pub(in crate::cli) async fn unless_durable<T>(
     network: &Network,
     topic: &str,
@@ -69,7 +74,7 @@ pub(in crate::cli) async fn unless_durable<T>(
             Some(catalog) = catalogs.next() => catalog,
             end = &mut volatile => return end.map(Some),
         };
-        // The command rests meanwhile, or it could succeed with nothing stored.
+        // `volatile` is not polled during this check. Otherwise it could report success although nothing was stored.
         if is_stored(network, &catalog, topic).await {
             break;
         }
@@ -82,6 +87,7 @@ pub(in crate::cli) async fn unless_durable<T>(
     Ok(None)
 }
 
+/// Waits until the catalog shows a node that stores the topic.
 async fn stored(network: &Network, topic: &str) {
     let mut catalogs = network.discovery().watch();
     while let Some(catalog) = catalogs.next().await {
@@ -92,6 +98,8 @@ async fn stored(network: &Network, topic: &str) {
     std::future::pending().await
 }
 
+/// Whether a node announces the group of this durable topic. Any group can have such a name, so its members are asked.
+/// If none answers, the group counts as a topic unless it is announced as a plain group.
 async fn is_stored(network: &Network, catalog: &Catalog, topic: &str) -> bool {
     let group = format!("{GROUP_PREFIX}{topic}");
     let id = GroupId::from_name(&group);
@@ -99,7 +107,8 @@ async fn is_stored(network: &Network, catalog: &Catalog, topic: &str) -> bool {
         && Box::pin(is_topic(network.groups(), &group)).await != Some(false)
 }
 
-/// The variables are read this late, so that a mistake in them does not concern a volatile topic.
+/// Reads the group's secret from the environment. This happens only once the topic is known to be durable, so that a
+/// mistake in the variables does not affect a volatile topic.
 fn key_of_variables() -> Result<Option<String>, clap::Error> {
     let mut command = without_blanks(GroupKey::augment_args(clap::Command::new("mosaik")));
     let matches = command.try_get_matches_from_mut(["mosaik"])?;

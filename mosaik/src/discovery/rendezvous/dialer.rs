@@ -1,4 +1,5 @@
-//! Dials the peers that sources have found.
+//! Dials the peers whose addresses this node has found, for example in its bootstrap list, on the
+//! LAN or in the DHT. The table in `proto::candidates` decides which peer to dial, and when.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,7 +11,8 @@ use crate::{
 
 /// How long the dialer sleeps when no dial is scheduled.
 const IDLE: Duration = Duration::from_secs(3600);
-/// The pause after a dial of an overloaded node, for each step of its patience.
+/// How long an overloaded node pauses after it starts a dial. The pause is multiplied by the node's
+/// patience, the factor by which it stretches its timeouts.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(500);
 
 /// Dials the peers that the candidate table chooses, until dropped.
@@ -24,7 +26,8 @@ pub(in crate::discovery) async fn run(shared: Arc<DiscoveryInner>) {
         if let Some(addr) = next {
             shared.leaving.spawn(dial(shared.clone(), addr));
             if shared.lag.is_overloaded() {
-                // This peer will probably introduce the other candidates, only later than usual.
+                // The dialed peer will probably introduce the other candidates, but under load that
+                // takes longer. Wait for it instead of adding more dials to the load.
                 rt::sleep(OVERLOAD_PAUSE * shared.lag.patience()).await;
             }
             continue;

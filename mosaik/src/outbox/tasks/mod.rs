@@ -1,6 +1,9 @@
 //! The leader tasks of a group with outboxes: one for each outbox, and one for upkeep and reports.
 //!
-//! The tasks retry by themselves and never fail, so the outage of a receiver or of an effect moves no lead.
+//! Normally, the leadership moves to another voter if a leader task keeps failing. These tasks retry by themselves
+//! instead of failing, so the outage of a receiver or of an effect causes no change of leader.
+//!
+//! `plan` lists and starts the tasks, and is the file to read first.
 
 mod attempts;
 mod audit;

@@ -127,10 +127,14 @@ impl<C> ClientBuilder<C> {
 ///
 /// A `Client<Method<Req, Res>>` has a single method. See [`Services::client`](crate::services::Services::client).
 pub struct Client<M = ()> {
+    /// Keeps the sessions with the servers open until the last clone and the last call are gone.
     lease: Opaque<Arc<Lease>>,
     target: Target,
     timeout: Option<Duration>,
+    /// Holds the metadata that each call carries.
     pub(super) extras: Extras,
+    /// The handlers that have led to this client's calls, if it acts for the caller of a handler. They are counted so
+    /// that a cycle of calls ends.
     pub(super) chain: Chain,
     methods: PhantomData<M>,
 }
@@ -257,6 +261,7 @@ impl Client {
         results::replies(self.clone().encode(call, false), self.known_servers())
     }
 
+    /// Prepares a call for its first attempt: finds the method, fixes the deadline, and encodes the request.
     async fn encode(self, call: Unencoded, is_stream: bool) -> Result<Request, CallError> {
         let Unencoded {
             name,
@@ -269,6 +274,7 @@ impl Client {
         let (method, declaration) =
             found.map_err(|why| failed(Failure::not_run(Cause::Misdeclared, why)))?;
         let timeout = self.timeout.or(declaration.options.timeout);
+        // A call from inside a handler continues that handler's chain. A long chain also passes its deadline on.
         let chain = self.chain.longer(Chain::current());
         let mut deadline = Deadline::after(timeout.unwrap_or(config.timeout));
         deadline.at = chain
@@ -278,6 +284,7 @@ impl Client {
         let encoded =
             rt::timeout_at(deadline.at, declaration.encode(request, Outcome::DidNotRun)).await;
         let encoded = encoded.unwrap_or_else(|_| Err(deadline.missed(Outcome::DidNotRun)));
+        // The call ends here, before the attempts that would record it in the trace and the metrics.
         if encoded.is_err() {
             let span = self.lease.0.span(trace.as_ref(), method);
             span.set_outcome(verdict(&encoded).name(), true);
@@ -451,6 +458,7 @@ impl<M> Client<M> {
         routes.explain(&routes.node.mesh.discovery.names())
     }
 
+    /// Clones the client with another type parameter.
     pub(crate) fn cast<N>(&self) -> Client<N> {
         Client {
             lease: self.lease.clone(),
@@ -462,8 +470,10 @@ impl<M> Client<M> {
         }
     }
 
-    /// The peer of `at`, or else the servers that the client does not exclude. A refused client has no routes, but its
-    /// calls must fail visibly.
+    /// The servers that `all` calls: the peer of `at`, or else each server that the client does not exclude.
+    ///
+    /// A client that was refused in `build` has no routes. It takes the servers from the catalog instead, so that `all`
+    /// yields an error for each of them and not an empty stream.
     fn known_servers(&self) -> Vec<PeerId> {
         let routes = &self.lease.0;
         let discovery = &self.lease.0.node.mesh.discovery;
