@@ -35,19 +35,19 @@ pub(super) async fn show(args: Show, interrupt: &Interrupt) -> anyhow::Result<En
         let report = found(&network, &args.group).await?;
         names::learn_members(&network, std::slice::from_ref(&report)).await;
         let schema = network.groups().schema_of(&report).await;
-        let text = match (args.json, schema) {
-            (true, schema) => {
-                let mut json = as_json(&report);
-                json["schema"] = schema.map_or(Value::Null, |schema| schema_as_json(&schema));
-                json.to_string()
-            }
-            (false, Ok(schema)) => format!("{}\n  {schema}", report.to_string().trim_end()),
-            (false, Err(why)) => {
-                note(format_args!("the schema is unknown: {why}"));
-                report.to_string()
-            }
-        };
-        print([names::below_ids(&text)])?;
+        if args.json {
+            let mut json = as_json(&report);
+            json["schema"] = schema.map_or(Value::Null, |schema| schema_as_json(&schema));
+            print([json.to_string()])?;
+            return Ok(End::Done);
+        }
+        let mut text = String::new();
+        report.write(&mut text, &names::known())?;
+        match schema {
+            Ok(schema) => text = format!("{}\n  {schema}", text.trim_end()),
+            Err(why) => note(format_args!("the schema is unknown: {why}")),
+        }
+        print([text])?;
         Ok(End::Done)
     })
     .await

@@ -1,8 +1,8 @@
 //! Adds the names of nodes to the output of commands.
 //!
 //! Operators know their nodes by name, but reports and errors hold only ids. A subcommand that has
-//! the id looks it up in [`known`] while it writes its output. Errors are the exception: many arrive
-//! from other nodes as finished text, so [`Sentence::decode`] has to find the ids in them.
+//! the id looks it up in [`known`] while it writes its output. Errors and notes are the exception:
+//! many arrive from other nodes as finished text, so [`Sentence::decode`] has to find the ids in them.
 
 use std::{sync::OnceLock, time::Duration};
 
@@ -12,7 +12,7 @@ use super::signal::End;
 use crate::{
     discovery::Discovery,
     groups::GroupReport,
-    id::{PeerId, PeerNames, Sentence},
+    id::{PeerNames, Sentence},
     network::{Builder, Network},
     rt,
 };
@@ -77,27 +77,4 @@ pub(super) fn after_lines(text: &str) -> String {
     let names = known();
     let lines = text.split('\n').map(|line| names.append_to(line));
     lines.collect::<Vec<_>>().join("\n")
-}
-
-/// Adds a line with the name below each line that begins with a full id. The members' notes get names too.
-pub(super) fn below_ids(text: &str) -> String {
-    let names = known();
-    let mut lines = Vec::new();
-    for line in text.split('\n') {
-        let is_note = line.starts_with("    ");
-        lines.push(if is_note {
-            names.append_to(line)
-        } else {
-            line.to_owned()
-        });
-        let peer = line
-            .split_whitespace()
-            .next()
-            .and_then(|word| word.parse::<PeerId>().ok());
-        if let Some(name) = peer.and_then(|peer| names.get(peer)) {
-            let indent = line.len() - line.trim_start().len() + 2;
-            lines.push(format!("{:indent$}name: {name}", ""));
-        }
-    }
-    lines.join("\n")
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::ask::Unanswered;
 use crate::{
     groups::common::note::Note,
-    id::{GroupId, PeerId},
+    id::{GroupId, PeerId, PeerNames},
     status::{suggest, text::escaped},
 };
 
@@ -331,6 +331,17 @@ impl GroupReport {
 
 impl fmt::Display for GroupReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, &PeerNames::default())
+    }
+}
+
+impl GroupReport {
+    /// Writes the report for an operator. Scripts read the line with a member's id, so its name gets a line of its own.
+    pub(crate) fn write(&self, f: &mut dyn fmt::Write, names: &PeerNames) -> fmt::Result {
+        let name_line = |peer: PeerId| match names.get(peer) {
+            Some(name) => format!("\n    name: {name}"),
+            None => String::new(),
+        };
         let best = self.best();
         let state = match best {
             Some(best) if best.online => "online",
@@ -357,11 +368,15 @@ impl fmt::Display for GroupReport {
             match &part.answer {
                 Ok(report) => {
                     report.member(f, self.behind(&part.peer))?;
+                    f.write_str(&name_line(part.peer))?;
+                    for note in &report.notes {
+                        write!(f, "\n    {}", names.append_to(note))?;
+                    }
                     if let Some(charter) = self.charter_of(report) {
                         write!(f, "\n    charter {charter}")?;
                     }
                 }
-                Err(why) => write!(f, "does not answer: {why}")?,
+                Err(why) => write!(f, "does not answer: {why}{}", name_line(part.peer))?,
             }
         }
         let best = best.map(|best| best.members.as_slice()).unwrap_or_default();
@@ -369,6 +384,7 @@ impl fmt::Display for GroupReport {
             if !self.parts.iter().any(|part| part.peer == place.peer) {
                 let role = if place.voter { "voter" } else { "learner" };
                 write!(f, "\n  {} {role}, not in the catalog", place.peer)?;
+                f.write_str(&name_line(place.peer))?;
             }
         }
         if self.lacks_voters() {
@@ -385,7 +401,7 @@ impl fmt::Display for GroupReport {
 
 impl MemberReport {
     /// Writes the part of the report that describes the group.
-    fn group(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn group(&self, f: &mut dyn fmt::Write) -> fmt::Result {
         if let Some(leader) = self.leader {
             write!(f, "\n  leader: {}", leader.short())?;
             if let Some(term) = self.term {
@@ -406,8 +422,8 @@ impl MemberReport {
         Ok(())
     }
 
-    /// Writes the part of the report that describes the member.
-    fn member(&self, f: &mut fmt::Formatter<'_>, behind: Option<u64>) -> fmt::Result {
+    /// Writes the rest of the line that begins with the member's id.
+    fn member(&self, f: &mut dyn fmt::Write, behind: Option<u64>) -> fmt::Result {
         write!(f, "{}", self.role)?;
         if self.leads() {
             write!(f, ", leads")?;
@@ -420,9 +436,6 @@ impl MemberReport {
         }
         if let Some(behind) = behind.filter(|behind| *behind > 0) {
             write!(f, ", {behind} entries behind")?;
-        }
-        for note in &self.notes {
-            write!(f, "\n    {note}")?;
         }
         Ok(())
     }
