@@ -349,7 +349,9 @@ impl Machine {
             let decoded = state.decode(&selection, window)?;
             let schema = schema.clone();
             Ok(Box::new(move || {
-                state.install(decoded);
+                // The schema says which state runs, so an export must see it change with the timers.
+                let _in_step = state.in_step();
+                decoded.install(state.timers.as_deref());
                 schemas.set_state(&schema);
             }))
         })

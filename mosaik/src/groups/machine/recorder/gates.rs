@@ -68,8 +68,8 @@ impl Gates {
         !self.has(Cause::Unjudged)
     }
 
-    /// Whether one cause holds. Use this to name the cause to a user, and the methods above to
-    /// decide what the replica may do.
+    /// Whether one cause holds. Use this where the response to a user depends on the cause, and the
+    /// methods above to decide what the replica may do by itself.
     pub(crate) fn has(&self, cause: Cause) -> bool {
         self.causes().contains(cause)
     }
