@@ -8,7 +8,7 @@ use tracing::debug;
 use super::{host::Host, timing::Measured};
 use crate::{
     groups::{
-        member::peers::{Awake, PeerTable, WatchGuard},
+        member::peers::{Awake, NeededHeartbeats, PeerTable},
         message::peer::Control,
         proto::{
             quiesce::{self, Event, Facts, Message, Output, Quiesce, Watch, millis},
@@ -194,7 +194,7 @@ impl Quiescence {
         let led = led.unwrap_or(timing);
         let min = led.election_min;
         let max = led.election_max;
-        let watched = (!watch.show.is_empty()).then(|| WatchGuard {
+        let watched = (!watch.show.is_empty()).then(|| NeededHeartbeats {
             local_member: host.member().clone(),
             peers: watch.show.iter().map(|member| member.peer).collect(),
             every: timing.heartbeat,

@@ -28,7 +28,7 @@ mod ticket_expiry;
 mod writers;
 
 pub(crate) use connection::PeerConnection;
-pub(crate) use node_heartbeat::{Awake, WatchGuard};
+pub(crate) use node_heartbeat::{Awake, NeededHeartbeats};
 pub(crate) use operator_proof::{OperatorSecret, SecretMismatch};
 pub(crate) use restore_files::RestoreRecord;
 pub(crate) use restore_mode::RestoreConfig;

@@ -37,7 +37,7 @@ const BUSY_HEARTBEAT_RATE: u64 = 200;
 /// The *watch* of one quiesced group: the node heartbeats that it needs, and the silence that it
 /// tolerates. Dropping this value does not end the watch; `NodeHeartbeats::watch` does.
 #[derive(Clone, Debug)]
-pub(crate) struct WatchGuard {
+pub(crate) struct NeededHeartbeats {
     pub(crate) local_member: Arc<LocalMember>,
     /// The peers to send heartbeats to.
     pub(crate) peers: BTreeSet<PeerId>,
@@ -52,7 +52,7 @@ pub(crate) struct WatchGuard {
 /// Tracks a node's quiesced groups and the heartbeat rate of its awake groups.
 #[derive(Debug, Default)]
 pub(crate) struct NodeHeartbeats {
-    watched: Mutex<VecMap<GroupId, WatchGuard>>,
+    watched: Mutex<VecMap<GroupId, NeededHeartbeats>>,
     changed: Notify,
     /// The total heartbeats per second of all awake groups.
     rate: Arc<AtomicU64>,
@@ -91,7 +91,7 @@ impl NodeHeartbeats {
     }
 
     /// Sets or removes the watch of a group.
-    pub(crate) fn watch(&self, group: GroupId, watched: Option<WatchGuard>) {
+    pub(crate) fn watch(&self, group: GroupId, watched: Option<NeededHeartbeats>) {
         let mut all = lock(&self.watched);
         // `run` waits for a notification only while there is no watch. Otherwise it sees the change
         // in its next round.

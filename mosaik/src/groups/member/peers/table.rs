@@ -12,7 +12,7 @@ use super::{
     PeerConnection,
     admission::Admissions,
     dial, idle,
-    node_heartbeat::{self, Awake, NodeHeartbeats, WatchGuard},
+    node_heartbeat::{self, Awake, NeededHeartbeats, NodeHeartbeats},
     operator_proof::{OperatorSecret, SecretMismatch},
     presences::Presences,
     restore_mode::{IsOperator, RestoreConfig, RestoreMode},
@@ -264,7 +264,7 @@ impl PeerTable {
     }
 
     /// Sends and monitors node heartbeats for a quiesced group. `None` ends the watch.
-    pub(crate) fn watch(&self, group: GroupId, watched: Option<WatchGuard>) {
+    pub(crate) fn watch(&self, group: GroupId, watched: Option<NeededHeartbeats>) {
         self.inner.beats.watch(group, watched);
     }
 
