@@ -21,6 +21,7 @@ use crate::{
         duty::{Duty, Record, Stage, duty},
         notes::Export,
     },
+    operator::Patience,
     rt::{self, Backoff, Instant, lock},
 };
 
@@ -367,7 +368,7 @@ impl Reconciler {
         ensure!(log.copy.is_none(), "its log is contradicted");
         let own_charter = log.charter.map(|charter| *charter.as_bytes());
         let own_end = log.last.map(|last| last.index);
-        let began = rt::now();
+        let patience = Patience::new(PATIENCE);
         let mut pause = RETRY;
         loop {
             // The catalog may still lack the key's hosts.
@@ -382,7 +383,7 @@ impl Reconciler {
                 // No export is needed: the same history continues with a quorum, and without this node.
                 return self.remove_data().await;
             }
-            ensure!(began.elapsed() < PATIENCE, "no leader confirms the removal");
+            ensure!(!patience.is_over(), "no leader confirms the removal");
             rt::sleep(pause.delay()).await;
         }
     }
