@@ -45,7 +45,7 @@ fn manifest(bytes: &[u8]) -> Option<()> {
         .ok()?
         .sealed()
         .unwrap();
-    assert!(unrepaired.ok().is_none_or(|it| it == sealed));
+    assert!(unrepaired.ok().is_none_or(|manifest| manifest == sealed));
     let parsed = Manifest::parse(&serde_json::to_vec(&sealed).unwrap()).ok()?;
     for saved in &parsed.groups {
         drop(saved.schema());

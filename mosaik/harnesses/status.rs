@@ -10,9 +10,11 @@ use crate::{
 };
 
 harness!("json", status, || {
-    let seed = node(1, |it| {
-        it.producers.push(producer("prices", u64::MAX, u64::MAX));
-        it.groups.push(bank(1));
+    let seed = node(1, |status| {
+        status
+            .producers
+            .push(producer("prices", u64::MAX, u64::MAX));
+        status.groups.push(bank(1));
     });
     vec![serde_json::to_vec(&seed.status).unwrap()]
 });
@@ -22,7 +24,7 @@ fn status(bytes: &[u8]) -> Option<()> {
     let again = serde_json::to_vec(&status).unwrap();
     assert_eq!(serde_json::from_slice::<Status>(&again).unwrap(), status);
     // With two nodes, the counters are added up.
-    let nodes = vec![node(1, |it| *it = status); 2];
+    let nodes = vec![node(1, |sample| *sample = status); 2];
     let text = as_text(&Survey { nodes }, usize::MAX);
     assert!(!text.contains(|c: char| c.is_control() && c != '\n'));
     Some(())
