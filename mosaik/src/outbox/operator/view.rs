@@ -99,7 +99,8 @@ pub enum OperatorError {
         "the hold on the outboxes of `{0}` has lapsed, or the group has changed its state or its outboxes"
     )]
     HoldLost(String),
-    /// The request does not fit the outbox, and has changed nothing. The text says why.
+    /// The request does not fit the outbox as it is now, and the text says why. If the outbox changed during an
+    /// operation of several steps, such as `skip_through`, the earlier steps stay in effect.
     #[error("{0}")]
     Unfit(String),
 }
