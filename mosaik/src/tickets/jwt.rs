@@ -449,7 +449,7 @@ impl JwtIssuer {
     /// Issues a ticket for `holder` that expires `valid_for` from now.
     ///
     /// # Errors
-    /// Fails if the token cannot be signed.
+    /// Fails if the token cannot be signed, if the claim `sub` is no string, or if the claim `nbf` is no number.
     pub fn issue(&self, holder: PeerId, valid_for: Duration) -> Result<AccessTicket, JwtError> {
         let now = Duration::from_millis(rt::unix_millis());
         let mut more = self.claims.clone();
@@ -460,7 +460,12 @@ impl JwtIssuer {
             Some(_) => return Err(JwtError::Signing("`sub` must be a string".into())),
             None => String::new(),
         };
-        let nbf = more.remove("nbf").and_then(|value| value.as_f64());
+        let nbf = match more.remove("nbf") {
+            Some(Value::Number(seconds)) => seconds.as_f64(),
+            None | Some(Value::Null) => None,
+            // Without the claim, the token would be valid at once.
+            Some(_) => return Err(JwtError::Signing("`nbf` must be a number".into())),
+        };
         let claims = Claims {
             sub,
             exp: Some(now.saturating_add(valid_for).as_secs_f64()),

@@ -303,6 +303,13 @@ fn issued_header_has_key_id_only_if_set() {
 }
 
 #[test]
+fn issuer_rejects_start_time_that_is_no_number() {
+    let dated = issuer().claim("nbf", "2030-01-01");
+    let error = dated.issue(key().peer(), MINUTE).unwrap_err();
+    assert!(error.to_string().contains("`nbf`"), "{error}");
+}
+
+#[test]
 fn damaged_token_is_refused_without_panic() {
     let good = issuer().issue(key().peer(), MINUTE).unwrap();
     for at in 0..good.data.len() {
