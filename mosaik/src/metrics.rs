@@ -28,27 +28,27 @@ pub const DISCOVERY_DEATHS: &str = "mosaik_discovery_deaths_total";
 /// Counter: peers whose clock was found ahead of ours.
 pub const DISCOVERY_CLOCK_SKEWS: &str = "mosaik_discovery_clock_skews_total";
 
-/// Counter: datums handed to the transport, once for each consumer.
+/// Counter: messages handed to the transport, once for each consumer.
 pub const STREAM_DATUMS_SENT: &str = "mosaik_stream_datums_sent_total";
-/// Counter: bytes of datums sent, including framing.
+/// Counter: bytes of messages sent, including framing.
 pub const STREAM_BYTES_SENT: &str = "mosaik_stream_bytes_sent_total";
-/// Counter: datums received.
+/// Counter: messages received.
 pub const STREAM_DATUMS_RECEIVED: &str = "mosaik_stream_datums_received_total";
-/// Counter: bytes of datums received, including framing.
+/// Counter: bytes of messages received, including framing.
 pub const STREAM_BYTES_RECEIVED: &str = "mosaik_stream_bytes_received_total";
 /// Counter: consumers disconnected because they stalled for too long.
 pub const STREAM_CONSUMERS_CUT: &str = "mosaik_stream_consumers_cut_total";
 /// Counter: subscriptions refused, on either side.
 pub const STREAM_REFUSALS: &str = "mosaik_stream_refusals_total";
-/// Counter: datums reported to a consumer as missed.
+/// Counter: messages reported to a consumer as missed.
 pub const STREAM_DATUMS_MISSED: &str = "mosaik_stream_datums_missed_total";
-/// Counter: datums that a producer dropped for a slow consumer, or for a share without members.
+/// Counter: messages that a producer dropped for a slow consumer, or for a share without members.
 pub const STREAM_DATUMS_DROPPED: &str = "mosaik_stream_datums_dropped_total";
-/// Counter: datums that a consumer dropped because it knew a greater fencing token.
+/// Counter: messages that a consumer dropped because it knew a greater fencing token.
 pub const STREAM_DATUMS_FENCED: &str = "mosaik_stream_datums_fenced_total";
-/// Counter: datums that a share gave up after all tries.
+/// Counter: messages that a share gave up after all tries.
 pub const STREAM_DATUMS_ABANDONED: &str = "mosaik_stream_datums_abandoned_total";
-/// Counter: datums that could not be decoded.
+/// Counter: messages that could not be decoded.
 pub const STREAM_DATUMS_UNDECODABLE: &str = "mosaik_stream_datums_undecodable_total";
 /// Counter: malformed messages from peers.
 pub const STREAM_MALFORMED: &str = "mosaik_stream_malformed_total";

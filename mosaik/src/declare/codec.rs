@@ -2,7 +2,7 @@
 
 use crate::schema::{Schema, SchemaError};
 
-/// The encoding of a topic's datums, or of a method's requests and answers. Both sides must choose alike.
+/// The encoding of a topic's messages, or of a method's requests and answers. Both sides must choose alike.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Codec {

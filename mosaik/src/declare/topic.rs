@@ -102,13 +102,13 @@ impl fmt::Display for Location {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Lag {
-    /// The producer's `send` waits, so no datum is lost in transit. A consumer that reads nothing
+    /// The producer's `send` waits, so no message is lost in transit. A consumer that reads nothing
     /// for [`stall`](TopicOptions::stall) is disconnected.
     #[default]
     Block,
-    /// The slowest consumer skips its oldest datums, and is notified of their number.
+    /// The slowest consumer skips its oldest messages, and is notified of their number.
     DropOldest,
-    /// The slowest consumer is disconnected at once. It returns to the newest datums when it reads
+    /// The slowest consumer is disconnected at once. It returns to the newest messages when it reads
     /// again, and is notified of the number that it missed.
     Disconnect,
 }
@@ -117,9 +117,9 @@ pub enum Lag {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopicOptions {
-    /// Datums buffered for the slowest consumer. Default 16,384, at least 1.
+    /// Messages buffered for the slowest consumer. Default 16,384, at least 1.
     pub capacity: usize,
-    /// Bytes buffered for the slowest consumer. Default 4 MiB; one datum always fits.
+    /// Bytes buffered for the slowest consumer. Default 4 MiB; one message always fits.
     pub capacity_bytes: usize,
     /// The policy for a full buffer. Default [`Lag::Block`].
     pub lag: Lag,
@@ -132,14 +132,14 @@ pub struct TopicOptions {
     /// The tickets that producers and consumers require of each other. Default: none. Tickets are
     /// not checked within one node.
     pub tickets: RequiredTickets,
-    /// The number of past datums that a new consumer receives, per key if the topic has keys. Default 0.
+    /// The number of past messages that a new consumer receives, per key if the topic has keys. Default 0.
     pub history: usize,
-    /// Memory for the history of all keys, in bytes. Beyond it the oldest datums go. Default 16 MiB.
+    /// Memory for the history of all keys, in bytes. Beyond it the oldest messages go. Default 16 MiB.
     pub history_bytes: usize,
     /// Memory of each share for the jobs of failing keys, in bytes. Each job counts 256 bytes more than its size.
     /// Beyond this reserve, such jobs take capacity from other keys. Default 64 MiB.
     pub reserve_bytes: usize,
-    /// The encoding of the datums. Default [`Codec::Automatic`].
+    /// The encoding of the messages. Default [`Codec::Automatic`].
     pub codec: Codec,
     /// The predicates that a producer applies to its consumers.
     pub(crate) producer_requires: Predicates,

@@ -37,9 +37,9 @@ pub(crate) fn network_digest(id: &NetworkId) -> [u8; 32] {
 /// The role of a peer in a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// The peer sends datums.
+    /// The peer sends messages.
     Producer,
-    /// The peer receives datums.
+    /// The peer receives messages.
     Consumer,
 }
 

@@ -23,9 +23,9 @@ use crate::{
     },
 };
 
-/// Appends datums in the schema of the topic's newest datum, or else in the declared schema. From [`Client::durable_publisher`].
+/// Appends messages in the schema of the topic's newest message, or else in the declared schema. From [`Client::durable_publisher`].
 ///
-/// A storing node first decodes each datum with the declared type, and computes its key.
+/// A storing node first decodes each message with the declared type, and computes its key.
 pub struct DurablePublisher {
     client: Client,
     topic: String,
@@ -43,23 +43,23 @@ pub struct DurableTopic {
     hosts: Hosts,
 }
 
-/// Reads each datum by the schema that it was stored in. From [`Client::durable_subscriber`].
+/// Reads each message by the schema that it was stored in. From [`Client::durable_subscriber`].
 pub struct DurableSubscriber {
     pub(crate) cursor: Cursor,
     schemas: Schemas,
 }
 
-/// A datum of a durable topic.
+/// A message of a durable topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredDatum {
-    /// The datum, or `{"undecoded":HEX}` if its schema does not describe it.
+    /// The message, or `{"undecoded":HEX}` if its schema does not describe it.
     pub value: Value,
     /// The position, after which a subscriber can resume.
     pub position: TopicPosition,
-    /// When the datum was stored, in milliseconds since 1970.
+    /// When the message was stored, in milliseconds since 1970.
     pub time_ms: u64,
-    /// Whether `value` is the datum itself, and not its undecoded bytes.
+    /// Whether `value` is the message itself, and not its undecoded bytes.
     pub is_decoded: bool,
 }
 
@@ -67,7 +67,7 @@ impl Client {
     /// Connects to a durable topic, which may be empty.
     ///
     /// # Errors
-    /// Fails if the topic is unknown, does not answer or refuses this node, or if no storing node can check datums.
+    /// Fails if the topic is unknown, does not answer or refuses this node, or if no storing node can check messages.
     pub async fn durable_publisher(&self, topic: &str) -> Result<DurablePublisher, Error> {
         let publisher = self.any_durable_publisher(topic).await?;
         if !publisher.producer.is_checked {
@@ -108,7 +108,7 @@ impl Client {
         })
     }
 
-    /// Reads a durable topic from a place on. Without `keys`, reads all datums. A known `name` continues at its committed position.
+    /// Reads a durable topic from a place on. Without `keys`, reads all messages. A known `name` continues at its committed position.
     ///
     /// # Errors
     /// Fails if the topic is unknown.
@@ -160,7 +160,7 @@ impl Client {
 }
 
 impl DurableTopic {
-    /// Reads from a place on. Without `keys`, reads all datums.
+    /// Reads from a place on. Without `keys`, reads all messages.
     pub fn subscriber(&self, place: Place, keys: &[String]) -> DurableSubscriber {
         self.open(place, keys, None)
     }
@@ -194,7 +194,7 @@ impl DurableTopic {
 }
 
 impl DurablePublisher {
-    /// The type of the datums.
+    /// The type of the messages.
     pub fn datum_type(&self) -> Type {
         Type::of(&self.schema)
     }
@@ -209,10 +209,10 @@ impl DurablePublisher {
         describe_topic(&self.schema, &self.description)
     }
 
-    /// Returns once a majority has synced the datum. Concurrent calls have no order.
+    /// Returns once a majority has synced the message. Concurrent calls have no order.
     ///
     /// # Errors
-    /// Fails if the datum does not fit, or is not acknowledged. The publisher stays usable.
+    /// Fails if the message does not fit, or is not acknowledged. The publisher stays usable.
     pub async fn send(&self, datum: &Input) -> Result<TopicPosition, Error> {
         self.store(datum, None).await
     }
@@ -246,7 +246,7 @@ impl DurablePublisher {
 }
 
 impl DurableSubscriber {
-    /// Waits for the next datum. Cancel-safe.
+    /// Waits for the next message. Cancel-safe.
     ///
     /// # Errors
     /// Fails as a typed consumer does, and stays in its place.
@@ -275,12 +275,12 @@ impl DurableSubscriber {
         }
     }
 
-    /// The last datum that was returned, skipped, or passed for its key. `None` until the topic has answered.
+    /// The last message that was returned, skipped, or passed for its key. `None` until the topic has answered.
     pub fn position(&self) -> Option<TopicPosition> {
         self.cursor.position
     }
 
-    /// Continues after datums that are dropped or lost. Returns `false` if the last error was of another kind.
+    /// Continues after messages that are dropped or lost. Returns `false` if the last error was of another kind.
     pub fn skip_gap(&mut self) -> bool {
         self.cursor.skip_gap()
     }

@@ -67,7 +67,7 @@ impl Error {
         self.kind
     }
 
-    /// Whether the call, the write or the datum has taken effect. After `DidNotRun`, a repetition is safe.
+    /// Whether the call, the write or the message has taken effect. After `DidNotRun`, a repetition is safe.
     pub fn outcome(&self) -> Outcome {
         self.outcome
     }

@@ -33,9 +33,9 @@ const RETRY: Duration = Duration::from_millis(200);
 /// The largest datum, in bytes: 15 MiB. The frame of its check may hold further datums.
 const MAX_DATUM: usize = MAX_FRAME - (1 << 20);
 
-/// Sends datums in the type of one of the topic's consumers, from [`Client::publisher`].
+/// Sends messages in the type of one of the topic's consumers, from [`Client::publisher`].
 ///
-/// A node with that type first decodes each datum, and computes its key.
+/// A node with that type first decodes each message, and computes its key.
 #[derive(Debug)]
 pub struct Publisher {
     client: Client,
@@ -45,7 +45,7 @@ pub struct Publisher {
     description: Description,
 }
 
-/// Reads each datum by the schema of its producer, from [`Client::subscriber`].
+/// Reads each message by the schema of its producer, from [`Client::subscriber`].
 #[derive(Debug)]
 pub struct Subscriber {
     consumer: Consumer<Bytes>,
@@ -65,7 +65,7 @@ impl Client {
     }
 
     /// Creates a [passive](crate::ConsumerBuilder::passive) consumer of a volatile topic, which slows no producer.
-    /// Without `keys`, it receives all datums.
+    /// Without `keys`, it receives all messages.
     pub fn subscriber(&self, topic: &str, keys: &[String]) -> Subscriber {
         let mut builder = self
             .network
@@ -175,16 +175,16 @@ impl Publisher {
         self.producer.when()
     }
 
-    /// Has the datum checked, and then sends it as [`Producer::send`] does.
+    /// Has the message checked, and then sends it as [`Producer::send`] does.
     ///
     /// # Errors
-    /// Fails if the datum does not fit, or if no consumer checks it within the timeout.
+    /// Fails if the message does not fit, or if no consumer checks it within the timeout.
     pub async fn send(&self, datum: &Input) -> Result<(), Error> {
         let datum = self.prepare(slice::from_ref(datum)).await.only()?;
         self.producer.send(datum).await.map_err(Error::of_send)
     }
 
-    /// Waits until the consumers have all datums.
+    /// Waits until the consumers have all messages.
     ///
     /// # Errors
     /// Fails as [`Producer::flush`] does.
@@ -226,10 +226,10 @@ impl Subscriber {
         self.consumer.when()
     }
 
-    /// Waits for the next datum, gap or change of producers. Cancel-safe.
+    /// Waits for the next message, gap or change of producers. Cancel-safe.
     ///
     /// # Errors
-    /// Fails if the consumer is refused or closed. [`ErrorKind::Unreadable`] concerns only one datum.
+    /// Fails if the consumer is refused or closed. [`ErrorKind::Unreadable`] concerns only one message.
     pub async fn recv(&mut self) -> Result<Event<Value>, Error> {
         if self.held.is_none() {
             self.held = self.consumer.next_event().await;

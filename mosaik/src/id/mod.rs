@@ -114,7 +114,7 @@ digest_id! {
 }
 
 digest_id! {
-    /// Identifies a topic: one typed stream of datums, independent of its producers and consumers.
+    /// Identifies a topic: one typed stream of messages, independent of its producers and consumers.
     TopicId, "mosaik/topic/1"
 }
 

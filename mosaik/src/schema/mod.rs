@@ -58,7 +58,7 @@ const MAX_NAME: usize = 256;
 /// Number of hexadecimal digits in the short form of a fingerprint.
 const SHORT_LEN: usize = 10;
 
-/// The wire layout of a datum.
+/// The wire layout of a message.
 ///
 /// A schema is traced from the type. If tracing is impossible, the author states a version instead.
 #[derive(Clone, Debug)]
@@ -373,13 +373,13 @@ impl Schema {
         }
     }
 
-    /// Decodes one datum to JSON, the way `serde_json::to_value` would have written it.
+    /// Decodes one message to JSON, the way `serde_json::to_value` would have written it.
     ///
     /// Bytes become arrays of numbers, as `serde_json` writes them. Integers beyond 64 bits become
     /// strings, as do map keys of other types.
     ///
     /// # Errors
-    /// Fails if the bytes are not exactly one datum of this schema, or exceed the depth or size
+    /// Fails if the bytes are not exactly one message of this schema, or exceed the depth or size
     /// limit. Also fails if the schema is stated by hand.
     pub fn to_json(&self, bytes: &[u8]) -> Result<serde_json::Value, SchemaError> {
         match &self.kind {
@@ -518,7 +518,7 @@ pub enum SchemaError {
     /// remove `schema = "v1"` from the declaration.
     #[error("data with a schema that is stated by hand, as `schema = \"v1\"`, cannot be decoded")]
     Opaque,
-    /// The bytes are not a datum of the schema. Its producer is faulty.
+    /// The bytes are not a message of the schema. Its producer is faulty.
     #[error("not a datum of the schema: {0}")]
     Datum(String),
     /// A type cannot read the values of another schema. The text names the change to undo or to give

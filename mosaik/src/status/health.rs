@@ -83,11 +83,11 @@ pub enum Alert {
     OutboxLags,
     /// A group refuses commands, because its outboxes are full.
     OutboxFull,
-    /// A durable topic refuses datums.
+    /// A durable topic refuses messages.
     TopicFull,
     /// A named consumer or a share of a durable topic is far behind.
     TopicLags,
-    /// A durable topic lacks datums that a reader needs.
+    /// A durable topic lacks messages that a reader needs.
     DatumsLost,
     /// A member of a durable topic lacks segments, or cannot write them.
     SegmentsMissing,

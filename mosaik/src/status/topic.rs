@@ -23,33 +23,33 @@ pub(crate) fn split_feed(name: &str) -> Option<(&str, &str)> {
 pub struct TopicStatus {
     /// The topic's name.
     pub name: String,
-    /// The offset of the oldest datum. Exceeds `last` if the topic is empty.
+    /// The offset of the oldest message. Exceeds `last` if the topic is empty.
     pub first: u64,
-    /// The offset of the latest datum.
+    /// The offset of the latest message.
     pub last: u64,
-    /// The size of the retained datums, in bytes.
+    /// The size of the retained messages, in bytes.
     pub bytes: u64,
     /// The part of `bytes` that the slowest named consumer or share still needs.
     pub needed_bytes: u64,
     /// The limit of `bytes`.
     pub retain_bytes: u64,
-    /// The time for which datums are kept, in milliseconds.
+    /// The time for which messages are kept, in milliseconds.
     pub retain_millis: u64,
-    /// Whether retention drops datums that a named consumer or a share still needs.
+    /// Whether retention drops messages that a named consumer or a share still needs.
     pub drops_oldest: bool,
     /// The options for which this node's program declares less than the topic has. Only an operator lowers a limit.
     pub declared_lower: Vec<String>,
     /// The number of segments.
     pub segments: u64,
-    /// Whether the topic has refused the latest datums, and still has no room for them.
+    /// Whether the topic has refused the latest messages, and still has no room for them.
     pub is_full: bool,
-    /// Why no majority can write segments. The topic then refuses datums.
+    /// Why no majority can write segments. The topic then refuses messages.
     pub stall: Option<String>,
     /// Why producers have to wait.
     pub throttle: Option<String>,
     /// The number of named consumers.
     pub consumers: u64,
-    /// All shares, and the 32 named consumers that are stalled or furthest behind. The reader that needs the oldest datum comes first.
+    /// All shares, and the 32 named consumers that are stalled or furthest behind. The reader that needs the oldest message comes first.
     pub readers: Vec<TopicReader>,
     /// This member's files.
     pub files: TopicFiles,
@@ -74,15 +74,15 @@ pub struct TopicReader {
     pub name: String,
     /// Whether the reader is a share.
     pub is_share: bool,
-    /// The reader needs no datum up to this offset.
+    /// The reader needs no message up to this offset.
     pub offset: u64,
-    /// The number of datums that a consumer has not committed, or of a share's open jobs.
+    /// The number of messages that a consumer has not committed, or of a share's open jobs.
     pub backlog: u64,
     /// Whether the reader still needs over half of `retain_bytes`.
     pub lags_by_bytes: bool,
-    /// Whether the reader needs a datum that is older than `retain`, or than half of `retain` if the topic drops the oldest.
+    /// Whether the reader needs a message that is older than `retain`, or than half of `retain` if the topic drops the oldest.
     pub lags_by_age: bool,
-    /// The number of datums in a consumer's backlog that are gone, or of all jobs that a share has missed.
+    /// The number of messages in a consumer's backlog that are gone, or of all jobs that a share has missed.
     pub missed: u64,
     /// Whether a share has missed a job within the last hour.
     pub has_missed_lately: bool,

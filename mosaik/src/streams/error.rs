@@ -2,36 +2,36 @@
 
 use std::fmt;
 
-/// Why a datum was not sent or not delivered.
+/// Why a message was not sent or not delivered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
     /// The network is shut down. Build a new network to continue.
     #[error("the producer is closed: its network is shut down")]
     Closed,
-    /// The handle was refused at creation. The message explains the remedy.
+    /// The handle was refused at creation. The error's text explains the remedy.
     #[error("the producer was refused: {0}")]
     Refused(String),
-    /// The datum exceeds 16 MiB, fails to serialize, or would decode to a different value. The
-    /// message includes the cause, the topic and the datum's type.
+    /// The message exceeds 16 MiB, fails to serialize, or would decode to a different value. The
+    /// error's text includes the cause, the topic and the message's type.
     #[error("the datum cannot be sent: {0}")]
     Encode(String),
-    /// This number of datums has reached no consumer, or was not acknowledged in a share. Only
+    /// This number of messages has reached no consumer, or was not acknowledged in a share. Only
     /// [`Producer::flush`](super::Producer::flush) and closing a sink return it.
     ///
-    /// A job counts once for each share that has [abandoned](super::Producer::abandoned) it. If any datum counts,
+    /// A job counts once for each share that has [abandoned](super::Producer::abandoned) it. If any message counts,
     /// so do the jobs that [`Unacknowledged`](Self::Unacknowledged) would report.
     ///
-    /// Outside shares, a datum counts if consumers were connected when it was sent, but all of them left or timed
-    /// out without acknowledging it. A datum received by at least one consumer does not count.
+    /// Outside shares, a message counts if consumers were connected when it was sent, but all of them left or timed
+    /// out without acknowledging it. A message received by at least one consumer does not count.
     /// Neither do:
     ///
-    /// - Datums sent while no consumer was connected, which `online_when = 0` permits.
-    /// - Datums missed only by consumers that were cut or skipped for being slow. Such a consumer sees
+    /// - Messages sent while no consumer was connected, which `online_when = 0` permits.
+    /// - Messages missed only by consumers that were cut or skipped for being slow. Such a consumer sees
     ///   [`Event::Lagged`](super::Event::Lagged) when it reconnects.
     #[error("{0} datum(s) reached no consumer, or no worker has completed them")]
     Undelivered(u64),
-    /// This number of datums waits in a share that has had no member for the topic's `stall`. The next
+    /// This number of messages waits in a share that has had no member for the topic's `stall`. The next
     /// member receives them. Only `flush` and closing a sink return this error.
     #[error("{0} datum(s) wait in a share without members: start a worker, and flush again")]
     Unacknowledged(u64),
@@ -40,7 +40,7 @@ pub enum SendError {
     Fenced,
 }
 
-/// Why a datum could not be sent immediately. Contains the datum if a retry may succeed.
+/// Why a message could not be sent immediately. Contains the message if a retry may succeed.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TrySendError<T> {
@@ -53,7 +53,7 @@ pub enum TrySendError<T> {
 }
 
 impl<T> TrySendError<T> {
-    /// The datum, if it could be sent later.
+    /// The message, if it could be sent later.
     pub fn into_datum(self) -> Option<T> {
         match self {
             Self::Full(datum) | Self::Offline(datum) => Some(datum),
@@ -96,7 +96,7 @@ pub enum RemoveShareError {
     HasWorkers(usize),
 }
 
-/// Why there will be no more datums.
+/// Why there will be no more messages.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecvError {
@@ -108,14 +108,14 @@ pub enum RecvError {
     Refused(String),
 }
 
-/// Why there is no datum now.
+/// Why there is no message now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TryRecvError {
-    /// No datum is available yet. Try again, or wait with `recv`.
+    /// No message is available yet. Try again, or wait with `recv`.
     #[error("no datum has arrived")]
     Empty,
-    /// No more datums will arrive.
+    /// No more messages will arrive.
     #[error(transparent)]
     Closed(#[from] RecvError),
 }

@@ -22,16 +22,16 @@ pub struct ChannelInfo {
     pub peer: PeerId,
     /// The current connection state.
     pub state: ChannelState,
-    /// Datums sent or received since the channel connected.
+    /// Messages sent or received since the channel connected.
     pub datums: u64,
-    /// Bytes sent or received, including 4 bytes of framing per datum.
+    /// Bytes sent or received, including 4 bytes of framing per message.
     pub bytes: u64,
-    /// For a producer, the number of unacknowledged datums. For a consumer, the bytes received but
+    /// For a producer, the number of unacknowledged messages. For a consumer, the bytes received but
     /// not yet consumed.
     pub lag: u64,
     /// Round-trip time of the connection. `None` for a local channel or before the first sample.
     pub rtt: Option<Duration>,
-    /// Whether the last datums travelled over [TCP](crate::Builder::tcp).
+    /// Whether the last messages travelled over [TCP](crate::Builder::tcp).
     pub is_tcp: bool,
 }
 
@@ -46,7 +46,7 @@ pub enum ChannelState {
     /// The connection is lost; the position is kept for a while.
     Reconnecting,
     /// The consumer stalled for too long, so it is notified and disconnected. For a limited time it
-    /// can resume from the datums still buffered.
+    /// can resume from the messages still buffered.
     Cut,
     /// One side refused the subscription for the given reason. The consumer retries with back-off.
     Refused(String),

@@ -56,7 +56,7 @@ impl Lab {
             .map_err(|why| stuck(&outbox, why))
     }
 
-    /// Returns all datums that were [delivered](Self::deliver) to a durable topic, oldest first.
+    /// Returns all messages of a durable topic that outboxes have [delivered](Self::deliver) to it, oldest first.
     #[track_caller]
     pub fn published<T: DurableTopic>(&self) -> Vec<T> {
         let datums = lock(&self.datums);

@@ -8,23 +8,23 @@ use crate::{
     status::{Outcome, WriteError},
 };
 
-/// Why a datum is not acknowledged. Only after `InDoubt` and `Closed` may the topic have the datum.
+/// Why a message is not acknowledged. Only after `InDoubt` and `Closed` may the topic have stored it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AppendError {
     /// The topic has no room. The text names the consumer, the share or the disk.
     #[error("the topic is full: {0}")]
     Full(String),
-    /// The topic has taken no datums for its `command_timeout`. Try again.
+    /// The topic has taken no messages for its `command_timeout`. Try again.
     #[error("the datum was not stored: {0}")]
     Unavailable(String),
-    /// The answer is missing. Repeat the datum only with `send_once`.
+    /// The answer is missing. Repeat the message only with `send_once`.
     #[error("the datum may have been stored: {0}")]
     InDoubt(String),
     /// The producer's options or its type do not fit the topic.
     #[error("the producer was refused: {0}")]
     Refused(String),
-    /// The datum cannot be encoded, or is larger than [`MAX_DATUM`](super::MAX_DATUM).
+    /// The message cannot be encoded, or is larger than [`MAX_DATUM`](super::MAX_DATUM).
     #[error("the datum cannot be sent: {0}")]
     Encode(String),
     /// The network has shut down.
@@ -71,41 +71,41 @@ impl From<AppendError> for WriteError {
     }
 }
 
-/// Why a consumer cannot return its next datum. The consumer stays in its place, so the next `recv` tries again.
+/// Why a consumer cannot return its next message. The consumer stays in its place, so the next `recv` tries again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// Retention has dropped the next datum.
+    /// Retention has dropped the next message.
     #[error("retention has dropped the datums through offset {}; `skip_gap` continues after them", through.offset())]
     Dropped {
-        /// The last datum that is gone.
+        /// The last message that is gone.
         through: TopicPosition,
     },
-    /// No disk has the next datum, and an operator has accepted that loss.
+    /// No disk has the next message, and an operator has accepted that loss.
     #[error("the datums through offset {} are lost with their segment; `skip_gap` continues after them", through.offset())]
     Lost {
-        /// The last datum that is gone.
+        /// The last message that is gone.
         through: TopicPosition,
     },
-    /// No member that answers has a sound file with the next datum.
+    /// No member that answers has a sound file with the next message.
     #[error(
         "no member that answers has the segment with offsets {first} to {last}; see `mosaik status`"
     )]
     Missing {
-        /// The offset of the segment's first datum.
+        /// The offset of the segment's first message.
         first: u64,
-        /// The offset of its last datum.
+        /// The offset of its last message.
         last: u64,
     },
-    /// The position or the mark belongs to another topic, or to datums that a restore has undone.
+    /// The position or the mark belongs to another topic, or to messages that a restore has undone.
     #[error(
         "the position belongs to another history of the topic, such as the one before a restore; choose a new start"
     )]
     OtherHistory,
-    /// The consumer's type cannot read the next datum.
+    /// The consumer's type cannot read the next message.
     #[error("the datum at offset {} cannot be read: {why}; deploy a type that reads it, or give up this datum with `skip_gap`", position.offset())]
     Unreadable {
-        /// The position of that datum.
+        /// The position of that message.
         position: TopicPosition,
         /// The difference between the types.
         why: String,

@@ -37,7 +37,7 @@ use crate::compact::VecSet;
 /// Reads a `T` from the bytes of another version of `T`, as a consumer does.
 ///
 /// Fields and variants are matched by name. Use a resolver to test a changed type before a
-/// deployment, or to decode the datums of a raw consumer.
+/// deployment, or to decode the messages of a raw consumer.
 ///
 /// ```
 /// use mosaik::declare::{Resolver, Schema};

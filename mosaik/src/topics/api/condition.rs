@@ -14,7 +14,7 @@ pub struct TopicWhen {
 }
 
 impl TopicWhen {
-    /// Waits until the topic is online, and the handle has its start and its name. The handle then misses no datum that is sent
+    /// Waits until the topic is online, and the handle has its start and its name. The handle then misses no message that is sent
     /// later. If the handle is refused, this never completes, and `recv` returns the error.
     pub fn online(&self) -> impl Future<Output = ()> + Send + use<> {
         let group = self.group.clone();

@@ -20,13 +20,13 @@ use crate::{
 pub struct TopicView {
     /// The topic's name.
     pub topic: String,
-    /// The position before the oldest datum.
+    /// The position before the oldest message.
     #[serde(serialize_with = "as_text")]
     pub start: TopicPosition,
-    /// The position of the newest datum.
+    /// The position of the newest message.
     #[serde(serialize_with = "as_text")]
     pub end: TopicPosition,
-    /// The number of datums between both, including lost datums.
+    /// The number of messages between both, including lost messages.
     pub datums: u64,
     /// The size that counts towards `retain_bytes`.
     pub bytes: u64,
@@ -42,7 +42,7 @@ pub struct TopicView {
     pub consumers: Vec<ConsumerView>,
     /// The shares.
     pub shares: Vec<ShareView>,
-    /// The stored schemas. The schema of the newest datum comes last.
+    /// The stored schemas. The schema of the newest message comes last.
     pub schemas: Vec<SchemaView>,
 }
 
@@ -50,7 +50,7 @@ pub struct TopicView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct TopicLimits {
-    /// The time for which datums are kept. `u64::MAX` stands for no limit.
+    /// The time for which messages are kept. `u64::MAX` stands for no limit.
     pub retain_millis: u64,
     /// The most bytes that each member keeps, from 64 KiB to 1 TiB.
     pub retain_bytes: u64,
@@ -69,7 +69,7 @@ pub struct ConsumerView {
     /// The committed position.
     #[serde(serialize_with = "as_text")]
     pub position: TopicPosition,
-    /// The number of later datums, of any key.
+    /// The number of later messages, of any key.
     pub lag: u64,
 }
 
@@ -89,13 +89,13 @@ pub struct ShareView {
     pub is_paused: bool,
 }
 
-/// A type in which datums were stored.
+/// A type in which messages were stored.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct SchemaView {
-    /// The offset of its last datum.
+    /// The offset of its last message.
     pub last_offset: u64,
-    /// Whether its datums have keys.
+    /// Whether its messages have keys.
     pub has_key: bool,
     /// The type's definition, or why this version cannot read it.
     pub definition: String,
@@ -149,7 +149,7 @@ pub struct FileCheck {
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct DeadLetter {
-    /// The offset of the datum.
+    /// The offset of the message.
     pub offset: u64,
     /// The number of failed tries.
     pub failures: u32,
@@ -157,7 +157,7 @@ pub struct DeadLetter {
     pub reason: String,
     /// When the job was given up, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The datum. If its schema does not describe it, `{"undecoded": …}` holds its bytes in hexadecimal.
+    /// The message. If its schema does not describe it, `{"undecoded": …}` holds its bytes in hexadecimal.
     pub value: serde_json::Value,
 }
 
@@ -165,15 +165,15 @@ pub struct DeadLetter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Place {
-    /// Before the oldest datum.
+    /// Before the oldest message.
     Oldest,
-    /// After the newest datum.
+    /// After the newest message.
     Latest,
-    /// After this datum.
+    /// After this message.
     After(TopicPosition),
-    /// After the datum with this offset, in whichever history.
+    /// After the message with this offset, in whichever history.
     AfterOffset(u64),
-    /// Before the first datum that was stored at this time or later.
+    /// Before the first message that was stored at this time or later.
     Since(SystemTime),
 }
 

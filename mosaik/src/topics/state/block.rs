@@ -12,7 +12,7 @@ use crate::{
     wire,
 };
 
-/// The largest encoded datum of a durable topic, in bytes: 4 MiB.
+/// The largest encoded message of a durable topic, in bytes: 4 MiB.
 pub const MAX_DATUM: usize = 4 << 20;
 /// A block counts this many bytes more than its records, which covers its other fields.
 const BLOCK_COST: u64 = 128;

@@ -11,9 +11,9 @@ pub(crate) fn shortened(hash: blake3::Hash) -> Hash {
     std::array::from_fn(|at| hash.as_bytes()[at])
 }
 
-/// A datum, and by a chained hash all datums before it. The default precedes the first datum of any topic.
+/// A message, and by a chained hash all messages before it. The default precedes the first message of any topic.
 ///
-/// Store a position with serde, or as its text. After a restore, a topic gives the same offsets to other datums, and the hash
+/// Store a position with serde, or as its text. After a restore, a topic gives the same offsets to other messages, and the hash
 /// tells those apart.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TopicPosition {
@@ -25,7 +25,7 @@ pub struct TopicPosition {
 }
 
 impl TopicPosition {
-    /// The number of the datum. A topic's first datum has the offset 1, and no offset is left out.
+    /// The number of the message. A topic's first message has the offset 1, and no offset is left out.
     pub fn offset(&self) -> u64 {
         self.offset
     }
