@@ -327,7 +327,8 @@ macro_rules! collection {
             /// Otherwise `body` is called again.
             ///
             /// Returns the value from `body`. If `body` returns `None` or an `Err`, nothing is
-            /// written and the result is `None`.
+            /// written and the result is `None`. `Ok(Some(_))` means that a majority of the voters
+            /// has stored the writes, if there were any, on disk if the store is durable.
             ///
             /// See [`transaction`](super::transaction) for what counts as read.
             ///
@@ -337,13 +338,29 @@ macro_rules! collection {
             /// [`GroupError::Contended`] and writes nothing. See [`GroupError`] for other errors.
             /// After [`GroupError::Timeout`] the writes are still in flight. Their
             /// [outcome](crate::groups::Pending::outcome) is a `bool` that says whether they were
-            /// applied.
+            /// applied. A shutdown or an expired session also leaves the outcome unknown.
             ///
             /// # Cancel safety
             ///
             /// Dropping the future stops the retries. An attempt that was already sent may still be
             /// applied, as a whole and at most once. See [Timeouts](super::transaction#timeouts)
             /// for an example of how to learn the outcome instead.
+            ///
+            /// # Examples
+            ///
+            /// Transactions work alike on all collections. This one takes an item from a map's stock,
+            /// unless none is left:
+            ///
+            /// ```no_run
+            /// # async fn run(stock: mosaik::collections::MapWriter<u32, u64>) -> anyhow::Result<()> {
+            /// let reserve = stock.transaction(|stock| {
+            ///     let left = stock.get(&7)?.checked_sub(1)?;
+            ///     stock.insert(7, left);
+            ///     Some(())
+            /// });
+            /// let is_reserved = reserve.await?.is_some();
+            /// # Ok(()) }
+            /// ```
             #[doc(alias = "txn")]
             pub fn transaction<F, O>(
                 &self,

@@ -415,9 +415,30 @@ impl<M> Group<M> {
     /// Transfers leadership to a voter. Call this on the leader. [Placement](crate::Builder::spread) does not
     /// undo the transfer.
     ///
+    /// `Ok` means that this node knows `to` as the leader. If that is already so, the call succeeds
+    /// at once, on any member. A later election can still choose another leader.
+    ///
     /// # Errors
-    /// If this node is not the leader, or the peer is not a voter or does not take over in time. For a
-    /// voter that is absent or behind, the call fails with [`TransferError::NotReady`], and the lead stays.
+    ///
+    /// After [`TransferError::NotLeader`], [`TransferError::NotVoter`] or
+    /// [`TransferError::NotReady`], no transfer was started. You get `NotReady` for a voter that is
+    /// absent or behind.
+    ///
+    /// [`TransferError::TimedOut`] leaves the outcome unknown: the voter has not taken over within
+    /// 2 seconds, but may still do so. After that error or [`TransferError::Unavailable`], check
+    /// [`leader`](Self::leader) before you try again.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't stop a transfer that has started, so leadership may still move.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<M: mosaik::groups::StateMachine>(bank: mosaik::Group<M>, successor: mosaik::PeerId) -> anyhow::Result<()> {
+    /// bank.transfer_leadership(successor).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn transfer_leadership(&self, to: PeerId) -> Result<(), TransferError> {
         transfer::to_voter(&self.joined.shared, to).await
     }
@@ -440,9 +461,34 @@ impl<M> Group<M> {
     /// [`recover_after`](crate::groups::Options::recover_after). See
     /// [`Event::Refounded`](crate::groups::Event::Refounded).
     ///
+    /// `Ok` doesn't promise that every acknowledged command has survived. A command that only the
+    /// missing voters had stored is lost.
+    ///
     /// # Errors
-    /// If a quorum is connected, or no charter is founded within 30 seconds. Also if this node is no
-    /// writer. See [`RecoverError`].
+    ///
+    /// Fails with [`RecoverError::QuorumReachable`] if a quorum is connected, with
+    /// [`RecoverError::NotMember`] if this node only observes or follows, and with
+    /// [`RecoverError::Superseded`] if the group continues under another charter.
+    ///
+    /// If no descendant is founded within 30 seconds, you get [`RecoverError::TimedOut`], which
+    /// says what recovery was waiting for. That error and [`RecoverError::Closed`] leave the outcome
+    /// unknown, because a survivor may already be founding the descendant. Look at
+    /// [`explain`](Self::explain) before you call again.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future withdraws the request, but doesn't undo the steps that the survivors
+    /// have taken. As after a timeout, the descendant may still be founded.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<M: mosaik::groups::StateMachine>(bank: mosaik::Group<M>) -> anyhow::Result<()> {
+    /// // An operator has confirmed that the missing voters are gone for good.
+    /// bank.recover().await?;
+    /// bank.when().online().await;
+    /// # Ok(()) }
+    /// ```
     #[doc(alias("force new cluster", "disaster recovery"))]
     pub async fn recover(&self) -> Result<(), RecoverError> {
         self.joined.shared.recover().await

@@ -95,8 +95,31 @@ impl<M: StateMachine> GroupClient<M> {
     /// A command that returns an error does not undo the others. If a command panics, none is
     /// applied.
     ///
+    /// `Ok` means that a majority of the voters has stored the whole batch, on disk if the group is
+    /// durable.
+    ///
     /// # Errors
-    /// As [`execute`](Self::execute).
+    ///
+    /// Fails as [`execute`](Self::execute) does. A timeout, a shutdown or an expired session leaves
+    /// the outcome of the whole batch unknown. After [`GroupError::Timeout`], await
+    /// [`Pending::outcome`](crate::groups::Pending::outcome) instead of sending the batch again.
+    ///
+    /// A batch of more than 65,536 commands or about 16 MiB is not sent, and fails with
+    /// [`GroupError::TooLarge`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future doesn't withdraw the batch. Either all of it is applied once, or none of
+    /// it.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<M: mosaik::groups::StateMachine>(bank: mosaik::groups::GroupClient<M>, deposit: M::Command, fee: M::Command) -> anyhow::Result<()> {
+    /// let outputs = bank.execute_all([deposit, fee]).await?;
+    /// assert_eq!(outputs.len(), 2);
+    /// # Ok(()) }
+    /// ```
     pub async fn execute_all(
         &self,
         commands: impl IntoIterator<Item = M::Command>,

@@ -45,6 +45,14 @@ type Result<T> = std::result::Result<T, OperatorError>;
 /// A client of the outboxes of all groups. It keeps its connections, so make a new operator after a restore or a switch.
 ///
 /// Each method takes the name of the sending group, and fails with an [`OperatorError`].
+///
+/// # Errors and retries
+///
+/// [`OperatorError::Group`] means that a call to the sending or the receiving group has failed. If
+/// the method changes an outbox, its outcome is then unknown: a command that has timed out may
+/// still commit, and some methods send several commands. Look at the outbox with
+/// [`get`](Self::get), and repeat the call if it is still needed. Each command names the message
+/// or the position that the operator has seen, so a repeated command does no harm.
 pub struct Operator {
     pub(super) settings: Settings,
     connections: Mutex<VecMap<String, Arc<Connection>>>,
@@ -84,6 +92,12 @@ impl Operator {
     /// The outboxes of a group. Their receivers are asked too.
     ///
     /// Once an outbox to a keyed group has lanes, they appear in its place, with names such as `orders/7`. Each method takes such a name.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`OperatorError::Group`] if the sending group cannot be queried. A receiver that
+    /// doesn't respond is no error: its outbox has the condition [`Condition::Unreachable`]. The
+    /// call changes nothing, so it is always safe to retry.
     pub async fn list(&self, group: &str) -> Result<Vec<OutboxView>> {
         let mut all = self.connect(group).await?.list().await?.outboxes;
         let lanes = all.iter().map(|listed| split_lane(&listed.head.name));
@@ -99,11 +113,22 @@ impl Operator {
     }
 
     /// One outbox of a group.
+    ///
+    /// # Errors
+    ///
+    /// Fails as [`list`](Self::list) does, and with [`OperatorError::Unfit`] if the group has no
+    /// such outbox.
     pub async fn get(&self, group: &str, outbox: &str) -> Result<OutboxView> {
         Ok(self.find(group, outbox).await?.0)
     }
 
     /// Up to `most` queued messages, from the number `from` on.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`OperatorError::Unfit`] if the group has no such outbox, or if the outbox sends to
+    /// a keyed group and you have not named a lane. Fails with [`OperatorError::Group`] if the
+    /// sending group cannot be queried. The call changes nothing, so it is always safe to retry.
     pub async fn messages(
         &self,
         group: &str,
@@ -142,6 +167,14 @@ impl Operator {
     }
 
     /// Lets a blocked message run again, and returns its number. All replicas must have the corrected program.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`OperatorError::Unfit`] if the outbox doesn't exist, is not blocked, or has
+    /// changed during the call, or if its receiver cannot be asked whether it is blocked.
+    ///
+    /// [`OperatorError::Group`] leaves the outcome unknown; see
+    /// [Errors and retries](Self#errors-and-retries).
     pub async fn retry(&self, group: &str, outbox: &str) -> Result<u64> {
         let (view, at) = self.find(group, outbox).await?;
         let Condition::Blocked { number, .. } = view.condition else {
@@ -161,6 +194,16 @@ impl Operator {
 
     /// Gives a message up for good. On a link, that must be the next message for the receiver. An effect that is running may still
     /// succeed, but its `then` does not run. The outbox's `otherwise` gets the message.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`OperatorError::Unfit`] if the outbox doesn't exist or cannot skip this message,
+    /// for example because the message is not the receiver's next one, or because the outbox waits
+    /// for [`resume`](Self::resume). The error's text gives the reason.
+    ///
+    /// [`OperatorError::Group`] leaves the outcome unknown; see
+    /// [Errors and retries](Self#errors-and-retries). If the message is gone and the receiver is
+    /// still blocked, call [`retry`](Self::retry).
     pub async fn skip(&self, group: &str, outbox: &str, number: u64) -> Result<()> {
         let (view, at) = self.find(group, outbox).await?;
         // Messages that were skipped without the receiver leave a gap.
@@ -210,6 +253,16 @@ impl Operator {
     /// A waiting lane with `otherwise` can give its messages up too.
     ///
     /// The key may have applied some of them before it was deleted or lost its hosts.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`OperatorError::Unfit`] if the outbox is none of these kinds, doesn't hold the
+    /// message `last`, or has changed during the call. You also get that error if the group has not
+    /// yet switched to the schema that declares the outbox's `otherwise`.
+    ///
+    /// [`OperatorError::Group`] leaves the outcome unknown; see
+    /// [Errors and retries](Self#errors-and-retries). Messages are removed a page at a time, so
+    /// the oldest ones may be gone after either error.
     pub async fn skip_through(&self, group: &str, lane: &str, last: u64) -> Result<()> {
         let (view, _) = self.find(group, lane).await?;
         if !view.is_effect
@@ -242,6 +295,15 @@ impl Operator {
     }
 
     /// Lets a waiting link deliver from the message `first` on. The earlier messages are dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`OperatorError::Unfit`] if the outbox doesn't exist, doesn't wait, or has changed
+    /// during the call, or if it cannot resume at `first`. In the last case, the error's text gives
+    /// the range of numbers that you can use.
+    ///
+    /// [`OperatorError::Group`] leaves the outcome unknown; see
+    /// [Errors and retries](Self#errors-and-retries).
     pub async fn resume(&self, group: &str, outbox: &str, first: u64) -> Result<()> {
         let (view, at) = self.find(group, outbox).await?;
         if !matches!(view.condition, Condition::Waiting { .. }) {
@@ -271,6 +333,12 @@ impl Operator {
     }
 
     /// Releases the holds that a group has imported with a backup. Call this once all groups of that backup are restored.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`OperatorError::Group`] if a call to the group fails. The holds may then have been
+    /// released or not. It is safe to call again, because the call does nothing in a group without
+    /// such holds.
     pub async fn end_restore(&self, group: &str) -> Result<()> {
         if self.is_restoring(group).await? {
             self.connect(group)

@@ -39,6 +39,14 @@ impl Operator {
     /// Holds each outbox of these groups that sends to a group. Commands and effects continue. A group without such an outbox gets no command.
     ///
     /// States that are exported until [`Holds::release`] fit together. After their import, call [`end_restore`](Self::end_restore).
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`OperatorError::Group`] if a call to one of the groups fails, and with
+    /// [`OperatorError::Unfit`] if too many backups already hold a group's outboxes.
+    ///
+    /// After an error, some of the groups may have been held. Those holds are released in the
+    /// background, so you have nothing to clean up, and can call again.
     pub async fn hold(&self, groups: &[impl AsRef<str>]) -> Result<Holds, OperatorError> {
         let connecting = Vec::from_iter(groups.iter().map(|group| self.connect(group.as_ref())));
         let me = self.settings.groups.peer_table().mesh().discovery.me();

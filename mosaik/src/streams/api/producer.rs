@@ -110,8 +110,27 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// Connected and resuming consumers receive the message, so let the message say that its key has ended. New
     /// consumers receive nothing of the key. Otherwise this call is like [`send`](Self::send).
     ///
+    /// `Ok` means that the message is in this node's buffer, not that anyone has received it. Call
+    /// [`flush`](Self::flush) to wait for delivery.
+    ///
     /// # Errors
-    /// Fails as `send` does, and with [`SendError::Encode`] if the topic has no key.
+    ///
+    /// Fails as `send` does, and with [`SendError::Encode`] if the topic has no key. No error leaves
+    /// the outcome unknown: the message was not sent, and the key was not deleted.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future before it completes, the message is not sent, and the key stays in
+    /// the history.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run<Order: mosaik::serde::Serialize + Send + 'static>(orders: mosaik::Producer<Order>, cancelled: Order) -> anyhow::Result<()> {
+    /// // Consumers that connect later receive nothing of this order.
+    /// orders.delete_key(cancelled).await?;
+    /// # Ok(()) }
+    /// ```
     #[doc(alias = "tombstone")]
     pub async fn delete_key(&self, last: T) -> Result<(), SendError> {
         tokio::task::consume_budget().await;

@@ -184,10 +184,36 @@ impl<T: Serialize + 'static> DurableProducer<T> {
 }
 
 impl<T> DurableProducer<T> {
-    /// Waits for the messages that are in flight. A message whose `send` has returned needs no flush.
+    /// Waits for the messages that this producer and its clones have in flight.
+    ///
+    /// A message whose [`send`](Self::send) has returned needs no flush. Call this before a
+    /// shutdown, for example, if other tasks are still waiting in `send`, or if you have dropped
+    /// such a future.
+    ///
+    /// `Ok` means that a majority of the voters has synced each message that was in flight when the
+    /// flush was first polled. It says nothing about a message that had already failed by then.
     ///
     /// # Errors
-    /// Fails if one of those messages fails.
+    ///
+    /// Fails if one of those messages fails. **Any error leaves the outcome of the earlier messages
+    /// unknown,** because it describes only the last message. For example, if one batch ends in
+    /// [`AppendError::InDoubt`], the batch behind it fails with [`AppendError::Unavailable`], and
+    /// so does the flush. To retry safely, use [`send_once`](Self::send_once) from the first
+    /// attempt on.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe, because it only waits. The messages stay in flight, but a later
+    /// flush doesn't report those that have failed in the meantime.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(trades: mosaik::topics::DurableProducer<String>) -> anyhow::Result<()> {
+    /// // Other tasks may still be sending through clones of `trades`.
+    /// trades.flush().await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn flush(&self) -> Result<(), AppendError> {
         OptionFuture::from(self.batcher.last().map(Queued::stored))
             .await

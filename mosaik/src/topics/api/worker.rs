@@ -185,7 +185,30 @@ impl<T: DeserializeOwned> DurableWorker<T> {
 }
 
 impl<T> DurableWorker<T> {
-    /// Takes no more jobs, hands back the unseen jobs, and waits until the results of the rest are stored.
+    /// Leaves the consumer group without interrupting the jobs in progress.
+    ///
+    /// The worker takes no more jobs, and hands back those that the application has not seen. The
+    /// call then waits until each other job is acknowledged, dropped or timed out, and until the
+    /// topic has stored these results. So don't hold a job in the task that drains.
+    ///
+    /// The call returns no error, so its return doesn't prove that the results are stored. If no
+    /// leader confirms them within 5 seconds after the last job has ended, the worker logs a
+    /// warning and gives up. Those jobs may then run again, even if you have acknowledged them.
+    ///
+    /// # Cancel safety
+    ///
+    /// Draining starts when the future is first polled. If you drop the future after that, the
+    /// worker still takes no more jobs, and you can call `drain` again to wait for the rest.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mut worker: mosaik::topics::DurableWorker<String>) -> anyhow::Result<()> {
+    /// let job = worker.recv().await?;
+    /// job.ack();
+    /// worker.drain().await;
+    /// # Ok(()) }
+    /// ```
     pub async fn drain(&mut self) {
         self.intake.ended.get_or_insert(ReadError::Closed);
         self.intake.updates.close();
