@@ -10,7 +10,7 @@ pub(crate) const MAX_NAME: usize = 512;
 pub struct TopicInfo {
     /// The topic's name, from which `TopicId::from_name` derives the id.
     pub name: String,
-    /// The fingerprint of the datum's schema, if it has one.
+    /// The fingerprint of the messages' schema, if it has one.
     pub fingerprint: Option<[u8; 32]>,
 }
 
