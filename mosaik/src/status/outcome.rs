@@ -38,6 +38,7 @@ impl fmt::Display for Outcome {
 /// `AppendError`, a `CommitError` or a `CallError`.
 ///
 /// The outcome describes only the write that failed. If a handler makes several writes, the earlier ones stay applied.
+/// A durable producer's `send_all` and `flush` count as several writes, so don't repeat them because of the outcome.
 /// Converting a `GroupError::Timeout` stops the retries of its command, which may still be applied once.
 ///
 /// # Examples

@@ -121,8 +121,8 @@ impl<T: Serialize + 'static> DurableProducer<T> {
     /// # Errors
     ///
     /// Stops at the first error. The topic then has a prefix of the stream, without a gap, but the
-    /// error doesn't say how long that prefix is. For an import that you can repeat, use
-    /// [`send_once`](Self::send_once).
+    /// error doesn't say how long that prefix is. Its [`outcome`](AppendError::outcome) describes only
+    /// the message that failed. For an import that you can repeat, use [`send_once`](Self::send_once).
     ///
     /// # Cancel safety
     ///
