@@ -49,10 +49,12 @@ impl MemberTask {
         if self.resolved.durable && self.resolved.options.kind.0 == GroupKind::Plain {
             tasks.spawn(self.count_as_loading());
         }
+        // This member may replace one that has failed, which then stops counting as loading.
+        self.node.has_failed.send_replace(());
         tasks.spawn(self.run().instrument(span));
     }
 
-    /// Holds the node's handlers and tasks back from this call on, until the member has loaded its files, has ended,
+    /// Holds the node's handlers and tasks back from this call on, until the member has loaded its files, has left,
     /// or is ignored by the program.
     fn count_as_loading(&self) -> impl Future<Output = ()> + use<> {
         let loading = self.node.peer_table.mesh().loading.clone();
@@ -60,6 +62,8 @@ impl MemberTask {
         let mut changes = self.shared.status().subscribe();
         let mut ignored = loading.ignored.subscribe();
         let name = self.shared.name().to_owned();
+        let node = self.node.clone();
+        let shared = self.shared.clone();
         async move {
             let is_over = |status: &GroupStatus| {
                 if matches!(status.unavailable, Some(Unavailable::Ticket { .. })) {
@@ -70,10 +74,17 @@ impl MemberTask {
                 }
                 !status.local_state.is_loading() || matches!(status.phase, Phase::Ended(_))
             };
-            // A closed channel also means that the member has ended.
+            let is_loaded = async {
+                // `shared` owns the sender, so the channel stays open.
+                let _ = changes.wait_for(is_over).await;
+                if has_failed_to_load(&shared) {
+                    // The handle stays empty, although the files have values. Waiting is safer than serving from it.
+                    node.failure_forgotten(&shared).await;
+                }
+            };
             tokio::select! {
                 biased;
-                _ = changes.wait_for(is_over) => {}
+                () = is_loaded => {}
                 _ = ignored.wait_for(|names| names.contains(&name)) => {}
             }
         }
@@ -156,8 +167,14 @@ impl MemberTask {
     /// Waits for the tickets that the group requires, and then for its storage. The group's status names what is
     /// missing. Without its tickets, the peers would refuse the node, and the node would found a separate group.
     async fn storage(&self) -> Option<Storage> {
-        let denied =
-            |Denial { class, why, .. }| self.shared.wait_for(Unavailable::Ticket { class, why });
+        let denied = |Denial { class, why, .. }| {
+            // The files may hold acknowledged commands, so the other members must not take this voter for lost.
+            let sickness = self.sickness(format!("no ticket: {why}"));
+            if sickness.has_values {
+                self.set_sickness(Some(sickness));
+            }
+            self.shared.wait_for(Unavailable::Ticket { class, why });
+        };
         let mesh = self.node.peer_table.mesh();
         mesh.own_tickets(&self.resolved.member_tickets, denied)
             .await;
@@ -290,6 +307,16 @@ impl MemberTask {
             Err(ending) => ending,
         }
     }
+}
+
+/// Whether a member has ended because it cannot read its files.
+fn has_failed_to_load(shared: &GroupInner) -> bool {
+    let is_loading = shared.status().borrow().local_state.is_loading();
+    is_loading
+        && matches!(
+            *shared.routes().borrow(),
+            Err(CloseReason::Stopped(_) | CloseReason::Refused(Refusal::StoredTypes { .. }))
+        )
 }
 
 /// Checks the name of a group that has no log yet. Older versions have stored logs under any name.

@@ -114,7 +114,7 @@ pub(crate) struct Node {
     kept: Arc<KeptClients>,
     /// The members and clients that were refused or have stopped for good, until the program makes another.
     pub(crate) failed: Mutex<VecMap<(GroupId, Side), Arc<GroupInner>>>,
-    /// Notified once the handle of a failed member shows the reason.
+    /// Notified once the handle of a failed member shows the reason, and when such a member is replaced or erased.
     pub(crate) has_failed: watch::Sender<()>,
     /// Whether the program has joined a durable group that declares `recover_after`.
     has_recovery_timeout: AtomicBool,
@@ -322,6 +322,17 @@ impl Node {
     /// Keeps a handle that has failed in the node's status, so that the node is not ready without its group.
     pub(crate) fn note_failed(&self, shared: &Arc<GroupInner>, side: Side) {
         lock(&self.failed).insert((shared.id(), side), shared.clone());
+    }
+
+    /// Waits until a failed member has been replaced by a new one, or its data has been erased.
+    pub(super) async fn failure_forgotten(&self, member: &Arc<GroupInner>) {
+        let is_forgotten = |(): &()| {
+            let failed = lock(&self.failed);
+            let listed = failed.get(&(member.id(), Side::Member));
+            listed.is_none_or(|listed| !Arc::ptr_eq(listed, member))
+        };
+        // `self` owns the sender, so the channel stays open.
+        let _ = self.has_failed.subscribe().wait_for(is_forgotten).await;
     }
 
     /// Waits until the member of a needed group is refused.

@@ -111,6 +111,7 @@ pub(crate) async fn erase(node: &Arc<Node>, group: GroupId) -> Result<(), String
     node.peer_table.set_stopped(group, None);
     erase_data(node, group).await?;
     lock(&node.failed).remove(&(group, Side::Member));
+    node.has_failed.send_replace(());
     lock(&node.state).unjoined.forget(group);
     node.placement.on_erase();
     node.peer_table.set_sickness(group, None);

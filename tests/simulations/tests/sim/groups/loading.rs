@@ -21,6 +21,16 @@ impl Risk {
     }
 }
 
+struct Echo;
+
+#[mosaik::service(name = "loading echo")]
+impl Echo {
+    #[call]
+    fn echo(&self, value: u32) -> u32 {
+        value
+    }
+}
+
 fn kill_switch(node: &Network) -> CellWriter<bool> {
     Cell::builder(node, "kill switch").founders(3).writer()
 }
@@ -44,6 +54,21 @@ fn service_after_restart_reads_stored_state() {
         let halted = kill_switch(&node);
         let _serving = Risk { halted }.serve(&node);
         assert_eq!(Risk::client(&node).is_halted().await.unwrap(), Some(true));
+    });
+}
+
+#[test]
+fn store_with_unreadable_types_holds_service_until_it_is_reopened() {
+    simulate(1, 3, async |fleet| {
+        let node = restart_alone(&fleet).await;
+        let unfit = Cell::<String>::builder(&node, "kill switch");
+        within(unfit.founders(3).writer().when().closed()).await;
+        let _serving = Echo.serve(&node);
+        let client = Echo::client(&node);
+        assert!(client.echo(1).await.is_err());
+
+        let _halted = kill_switch(&node);
+        assert_eq!(client.echo(2).await.unwrap(), 2);
     });
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use mosaik::{
     Group, Network,
     groups::{Ctx, StateMachine},
+    tickets::{Algorithm, Jwt},
 };
 use mosaik_tests::{Fleet, Wait, simulate, within};
 use serde::{Deserialize, Serialize};
@@ -131,6 +132,21 @@ fn rejected_voter_holds_recovery_until_it_is_gone() {
 
         fleet.hosts[0].crash().await;
         Wait::secs(60).until(|| third.when().online().holds()).await;
+    });
+}
+
+#[test]
+fn voters_without_their_ticket_hold_recovery() {
+    simulate(1, 3, async |mut fleet| {
+        leave_third_behind(&fleet).await;
+        let mut waiting: Vec<Group<Balance<9000>>> = Vec::new();
+        for at in 0..2 {
+            fleet.nodes[at] = fleet.restart(at).await;
+            let options = fleet.nodes[at].groups().builder("balance").founders(3);
+            let validator = Jwt::secret(Algorithm::Hs256, "issuer").unwrap();
+            waiting.push(options.member_ticket(validator).join());
+        }
+        waiting_third(&mut fleet).await;
     });
 }
 
