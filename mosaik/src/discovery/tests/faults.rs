@@ -179,21 +179,32 @@ async fn exchanges_are_rate_limited() {
     assert!(rt::now() - began > Duration::from_secs(5));
 }
 
-#[tokio::test(start_paused = true)]
-async fn crashed_peer_is_gone_everywhere_in_five_seconds() {
-    let fabric = Fabric::default();
-    let mut nodes = network(&CarrierConfig::memory(fabric.clone()), 12).await;
-    for _ in 0..3 {
-        let crashed = nodes.remove(0);
-        let began = rt::now();
-        crashed.tasks.cancel();
-        fabric.crash_peer(crashed.id());
-        for node in &nodes {
-            node.until("the peer is gone", |c| !c.contains(&crashed.id()))
-                .await;
+/// Crashes three of twelve nodes, one after another, and returns the longest time until all others had dropped one.
+fn time_to_drop_crashed_peers(seed: u64) -> Duration {
+    rt::simulated(seed, async |_| {
+        let fabric = Fabric::new(seed);
+        let mut nodes = network(&CarrierConfig::memory(fabric.clone()), 12).await;
+        let mut longest = Duration::ZERO;
+        for _ in 0..3 {
+            let crashed = nodes.remove(0);
+            let began = rt::now();
+            crashed.tasks.cancel();
+            fabric.crash_peer(crashed.id());
+            for node in &nodes {
+                node.until("the peer is gone", |c| !c.contains(&crashed.id()))
+                    .await;
+            }
+            longest = longest.max(rt::now() - began);
         }
-        let took = rt::now() - began;
-        assert!(took <= Duration::from_secs(5), "{took:?}");
+        longest
+    })
+}
+
+#[test]
+fn crashed_peer_is_gone_everywhere_in_five_seconds() {
+    for seed in 0..4 {
+        let took = time_to_drop_crashed_peers(seed);
+        assert!(took <= Duration::from_secs(5), "seed {seed}: {took:?}");
     }
 }
 
