@@ -26,7 +26,6 @@ use crate::{
         message::peer::{GroupHeader, Kind},
         proto::{
             compaction::{Compaction, Limits, STEP_PAUSE},
-            founding::charter::CharterId,
             log_id::LogId,
         },
         raft::{Contradiction, RaftMachine, can_share_log},
@@ -686,7 +685,7 @@ pub(crate) mod tests {
     use crate::{
         groups::{
             machine::{Ctx, Machine, StateMachine},
-            proto::compaction::Length,
+            proto::{compaction::Length, founding::charter::CharterId},
             storage::{Kind as RecordKind, Storage},
         },
         id::GroupId,
