@@ -190,7 +190,7 @@ impl MemberState {
     fn exclude_rolled_back(&mut self, member: MemberId, conn: &PeerConnection) {
         let record = self.roster.connect(conn);
         let had_session = record.session().is_some();
-        record.admission = Some(Admission::RolledBack(member, conn.clone()));
+        record.admission = Some(Admission::RolledBack(member, Box::new(conn.clone())));
         if had_session {
             self.lose(member);
         }

@@ -61,7 +61,7 @@ impl ConnectedPeer {
 pub(super) enum Admission {
     Session(Box<PeerSession>),
     /// The member's disk was rolled back, so it gets no session. The leader uses the connection to announce its removal.
-    RolledBack(MemberId, PeerConnection),
+    RolledBack(MemberId, Box<PeerConnection>),
 }
 
 impl Admission {

@@ -158,7 +158,7 @@ impl Roster {
         let mut members = Vec::new();
         for record in self.connected.values() {
             if let Some(Admission::RolledBack(member, conn)) = &record.admission {
-                members.push((*member, conn.clone()));
+                members.push((*member, PeerConnection::clone(conn)));
             }
         }
         members

@@ -16,6 +16,10 @@ const DEPLOYMENTS: [[Build; 3]; 3] = [
 ];
 
 /// Explores everything that `plan` allows, and checks its properties in every state.
+#[expect(
+    clippy::print_stdout,
+    reason = "how much was explored is worth knowing"
+)]
 fn check(plan: Plan) {
     let checker = plan
         .checker()
