@@ -2,7 +2,8 @@
 //!
 //! Peers keep dialing a paused node, and give up each attempt after a few seconds. Once the node
 //! runs again, it would begin a handshake for each of those attempts before it gets to useful work.
-//! A peer that still waits is only delayed, because QUIC repeats its first packet.
+//! A peer that still waits is usually only delayed, because QUIC repeats its first packet. At worst
+//! its dial fails, as it would have if the pause had lasted a little longer.
 //!
 //! The row `half:50:2` of the discovery benchmark takes about 1.0 seconds with this, and 1.5 without.
 

@@ -202,7 +202,7 @@ impl Detector {
         match self.duty(cx, peer) {
             Duty::Prober => self.probe_later(cx, peer, boot, SUSPECT_JITTER),
             // If the probers are dead too and all witnesses are old, no verdict will come.
-            Duty::Reserve if !cx.catalog.iter_live().all(|record| gives_verdicts(record)) => {
+            Duty::Reserve if has_old_peers(cx) => {
                 self.probe_later(cx, peer, boot, BYSTANDER_DELAY / 2)
             }
             Duty::Reserve | Duty::Bystander => Vec::new(),
@@ -210,7 +210,7 @@ impl Detector {
     }
 
     fn duty(&self, cx: &Context, suspect: PeerId) -> Duty {
-        if !cx.is_large() || cx.peers.is_connected(&suspect) {
+        if !cx.is_large() || cx.peers.is_connected(&suspect) || plays_old_node() {
             return Duty::Prober;
         }
         let place = |peer: PeerId| (peer < suspect, peer);
@@ -266,10 +266,14 @@ impl Detector {
         version: Version,
         by: PeerId,
     ) -> Vec<Output> {
+        if plays_old_node() {
+            return Vec::new();
+        }
+        // The verdict starts the suspect's time to refute, but only if the suspect can read it.
         if cx
             .catalog
             .live(&peer)
-            .is_some_and(|held| held.version() == version)
+            .is_some_and(|held| held.version() == version && gives_verdicts(held))
         {
             self.verdicts.on_suspicion(cx.shared.time(), peer, version);
         }
@@ -368,7 +372,7 @@ impl Detector {
         let is_known = self.verdicts.has_two(&peer);
         self.verdicts.forget(&peer);
         let is_awaited = witnessed || !matches!(self.duty(cx, peer), Duty::Bystander);
-        (cx.is_large() && is_awaited && !is_known).then(|| Announcement {
+        (cx.is_large() && is_awaited && !is_known && !plays_old_node()).then(|| Announcement {
             nonce: rt::random_u64(),
             news: News::Dead {
                 peer,
@@ -516,6 +520,16 @@ impl Detector {
         self.announced_suspects.sweep(now);
         self.disputed.sweep(now);
     }
+}
+
+/// Whether some peer runs a release that reads suspicions, but no verdicts.
+pub(super) fn has_old_peers(cx: &Context) -> bool {
+    !cx.catalog.iter_live().all(|record| gives_verdicts(record))
+}
+
+/// Whether this node is a simulated host that stands in for such a release.
+fn plays_old_node() -> bool {
+    rt::protocol() < Protocol::V5
 }
 
 fn gives_verdicts(record: &Record) -> bool {

@@ -177,19 +177,24 @@ fn crash_is_known_everywhere_in_about_five_seconds() {
 #[test]
 #[ignore = "long"]
 fn node_with_some_broken_links_stays_listed_by_the_others() {
-    Simulation::DEFAULT.run(async |world| {
-        let crowd = Crowd::calm(world, 16).await;
-        let half_cut = crowd.hosts[15].peer();
-        world.partition(&crowd.hosts[15..], &crowd.hosts[..6]);
-        for _ in 0..300 {
-            world.sleep(Duration::from_millis(100)).await;
-            assert!(
-                crowd.nodes[6..15]
-                    .iter()
-                    .all(|node| node.discovery().catalog().contains(&half_cut))
-            );
-        }
-    });
+    // A node of protocol 4 can refute a suspicion, but cannot read a verdict.
+    for protocol in [5, 4] {
+        Simulation::DEFAULT.run(async |world| {
+            world.make_hosts(16)[15].__limit_protocol(protocol);
+            let crowd = Crowd::calm(world, 16).await;
+            let half_cut = crowd.hosts[15].peer();
+            world.partition(&crowd.hosts[15..], &crowd.hosts[..6]);
+            for _ in 0..600 {
+                world.sleep(Duration::from_millis(100)).await;
+                assert!(
+                    crowd.nodes[6..15]
+                        .iter()
+                        .all(|node| node.discovery().catalog().contains(&half_cut)),
+                    "protocol {protocol}"
+                );
+            }
+        });
+    }
 }
 
 #[test]
