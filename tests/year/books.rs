@@ -215,7 +215,7 @@ pub(super) mod first_stock {
 
 /// The store changes the type of its keys by way of a second collection.
 pub(super) mod moving_stock {
-    use mosaik::{GroupError, collections::SortedMap};
+    use mosaik::collections::SortedMap;
 
     use super::*;
 
@@ -235,17 +235,16 @@ pub(super) mod moving_stock {
     impl Keeper for StockWriter {
         fn write(&self, _: Book, number: u64) -> BoxFuture<'_, Result<u64>> {
             Box::pin(async move {
-                match self.wide.insert(number, Trade::new(2)).await {
-                    Ok(_) => Ok(2),
-                    // The store has yet to switch.
-                    Err(GroupError::Unsupported(_)) => {
-                        self.narrow
-                            .insert(number.try_into()?, Trade::new(1))
-                            .await?;
-                        Ok(1)
-                    }
-                    Err(error) => Err(error.into()),
+                // A node that has just started learns from the refresh whether the store has switched.
+                self.refresh().await?;
+                if self.when().schema_in_force().holds() {
+                    self.wide.insert(number, Trade::new(2)).await?;
+                    return Ok(2);
                 }
+                self.narrow
+                    .insert(number.try_into()?, Trade::new(1))
+                    .await?;
+                Ok(1)
             })
         }
 
