@@ -14,7 +14,7 @@ use super::{
     proto::{
         directory::{Change, Entry, Generation, KeyPhase, Step},
         duty::Stage,
-        notes::Deletion,
+        legacy::Deletion,
     },
 };
 use crate::{

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::proto::{
     directory::{Change, Denial, Directory, Entry, Outcome, Step},
-    notes::set_balancing,
+    legacy::set_balancing,
 };
 use crate::{
     declare::SchemaSource,

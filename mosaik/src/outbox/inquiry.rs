@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::state::{
     final_ends::KeyRecord,
-    gaps::compared_position,
     inbox::{LinkId, Receipt},
     lanes::lane_name,
     position::Position,
+    restart::compared_position,
 };
 use crate::{
     groups::{Groups, layer::GLANCE, number},

@@ -16,9 +16,10 @@ use super::{
         inbox::Envelope,
         lanes::{lane_name, split_lane},
         ledger::{Kept, Mark},
+        legacy::failures::Failures,
         position::Position,
         queue::{Outbox, Queue},
-        retries::{Failures, Try},
+        retries::Try,
     },
 };
 use crate::{

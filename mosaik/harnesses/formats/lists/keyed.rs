@@ -6,7 +6,7 @@ use super::{
     proto::{
         directory::{Change, Directory, Outcome},
         duty::Record,
-        notes::Deletion,
+        legacy::Deletion,
     },
 };
 use crate::fuzz::formats::{fingerprint, pin_layouts, pin_types, signatures};

@@ -18,8 +18,7 @@ use crate::{
     id::GroupKind,
     keyed::proto::{
         directory::{Directory, Step},
-        duty::{Duty, Record, Stage, duty},
-        notes::Export,
+        duty::{Duty, Export, Record, Stage, duty},
     },
     operator::Patience,
     rt::{self, Backoff, Instant, lock},

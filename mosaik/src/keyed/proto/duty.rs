@@ -136,5 +136,29 @@ fn without_record(directory: DirectoryId, me: PeerId, key: &str, entry: &Entry) 
     })
 }
 
+/// The export that a host saves before it erases a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Export {
+    /// Only an operator removes the file.
+    Lasting,
+    Expiring,
+    None,
+}
+
+impl Directory {
+    /// The export of a key whose duty is its erasure.
+    pub(crate) fn export_of(&self, record: Record) -> Export {
+        match self.deletion_of(record.generation) {
+            // A second history may have acknowledged commands that nobody meant to delete.
+            _ if record.stage == Stage::SetAside => Export::Lasting,
+            None => Export::Lasting,
+            Some(deletion) if !deletion.has_export => Export::None,
+            // The key may have been given up as lost, and restored from a backup that lacks this host's latest commands.
+            Some(deletion) if deletion.is_forced => Export::Lasting,
+            Some(_) => Export::Expiring,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -23,11 +23,12 @@ use crate::{
         message::{Change, Holding, Listed, Order, Page, READ, RECEIPT, Read, TO_KEYS},
         presence::{ABSENT, is_absent},
         state::{
-            gaps::{compared_position, describe_forgotten, forgotten_before, has_started_again},
             inbox::{LinkId, Progress, Receipt},
             lanes::split_lane,
             ledger::{Head, Mark},
+            legacy::gaps::{describe_forgotten, forgotten_before},
             position::{Block, Position},
+            restart::{compared_position, has_started_again},
         },
     },
     rt::{self, Pace, lock},

@@ -11,11 +11,11 @@ use crate::{
         message::{Change, Listing, Order, RECEIPT, TO_KEYS},
         presence::is_absent,
         state::{
-            gaps::compared_position,
             inbox::Receipt,
             lanes::split_lane,
             ledger::Head,
             position::{EffectKey, Position},
+            restart::compared_position,
         },
     },
     status::OutboxStatus,

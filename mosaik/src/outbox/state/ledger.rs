@@ -4,16 +4,11 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    position::{Block, Position},
-    retries::Failures,
-};
-use crate::{groups::Ctx, wire};
+use super::position::{Block, Position};
+use crate::groups::Ctx;
 
 /// The most backups that can hold an outbox at a time.
 const MAX_HOLDS: usize = 16;
-/// Stands in place of a schema if a [`Kept`] holds [`Failures`]. No schema has this encoding.
-const FAILURES: &[u8] = &[0xff];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "OutboxLedger")]
@@ -21,9 +16,9 @@ pub(crate) struct Ledger {
     pub(crate) head: Head,
     /// One for each queued message, by number. Concurrent effects leave gaps. A link has a gap only before its first mark.
     pub(crate) marks: VecDeque<Mark>,
-    /// The outputs of finished effects whose `then` has yet to run, and the failures of effects with a limit.
+    /// The outputs of finished effects whose `then` has yet to run, and the [failures](super::legacy::failures) of effects with a limit.
     ///
-    /// A further field would change the schema of each state with an outbox.
+    /// Read it through [`Self::output`] and [`Self::failures`], which tell the two apart.
     pub(crate) kept: Vec<Kept>,
 }
 
@@ -118,47 +113,6 @@ impl Ledger {
         self.marks.front().is_some_and(|oldest| {
             !self.head.is_in(charter) || oldest.position.number <= self.head.inherited
         })
-    }
-
-    /// The stored output of a message's effect.
-    pub(crate) fn output(&self, position: Position) -> Option<&Kept> {
-        self.kept_for(position)
-            .filter(|kept| kept.schema != FAILURES)
-    }
-
-    /// Whether the queued message with this number has a stored output.
-    pub(crate) fn has_output(&self, number: u64) -> bool {
-        let mark = self.marks.get(self.count_before(number));
-        mark.is_some_and(|mark| self.output(mark.position).is_some())
-    }
-
-    /// The committed failures of a message's effect.
-    pub(crate) fn failures(&self, position: Position) -> Failures {
-        let kept = self
-            .kept_for(position)
-            .filter(|kept| kept.schema == FAILURES);
-        // Only `count_failures` writes these bytes. If they are damaged, the message gets its tries again.
-        kept.and_then(|kept| wire::decode(&kept.value).ok())
-            .unwrap_or_default()
-    }
-
-    /// Records that a message's effect has failed `count` times. A repeated or late record changes nothing.
-    pub(crate) fn count_failures(&mut self, position: Position, count: u32, now: u64) {
-        let is_open = self.find(position).is_some() && self.output(position).is_none();
-        if !is_open || self.failures(position).count >= count {
-            return;
-        }
-        let failures = Failures { count, last: now };
-        self.kept.retain(|kept| kept.position != position);
-        self.kept.push(Kept {
-            position,
-            schema: FAILURES.into(),
-            value: wire::encode(&failures).expect("postcard can encode numbers"),
-        });
-    }
-
-    fn kept_for(&self, position: Position) -> Option<&Kept> {
-        self.kept.iter().find(|kept| kept.position == position)
     }
 
     /// Whether this number was never sent, or is queued under another stamp.

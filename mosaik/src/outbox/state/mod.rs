@@ -2,12 +2,13 @@
 
 pub(super) mod binding;
 pub(super) mod final_ends;
-pub(super) mod gaps;
 pub(super) mod inbox;
 pub(super) mod lanes;
 pub(super) mod ledger;
+pub(super) mod legacy;
 pub(super) mod position;
 pub(super) mod queue;
+pub(super) mod restart;
 pub(super) mod retries;
 pub(super) mod seen;
 #[cfg(test)]

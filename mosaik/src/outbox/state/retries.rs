@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::legacy::failures::Failures;
+
 /// The pause after the first failure, and the longest pause, in milliseconds, unless the outbox declares them.
 const DEFAULT_BACKOFF: u64 = 50;
 const DEFAULT_MAX_BACKOFF: u64 = 5_000;
@@ -49,14 +51,6 @@ impl GivenUp {
             Self::UnknownKey => false,
         }
     }
-}
-
-/// The failed calls for one message. The encoding is part of the disk format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Failures {
-    pub(crate) count: u32,
-    /// The group's time at the last failure, in milliseconds since 1970.
-    pub(crate) last: u64,
 }
 
 /// The declared limits and back-off of an effect. Times are in milliseconds.

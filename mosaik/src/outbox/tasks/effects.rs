@@ -23,9 +23,10 @@ use crate::{
         message::{Change, Done, FAILURE, Failure, culprit, pair_outputs, then_arguments},
         state::{
             ledger::{Kept, Ledger, Mark},
+            legacy::failures::Failures,
             position::{Block, Position},
             queue::Queue,
-            retries::{Failures, GivenUp, Try},
+            retries::{GivenUp, Try},
         },
     },
     rt::{self, lock, watch},

@@ -23,8 +23,8 @@ use crate::{
         },
         state::{
             block::MAX_DATUM,
+            legacy::{self, Notes, Origin},
             log::Log,
-            notes::{self, Notes, Origin},
             share::{Letter, Share},
             upkeep::{Results, Upkeep},
         },
@@ -167,7 +167,7 @@ impl Feeder<'_> {
     ///
     /// A restore or the removal of a share replaces the register, but ends no lease.
     async fn stray_lease(&self, origin: Origin) -> Option<Duration> {
-        if self.look(|share| notes::is_complete(share, origin)).await {
+        if self.look(|share| legacy::is_complete(share, origin)).await {
             return None;
         }
         let lost_at = self.replica.look(|log| log.register_lost_at).await;
@@ -185,7 +185,7 @@ impl Feeder<'_> {
         };
         rt::sleep(wait).await;
         let mut results = Results::default();
-        notes::mark_complete(origin, &mut results.failed);
+        legacy::mark_complete(origin, &mut results.failed);
         self.commit(results).await
     }
 

@@ -19,8 +19,8 @@ use crate::{
         message::{Failure, LONG_POLL, Request, Synced},
         proto::exchange::Call,
         state::{
+            legacy::Notes,
             log::{Log, SegmentId},
-            notes::Notes,
         },
         summary::{LetterPage, Summary},
     },

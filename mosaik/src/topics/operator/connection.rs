@@ -9,7 +9,6 @@ use super::view::{MemberView, OperatorError, Place};
 use crate::{
     groups::GroupError,
     id::PeerId,
-    outbox::add_link,
     rt,
     streams::Key,
     topics::{
@@ -19,7 +18,7 @@ use crate::{
             holder::Holder,
         },
         error::{AppendError, ReadError},
-        member::declared::link_of,
+        member::legacy::QueueRecord,
         message::{Failure, Page, Read, Request},
         state::{
             order::{Order, unknown},
@@ -162,8 +161,8 @@ impl Connection {
             return Err(OperatorError::Refused(unknown("share", name)));
         }
         let caller = &self.0.caller;
-        let record = link_of(caller.shared.name(), name);
-        if !add_link(caller, record).await.map_err(failed)? {
+        let record = QueueRecord::new(caller.shared.name(), name);
+        if !record.store(caller).await.map_err(failed)? {
             let why = "the topic cannot record the removal yet";
             return Err(OperatorError::Unavailable(why.into()));
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     compact::Order as _,
-    topics::state::{notes::Notes, upkeep::Results},
+    topics::state::{legacy::Notes, upkeep::Results},
 };
 
 /// The changes that one commit stores.

@@ -12,8 +12,8 @@ use crate::{
     groups::Ctx,
     streams::{Key, Outcome, Terms},
     topics::state::{
+        legacy::Notes,
         log::{Command as _, Log},
-        notes::Notes,
         share::{Share, StoredJob},
         upkeep::Upkeep,
     },

@@ -5,9 +5,9 @@
 pub(super) mod append;
 pub(super) mod block;
 pub(super) mod consumer;
+pub(super) mod legacy;
 pub(super) mod limits;
 pub(super) mod log;
-pub(super) mod notes;
 mod once;
 pub(super) mod order;
 pub(super) mod position;

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
+    legacy,
     limits::Limits,
     log::{Command, Log, SegmentId},
-    notes,
     position::TopicPosition,
     share::Share,
 };
@@ -77,7 +77,7 @@ impl Command for Order {
                     .shares
                     .remove(&name)
                     .ok_or_else(|| unknown("share", &name))?;
-                if notes::has_workers(&share) {
+                if legacy::has_workers(&share) {
                     log.register_lost_at = Some(rt::now());
                 }
             }

@@ -1,13 +1,22 @@
-//! The gaps that skipped and returned messages leave in a lane with `otherwise`.
+//! Stores the gaps of a link among the origins that its receiver remembers.
 //!
-//! A restore of the sender puts such messages back into its lane, and undoes their calls of `otherwise`. The receiver's position
-//! would then acknowledge them. So the receiver gets a note of each gap, before the message that follows the gap.
+//! Skipped and returned messages leave gaps in a lane with `otherwise`. A restore of the sender puts such
+//! messages back into its lane, and undoes their calls of `otherwise`. The receiver's position would then
+//! acknowledge them. So the receiver gets a note of each gap, before the message that follows the gap.
 //!
-//! An inbox can gain no field. A note is therefore one of the link's [origins](Progress::origins).
+//! The sender delivers the note as an empty batch that claims to begin with message 1, and that has the
+//! note in place of that message's stamp. A receiver of any version adds the stamp to the link's
+//! [origins](Progress::origins), where a tag tells notes from real stamps. The notes are stored like this
+//! because [`Progress`] was already released and could not gain a field.
+//!
+//! The encoding must stay as it is, byte for byte, because old backups, old clients and groups at format
+//! level 4 need it for ever. Do not imitate it for new data. A new field of a topic goes into its annex
+//! (`topics/state/annex.rs`). An inbox has no annex, because it lies inside users' states, so it grows
+//! only by new commands.
 
 use std::ops::Range;
 
-use super::{
+use crate::outbox::state::{
     inbox::{MAX_ORIGINS, Progress},
     ledger::{Head, Ledger},
     position::Position,
@@ -66,30 +75,10 @@ pub(crate) fn oldest_restored(ledger: &Ledger, receiver: &Progress) -> Option<Ra
     gaps.min_by_key(|gap| gap.start)
 }
 
-/// Whether a history of the sender has moved the receiver back to the start, after another history had delivered.
-pub(crate) fn has_started_again(receiver: &Progress) -> bool {
-    compared_position(receiver).is_clean_start() || has_earlier_history(receiver)
-}
-
-/// The position that a sender compares with its own.
-pub(crate) fn compared_position(receiver: &Progress) -> Position {
-    match receiver.position {
-        Position::UNUSED_START => Position::default(),
-        start if start == Position::default() && has_earlier_history(receiver) => {
-            Position::UNNAMED_START
-        }
-        position => position,
-    }
-}
-
-fn has_earlier_history(receiver: &Progress) -> bool {
+/// The number of the sender's histories that the receiver remembers, which are its origins without the notes.
+pub(crate) fn count_histories(receiver: &Progress) -> usize {
     let origins = receiver.origins.iter();
-    let histories = origins.filter(|origin| *origin >> TAG_SHIFT != TAG);
-    // A panic in message 1 leaves an origin too, although the receiver has not applied that message.
-    let has_own = receiver.position.number > 0
-        || receiver.block.is_some()
-        || receiver.position == Position::UNUSED_START;
-    histories.count() > usize::from(has_own)
+    origins.filter(|origin| *origin >> TAG_SHIFT != TAG).count()
 }
 
 /// The last applied message before which the receiver may have forgotten gaps, by its number.
@@ -116,7 +105,7 @@ pub(crate) fn describe_forgotten(head: &Head, receiver: &Progress) -> Option<Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outbox::state::{ledger::Mark, position::Block};
+    use crate::outbox::state::{ledger::Mark, restart::compared_position};
 
     fn position(number: u64) -> Position {
         Position {
@@ -136,33 +125,13 @@ mod tests {
     }
 
     #[test]
-    fn default_position_of_used_receiver_is_unnamed() {
-        let start = Position::default();
-        for (position, is_blocked, origins, expected) in [
-            (start, false, vec![], Position::UNNAMED_START),
-            (start, false, vec![1], Position::UNNAMED_START),
-            (start, true, vec![1], start),
-            (start, true, vec![2, 1], Position::UNNAMED_START),
-            (start, false, vec![Note::new(position(2), 1).0], start),
-            (Position::UNUSED_START, false, vec![1], start),
-            (position(3), false, vec![2, 1], position(3)),
-        ] {
-            let block = is_blocked.then(|| Block {
-                number: 1,
-                panic: String::new(),
-            });
-            let record = Progress {
-                position,
-                block,
-                origins,
-            };
-            assert_eq!(
-                compared_position(&record.reported()),
-                expected,
-                "{record:?}"
-            );
-        }
-        assert_eq!(compared_position(&Progress::default()), start);
+    fn note_counts_as_no_history() {
+        let record = Progress {
+            origins: vec![Note::new(position(2), 1).0],
+            ..Progress::default()
+        };
+        assert_eq!(count_histories(&record), 0);
+        assert_eq!(compared_position(&record.reported()), Position::default());
     }
 
     #[test]

@@ -1,8 +1,17 @@
-//! The facts that a queue's leader leaves to its successors: the registered workers, and the due times of failed jobs.
+//! Stores the workers and the due times of a queue among the counts of its failed tries.
 //!
-//! `mosaik backup` of 0.1.3 cannot read a state with a further field. So the notes are 32-bit words in [`Share::failures`], at
-//! offsets that no datum reaches. Members of 0.1.3 store these words alike, and ignore them. No command removes a word, so each
-//! note has a slot that a later note uses again.
+//! A queue's leader leaves notes for its successors: which workers are registered, and when each failed
+//! job is due again. A note is split into 32-bit words, which are stored in [`Share::failures`] at
+//! offsets that no datum reaches. No command removes such a word, so each note has a slot that a later
+//! note uses again.
+//!
+//! The notes are stored like this because [`Share`] was already released and could not gain a field:
+//! `mosaik backup` of 0.1.3 cannot read a state that has one more. Members of 0.1.3 store the words like
+//! any other count, and ignore them.
+//!
+//! The encoding must stay as it is, byte for byte, because old backups, old clients and groups at format
+//! level 4 need it for ever. Do not imitate it for new data. A new field of a topic goes into its
+//! [annex](super::annex).
 
 use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
 

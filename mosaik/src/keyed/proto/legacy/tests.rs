@@ -3,7 +3,10 @@
 use super::*;
 use crate::{
     id::PeerId,
-    keyed::proto::directory::{Step, Terms},
+    keyed::proto::{
+        directory::{Step, Terms},
+        duty::{Export, Record, Stage},
+    },
 };
 
 const KEY: &str = "7";

@@ -1,16 +1,23 @@
-//! The facts that a directory keeps beside its keys.
+//! Stores the deletions of keys, and whether the balancing is paused, among the directory's rival generations.
 //!
-//! With a further field, the directory would refuse the hosts and the backups of 0.1.3. So each note is an entry of
-//! [`Directory::rivals`], with a text that no key can have. Members of 0.1.3 store these entries alike, and ignore them.
+//! Each of these notes is an entry of [`Directory::rivals`], whose text is normally a key. The text of a
+//! note begins with a control character, which no key can have. The note of a deletion is stored under
+//! the deleted generation, and holds the key and the encoded [`Deletion`], with one character for each
+//! byte. It counts only once that generation has a tombstone. The note on the balancing is stored under
+//! generation zero.
 //!
-//! The note of a deletion is stored under the deleted generation. It counts only once that generation has a tombstone.
+//! The notes are stored like this because [`Directory`] was already released and could not gain a field:
+//! with one more, it would reject the hosts and the backups of 0.1.3. Members of 0.1.3 store the notes
+//! like any other entry, and ignore them.
+//!
+//! The encoding must stay as it is, byte for byte, because old backups, old clients and groups at format
+//! level 4 need it for ever, and every directory is such a group. Do not imitate it for new data. A
+//! released state grows by an annex at a higher format level, as that of a topic does in
+//! `topics/state/annex.rs`.
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    directory::{Change, Directory, Generation},
-    duty::{Record, Stage},
-};
+use super::directory::{Change, Directory, Generation};
 use crate::{compact::Order as _, wire};
 
 /// Begins each note, and follows its key. No key has a control character.
@@ -34,15 +41,6 @@ pub(crate) struct Deletion {
     pub(crate) has_export: bool,
     /// The final positions of the key's links, in the encoding of the outboxes. Empty if they are unknown.
     pub(crate) ends: Vec<u8>,
-}
-
-/// The export that a host saves before it erases a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Export {
-    /// Only an operator removes the file.
-    Lasting,
-    Expiring,
-    None,
 }
 
 impl Deletion {
@@ -77,18 +75,10 @@ impl Directory {
             .is_none_or(|text| text != PAUSED)
     }
 
-    /// The export of a key whose duty is its erasure.
-    pub(crate) fn export_of(&self, record: Record) -> Export {
-        let note = self.deletion_note(record.generation);
-        match note.and_then(|(_, text)| Deletion::decode(text)) {
-            // A second history may have acknowledged commands that nobody meant to delete.
-            _ if record.stage == Stage::SetAside => Export::Lasting,
-            None => Export::Lasting,
-            Some(deletion) if !deletion.has_export => Export::None,
-            // The key may have been given up as lost, and restored from a backup that lacks this host's latest commands.
-            Some(deletion) if deletion.is_forced => Export::Lasting,
-            Some(_) => Export::Expiring,
-        }
+    /// The record of a generation's deletion. `None` if the generation has no tombstone, or no readable note.
+    pub(super) fn deletion_of(&self, generation: Generation) -> Option<Deletion> {
+        let (_, text) = self.deletion_note(generation)?;
+        Deletion::decode(text)
     }
 
     /// The final positions of each orderly deletion of a key, as far as they are known.
