@@ -105,6 +105,17 @@ pub(crate) fn verify(id: SegmentId, file: &[u8]) -> io::Result<()> {
     (0..segment.header.pages.len()).try_for_each(|index| segment.page(index).map(drop))
 }
 
+/// Whether the file is intact, but from a later version. Such a file is not damaged, and must not be replaced.
+pub(crate) fn is_unknown_format(error: &io::Error) -> bool {
+    error
+        .get_ref()
+        .is_some_and(|inner| inner.is::<UnknownFormat>())
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("a segment has format {0}, this version knows {FORMAT}; run the version that wrote it")]
+struct UnknownFormat(u8);
+
 /// A file whose header is verified.
 pub(crate) struct Parser<'a> {
     pub(super) header: Header,
@@ -137,9 +148,7 @@ impl<'a> Parser<'a> {
             "its header does not match its hash",
         )?;
         if format != FORMAT {
-            let why =
-                format!("the file has format {format}, which needs a later version of mosaik");
-            return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+            return Err(io::Error::other(UnknownFormat(format)));
         }
         let header: Header =
             wire::decode(&hashed[PREFIX_LEN..]).map_err(|_| damaged("its header is malformed"))?;
@@ -211,4 +220,27 @@ fn damaged(why: &str) -> io::Error {
         io::ErrorKind::InvalidData,
         format!("the file is damaged: {why}"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_format_is_damage_only_if_hash_fails() {
+        let id = SegmentId {
+            first: 1,
+            end: TopicPosition::default(),
+        };
+        let mut file = vec![FORMAT + 1, 0, 0, 0, 0];
+        file.extend(shortened(blake3::hash(&file)));
+        let error = verify(id, &file).unwrap_err();
+        assert!(is_unknown_format(&error), "{error}");
+        assert_ne!(error.kind(), io::ErrorKind::InvalidData);
+
+        file[0] += 1;
+        let error = verify(id, &file).unwrap_err();
+        assert!(!is_unknown_format(&error), "{error}");
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+    }
 }

@@ -73,7 +73,7 @@ fn snapshot_file() -> Vec<u8> {
 fn stored_pointer() -> Vec<u8> {
     let pointer = Pointer::new(&header(), 300).unwrap();
     let stored = pointer.encode().unwrap();
-    assert_eq!(Pointer::decode(&stored), Ok(pointer));
+    assert_eq!(Pointer::decode("d".as_ref(), &stored), Ok(pointer));
     stored.into()
 }
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use crate::{
-    groups::proto::journal::SavedEvents,
+    groups::{proto::journal::SavedEvents, storage::OpenError},
     rt::{
         self,
         fs::{self, File},
@@ -37,6 +37,24 @@ pub(super) fn write(snapshot: &Path, events: &SavedEvents) -> io::Result<()> {
     let file = File::create_private(&path(snapshot))?;
     file.write_at(0, &bytes)?;
     file.sync_data()
+}
+
+/// Fails if a later version has written the file. A replica would run without those events, and its next snapshot would remove them.
+pub(super) fn check_format(snapshot: &Path) -> Result<(), OpenError> {
+    let path = path(snapshot);
+    let bytes = match fs::read(&path) {
+        Err(error) if rt::is_transient(&error) => return Err(OpenError::io(&path, &error)),
+        // The state is whole without a missing or unreadable file.
+        read => read.unwrap_or_default(),
+    };
+    match bytes.split_last_chunk::<32>() {
+        Some((content @ [found, ..], digest))
+            if *found > FORMAT && blake3::hash(content) == *digest =>
+        {
+            Err(OpenError::format(&path, *found, FORMAT))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns `None` if the snapshot has no events, as after a transfer from another member.
@@ -120,6 +138,7 @@ mod tests {
             for damaged in [&flipped[..], &whole[..at]] {
                 std::fs::write(path(&snapshot), damaged).unwrap();
                 assert!(read(&snapshot).is_err(), "byte {at}");
+                assert_eq!(check_format(&snapshot), Ok(()), "byte {at}");
             }
         }
     }

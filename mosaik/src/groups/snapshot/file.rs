@@ -22,10 +22,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     events,
-    format::{CHECK_LEN, CHUNK, Header, MAX_MEMBERSHIP},
+    format::{CHECK_LEN, CHUNK, Header, HeaderError, MAX_MEMBERSHIP, SNAPSHOT_FORMAT},
 };
 use crate::{
-    groups::proto::{journal::SavedEvents, log_id::LogId},
+    groups::{
+        proto::{journal::SavedEvents, log_id::LogId},
+        storage::OpenError,
+    },
     id::GroupId,
     rt::{
         self,
@@ -75,16 +78,18 @@ impl Pointer {
         Ok(encoded.into())
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let pointer: Self = wire::decode(bytes).map_err(|error| error.to_string())?;
-        if pointer.version == POINTER_FORMAT {
-            Ok(pointer)
-        } else {
-            let found = pointer.version;
-            Err(format!(
-                "it has format {found}, this version knows {POINTER_FORMAT}"
-            ))
+    /// Decodes the pointer to a snapshot in `dir`.
+    pub(crate) fn decode(dir: &Path, bytes: &[u8]) -> Result<Self, OpenError> {
+        // The storage has verified these bytes. Another format may have other fields, so its number is read first.
+        if let Some(&found) = bytes.first()
+            && found != POINTER_FORMAT
+        {
+            return Err(OpenError::format(dir, found, POINTER_FORMAT));
         }
+        wire::decode(bytes).map_err(|error| {
+            let reason = format!("the log's pointer to its snapshot is invalid: {error}");
+            OpenError::damaged(dir, reason)
+        })
     }
 
     pub(crate) fn path(&self, dir: &Path, group: GroupId) -> PathBuf {
@@ -369,6 +374,12 @@ fn read_header(file: &File, pointer: &Pointer) -> io::Result<Header> {
     file.read_at(at, &mut header)?;
     if *blake3::hash(&header).as_bytes() != pointer.digest {
         return Err(damaged("it is not the snapshot that the log names"));
+    }
+    // The digest shows that the header is intact. Another format may have other fields, so its number is read first.
+    if let Some(&found) = header.first()
+        && found != SNAPSHOT_FORMAT
+    {
+        return Err(io::Error::other(HeaderError::Format { found }));
     }
     let header: Header = wire::decode(&header).map_err(|_| damaged("its header is invalid"))?;
     header

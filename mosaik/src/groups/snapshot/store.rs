@@ -12,7 +12,7 @@ use tokio::sync::{Notify, Semaphore};
 use super::{
     events,
     file::{Draft, Pointer, SnapshotFile, StaleFiles, others, remove_all},
-    format::{Chunker, Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
+    format::{Chunker, Header, HeaderError, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
     receive::{Incoming, Receiving},
     transfers::Transfers,
 };
@@ -91,8 +91,8 @@ impl SnapshotStore {
     /// snapshot that `log` points to, and removes the group's other snapshots.
     ///
     /// # Errors
-    /// Fails if that snapshot is missing, damaged or from another charter, or on a disk error. The
-    /// store never opens without the snapshot.
+    /// Fails if that snapshot is missing, damaged, from another charter or in an unknown format, or on a
+    /// disk error. The store never opens without the snapshot.
     pub(crate) async fn open(
         dir: &Path,
         charter_id: CharterId,
@@ -477,18 +477,21 @@ fn open_current(
         path: path.into(),
         reason,
     };
-    let pointer = Pointer::decode(&stored_pointer).map_err(|reason| {
-        let reason = format!("the log's pointer to its snapshot is invalid: {reason}");
-        damaged(dir, reason)
-    })?;
+    let pointer = Pointer::decode(dir, &stored_pointer)?;
     let path = pointer.path(dir, group);
+    events::check_format(&path)?;
     let opened = SnapshotFile::open(path.clone(), &pointer, stale_files);
     let (header, file) = opened.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => damaged(&path, "it is missing".into()),
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
             damaged(&path, error.to_string())
         }
-        _ => io_error(&path, &error),
+        _ => match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(&HeaderError::Format { found }) => {
+                OpenError::format(&path, found, SNAPSHOT_FORMAT)
+            }
+            _ => io_error(&path, &error),
+        },
     })?;
     let verified = header.verify(group, charter_id);
     verified.map_err(|error| damaged(&path, error.to_string()))?;

@@ -54,8 +54,11 @@ pub(crate) enum OpenError {
         /// A commit that was acknowledged.
         expected: u64,
     },
-    /// Run the version that wrote the file, or a newer version.
-    #[error("{} has format {found}, this version knows {supported}", path.display())]
+    /// A checksum shows that the format number is intact, so this is no damage, and the files must stay as they are.
+    #[error(
+        "{} has format {found}, this version knows {supported}; run the version that wrote it",
+        path.display()
+    )]
     Format {
         path: PathBuf,
         found: u64,
@@ -72,6 +75,14 @@ impl OpenError {
         }
     }
 
+    pub(crate) fn format(path: &Path, found: u8, supported: u8) -> Self {
+        Self::Format {
+            path: path.into(),
+            found: found.into(),
+            supported: supported.into(),
+        }
+    }
+
     /// Whether the files have lost data, so that trying again is of no use.
     pub(crate) fn is_damage(&self) -> bool {
         !matches!(self, Self::Io { .. } | Self::Format { .. })
@@ -85,7 +96,7 @@ impl OpenError {
         matches!(self, Self::Io { kind, .. } if rt::is_transient(&(*kind).into()))
     }
 
-    pub(super) fn damaged(path: &Path, reason: impl ToString) -> Self {
+    pub(crate) fn damaged(path: &Path, reason: impl ToString) -> Self {
         Self::Damaged {
             path: path.into(),
             reason: reason.to_string(),

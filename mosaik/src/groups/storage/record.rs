@@ -13,7 +13,7 @@ use crate::{
 pub(crate) const MAX_PAYLOAD: usize = wire::MAX_FRAME - 1024;
 
 /// The format of entries on the disk.
-const FORMAT: u8 = 1;
+pub(super) const FORMAT: u8 = 1;
 /// Length of the digest in front of an entry, in bytes.
 const CHECK_LEN: usize = 8;
 /// Length of the format byte and the digest.

@@ -122,7 +122,7 @@ impl RestingLog {
         let Some(pointer) = self.state.metadata.get(&SNAPSHOT_KEY) else {
             return Ok(None);
         };
-        let pointer = Pointer::decode(pointer).map_err(io::Error::other)?;
+        let pointer = Pointer::decode(&self.snapshots, pointer).map_err(io::Error::other)?;
         let path = pointer.path(&self.snapshots, self.group);
         // No task sweeps this list of stale files, so the file stays.
         let open = move || SnapshotFile::open(path.clone(), &pointer, &Arc::default());

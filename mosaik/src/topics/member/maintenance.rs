@@ -133,8 +133,12 @@ pub(crate) async fn scrub(replica: &TopicReplica) {
         for id in ids {
             if replica.holds(&id) {
                 rt::sleep(SCRUB_FILE_PAUSE).await;
-                // After a failure the file counts as missing, which is logged and repaired.
-                drop(rt::retry(|| replica.read_file(id, move |files| files.load(id))).await);
+                let read = rt::retry(|| replica.read_file(id, move |files| files.load(id))).await;
+                // After any other failure the file counts as missing, which is logged and repaired.
+                if let Some(error) = read.err().filter(segment::is_unknown_format) {
+                    let topic = replica.access.topic();
+                    warn!(topic, file = id.file_name(), %error, "a segment cannot be read");
+                }
             }
         }
         rt::sleep_until(began + SCRUB_PASS_INTERVAL).await;

@@ -15,6 +15,7 @@ use crate::{
     topics::{
         client::access::Host,
         message::{Failure, Request},
+        segment::is_unknown_format,
         state::log::{Log, SegmentId},
     },
 };
@@ -112,9 +113,12 @@ async fn fetch_all(replica: &TopicReplica, missing: BTreeSet<SegmentId>) {
     let listed = sources.len();
     // The oldest segments may be dropped before their turn comes.
     for id in missing.into_iter().rev() {
-        // A file that cannot be read is replaced.
+        // A file that cannot be read is replaced, unless a later version has written it.
         let is_settled = replica.look(|log| id.end.offset <= log.start.offset).await
-            || matches!(replica.verify(id).await, Ok(true));
+            || replica
+                .verify(id)
+                .await
+                .unwrap_or_else(|error| is_unknown_format(&error));
         let lacking = match is_settled {
             true => None,
             false if replica.check_room().await.is_err() => return,

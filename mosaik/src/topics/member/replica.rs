@@ -106,7 +106,8 @@ impl TopicReplica {
         rt::blocking(move || work(&files)).await
     }
 
-    /// Reads from the file of a segment. After a failure that is not transient, the file counts as missing.
+    /// Reads from the file of a segment. After a failure that is not transient, the file counts as missing, unless a later
+    /// version has written it.
     pub(super) async fn read_file<T: Send + 'static>(
         &self,
         id: SegmentId,
@@ -117,6 +118,7 @@ impl TopicReplica {
         let result = self.on_disk(read).await;
         match &result {
             Ok(None) if was_held => self.lose(id, "the file is damaged or gone"),
+            Err(error) if segment::is_unknown_format(error) => {}
             Err(error) if was_held && !rt::is_transient(error) => self.lose(id, &error.to_string()),
             _ => {}
         }

@@ -10,7 +10,7 @@ use crate::{
     topics::{
         error::ReadError,
         message::{Failure, Start},
-        segment::{PAGE_BYTES, Parser},
+        segment::{PAGE_BYTES, Parser, is_unknown_format},
         state::{
             block::{Block, Origin},
             log::{Log, SegmentId},
@@ -108,6 +108,7 @@ async fn parse<T: Send + 'static>(
         Ok(Some(parsed)) => Ok(parsed),
         // The reader asks another member, or this member again.
         Err(error) if rt::is_transient(&error) => Err(Failure::unavailable(error)),
+        Err(error) if is_unknown_format(&error) => Err(Failure::unavailable(error)),
         // The replica has logged the cause.
         Ok(None) | Err(_) => Err(ReadError::Missing {
             first: id.first,

@@ -203,6 +203,41 @@ async fn corrupted_file_is_refused() {
     assert!(matches!(refused, Err(OpenError::Damaged { .. })));
 }
 
+/// Checks that the store refuses format 200 of `path`, and leaves all files in place.
+async fn check_later_format(home: &StoreFixture, dir: &Path, path: &Path, supported: u8) {
+    let files = fs::list(dir).unwrap().len();
+    let refused = SnapshotStore::open(dir, CHARTER_ID, &home.log).await.err();
+    assert_eq!(refused, Some(OpenError::format(path, 200, supported)));
+    assert_eq!(fs::list(dir).unwrap().len(), files);
+}
+
+#[tokio::test]
+async fn later_formats_are_no_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (home, file, _) = with_snapshot(dir, 70).await;
+    // Only a format number, which decodes as none of the known types.
+    let later = [200_u8];
+    let digest = *blake3::hash(&later).as_bytes();
+    let point_to = |pointer: Vec<u8>| vec![Op::SetMetadata(SNAPSHOT_KEY, Some(pointer.into()))];
+
+    let events = file.with_extension("events");
+    std::fs::write(&events, [&later[..], &digest[..]].concat()).unwrap();
+    check_later_format(&home, dir, &events, 1).await;
+    std::fs::remove_file(&events).unwrap();
+
+    // A pointer ends with the digest of the header.
+    let pointer = home.log.metadata(SNAPSHOT_KEY).unwrap();
+    let pointer = [&pointer[..pointer.len() - digest.len()], &digest[..]].concat();
+    home.log.write(point_to(pointer)).await.unwrap();
+    let tail = [&later[..], &1_u32.to_le_bytes()[..], &b"mosaik-1"[..]].concat();
+    std::fs::write(&file, tail).unwrap();
+    check_later_format(&home, dir, &file, 2).await;
+
+    home.log.write(point_to(later.to_vec())).await.unwrap();
+    check_later_format(&home, dir, dir, 1).await;
+}
+
 #[tokio::test]
 async fn chunk_corrupted_after_open_is_not_sent() {
     let dir = tempfile::tempdir().unwrap();

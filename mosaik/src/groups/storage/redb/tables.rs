@@ -6,7 +6,11 @@ use ::redb::{ReadTransaction, ReadableTable as _, ReadableTableMetadata as _, Ta
 
 use crate::{
     compact::VecMap,
-    groups::storage::{error::OpenError, record::Record, state::GroupState},
+    groups::storage::{
+        error::OpenError,
+        record::{self, Record, UnsealError},
+        state::GroupState,
+    },
     id::GroupId,
     wire,
 };
@@ -119,11 +123,7 @@ fn decode_state(path: &Path, bytes: &[u8]) -> Result<GroupState, OpenError> {
         Some((&STATE_FORMAT, state)) => {
             wire::decode(state).map_err(|error| OpenError::damaged(path, error))
         }
-        Some((found, _)) => Err(OpenError::Format {
-            path: path.into(),
-            found: u64::from(*found),
-            supported: u64::from(STATE_FORMAT),
-        }),
+        Some((&found, _)) => Err(OpenError::format(path, found, STATE_FORMAT)),
         None => Err(OpenError::damaged(path, "a state is empty")),
     }
 }
@@ -167,7 +167,11 @@ fn verify(
         }
         if let Some((key, sealed)) = last {
             let last = Record::unseal(&key, index(&key), &sealed);
-            let last = last.map_err(|error| OpenError::damaged(path, error))?;
+            let last = last.map_err(|error| match error {
+                // The entry's own checksum omits this number, but redb has just verified all pages.
+                UnsealError::Format { found } => OpenError::format(path, found, record::FORMAT),
+                error => OpenError::damaged(path, error),
+            })?;
             if Some(last.id) != state.last {
                 let text = format!("{group:?} ends at {}, not at {:?}", last.id, state.last);
                 return Err(OpenError::damaged(path, text));

@@ -3,6 +3,7 @@
 use std::{fs, path::Path, time::Duration};
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use redb::{Database, TableDefinition};
 
 use super::{DIR, History, Run, record, simulated};
 use crate::{
@@ -152,6 +153,26 @@ async fn database_from_other_directory_is_refused() {
         matches!(refused, Some(OpenError::Damaged { .. })),
         "{refused:?}"
     );
+}
+
+#[tokio::test]
+async fn entry_of_later_format_is_no_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    written(dir.path(), 1).await;
+    let path = dir.path().join("groups.redb");
+    {
+        let records = TableDefinition::<&[u8; 40], &[u8]>::new("records");
+        let mut key = [0; 40];
+        key[..32].copy_from_slice(GroupId::from_name("g").as_bytes());
+        let database = Database::open(&path).unwrap();
+        let txn = database.begin_write().unwrap();
+        let mut table = txn.open_table(records).unwrap();
+        assert!(table.insert(&key, &[200_u8][..]).unwrap().is_some());
+        drop(table);
+        txn.commit().unwrap();
+    }
+    let refused = Run::open(dir.path()).await.err();
+    assert_eq!(refused, Some(OpenError::format(&path, 200, 1)));
 }
 
 /// After a clean shutdown, the other two files are a directory of the first release.

@@ -20,7 +20,7 @@ use crate::{
         proto::founding::message::Record,
         schema::{FIRST_REVISION, GroupSchema, Placed, SchemaState, Selector},
         snapshot::store::SnapshotStore,
-        storage::{GroupLog, GroupState, Kind, log_metadata},
+        storage::{GroupLog, GroupState, Kind, OpenError, log_metadata},
     },
     id::GroupId,
     rt::{self, fs},
@@ -73,7 +73,7 @@ impl Lost {
 /// unless an older program may return.
 ///
 /// # Errors
-/// Fails if stored values would be misread, or on a disk error.
+/// Fails if stored values would be misread, if a later version has stored the schemas, or on a disk error.
 pub(crate) async fn open(
     parts: &DriverParts,
     log: &GroupLog,
@@ -84,6 +84,9 @@ pub(crate) async fn open(
     let has_values = holds_values(log).await?;
     if let Some(path) = path(parts) {
         let copy = log.metadata(log_metadata::TYPES_KEY);
+        if let Some(copy) = &copy {
+            check_format(&path, copy)?;
+        }
         let copy = copy.and_then(|copy| decode(&copy).ok());
         let file = read(path.clone(), copy.is_some()).await?;
         if has_values || (file.is_ok() && (has_unfit_placer(schemas) || is_held(log).await?)) {
@@ -206,6 +209,7 @@ async fn decode_values(
         }
         Ok(None) => {}
         Err(error) if error.is_transient() => return Err(DriverExit::storage(error)),
+        Err(error @ OpenError::Format { .. }) => return Err(DriverExit::halted(error)),
         Err(error) => return Ok(Err(error.to_string())),
     }
     let machine = (parts.machine)();
@@ -259,7 +263,9 @@ pub(crate) async fn stored_schemas(
 ) -> Option<StoredSchemas> {
     match read(path_in(dir, group), true).await {
         Ok(Ok(file)) => Some(file),
-        _ => decode(state.metadata.get(&log_metadata::TYPES_KEY)?).ok(),
+        Ok(Err(_)) => decode(state.metadata.get(&log_metadata::TYPES_KEY)?).ok(),
+        // The file has a later format, and the copy may be out of date.
+        Err(_) => None,
     }
 }
 
@@ -301,11 +307,27 @@ fn decode(bytes: &[u8]) -> Result<StoredSchemas, String> {
     }
 }
 
+/// Halts the member if `bytes` are intact and have a later format. A refusal would let an orphaned log be erased.
+fn check_format(path: &Path, bytes: &[u8]) -> Result<(), DriverExit> {
+    match bytes.split_last_chunk::<32>() {
+        Some((content @ [found, ..], digest))
+            if *found > FORMAT && blake3::hash(content) == *digest =>
+        {
+            Err(DriverExit::halted(OpenError::format(path, *found, FORMAT)))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Reads the file, and outlasts transient errors. Another read error counts as damage only if the log has a copy.
 async fn read(path: PathBuf, has_copy: bool) -> Result<Result<StoredSchemas, Lost>, DriverExit> {
     let reading = path.clone();
+    let bytes = rt::retry_blocking(move || fs::read(&reading)).await;
+    if let Ok(bytes) = &bytes {
+        check_format(&path, bytes)?;
+    }
     let path = path.display();
-    let types = match rt::retry_blocking(move || fs::read(&reading)).await {
+    let types = match bytes {
         Ok(bytes) => decode(&bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Err(Lost::Missing)),
         Err(error) if has_copy => Err(error.to_string()),
@@ -398,6 +420,21 @@ fn is_value(item: &Item<&[u8]>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn later_format_halts_unless_it_is_damaged() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("g.types");
+        let mut bytes = vec![FORMAT + 1];
+        bytes.extend(*blake3::hash(&bytes).as_bytes());
+        std::fs::write(&path, &bytes).unwrap();
+        let halted = DriverExit::halted(OpenError::format(&path, FORMAT + 1, FORMAT));
+        assert_eq!(read(path.clone(), true).await.err(), Some(halted));
+
+        bytes[0] += 1;
+        std::fs::write(&path, &bytes).unwrap();
+        assert!(matches!(read(path, true).await, Ok(Err(Lost::Damaged))));
+    }
 
     #[test]
     fn only_data_of_first_release_may_ignore_types() {
