@@ -18,7 +18,7 @@ use crate::{
     compact::{Order as _, VecMap},
     declare::{Described, Description},
     dynamic::{methods_of, servers_of},
-    groups::{GroupReport, Upgrade, UpgradeError},
+    groups::{GroupReport, Upgrade, UpgradeError, layer::Level},
     id::{
         GroupId, TOPIC_PREFIX, TopicId,
         keyed::{directory_name, group_name},
@@ -354,7 +354,8 @@ async fn upgrade_one(network: &Network, args: &args::Upgrade, group: &str) -> an
         .groups()
         .upgrade_and_list(group, order, args.key.get());
     let what = format!("the leader of `{group}` to carry out the order");
-    let (number, early) = announced(what, ordered).await?;
+    let (upgraded, early) = announced(what, ordered).await?;
+    let number = upgraded.schema;
     for values in early {
         note(format_args!("{}", values.after_switch()));
     }
@@ -362,6 +363,16 @@ async fn upgrade_one(network: &Network, args: &args::Upgrade, group: &str) -> an
         "`{}` writes schema {number}{effect}",
         printable(group)
     ));
+    if let Some(level) = upgraded.level {
+        // The operator must learn that a hold has come too late to keep the way back.
+        let limit = Level::stated(level)
+            .map(|level| format!(", so versions before {} cannot store it", level.version()));
+        note(format_args!(
+            "`{}` has format level {level}{}",
+            printable(group),
+            limit.unwrap_or_default()
+        ));
+    }
     Ok(number)
 }
 

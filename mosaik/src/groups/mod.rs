@@ -228,8 +228,11 @@ pub(crate) mod layer {
         machine::layer::{
             Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, REACHED, Worth,
         },
+        machine::levels::{Levels, StoredAnnex},
+        machine::{typed, typed_mut},
         proto::fencing::epoch_of_id,
         proto::founding::charter::CharterId,
+        proto::level::Level,
         proto::membership::Membership,
         schema::{Placed, Relation, Selector, Setting, SettingId, Settings},
         supervisor::erasure::{Appraisal, Appraiser, Eraser, Erasure, StoredLog},

@@ -31,7 +31,7 @@ use super::{
     },
 };
 use crate::{
-    groups::{Export, Groups, number},
+    groups::{Export, Groups, layer::Level, number},
     id::{GroupId, GroupKind, PeerId},
     operator::Reach,
     rt::{self, Tasks, fs},
@@ -60,9 +60,15 @@ pub(crate) async fn is_topic(groups: &Groups, group: &str) -> Option<bool> {
 
 /// The segments whose datums the export lacks.
 pub(crate) fn segments_of(export: &Export) -> anyhow::Result<Vec<Segment>> {
-    let log: Log = export
-        .decode()
-        .context("this version cannot read the topic's state")?;
+    let unreadable = "this version cannot read the topic's state";
+    let (log, annex) = wire::decode_first::<Log>(&export.state).context(unreadable)?;
+    // An annex of a later version might list further files, which this backup would lack.
+    if let Some(&level) = annex.first() {
+        ensure!(
+            Level::stated(level).is_some(),
+            "{unreadable}, which has format level {level}"
+        );
+    }
     Ok(log.released_segments().copied().collect())
 }
 

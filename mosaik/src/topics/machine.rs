@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use super::state::{
+    annex::LEVELS,
     append::Append,
     consumer::{Claim, Commit, Renew},
     log::{Command, Log},
@@ -13,7 +14,7 @@ use crate::{
     declare::{Schema, SchemaSource},
     groups::{
         Application, AskError, Ctx, Group, Here, Interface, Leadable, Reply, Unencodable, Unknown,
-        layer::{Layer, Right},
+        layer::{Layer, Levels, Right},
         number,
     },
     outbox::declare::{Access, Declaration},
@@ -76,6 +77,8 @@ static INBOX: LazyLock<Box<dyn Layer>> = LazyLock::new(|| {
 impl Application for Log {
     type Operation = Operation;
     type Image = Self;
+
+    const __LEVELS: Option<Levels> = Some(LEVELS);
 
     fn layer_of_state() -> Option<&'static dyn Layer> {
         Some(&**INBOX)

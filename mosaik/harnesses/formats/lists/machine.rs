@@ -4,8 +4,16 @@ use super::{apply, logs, replica, restore, save};
 use crate::{
     fuzz::formats::{pin_layouts, pin_types},
     groups::{
-        machine::{Entry, ItemReply, Outputs, lost_event, state::State, timers::trailer},
-        proto::timers::{AnyKey, Timers},
+        machine::{
+            Entry, ItemReply, Machine, Outputs, lost_event,
+            state::State,
+            tests::levels::{Noted, WITH_ANNEX},
+            timers::trailer,
+        },
+        proto::{
+            level::Level,
+            timers::{AnyKey, Timers},
+        },
     },
 };
 
@@ -21,6 +29,10 @@ pin_layouts! {
     "machine/timers after a state": timers_trailer,
     "machine/snapshot during an import": || snapshot_after(1),
     "machine/snapshot after a switch of types": || snapshot_after(3),
+    "machine/format and content of the raise to level 5": raise,
+    "machine/beginning of a snapshot at level 5": beginning_at_level_5,
+    "machine/annex after a state": || with_annex().export(0).into_bytes().unwrap(),
+    "machine/digest of a state with an annex": digest_with_annex,
 }
 
 fn outputs() -> Vec<u8> {
@@ -53,4 +65,37 @@ fn snapshot_after(log: usize) -> Vec<u8> {
     let content = save(&replica).unwrap();
     assert_eq!(save(&restore(&content).unwrap()).as_ref(), Some(&content));
     content
+}
+
+fn raise() -> Vec<u8> {
+    let mut bytes = vec![Level::V5.number()];
+    bytes.extend_from_slice(&Entry::raise());
+    bytes
+}
+
+fn state_at_level_5() -> State {
+    let (mut state, _) = State::decode(&snapshot_after(1)).unwrap();
+    state.schema.level = Level::V5;
+    state.schema.is_held = true;
+    state
+}
+
+fn beginning_at_level_5() -> Vec<u8> {
+    let state = state_at_level_5();
+    let encoded = state.encode().unwrap();
+    assert_eq!(State::decode(&encoded).unwrap().0, state);
+    encoded
+}
+
+fn with_annex() -> Machine {
+    let mut machine = Machine::plain::<Noted>();
+    machine.set_schema(&state_at_level_5().schema);
+    machine.restore(WITH_ANNEX).unwrap();
+    machine
+}
+
+/// Members of different versions compare this digest.
+fn digest_with_annex() -> Vec<u8> {
+    let typed = with_annex().freeze().digest().unwrap();
+    typed.digest.to_le_bytes().into()
 }

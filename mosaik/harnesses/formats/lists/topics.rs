@@ -11,6 +11,7 @@ use crate::{
         proto::exchange::{Answer, Turn},
         segment,
         state::{
+            annex::Annex,
             append::Append,
             block::{Block, Layout, Origin, Record},
             consumer::{Claim, Commit, Renew},
@@ -28,6 +29,8 @@ type Output<C> = <C as Command>::Output;
 
 pin_types! {
     "topics/state": Log,
+    // The first byte is the level.
+    "topics/annex at level 5": (u8, Annex),
     "topics/append": Append,
     "topics/result of append": Output<Append>,
     "topics/claim": Claim,

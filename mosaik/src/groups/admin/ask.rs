@@ -10,6 +10,7 @@ use super::{
         MAX_RESPONSE, ReportResponse,
     },
     own_report::own_report,
+    raise,
     report::{GroupReport, MemberReport, Part, ReportError},
     serve,
 };
@@ -22,10 +23,11 @@ use crate::{
             options,
         },
         member::{
-            local_member::LocalMember,
+            local_member::{LocalMember, RaiseReason},
             peers::{PeerConnection, PeerTable},
         },
         message::peer::Header,
+        proto::{level::Level, upgrade::Wait},
     },
     id::{GroupId, PeerId},
     rt::{self, join_all},
@@ -246,6 +248,43 @@ pub(super) async fn send_remote_order(
     }
 }
 
+/// Makes sure that the group has `level`, for a member that is about to use it. The leader skips the
+/// waiting time, but no other condition.
+///
+/// # Errors
+/// The text names the member or the hold that prevents the raise.
+pub(super) async fn require_level(member: &LocalMember, level: Level) -> Result<(), String> {
+    if member.level() >= level {
+        return Ok(());
+    }
+    let leader = member.shared().status().borrow().leader;
+    if leader == Some(member.me()) {
+        return raise::execute(member, level.number(), RaiseReason::Needed).await;
+    }
+    let session = leader.and_then(|leader| member.peer_session(&leader));
+    let session = session.ok_or_else(|| raise::cannot_rise(level, "no leader is connected"))?;
+    if Level::of(session.conn.protocol()) < level {
+        let leader = Wait::Peers(vec![session.member.peer]);
+        return Err(raise::describe(member.shared().name(), level, &leader));
+    }
+    let asked = async {
+        let what = AdminAction::RequireLevel(level.number());
+        let sent = order_on(&session.conn, what, &member.keys().own, member.group());
+        let mut link = within(TIMEOUT, sent).await.map_err(Unanswered::link)?;
+        answer(&mut link, raise::TIMEOUT + TIMEOUT).await
+    };
+    match asked.await {
+        Ok(AdminResponse::Raised(result)) => result,
+        Ok(AdminResponse::Refused(why)) => Err(raise::cannot_rise(level, &why.to_string())),
+        Ok(AdminResponse::Busy) => Err(raise::cannot_rise(level, BUSY)),
+        Ok(_) => Err(raise::cannot_rise(
+            level,
+            &Unanswered::unexpected().to_string(),
+        )),
+        Err(why) => Err(raise::cannot_rise(level, &why.to_string())),
+    }
+}
+
 /// Whether the named group has a leader with a quorum.
 pub(in crate::groups) fn is_led(peer_table: &PeerTable, name: String) -> BoxFuture<'_, bool> {
     let report = report(peer_table, name);
@@ -362,11 +401,22 @@ pub(super) async fn order(
     group: GroupId,
 ) -> Result<(PeerConnection, Link<(), AdminResponse>), Unanswered> {
     let sent = ask(peer_table, peer, TIMEOUT, async |conn| {
-        let halves = Header::Order { group }.open(&conn.connection).await?;
-        let mut link = Link::<AdminRequest, ()>::resume(halves, MAX_REQUEST);
-        let proof = conn.proof_as(key, what.end(), group);
-        link.tx.send(&AdminRequest { what, proof }).await?;
-        Ok((conn, link.cast(MAX_RESPONSE)))
+        let link = order_on(&conn, what, key, group).await?;
+        Ok((conn, link))
     });
     sent.await
+}
+
+/// Sends an admin request on an open connection, without a time limit.
+async fn order_on(
+    conn: &PeerConnection,
+    what: AdminAction,
+    key: &[u8; 32],
+    group: GroupId,
+) -> Result<Link<(), AdminResponse>, LinkError> {
+    let halves = Header::Order { group }.open(&conn.connection).await?;
+    let mut link = Link::<AdminRequest, ()>::resume(halves, MAX_REQUEST);
+    let proof = conn.proof_as(key, what.end(), group);
+    link.tx.send(&AdminRequest { what, proof }).await?;
+    Ok(link.cast(MAX_RESPONSE))
 }

@@ -11,7 +11,7 @@ use super::{
     import::{ImportOffer, ImportRefused},
     report::MemberReport,
     steer,
-    upgrade_order::Upgrade,
+    upgrade_order::{Upgrade, Upgraded},
 };
 use crate::{
     groups::{
@@ -104,6 +104,11 @@ pub(super) enum AdminAction {
     DropResults,
     /// Send the last import and the group's time.
     LastImport,
+    /// Like `Upgrade`, and [`Upgrade::Now`] also raises the format level. Needs protocol 5, so the order of an earlier
+    /// version never ends the way back to that version.
+    UpgradeWithLevel(Upgrade),
+    /// Raise the format level to at least this number, because a feature needs it. Needs protocol 5.
+    RequireLevel(u8),
 }
 
 impl AdminAction {
@@ -130,7 +135,7 @@ impl AdminAction {
             | Self::Timers => End::Export,
             Self::Import => End::Import,
             Self::EndCharter(_) | Self::ResumeCharter(_) => End::Charter,
-            Self::Upgrade(_) => End::Upgrade,
+            Self::Upgrade(_) | Self::UpgradeWithLevel(_) | Self::RequireLevel(_) => End::Upgrade,
         }
     }
 }
@@ -178,6 +183,9 @@ pub(super) enum AdminResponse {
     Compacted(Result<Vec<String>, String>),
     /// `None` if the member runs no Raft.
     LastImport(Option<LastImport>),
+    UpgradedWithLevel(Result<Upgraded, String>),
+    /// The result of [`AdminAction::RequireLevel`].
+    Raised(Result<(), String>),
 }
 
 /// Tells the present state of a group from its earlier states.

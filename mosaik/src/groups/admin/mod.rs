@@ -26,6 +26,7 @@ mod lift;
 pub(super) mod line;
 mod message;
 mod own_report;
+mod raise;
 mod recover;
 mod report;
 mod schema;

@@ -6,7 +6,7 @@ use super::handle::Groups;
 use crate::{
     groups::{
         client::group_inner::GroupInner,
-        machine::{Item, QueryError},
+        machine::QueryError,
         member::driver::{ExpiringState, expiring_states},
         supervisor::{
             erasure::Eraser,
@@ -74,7 +74,7 @@ impl Groups {
         let index = replica.read_index().await.ok()?;
         replica.progress().wait_for(index.unwrap_or(0)).await;
         if member.shared().program().schemas().get().state.is_held != is_held {
-            replica.submit(Item::Hold(is_held)).await.ok()?;
+            replica.set_held(is_held).await.ok()?;
         }
         Some(())
     }

@@ -112,11 +112,12 @@ impl SupportedCommands {
         })
     }
 
-    /// Like `admit`, for an item whose commands this member knows. If there are no gaps, skips the
-    /// check.
+    /// Like `admit`, for an item whose commands this member knows. If the leader may propose all
+    /// of them, skips the check.
     pub(crate) fn admit_known(&self, item: Item) -> Result<Admitted, SubmitError> {
         let change = self.change();
-        if self.has_gaps.load(Ordering::Acquire) || self.is_closed() {
+        let awaits_raise = self.machine.commands_above_level().next().is_some();
+        if self.has_gaps.load(Ordering::Acquire) || self.is_closed() || awaits_raise {
             self.check(&item)?;
         }
         self.check_room(&item)?;
@@ -189,7 +190,14 @@ impl SupportedCommands {
         let mut lacking = None;
         let checked = self.machine.check(count, commands, &mut |number| {
             let gap = || Some((number, gaps.as_ref()?.voter_lacking(number)?.peer));
-            lacking = lacking.or_else(gap);
+            // The leader's own replica decides, so no such command precedes the raise in any log.
+            let is_early = self
+                .machine
+                .commands_above_level()
+                .any(|early| early == number);
+            lacking = lacking
+                .or_else(gap)
+                .or(is_early.then_some((number, self.me)));
         });
         let unknown = match checked {
             Ok(()) => None,

@@ -6,7 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     Ctx, Here, Interface, Previous, StateMachine, interface::write_checked, layer::Layer,
-    lost_event,
+    levels::Levels, lost_event,
 };
 use crate::{
     groups::proto::{cursor::Cursor, timers::AnyKey},
@@ -73,6 +73,10 @@ pub trait Application: Default + Send + Sync + 'static {
     /// Set if an image shares its items with the state. Decoding a whole image would then double the memory.
     #[doc(hidden)]
     const READ_IMAGE_BY_ITEM: Option<ReadItems> = None;
+
+    /// Set for the library's own types that grow with the format level.
+    #[doc(hidden)]
+    const __LEVELS: Option<Levels> = None;
 
     /// Returns the schemas that members compare to check that they are compatible.
     #[doc(hidden)]

@@ -38,6 +38,7 @@ use crate::{
             },
             group_time::MAX_TIME,
             journal::{Journal, SavedEvents},
+            level::Level,
             log_id::LogId,
             panics::{Panic, Place},
             session::{Holder, Request, Verdict},
@@ -297,8 +298,7 @@ impl Applier {
     ) -> Result<(), ApplyError> {
         let index = id.index;
         if format != ENTRY_FORMAT {
-            let found = format;
-            return Err(FatalError::Format { index, found }.into());
+            return Ok(self.raise_level(index, format)?);
         }
         let entry = Entry::decode(payload).map_err(|error| FatalError::malformed(index, &error))?;
         if let Some(check) = &entry.check
@@ -341,6 +341,24 @@ impl Applier {
                 *reply = answer.map_err(|error| FatalError::malformed(index, &error))?;
             }
         }
+        Ok(())
+    }
+
+    /// Applies an entry whose format is a new format level. That is no command, so an empty group stays empty.
+    fn raise_level(&mut self, index: u64, format: u8) -> Result<(), FatalError> {
+        let known = self.machine.highest_level();
+        let Some(level) = Level::stated(format).filter(|level| *level <= known) else {
+            let found = format;
+            return Err(FatalError::Format {
+                index,
+                found,
+                known,
+            });
+        };
+        let schema = &mut self.state.schema;
+        schema.level = schema.level.max(level);
+        self.machine.set_schema(schema);
+        tracing::info!(index, %level, "raised the format level");
         Ok(())
     }
 
@@ -466,6 +484,11 @@ impl Applier {
     /// The index of the last attempt to switch the schema.
     pub(crate) fn switched_at(&self) -> Option<u64> {
         self.state.schema.switched_at
+    }
+
+    /// Whether an operator holds the next switch and the next raise back.
+    pub(crate) fn is_held(&self) -> bool {
+        self.state.schema.is_held
     }
 
     /// The entry up to which a snapshot must replace the log, because of a switch or of many panics.

@@ -13,9 +13,13 @@ use super::{
     error::RestoreError,
     guard::{dropping, guarded},
     interface::number,
+    levels::{decode_image, encode_annex},
     state_type::{DynImage, Sink, StateType},
 };
-use crate::wire::{self, DigestKind, Rules, Unwritable, Window};
+use crate::{
+    groups::proto::level::Level,
+    wire::{self, DigestKind, Rules, Unwritable, Window},
+};
 
 /// Writes a captured snapshot. May be called repeatedly.
 pub(crate) type Encode = Box<dyn Fn(&mut dyn io::Write) -> io::Result<()> + Send>;
@@ -69,7 +73,9 @@ impl Captured {
         Self {
             encode: Box::new(move |write| {
                 let image = taken.as_deref().map_err(|message| panicked(message))?;
-                encode(image, &rules, of_writer.upgrade().as_deref(), write)
+                encode(image, &rules, of_writer.upgrade().as_deref(), write)?;
+                let annex = encode_annex(of, image).map_err(io::Error::other)?;
+                write.write_all(&annex)
             }),
             read_back: Box::new(move |window| of_reader.read_back(window)),
             round_trip,
@@ -183,8 +189,11 @@ impl RoundTrip {
     fn decode(&self, window: &mut Window<'_>, expected: Option<Expected>) -> Result<(), String> {
         let name = (self.of.image_name)();
         let panicked = |message| format!("`{name}`: {}", RestoreError::Panicked { message });
-        let image = guarded(|| (self.of.decode_image)(window)).map_err(panicked)?;
-        let image = image.map_err(|error| wire::undecodable(name, &error))?;
+        let image = guarded(|| decode_image(self.of, window, Level::CURRENT)).map_err(panicked)?;
+        let (image, _) = image.map_err(|error| match error {
+            RestoreError::Unknown(error) => wire::undecodable(name, &error),
+            error => error.to_string(),
+        })?;
         let compared = expected.map_or(Ok(()), |expected| self.compare(&*image, expected));
         let state = guarded(|| image.into_state()).map_err(panicked)?;
         dropping(|| drop(state));

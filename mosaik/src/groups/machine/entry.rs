@@ -19,7 +19,7 @@ use crate::{
     wire::{self, DecodeError, EncodeError},
 };
 
-/// The format of entries that this version writes and reads.
+/// The format of ordinary entries. The only other entry is the [raise](Entry::raise) of a format level.
 pub(crate) const ENTRY_FORMAT: u8 = 1;
 /// Maximum number of items in an entry.
 pub(crate) const MAX_ITEMS: usize = 4096;
@@ -327,6 +327,13 @@ impl Item {
 }
 
 impl Entry {
+    /// The content of the entry that raises a group's format level. That entry has the new level as its format, so all
+    /// earlier versions stop there. Their scans of the log ignore the format, and read this content as an entry without items:
+    /// the four zeros are `now`, `uptime`, no `check`, and the number of items.
+    pub(crate) fn raise() -> Bytes {
+        Bytes::from_static(&[0; 4])
+    }
+
     pub(crate) fn encode(&self) -> Result<Bytes, EncodeError> {
         let size: usize = self.items.iter().map(Item::size).sum();
         let mut bytes = Vec::with_capacity(size_of::<Self>() + size);

@@ -20,15 +20,16 @@ use super::{
     error::{CheckError, CommandError, QueryError, RestoreError},
     guard::{dropping, guarded},
     layer::{AnyState, Layer},
+    levels::{decode_image, encode_annex},
     local::{AnyLocal, SharedState, StateSlot},
     outage::StateCopy,
     state_type::{DynImage, DynState, StateType},
 };
 use crate::{
-    groups::proto::{cursor::Cursor, timers::AnyKey},
+    groups::proto::{cursor::Cursor, level::Level, timers::AnyKey},
     rt,
     schema::Transcoder,
-    wire::{DigestKind, Rules, Window},
+    wire::{self, DigestKind, Rules, Window},
 };
 
 /// Maximum number of commands to preallocate when decoding a batch.
@@ -263,8 +264,8 @@ impl ErasedState {
         let Some(rebase) = self.local.shared.read().state.rebase() else {
             return Ok(None);
         };
-        let image = guarded(|| (self.of.decode_image)(&mut Window::of(bytes)));
-        let mut image = image.map_err(|message| RestoreError::Panicked { message })??;
+        let image = guarded(|| decode_image(self.of, &mut Window::of(bytes), Level::CURRENT));
+        let (mut image, _) = image.map_err(|message| RestoreError::Panicked { message })??;
         rebase(&mut *image, now);
         Ok(Some(self.captured(Ok(image))))
     }
@@ -278,6 +279,8 @@ impl ErasedState {
         let taken = self.image();
         let rules = self.rules.clone();
         let of = self.of;
+        let annex_of =
+            move |image: &dyn DynImage| encode_annex(of, image).map_err(|error| error.to_string());
         let digest = move |ignored: &[String], is_copied: bool| {
             let mut image = taken.as_ref().map_err(String::clone)?;
             let copy;
@@ -286,23 +289,36 @@ impl ErasedState {
                 image
                     .write(&rules, &mut bytes)
                     .map_err(|error| error.to_string())?;
+                bytes.extend(annex_of(&**image)?);
                 let state = state_of(of, &bytes).map_err(|error| error.to_string())?;
                 drop(bytes);
                 copy = state.image();
                 image = &copy;
             }
-            image
+            let of_state = image
                 .digest(ignored, DigestKind::Replica)
+                .map_err(|error| error.to_string())?;
+            let annex = annex_of(&**image)?;
+            if annex.is_empty() {
+                // Members of version 0.1.4 compute this digest too.
+                return Ok(of_state);
+            }
+            wire::digest(&(of_state, blake3::hash(&annex).as_bytes()), &[])
                 .map_err(|error| error.to_string())
         };
         Box::new(digest)
     }
 
-    /// Decodes a state. Nothing changes until the caller runs the result.
-    pub(super) fn decode(&self, window: &mut Window<'_>) -> Result<Replace, RestoreError> {
+    /// Decodes a state for a group at this level. Nothing changes until the caller runs the result.
+    pub(super) fn decode(
+        &self,
+        window: &mut Window<'_>,
+        level: Level,
+    ) -> Result<Replace, RestoreError> {
         let is_large = window.remaining() as u64 >= rt::LARGE_ENCODING;
         self.is_large.store(is_large, Relaxed);
-        Ok(self.replacement(state_in(self.of, window)?))
+        let (state, _) = state_in(self.of, window, level)?;
+        Ok(self.replacement(state))
     }
 
     /// Returns the step that puts `state` in the place of this state. Both must have the same type.
@@ -311,9 +327,11 @@ impl ErasedState {
         Box::new(move || replace(&shared, state))
     }
 
-    pub(super) fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
-        let state = state_of(self.of, bytes)?;
-        guarded(|| drop(state)).map_err(|message| RestoreError::Panicked { message })
+    /// Decodes a state only to check it. Returns the level that a group needs to hold that state.
+    pub(super) fn check_state(&self, bytes: &[u8]) -> Result<Level, RestoreError> {
+        let (state, level) = state_in(self.of, &mut Window::of(bytes), Level::CURRENT)?;
+        guarded(|| drop(state)).map_err(|message| RestoreError::Panicked { message })?;
+        Ok(level)
     }
 
     pub(super) fn imported(&self, charter_id: [u8; 16], index: u64) {
@@ -404,13 +422,21 @@ fn replace(shared: &SharedState, mut state: Box<dyn DynState>) {
 }
 
 pub(super) fn state_of(of: &StateType, bytes: &[u8]) -> Result<Box<dyn DynState>, RestoreError> {
-    state_in(of, &mut Window::of(bytes))
+    let (state, _) = state_in(of, &mut Window::of(bytes), Level::CURRENT)?;
+    Ok(state)
 }
 
-fn state_in(of: &StateType, window: &mut Window<'_>) -> Result<Box<dyn DynState>, RestoreError> {
-    let restored = guarded(|| (of.decode_image)(window).map(DynImage::into_state));
-    let state = restored.map_err(|message| RestoreError::Panicked { message })??;
-    Ok(state)
+/// Decodes a state, and also returns the level that it needs.
+fn state_in(
+    of: &StateType,
+    window: &mut Window<'_>,
+    allowed: Level,
+) -> Result<(Box<dyn DynState>, Level), RestoreError> {
+    let restored = guarded(|| {
+        let (image, level) = decode_image(of, window, allowed)?;
+        Ok((image.into_state(), level))
+    });
+    restored.map_err(|message| RestoreError::Panicked { message })?
 }
 
 /// Runs a command or a timer between the hooks of the state's layer.

@@ -4,7 +4,10 @@ use super::{
     application::{Unencodable, Unknown},
     entry::MAX_COMMANDS,
 };
-use crate::{groups::common::status::TimerPanic, wire::DecodeError};
+use crate::{
+    groups::{common::status::TimerPanic, proto::level::Level},
+    wire::DecodeError,
+};
 
 /// Why a machine did not switch. The state is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -94,6 +97,11 @@ pub(crate) enum RestoreError {
     /// The state cannot be converted to this program's types.
     #[error("{0}")]
     Schema(String),
+    /// The state comes from a later version, or from a group whose format level has risen further.
+    #[error(
+        "the state has format level {found}, but this member's version of mosaik or its group has only level {allowed}"
+    )]
+    Level { found: u8, allowed: Level },
     /// The state's restore function or `Default` implementation has a bug.
     #[error("restoring the state panicked: {message}")]
     Panicked { message: String },

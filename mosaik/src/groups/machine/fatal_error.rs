@@ -1,15 +1,16 @@
 //! Why a replica stops.
 
-use super::entry::ENTRY_FORMAT;
-use crate::groups::proto::log_id::LogId;
+use crate::groups::proto::{level::Level, log_id::LogId};
 
 /// An error that stops a replica. A replica never skips an entry, because its state would diverge.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum FatalError {
-    /// The leader runs a newer version: update this member.
-    #[error("entry {index} has format {found}, this version knows {ENTRY_FORMAT}")]
-    Format { index: u64, found: u8 },
+    /// The group's format level has risen beyond this version. The member keeps its log.
+    #[error(
+        "entry {index} has format {found}, this version knows the formats up to level {known}; update mosaik on this member"
+    )]
+    Format { index: u64, found: u8, known: Level },
     /// The leader is faulty or runs another version: see which versions the members run.
     #[error("entry {index} cannot be decoded: {reason}")]
     Malformed { index: u64, reason: String },

@@ -127,7 +127,8 @@ impl LiveState {
         selection: &Selection,
         window: &mut Window<'_>,
     ) -> Result<StoredState<Replace>, RestoreError> {
-        let read = |window: &mut Window<'_>| self.running(selection).decode(window);
+        let level = selection.state.level;
+        let read = |window: &mut Window<'_>| self.running(selection).decode(window, level);
         StoredState::decode(selection, window, read, RestoreError::Schema)
     }
 

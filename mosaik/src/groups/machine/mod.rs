@@ -35,6 +35,7 @@ pub(crate) mod guard;
 mod import;
 mod interface;
 pub(crate) mod layer;
+pub(crate) mod levels;
 mod live_state;
 mod local;
 pub(crate) mod local_results;
@@ -82,7 +83,7 @@ pub(crate) use program::Program;
 pub(crate) use replica_machine::Machine;
 pub(crate) use state::Superseded;
 pub use state_machine::StateMachine;
-pub(crate) use state_type::{ProgramType, StateType};
+pub(crate) use state_type::{ProgramType, StateType, typed, typed_mut};
 pub(crate) use used_commands::UsedCommands;
 #[cfg(test)]
 pub(crate) use {applier::ApplyError, entry::Check, entry::MAX_ITEMS, state::DIGEST_EVERY};

@@ -25,10 +25,12 @@ use crate::{
     compact::Opaque,
     groups::{
         common::status::TimerPanic,
-        proto::{cursor::Cursor, group_time::Source, journal::Journal, timers::Timers},
+        proto::{
+            cursor::Cursor, group_time::Source, journal::Journal, level::Level, timers::Timers,
+        },
         schema::{GroupSchema, Role, Runs, SchemaState, SchemaTag, Selection, Selector, Switch},
     },
-    rt::lock,
+    rt::{self, lock},
     schema::Losses,
     wire::Window,
 };
@@ -60,6 +62,8 @@ pub(crate) struct Machine {
     emitters: [Option<Arc<Emitter>>; 2],
     assigned_name: Option<Arc<str>>,
     recent_panics: Arc<RecentPanics>,
+    /// The highest format level that this machine can apply.
+    highest_level: Level,
     /// The only field that machines do not share.
     last_batch: BatchNotes,
 }
@@ -67,12 +71,18 @@ pub(crate) struct Machine {
 impl Machine {
     /// Creates a machine with its own default state.
     pub(crate) fn new(of: &'static StateType, program: &Program) -> Self {
+        let of_type = of
+            .levels
+            .as_ref()
+            .map_or(Level::V4, |levels| levels.highest);
         Self {
             state: Opaque::new(Arc::new(LiveState::new(of, program))),
             schemas: program.schemas().clone(),
             emitters: program.emitters.clone(),
             assigned_name: program.assigned_name.clone(),
             recent_panics: program.recent_panics.clone(),
+            // A simulated host may stand in for an earlier release.
+            highest_level: of_type.min(Level::of(rt::protocol())),
             last_batch: BatchNotes::default(),
         }
     }
@@ -85,6 +95,7 @@ impl Machine {
             emitters: self.emitters.clone(),
             assigned_name: self.assigned_name.clone(),
             recent_panics: self.recent_panics.clone(),
+            highest_level: self.highest_level,
             last_batch: BatchNotes::default(),
         }
     }
@@ -344,7 +355,12 @@ impl Machine {
     pub(crate) fn restore_in(&mut self) -> RestoreIn {
         let state = Arc::clone(&self.state);
         let schemas = self.schemas.clone();
+        let allowed = self.highest_level;
         Box::new(move |schema, window| {
+            if schema.level > allowed {
+                let found = schema.level.number();
+                return Err(RestoreError::Level { found, allowed });
+            }
             let selection = schemas.preview(&schemas.get().base, schema);
             let decoded = state.decode(&selection, window)?;
             let schema = schema.clone();
@@ -378,8 +394,8 @@ impl Machine {
         }
     }
 
-    /// Checks that `bytes` is a valid state by decoding it.
-    pub(crate) fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
+    /// Checks that `bytes` is a valid state by decoding it. Returns the format level that the state needs.
+    pub(crate) fn check_state(&self, bytes: &[u8]) -> Result<Level, RestoreError> {
         let selection = self.schemas.get();
         let stored = StoredState::split(&selection, bytes)?;
         let own = read_state(&selection, stored.state).map_err(RestoreError::Schema)?;
@@ -485,6 +501,20 @@ impl Machine {
         self.schemas.get().state.tag
     }
 
+    /// The format level to which this machine's group rises.
+    pub(crate) fn highest_level(&self) -> Level {
+        self.highest_level
+    }
+
+    /// The numbers of the commands that need a higher format level than the group has.
+    pub(crate) fn commands_above_level(&self) -> impl Iterator<Item = u64> {
+        let levels = self.state.current.of.levels.iter();
+        levels
+            .flat_map(|levels| levels.commands)
+            .filter(|(_, needed)| *needed > self.schemas.get().state.level)
+            .map(|(number, _)| *number)
+    }
+
     /// Sets the schema of all further commands, outputs and snapshots.
     pub(crate) fn set_schema(&mut self, schema: &SchemaState) {
         let ran = self.schemas.get().runs.clone();
@@ -532,6 +562,7 @@ impl Machine {
             self.state
                 .current
                 .check_state(&state)
+                .map(drop)
                 .map_err(|error| SwitchError::Failed(error.to_string()))
         })
     }
@@ -544,7 +575,11 @@ impl Machine {
         let replace: Replace = match state {
             Some(state) => read_state(&next, &state)
                 .map_err(RestoreError::Schema)
-                .and_then(|own| self.state.running(&next).decode(&mut Window::of(&own)))
+                .and_then(|own| {
+                    self.state
+                        .running(&next)
+                        .decode(&mut Window::of(&own), next.state.level)
+                })
                 .map_err(|error| SwitchError::Failed(error.to_string()))?,
             // The state stays as it is, and only its timers change.
             None => Box::new(|| {}),

@@ -6,14 +6,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    captured::ReadBack, entry::Check, erased_state::Replace, import::Imports,
+    captured::ReadBack, entry::Check, erased_state::Replace, error::RestoreError, import::Imports,
     replica_machine::RestoreIn, used_commands::UsedCommands,
 };
 use crate::{
     groups::{
         machine::FatalError,
         proto::{
-            founding::charter::Charter, group_time::MAX_TIME, log_id::LogId, session::Sessions,
+            founding::charter::Charter, group_time::MAX_TIME, level::Level, log_id::LogId,
+            session::Sessions,
         },
         schema::SchemaState,
         snapshot::format::Header,
@@ -29,8 +30,8 @@ pub(crate) const DIGEST_EVERY: u64 = 1024;
 /// The number of saved digests. A leader's digest can be checked if it is still among them.
 const DIGESTS: usize = 4;
 
-/// The first byte of a snapshot that begins with a [`SchemaState`]. Other snapshots begin with 0 or
-/// 1, so the first release refuses this one.
+/// The first byte of a snapshot at format level 4 that begins with a [`SchemaState`]. Other snapshots of that level begin
+/// with 0 or 1, so the first release refuses this one. Above level 4, the first byte is the level.
 const HAS_SCHEMA: u8 = 2;
 const UNSOUND: &str = "the snapshot contradicts itself";
 
@@ -97,9 +98,10 @@ impl Digest {
 impl State {
     /// Encodes the part of a snapshot that precedes the user's state.
     pub(super) fn encode(&self) -> Result<Vec<u8>, EncodeError> {
-        match self.schema == SchemaState::default() {
-            true => wire::encode(self),
-            false => wire::encode(&(HAS_SCHEMA, &self.schema, self)),
+        match self.schema.level {
+            Level::V4 if self.schema == SchemaState::default() => wire::encode(self),
+            Level::V4 => wire::encode(&(HAS_SCHEMA, &self.schema, self)),
+            level => wire::encode(&(level.number(), &self.schema, self)),
         }
     }
 
@@ -123,6 +125,18 @@ impl State {
     }
 
     fn read(window: &mut Window<'_>) -> Result<Self, String> {
+        let mut first_byte = 0;
+        window.part(1, |bytes, _| {
+            first_byte = bytes.first().copied().unwrap_or_default();
+            Ok(0)
+        })?;
+        if first_byte > Level::CURRENT.number() {
+            let later = RestoreError::Level {
+                found: first_byte,
+                allowed: Level::CURRENT,
+            };
+            return Err(later.to_string());
+        }
         let mut found = None;
         window.advance(std::any::type_name::<Self>(), &mut |bytes| {
             let (state, rest) = Self::decode(bytes)?;
@@ -135,6 +149,11 @@ impl State {
     pub(super) fn decode(content: &[u8]) -> Result<(Self, &[u8]), DecodeError> {
         let (schema, content) = match content {
             [HAS_SCHEMA, rest @ ..] => wire::decode_first(rest)?,
+            [number, rest @ ..] if let Some(level) = Level::stated(*number) => {
+                let (mut schema, rest) = wire::decode_first::<SchemaState>(rest)?;
+                schema.level = level;
+                (schema, rest)
+            }
             _ => (SchemaState::default(), content),
         };
         let (state, rest) = wire::decode_first(content)?;

@@ -13,6 +13,7 @@ use super::{
     application::ReadItems,
     decoded::{WithQueue, with_queue},
     layer::Layer,
+    levels::Levels,
     local::{AnyLocal, Here, SharedState},
     previous::PreviousType,
 };
@@ -50,7 +51,9 @@ pub(crate) struct StateType {
     /// Creates the default state behind its lock.
     pub(crate) share: fn() -> AnyLocal,
     pub(super) default: fn() -> Box<dyn DynState>,
+    /// Decodes an image without its annex. Use [`levels::decode_image`](super::levels::decode_image).
     pub(super) decode_image: DecodeImage,
+    pub(super) levels: Option<Levels>,
     pub(super) read_items: Option<ReadItems>,
     pub(super) image_name: fn() -> &'static str,
     pub(super) with_queue: WithQueue,
@@ -73,6 +76,7 @@ impl StateType {
                 share: AnyLocal::new::<M>,
                 default: default::<M>,
                 decode_image: decode_image::<M>,
+                levels: M::__LEVELS,
                 read_items: M::READ_IMAGE_BY_ITEM,
                 image_name: type_name::<M::Image>,
                 with_queue: with_queue::<M>,
@@ -140,7 +144,7 @@ impl<M: Application> DynState for M {
     fn rebase(&self) -> Option<DynRebase> {
         let rebase = Application::rebase(self)?;
         Some(Box::new(move |image, now| {
-            rebase(typed_mut(image.as_any()), now);
+            rebase(typed_mut(image.as_any_mut()), now);
         }))
     }
 
@@ -173,7 +177,9 @@ impl<M: Application> DynState for M {
 
 /// An [`Application::Image`] without its type.
 pub(super) trait DynImage: Send {
-    fn as_any(&mut self) -> &mut dyn Any;
+    fn as_any(&self) -> &dyn Any;
+
+    fn as_any_mut(&mut self) -> &mut dyn Any;
 
     fn type_name(&self) -> &'static str;
 
@@ -195,7 +201,11 @@ pub(super) trait DynImage: Send {
 struct ImageOf<M: Application>(M::Image);
 
 impl<M: Application> DynImage for ImageOf<M> {
-    fn as_any(&mut self) -> &mut dyn Any {
+    fn as_any(&self) -> &dyn Any {
+        &self.0
+    }
+
+    fn as_any_mut(&mut self) -> &mut dyn Any {
         &mut self.0
     }
 
@@ -229,14 +239,14 @@ impl<M: Application> DynImage for ImageOf<M> {
 }
 
 /// Restores the type of a state or an image.
-pub(super) fn typed<T: 'static>(value: &dyn Any) -> &T {
+pub(crate) fn typed<T: 'static>(value: &dyn Any) -> &T {
     match value.downcast_ref() {
         Some(value) => value,
         None => wrong_type(),
     }
 }
 
-pub(super) fn typed_mut<T: 'static>(value: &mut dyn Any) -> &mut T {
+pub(crate) fn typed_mut<T: 'static>(value: &mut dyn Any) -> &mut T {
     match value.downcast_mut() {
         Some(value) => value,
         None => wrong_type(),

@@ -26,6 +26,7 @@ impl Trial {
             }
             machine
                 .check_state(rest)
+                .map(drop)
                 .map_err(|error| error.to_string())?;
             imports = state.imports;
         }
@@ -58,7 +59,7 @@ impl Trial {
         };
         let mut checked = Ok(());
         self.imports.take(step, context, |state| {
-            checked = self.machine.check_state(state);
+            checked = self.machine.check_state(state).map(drop);
             checked.is_ok()
         });
         checked.map_err(|error| error.to_string())

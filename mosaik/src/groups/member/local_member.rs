@@ -30,7 +30,7 @@ use std::{
 };
 
 use orders::Orders;
-pub(crate) use orders::{GoalOrder, GoalRequest, Progress, SwitchOrder};
+pub(crate) use orders::{GoalOrder, GoalRequest, Progress, RaiseOrder, RaiseReason, SwitchOrder};
 pub(crate) use records::PeerSession;
 use roster::Roster;
 use tokio::sync::{Notify, Semaphore};
@@ -54,6 +54,7 @@ use crate::{
                 verdict::Claim,
             },
             health::Health,
+            level::Level,
             log_id::LogId,
             membership::Death,
             panics::{End, Run},
@@ -116,7 +117,7 @@ struct MemberState {
     outputs: VecDeque<Output>,
     notices: VecDeque<Notice>,
     roster: Roster,
-    /// What this member found on its disk at startup. Peers compare that with what the member has acknowledged, to
+    /// The vote and the extent of the log at startup. Peers compare that with what the member has acknowledged, to
     /// detect a disk that was rolled back to an older image.
     found: Option<DiskState>,
     /// Whether a peer has detected that the local disk was rolled back.
@@ -302,6 +303,11 @@ impl LocalMember {
 
     pub(crate) fn shared(&self) -> &Arc<GroupInner> {
         &self.shared
+    }
+
+    /// The format level that the local replica has reached.
+    pub(crate) fn level(&self) -> Level {
+        self.shared.program().schemas().get().state.level
     }
 
     /// Whether this member may vote.

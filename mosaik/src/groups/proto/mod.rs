@@ -12,6 +12,7 @@ pub(crate) mod founding;
 pub(crate) mod group_time;
 pub(crate) mod health;
 pub(crate) mod journal;
+pub(crate) mod level;
 pub(crate) mod links;
 pub(crate) mod log_id;
 pub(crate) mod log_size_index;

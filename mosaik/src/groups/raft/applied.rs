@@ -77,6 +77,8 @@ pub(crate) struct Progress {
     pub(crate) used: Arc<UsedCommands>,
     /// The index of the last attempt to switch the schema.
     pub(crate) switched_at: Option<u64>,
+    /// Whether an operator holds the group. Unlike the selected schema, this never passes through earlier values during an undo.
+    pub(crate) is_held: bool,
     /// See [`Applier::unrepeatable`].
     pub(crate) unrepeatable: Option<u64>,
     pub(crate) timers: TimerStatus,
@@ -216,6 +218,7 @@ impl Applied {
                 progress.used = Arc::new(applier.used().clone());
             }
             progress.switched_at = applier.switched_at();
+            progress.is_held = applier.is_held();
             progress.unrepeatable = applier.unrepeatable();
             progress.last_deletion = applier.last_deletion();
             progress.commands = applier.has_commands();

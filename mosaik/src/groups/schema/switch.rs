@@ -8,6 +8,7 @@ use super::{
     model::{GroupSchema, SchemaId, digest},
     placed::PlacedSchema,
 };
+use crate::groups::proto::level::Level;
 
 /// Maximum number of replaced types that a group remembers.
 const MAX_RETIRED: usize = 1024;
@@ -29,11 +30,14 @@ pub(crate) struct SchemaState {
     schema: Option<Arc<GroupSchema>>,
     /// The types that switches have replaced, oldest first. They identify an older program.
     retired: Vec<SchemaId>,
-    /// Whether an operator holds the next switch back.
+    /// Whether an operator holds the next switch back, and the next raise of the format level.
     pub(crate) is_held: bool,
     /// The index of the last attempt to switch. The log up to that index is dropped, because a later
     /// program might replay it differently.
     pub(crate) switched_at: Option<u64>,
+    /// The group's format level. The layout of this record is released, so a snapshot states the level in its first byte.
+    #[serde(skip)]
+    pub(crate) level: Level,
 }
 
 /// Replaces a group's schema.
@@ -110,6 +114,7 @@ impl SchemaState {
             // A switch ends the hold, unless it only refreshes a placer's record.
             is_held: self.is_held && is_refresh,
             switched_at: self.switched_at,
+            level: self.level,
         }
     }
 

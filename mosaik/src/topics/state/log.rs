@@ -10,6 +10,7 @@ use rand::RngExt as _;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
+    annex::Annex,
     block::{Block, Layout},
     limits::{AgeClock, Limits},
     once::OnceKeys,
@@ -64,6 +65,9 @@ pub(crate) struct Log {
     pub(crate) inbox: Inbox,
     /// For each link, the charter of its sender at the last delivery.
     pub(crate) senders: BTreeMap<u64, u128>,
+    /// All fields that version 0.1.4 lacks. The group stores them after the fields above.
+    #[serde(skip)]
+    pub(crate) annex: Annex,
     /// The last time at which this replica may have lost a register of workers, whose leases last. No command reads it.
     #[serde(skip)]
     pub(crate) register_lost_at: Option<Instant>,

@@ -2,6 +2,7 @@
 //!
 //! The serde names, the encodings and each constant that a command reads are part of the disk format.
 
+pub(super) mod annex;
 pub(super) mod append;
 pub(super) mod block;
 pub(super) mod consumer;

@@ -293,7 +293,7 @@ fn undecodable_entry_stops_replica() {
     trailing.push(0);
     let is_unknown = |fatal: &FatalError| matches!(fatal, FatalError::Unknown { index: 0, .. });
     let is_malformed = |fatal: &FatalError| matches!(fatal, FatalError::Malformed { index: 0, .. });
-    let is_format = |fatal: &FatalError| matches!(fatal, FatalError::Format { index: 0, found: 2 });
+    let is_format = |fatal: &FatalError| matches!(fatal, FatalError::Format { found: 2, .. });
     let good = unknown(1, &add);
     type Case<'a> = (&'a str, (u8, Bytes), &'a dyn Fn(&FatalError) -> bool);
     let table: [Case<'_>; 7] = [

@@ -13,7 +13,7 @@ fn import(step: Step) -> Item {
 }
 
 /// Returns the items that import an encoded state in small chunks.
-fn steps(state: &[u8]) -> Vec<Item> {
+pub(super) fn steps(state: &[u8]) -> Vec<Item> {
     let begin = Step::Begin {
         id: ID,
         length: state.len() as u64,

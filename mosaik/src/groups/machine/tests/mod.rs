@@ -4,6 +4,7 @@ mod applier;
 mod captures;
 mod crash;
 mod imports;
+pub(in crate::groups) mod levels;
 mod panics;
 mod properties;
 mod restores;

@@ -19,7 +19,7 @@ use crate::{
         machine::{Item, ItemReply},
         member::{
             early_values,
-            local_member::{LocalMember, SwitchOrder},
+            local_member::{LocalMember, PeerSession, SwitchOrder},
             replica::Replica,
         },
         proto::upgrade::{Countdown, Participant, PeerProgram, Policy, Wait},
@@ -180,16 +180,10 @@ impl Upgrading {
             .iter()
             .map(|one| (one.member.peer, (one.serial, one.conn.connection.clone())));
         self.survey.ask(host.group(), peers.collect(), false, false);
-        let mut away = host
-            .membership()
-            .map(|membership| membership.members())
-            .unwrap_or_default();
-        away.remove(&host.me());
         let schemas = host.schemas();
         let own = *self.program.get_or_insert_with(|| schemas.ids());
-        let mut participants = Vec::new();
-        for member in sessions.iter().map(|session| session.member) {
-            let (program, is_rolling) = match self.survey.answer(&member.peer) {
+        participants(host, &sessions, |session| {
+            let (program, is_rolling) = match self.survey.answer(&session.member.peer) {
                 None => (PeerProgram::Unknown, false),
                 Some(Some(status)) if status.program == own => {
                     (PeerProgram::Same, status.is_rolling)
@@ -197,18 +191,8 @@ impl Upgrading {
                 Some(_) => (PeerProgram::Other, true),
             };
             schemas.upgrade().is_rolling |= is_rolling;
-            participants.push(Participant {
-                peer: member.peer,
-                program,
-                is_member: away.remove(&member),
-            });
-        }
-        participants.extend(away.iter().map(|member| Participant {
-            peer: member.peer,
-            program: PeerProgram::Away,
-            is_member: true,
-        }));
-        participants
+            program
+        })
     }
 
     /// The switch takes the place of a membership change, so no voter is added meanwhile.
@@ -236,6 +220,39 @@ impl Upgrading {
             Ok(())
         }));
     }
+}
+
+/// Lists the connected members and readers with the program that `judge` finds, and then the absent members.
+pub(super) fn participants(
+    host: &Host,
+    sessions: &[PeerSession],
+    judge: impl Fn(&PeerSession) -> PeerProgram,
+) -> Vec<Participant> {
+    let mut away = host
+        .membership()
+        .map(|membership| membership.members())
+        .unwrap_or_default();
+    away.remove(&host.me());
+    let mut participants = Vec::new();
+    for session in sessions {
+        participants.push(Participant {
+            peer: session.member.peer,
+            program: judge(session),
+            is_member: away.remove(&session.member),
+        });
+    }
+    participants.extend(away.iter().map(|member| Participant {
+        peer: member.peer,
+        program: PeerProgram::Away,
+        is_member: true,
+    }));
+    participants
+}
+
+/// Identifies the given sessions. The result changes whenever a peer connects, leaves or restarts.
+pub(super) fn session_serials(sessions: &[PeerSession]) -> VecMap<PeerId, u64> {
+    let serial = |session: &PeerSession| (session.member.peer, session.serial);
+    sessions.iter().map(serial).collect()
 }
 
 /// Lets a placed group wait for the hosts that its placer waits for. Its own members may all run the newer
@@ -295,11 +312,7 @@ async fn try_switch(
             return Ok(());
         }
     }
-    let sessions = local_member.peer_sessions().into_iter();
-    if !sessions
-        .map(|one| (one.member.peer, one.serial))
-        .eq(surveyed)
-    {
+    if session_serials(&local_member.peer_sessions()) != surveyed {
         debug!("the peers have changed since the survey");
         return Ok(());
     }

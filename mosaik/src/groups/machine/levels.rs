@@ -1,0 +1,88 @@
+//! Lets one of the library's own state types grow with the [format level](Level).
+//!
+//! Members compare the serde layout of their state, so a released state cannot gain a field. New
+//! fields go into its *annex* instead. That is one field with `#[serde(skip)]`, which two hooks
+//! store after the state:
+//!
+//! ```text
+//! state | level: u8 | the annex's fields at that level
+//! ```
+//!
+//! An empty annex is not stored at all. So a state that uses no new feature has the bytes and the
+//! digest of version 0.1.4 at every level, and every version can restore its backup.
+//!
+//! The annex is part of the state's image, and is therefore copied under the same lock. It travels
+//! with the state through each [`StoredState`](super::stored_state::StoredState). A type with an annex
+//! must have no timers and must never switch its schema, because neither the timers' trailer nor a
+//! conversion expects these bytes.
+
+use std::any::Any;
+
+use super::{
+    error::RestoreError,
+    state_type::{DynImage, StateType},
+};
+use crate::{
+    groups::proto::level::Level,
+    wire::{DecodeError, EncodeError, Window},
+};
+
+/// The parts of a state type that exist only above level 4.
+#[derive(Debug)]
+pub struct Levels {
+    /// The level to which the type's groups rise.
+    pub(crate) highest: Level,
+    /// The number of each command that the leader rejects below a level, with that level. The rejection is
+    /// `Unsupported`, so a caller either falls back to an older command, or first asks for the level.
+    pub(crate) commands: &'static [(u64, Level)],
+    /// Encodes the annex of an image in the lowest level that can hold it. Returns `None` if the annex is empty.
+    pub(crate) store_annex: fn(&dyn Any) -> Result<Option<StoredAnnex>, EncodeError>,
+    /// Fills the annex of a decoded image from its fields at the given level.
+    pub(crate) load_annex: fn(&mut dyn Any, Level, &[u8]) -> Result<(), DecodeError>,
+}
+
+/// An encoded annex.
+pub(crate) struct StoredAnnex {
+    pub(crate) level: Level,
+    pub(crate) fields: Vec<u8>,
+}
+
+/// Returns the bytes that follow an encoded image. There are none unless its annex has content.
+pub(super) fn encode_annex(of: &StateType, image: &dyn DynImage) -> Result<Vec<u8>, EncodeError> {
+    let Some(levels) = &of.levels else {
+        return Ok(Vec::new());
+    };
+    Ok(match (levels.store_annex)(image.as_any())? {
+        Some(annex) => [&[annex.level.number()][..], &annex.fields].concat(),
+        None => Vec::new(),
+    })
+}
+
+/// Decodes an image with its annex, and also returns the level that a group needs to hold it.
+///
+/// # Errors
+/// Fails if that level is above `allowed`. All replicas of a group must reject such a state, because
+/// those of an earlier version do.
+pub(super) fn decode_image(
+    of: &StateType,
+    window: &mut Window<'_>,
+    allowed: Level,
+) -> Result<(Box<dyn DynImage>, Level), RestoreError> {
+    let Some(levels) = &of.levels else {
+        return Ok(((of.decode_image)(window)?, Level::V4));
+    };
+    window.expect_trailer(|_| true);
+    let mut image = (of.decode_image)(window)?;
+    let Some((&found, fields)) = window.rest().map_err(RestoreError::Schema)?.split_first() else {
+        return Ok((image, Level::V4));
+    };
+    if found <= Level::V4.number() {
+        let extra = 1 + fields.len();
+        return Err(DecodeError::Trailing { extra }.into());
+    }
+    let level = Level::stated(found)
+        .filter(|level| *level <= allowed)
+        .ok_or(RestoreError::Level { found, allowed })?;
+    (levels.load_annex)(image.as_any_mut(), level, fields)?;
+    Ok((image, level))
+}

@@ -1,0 +1,355 @@
+//! Tests of the format level: the entry that raises it, the snapshots of each level, and the annex.
+
+use std::any::Any;
+
+use super::{imports::steps, versions::calls, *};
+use crate::{
+    declare::SchemaSource,
+    groups::{
+        machine::{
+            Application, AskError, Here, ImportReply, Interface, Reply, Unencodable, Unknown,
+            levels::{Levels, StoredAnnex},
+            number, typed, typed_mut,
+        },
+        proto::level::Level,
+        storage::Storage,
+    },
+    rt::Tasks,
+    wire::{DecodeError, EncodeError, Window},
+};
+
+pub(in crate::groups) const ADD: u64 = number("add");
+/// The only command that needs level 5.
+pub(in crate::groups) const NOTE: u64 = number("note");
+
+/// A sum with a note as its annex. The note 0 is the empty annex.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(in crate::groups) struct Noted {
+    pub(in crate::groups) sum: u64,
+    #[serde(skip)]
+    pub(in crate::groups) note: u64,
+}
+
+impl Application for Noted {
+    /// The number of a method, and its argument.
+    type Operation = (u64, u64);
+    type Image = Self;
+
+    const __LEVELS: Option<Levels> = Some(Levels {
+        highest: Level::V5,
+        commands: &[(NOTE, Level::V5)],
+        store_annex: store_note,
+        load_annex: load_note,
+    });
+
+    fn interface() -> Interface {
+        let mut interface = Interface::of::<Self>(SchemaSource::Stated("1"));
+        for name in ["add", "note", "fail"] {
+            interface.command::<(u64,), u64>(name);
+        }
+        interface
+    }
+
+    fn decode(bytes: &[u8]) -> Result<((u64, u64), &[u8]), Unknown> {
+        let (method, rest) = Unknown::number(bytes)?;
+        let (argument, rest) = Unknown::arguments::<u64>(rest)?;
+        Ok(((method, argument), rest))
+    }
+
+    fn run(&mut self, _: &Ctx, call: (u64, u64), reply: &mut Reply) -> Result<(), Unencodable> {
+        match call {
+            (ADD, amount) => self.sum += amount,
+            (NOTE, note) => self.note = note,
+            _ => panic!("broken on purpose"),
+        }
+        reply.put(&self.sum)
+    }
+
+    fn ask(here: &Here<'_, Self>, _: &[u8], reply: &mut Reply) -> Result<(), AskError> {
+        let answer = here.look(|state| state.sum)?;
+        Ok(reply.put(&answer)?)
+    }
+
+    fn image(&self) -> Self {
+        self.clone()
+    }
+
+    fn from_image(image: Self) -> Self {
+        image
+    }
+}
+
+fn store_note(image: &dyn Any) -> Result<Option<StoredAnnex>, EncodeError> {
+    let note = typed::<Noted>(image).note;
+    let stored = StoredAnnex {
+        level: Level::V5,
+        fields: wire::encode(&note)?,
+    };
+    Ok((note != 0).then_some(stored))
+}
+
+fn load_note(image: &mut dyn Any, _: Level, fields: &[u8]) -> Result<(), DecodeError> {
+    typed_mut::<Noted>(image).note = wire::decode(fields)?;
+    Ok(())
+}
+
+/// The state that the tests reach, and its stored forms with and without the note.
+pub(in crate::groups) const NOTED: Noted = Noted { sum: 9, note: 7 };
+pub(in crate::groups) const WITH_ANNEX: &[u8] = &[9, 5, 7];
+const WITHOUT_ANNEX: &[u8] = &[9];
+
+/// A replica of [`Noted`] with its log.
+struct Member {
+    applier: Applier,
+    machine: Machine,
+    journal: Journal,
+    store: SnapshotStore,
+}
+
+impl Member {
+    /// Creates a replica that has opened a session and has reached `level`.
+    fn at(level: Level) -> Self {
+        let machine = Machine::plain::<Noted>();
+        let mut member = Self {
+            applier: Applier::new(machine.share(), CHARTER_ID, None).unwrap(),
+            machine,
+            journal: Journal::default(),
+            store: SnapshotStore::memory(group(), CHARTER_ID),
+        };
+        member.apply(vec![open()]);
+        if level > Level::V4 {
+            member.raise(level.number()).unwrap();
+        }
+        member
+    }
+
+    /// Creates a replica at level 5 whose state is [`NOTED`].
+    fn noted() -> Self {
+        let mut member = Self::at(Level::V5);
+        member.apply(vec![calls(0, &[("add", 9), ("note", 7)])]);
+        member
+    }
+
+    fn apply(&mut self, items: Vec<Item>) -> Vec<ItemReply> {
+        self.applier.apply(&self.journal.push(items)).unwrap()
+    }
+
+    fn raise(&mut self, format: u8) -> Result<Vec<ItemReply>, ApplyError> {
+        let kind = Kind::Commands { format };
+        let record = self.journal.push_record(kind, Entry::raise());
+        self.applier.apply(&record)
+    }
+
+    fn state(&self) -> Noted {
+        let local = self.machine.local().typed::<Noted>();
+        local.read(Clone::clone).unwrap()
+    }
+
+    /// The level in a snapshot. The machine must admit commands by the same level.
+    fn level(&self) -> Level {
+        let (state, _) = State::decode(&self.content()).unwrap();
+        let level = state.schema.level;
+        let is_note_early = self.machine.commands_above_level().eq([NOTE]);
+        assert_eq!(is_note_early, level == Level::V4);
+        level
+    }
+
+    /// The content of a snapshot.
+    fn content(&self) -> Vec<u8> {
+        let mut content = Vec::new();
+        (self.applier.freeze().unwrap().encode)(&mut content).unwrap();
+        content
+    }
+
+    fn export(&self) -> Vec<u8> {
+        self.machine.export(0).into_bytes().unwrap()
+    }
+
+    /// The digest that replicas compare. A decoded copy of the state must have it too.
+    fn digest(&self) -> u64 {
+        let frozen = self.machine.freeze();
+        assert_eq!(frozen.digest_of_copy(), frozen.digest());
+        frozen.digest().unwrap().digest
+    }
+
+    async fn publish_snapshot(&self) {
+        let image = self.applier.freeze().unwrap();
+        let snapshot = self.store.write(image).await.unwrap();
+        let storage = Storage::volatile(&Tasks::new(tracing::Span::none()));
+        let log = storage.open_group(group()).await.unwrap();
+        self.store.publish(&log, snapshot).await.unwrap();
+    }
+}
+
+#[test]
+fn raise_sets_level_and_is_no_command() {
+    let mut member = Member::at(Level::V4);
+    assert_eq!(member.level(), Level::V4);
+    // A new leader may propose the raise again.
+    for _ in 0..2 {
+        assert!(member.raise(5).unwrap().is_empty());
+        assert_eq!(member.level(), Level::V5);
+        assert!(!member.applier.has_commands());
+        assert_eq!(member.state(), Noted::default());
+    }
+}
+
+#[test]
+fn raise_to_unknown_level_stops_replica() {
+    // No entry states level 4, because every group begins there.
+    for found in [4, 6] {
+        let expected = FatalError::Format {
+            index: 1,
+            found,
+            known: Level::V5,
+        };
+        let raised = Member::at(Level::V4).raise(found);
+        assert_eq!(raised, Err(ApplyError::Fatal(expected)));
+    }
+}
+
+#[test]
+fn raise_of_type_without_levels_stops_replica() {
+    let record = Journal::default().push_record(Kind::Commands { format: 5 }, Entry::raise());
+    let expected = FatalError::Format {
+        index: 0,
+        found: 5,
+        known: Level::V4,
+    };
+    assert_eq!(fresh().apply(&record), Err(expected));
+}
+
+#[test]
+fn raise_decodes_as_entry_without_items() {
+    let payload = Entry::raise();
+    assert!(Entry::decode(&payload).unwrap().items.is_empty());
+}
+
+#[test]
+fn snapshot_states_only_a_level_above_4() {
+    for (level, is_held, first_byte) in [
+        (Level::V4, false, 1),
+        (Level::V4, true, 2),
+        (Level::V5, false, 5),
+        (Level::V5, true, 5),
+    ] {
+        let mut member = Member::at(level);
+        member.apply(vec![Item::Hold(is_held)]);
+        assert_eq!(member.content()[0], first_byte, "{level} {is_held}");
+    }
+}
+
+#[tokio::test]
+async fn snapshot_at_5_restores_level_hold_and_annex() {
+    let mut member = Member::noted();
+    member.apply(vec![Item::Hold(true)]);
+    let image = member.applier.freeze().unwrap();
+    let snapshot = member.store.write(image).await.unwrap();
+
+    let mut other = Member::at(Level::V4);
+    let restored = replay::restore(&mut other.applier, &snapshot).await;
+    assert_eq!(restored, Ok(()));
+    assert_eq!(other.level(), Level::V5);
+    assert_eq!(other.state(), NOTED);
+    let (state, _) = State::decode(&other.content()).unwrap();
+    assert!(state.schema.is_held);
+}
+
+#[tokio::test]
+async fn snapshot_of_later_level_is_no_damage() {
+    let mut member = Member::noted();
+    let mut content = member.content();
+    content[0] = 6;
+    let mut image = member.applier.freeze().unwrap();
+    image.encode = Box::new(move |write| write.write_all(&content));
+    image.read_back = Box::new(|_| Ok(()));
+    let snapshot = member.store.write(image).await.unwrap();
+
+    let restored = replay::restore(&mut member.applier, &snapshot).await;
+    let Err(FatalError::Restore { reason }) = &restored else {
+        panic!("{restored:?}");
+    };
+    assert!(reason.contains("format level 6"), "{reason}");
+}
+
+#[test]
+fn snapshot_at_5_stops_type_without_levels() {
+    let content = Member::at(Level::V5).content();
+    let restore = fresh().applier.restoring();
+    let fatal = restore(&mut Window::of(&content)).err().unwrap();
+    assert!(fatal.to_string().contains("format level 5"), "{fatal}");
+}
+
+#[test]
+fn annex_changes_export_and_digest_only_if_filled() {
+    // The serde form has no note, so this is the digest that version 0.1.4 computes.
+    let released = wire::digest(&NOTED, &[]).unwrap();
+    for level in [Level::V4, Level::V5] {
+        let mut member = Member::at(level);
+        member.apply(vec![calls(0, &[("add", 9)])]);
+        assert_eq!(member.export(), WITHOUT_ANNEX);
+        assert_eq!(member.digest(), released);
+    }
+
+    let mut member = Member::noted();
+    assert_eq!(member.export(), WITH_ANNEX);
+    let with_note = member.digest();
+    assert_ne!(with_note, released);
+    member.apply(vec![calls(1, &[("note", 8)])]);
+    assert_ne!(member.digest(), with_note);
+}
+
+#[tokio::test]
+async fn undo_of_panic_keeps_level_and_annex() {
+    for source in ["checkpoint", "snapshot", "log"] {
+        let mut member = Member::noted();
+        match source {
+            "checkpoint" => member.applier.keep(),
+            "snapshot" => member.publish_snapshot().await,
+            _ => {}
+        }
+        let batch = calls(1, &[("note", 8), ("fail", 0)]);
+        let record = member.journal.push(vec![batch]);
+        // Without the entries, an undo that has ignored its source fails.
+        let purged = Journal::default();
+        let log = match source {
+            "log" => &member.journal,
+            _ => &purged,
+        };
+        let replies = replay::apply(&mut member.applier, &record, &member.store, log).await;
+        let expected = panicked(1, "broken on purpose");
+        assert_eq!(replies, Ok(vec![expected]), "{source}");
+        assert_eq!(member.state(), NOTED, "{source}");
+        assert_eq!(member.level(), Level::V5, "{source}");
+    }
+}
+
+#[test]
+fn check_of_state_returns_level_of_its_annex() {
+    let machine = Machine::plain::<Noted>();
+    assert_eq!(machine.check_state(WITHOUT_ANNEX).unwrap(), Level::V4);
+    assert_eq!(machine.check_state(WITH_ANNEX).unwrap(), Level::V5);
+}
+
+#[test]
+fn import_of_annex_needs_level_and_keeps_it() {
+    let of_later_level: &[u8] = &[9, 6, 7];
+    let without_note = Noted { note: 0, ..NOTED };
+    for (level, stored, imported) in [
+        (Level::V4, WITHOUT_ANNEX, Some(&without_note)),
+        (Level::V4, WITH_ANNEX, None),
+        (Level::V5, WITHOUT_ANNEX, Some(&without_note)),
+        (Level::V5, WITH_ANNEX, Some(&NOTED)),
+        (Level::V5, of_later_level, None),
+    ] {
+        let mut member = Member::at(level);
+        let reply = member.apply(steps(stored)).pop().unwrap();
+        let expected = match imported {
+            Some(_) => ImportReply::Imported,
+            None => ImportReply::Unreadable,
+        };
+        assert_eq!(reply, ItemReply::Import(expected), "{level} {stored:?}");
+        assert_eq!(member.state(), imported.cloned().unwrap_or_default());
+        assert_eq!(member.level(), level);
+    }
+}
