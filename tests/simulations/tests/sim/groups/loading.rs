@@ -58,7 +58,7 @@ fn service_after_restart_reads_stored_state() {
 }
 
 #[test]
-fn store_with_unreadable_types_holds_service_until_it_is_reopened() {
+fn unreadable_store_holds_service_until_reopened() {
     simulate(1, 3, async |fleet| {
         let node = restart_alone(&fleet).await;
         let unfit = Cell::<String>::builder(&node, "kill switch");

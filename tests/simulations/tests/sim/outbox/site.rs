@@ -85,6 +85,13 @@ pub(crate) struct Node<H> {
     pub(crate) handle: H,
 }
 
+/// The hosts on which [`Hosted::found`] starts a group's members.
+pub(crate) fn member_hosts(world: &World, group: &str, members: usize) -> Vec<Host> {
+    (0..members)
+        .map(|n| world.host(&format!("{group}{n}")))
+        .collect()
+}
+
 pub(crate) struct Hosted<H> {
     pub(crate) world: World,
     pub(crate) hosts: Vec<Host>,
@@ -103,9 +110,7 @@ impl<H: Clone + Send + 'static> Hosted<H> {
     ) -> Self {
         let site = Self {
             world: world.clone(),
-            hosts: (0..members)
-                .map(|n| world.host(&format!("{group}{n}")))
-                .collect(),
+            hosts: member_hosts(world, group, members),
             group,
             configure: Box::new(configure),
             nodes: RefCell::default(),
@@ -116,23 +121,36 @@ impl<H: Clone + Send + 'static> Hosted<H> {
 
     /// Starts the hosts that are down, and waits until all members are online.
     pub(crate) async fn start(&self, program: Program<H>) {
-        let (group, founders) = (self.group, self.hosts.len());
-        for host in self.hosts.iter().filter(|it| !it.is_up()).cloned() {
-            let builder = (self.configure)(host.builder("outboxes", &self.world.hosts()));
-            let started = host.run(Box::pin(async move {
-                let network = builder.build().await.unwrap();
-                let seat = Seat {
-                    network,
-                    group,
-                    founders,
-                };
-                (program(&seat), seat)
-            }));
-            let (handle, seat) = started.await.unwrap();
-            self.nodes
-                .borrow_mut()
-                .insert(host.name().into(), Node { host, seat, handle });
+        for host in self.hosts.iter().filter(|host| !host.is_up()) {
+            self.launch(host, program).await;
         }
+        self.until_online().await;
+    }
+
+    /// Starts a program on any host that is down, without waiting for its member.
+    pub(crate) async fn launch(&self, host: &Host, program: Program<H>) {
+        let group = self.group;
+        let founders = self.hosts.len();
+        let builder = (self.configure)(host.builder("outboxes", &self.world.hosts()));
+        let started = host.run(Box::pin(async move {
+            let network = builder.build().await.unwrap();
+            let seat = Seat {
+                network,
+                group,
+                founders,
+            };
+            (program(&seat), seat)
+        }));
+        let (handle, seat) = started.await.unwrap();
+        let node = Node {
+            host: host.clone(),
+            seat,
+            handle,
+        };
+        self.nodes.borrow_mut().insert(host.name().into(), node);
+    }
+
+    pub(crate) async fn until_online(&self) {
         for node in self.running() {
             self.until_ok("an online member", || {
                 require(node.seat.status().is_online, &node.host)
@@ -141,13 +159,18 @@ impl<H: Clone + Send + 'static> Hosted<H> {
         }
     }
 
-    /// Shuts one node down, and starts a program on its data.
-    pub(crate) async fn replace(&self, host: &Host, program: Program<H>) {
-        let network = self.nodes.borrow()[host.name()].seat.network.clone();
+    /// Shuts one node down, so that its peers learn of its absence at once.
+    pub(crate) async fn stop(&self, host: &Host) {
+        let network = self.node(host).seat.network;
         host.run(async move { network.shutdown().await })
             .await
             .unwrap();
         host.crash().await;
+    }
+
+    /// Shuts one node down, and starts a program on its data.
+    pub(crate) async fn replace(&self, host: &Host, program: Program<H>) {
+        self.stop(host).await;
         self.start(program).await;
     }
 
@@ -186,6 +209,11 @@ impl<H: Clone + Send + 'static> Hosted<H> {
         import(&self.network().await, export, replace)
             .await
             .unwrap();
+    }
+
+    /// The node that has started last on this host.
+    pub(crate) fn node(&self, host: &Host) -> Node<H> {
+        self.nodes.borrow()[host.name()].clone()
     }
 
     pub(crate) fn running(&self) -> Vec<Node<H>> {

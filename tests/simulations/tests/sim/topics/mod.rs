@@ -5,6 +5,7 @@ mod deployment;
 mod disks;
 mod health;
 mod jobs;
+mod levels;
 mod marks;
 mod members;
 mod queues;

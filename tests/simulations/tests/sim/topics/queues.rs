@@ -246,7 +246,9 @@ fn queue_without_a_stray_lease_delivers_at_once() {
 #[test]
 fn relayed_worker_shares_keys_and_delays() {
     const DELAY: Duration = Duration::from_secs(10);
-    with_store(1, PLAIN, async |store| {
+    // The host also plays an earlier version, which could not store a topic whose format level has risen.
+    const UNRAISED: Program<TopicMember> = |seat| member(seat).upgrade_after(Duration::MAX).join();
+    with_store(1, UNRAISED, async |store| {
         // This worker joins the volatile share, as a worker of version 0.1.3 does.
         store.hosts[0].__play_earlier_version(true);
         let mut relayed = store.reader().share(SHARE).build();

@@ -69,13 +69,7 @@ pub(super) fn with_nodes<H: Clone + Send + 'static>(
     scenario: impl AsyncFnOnce(&Store<H>),
 ) {
     SIMULATION.run_and_compare(async |world: &World| {
-        let site = Hosted::found(world, GROUP, members, program, options).await;
-        let desk = desk(world).await;
-        let store = Store {
-            site,
-            producer: Item::producer(&desk),
-            desk,
-        };
+        let store = Store::open(world, members, program, options).await;
         tokio::time::timeout(Duration::from_secs(240), Box::pin(scenario(&store)))
             .await
             .expect("the scenario hangs");
@@ -98,6 +92,22 @@ impl<H> Deref for Store<H> {
 }
 
 impl<H: Clone + Send + 'static> Store<H> {
+    /// Founds the topic, and then starts the node that uses it.
+    pub(super) async fn open(
+        world: &World,
+        members: usize,
+        program: Program<H>,
+        options: fn(Builder) -> Builder,
+    ) -> Self {
+        let site = Hosted::found(world, GROUP, members, program, options).await;
+        let desk = desk(world).await;
+        Self {
+            site,
+            producer: Item::producer(&desk),
+            desk,
+        }
+    }
+
     /// Sends one item after another, and returns the last position.
     pub(super) async fn send(&self, numbers: RangeInclusive<u64>) -> TopicPosition {
         let mut last = TopicPosition::default();
@@ -158,13 +168,19 @@ impl<H: Clone + Send + 'static> Store<H> {
             .await;
     }
 
-    async fn command(&self, line: &str) {
-        let address = self.desk.local().ticket();
-        let line = format!("{line} --network outboxes --offline --bootstrap {address}");
+    /// Runs the `mosaik` command on the host `operator`, and expects it to succeed.
+    pub(super) async fn command(&self, line: &str) {
+        let line = self.addressed(line);
         let args = Vec::from_iter(line.split(' '));
         mosaik::cli::simulate(&self.world.host("operator"), &args)
             .await
             .unwrap();
+    }
+
+    /// Adds the options with which a command finds this network.
+    pub(super) fn addressed(&self, line: &str) -> String {
+        let address = self.desk.local().ticket();
+        format!("{line} --network outboxes --offline --bootstrap {address}")
     }
 }
 
