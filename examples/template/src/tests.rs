@@ -81,7 +81,7 @@ fn schemas_fit_deployed_release() -> Result<()> {
     }
     let diff = ProgramSchemas::decode(&fs::read(DEPLOYED)?)?.diff(&next);
     let hint = "If nothing is deployed yet, run `RECORD_SCHEMAS=1 cargo test`.";
-    assert!(diff.fits(), "{diff}\n{hint}");
+    assert!(diff.fits(), "{hint}\n{diff}");
     Ok(())
 }
 
