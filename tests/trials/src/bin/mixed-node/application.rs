@@ -1,4 +1,4 @@
-//! One declaration of each kind, and a node's handles to them.
+//! One declaration of each kind, and a node's handles to them. The durable topic is declared in `topic.rs`.
 //!
 //! Each state is a list of writes, so a write that is applied twice shows as well as a write that is lost.
 
@@ -14,7 +14,8 @@ use mosaik::{
 
 use crate::{
     journal::Journal,
-    messages::{Event, Feature, WriteId},
+    messages::{Event, Feature, Replica, TOPIC_GROUP, WriteId},
+    topic::{self, Parcel},
 };
 
 /// The one key of [`Till`].
@@ -108,15 +109,6 @@ pub(crate) struct Tick {
     pub(crate) producer: String,
 }
 
-/// A job of the queue. Nodes join the topic explicitly, because `join = always` would make the CLI join it too.
-#[mosaik::stream(name = "parcels", retain = "1h", join = tag("no node"), founders = 3)]
-pub(crate) struct Parcel {
-    /// Spreads the jobs over the workers.
-    #[key]
-    pub(crate) lane: u64,
-    pub(crate) id: WriteId,
-}
-
 /// The service.
 pub(crate) struct Echo {
     peer: String,
@@ -148,8 +140,12 @@ pub(crate) struct Application {
 }
 
 impl Application {
-    /// Joins all groups, and returns once they are online.
-    pub(crate) async fn start(network: Network, journal: Arc<Journal>) -> Result<Self> {
+    /// Joins all groups, and returns once they are online. For the topic, `replica` says what to wait for.
+    pub(crate) async fn start(
+        network: Network,
+        journal: Arc<Journal>,
+        replica: Replica,
+    ) -> Result<Self> {
         let server = Echo {
             peer: network.local().id().to_string(),
             journal: journal.clone(),
@@ -160,11 +156,10 @@ impl Application {
         let archive = Archive::join(&network);
         let tills = Till::group_builder(&network).host_keys();
         let shelf = Shelf::writer(&network);
-        let topic = Parcel::topic_builder(&network).join();
+        let topic = topic::join(&network, &journal, replica).await;
         ledger.when().online().await;
         archive.when().online().await;
         shelf.when().online().await;
-        topic.when().online().await;
 
         // Only the first call creates the key. The later ones are requests to a directory of mixed builds.
         tills.create(KEY).await?;
@@ -192,7 +187,7 @@ impl Application {
             self.shelf.name().to_owned(),
             self.till.name().to_owned(),
             "keys:till".to_owned(),
-            "topic:parcels".to_owned(),
+            TOPIC_GROUP.to_owned(),
         ]
     }
 
@@ -206,12 +201,7 @@ impl Application {
         self.shelf.refresh().await?;
         note(Feature::Store, self.shelf.writes.iter().collect());
 
-        let mut consumer = Parcel::consumer_builder(&self.network).build();
-        let mut stored = Vec::new();
-        while let Some((parcel, _position)) = consumer.recv_stored().await? {
-            stored.push(parcel.id);
-        }
-        note(Feature::Queue, stored);
+        note(Feature::Queue, topic::read(&self.network).await?);
         Ok(())
     }
 }

@@ -9,8 +9,9 @@ use mosaik::{PeerId, Topic as _, streams, topics::ReadError};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    application::{Application, Parcel, Tick},
+    application::{Application, Tick},
     messages::{Event, Feature, Hop, WriteId},
+    topic::Parcel,
 };
 
 const FEATURES: [Feature; 7] = [

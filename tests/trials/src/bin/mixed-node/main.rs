@@ -1,4 +1,5 @@
-//! A node of the trial `mixed`, which starts it as `mixed-node FOLDER NAME PROCESS`.
+//! A node of the trial `mixed`, which starts it as `mixed-node FOLDER NAME PROCESS SCOPE REPLICA`. The last two
+//! arguments are a [`Scope`] and a [`Replica`] in JSON.
 //!
 //! `.ci/mixed` also builds this program against released commits. So it may use only the public interface of mosaik 0.1.3, and
 //! the crates that the script names.
@@ -7,6 +8,7 @@ mod application;
 mod journal;
 mod load;
 mod messages;
+mod topic;
 
 use std::{cell::Cell, env, path::Path, process::ExitCode, sync::Arc};
 
@@ -14,7 +16,7 @@ use anyhow::{Context as _, Result, bail};
 use application::Application;
 use futures::FutureExt as _;
 use journal::Journal;
-use messages::{AS_CLI, Event, NETWORK, Order};
+use messages::{AS_CLI, Event, NETWORK, Order, Replica, Scope};
 use mosaik::Network;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tracing_subscriber::EnvFilter;
@@ -34,19 +36,28 @@ fn main() -> Result<ExitCode> {
         .init();
 
     let args: Vec<String> = env::args().skip(1).collect();
-    let [folder, name, process] = &args[..] else {
-        bail!("usage: mixed-node FOLDER NAME PROCESS");
+    let [folder, name, process, scope, replica] = &args[..] else {
+        bail!("usage: mixed-node FOLDER NAME PROCESS SCOPE REPLICA");
     };
     let process = process.parse().context("PROCESS must be a number")?;
+    let scope = serde_json::from_str(scope).context("SCOPE is unknown")?;
+    let replica = serde_json::from_str(replica).context("REPLICA is unknown")?;
     let runtime = tokio::runtime::Runtime::new()?;
-    let result = runtime.block_on(Box::pin(serve(folder.as_ref(), name, process)));
+    let node = Box::pin(serve(folder.as_ref(), name, process, scope, replica));
+    let result = runtime.block_on(node);
     // After an error, a thread may still be blocked on standard input.
     runtime.shutdown_background();
     result.map(|()| ExitCode::SUCCESS)
 }
 
-/// Runs the node until its standard input ends. Prints a line once the node is online.
-async fn serve(folder: &Path, name: &str, process: u32) -> Result<()> {
+/// Runs the node until its standard input ends. Prints a line once the node has started.
+async fn serve(
+    folder: &Path,
+    name: &str,
+    process: u32,
+    scope: Scope,
+    replica: Replica,
+) -> Result<()> {
     let journal = Arc::new(Journal::open(folder, process)?);
     let builder = Network::builder(NETWORK)
         .offline()
@@ -57,7 +68,14 @@ async fn serve(folder: &Path, name: &str, process: u32) -> Result<()> {
         peer: network.local().id().to_string(),
         version: network.status().version,
     });
-    let application = Application::start(network, journal).await?;
+    match scope {
+        Scope::All => Box::pin(serve_all(network, journal, replica)).await,
+        Scope::Topic => Box::pin(serve_topic(&network, &journal, replica)).await,
+    }
+}
+
+async fn serve_all(network: Network, journal: Arc<Journal>, replica: Replica) -> Result<()> {
+    let application = Application::start(network, journal, replica).await?;
     println!();
 
     // The consumer and the worker run on during the shutdown, which ends them.
@@ -90,6 +108,7 @@ async fn obey(application: &Application) -> Result<()> {
                 }
                 Order::EndLoad => end_load().await,
                 Order::Report => application.report().await?,
+                Order::ReadTopic => read_topic(&application.network, &application.journal).await?,
             }
             println!();
         }
@@ -101,6 +120,29 @@ async fn obey(application: &Application) -> Result<()> {
 
     application.journal.note(Event::Stopping);
     application.network.shutdown().await;
+    Ok(())
+}
+
+/// Runs a node that only stores the topic, and shuts it down after the last order.
+async fn serve_topic(network: &Network, journal: &Journal, replica: Replica) -> Result<()> {
+    let _member = topic::join(network, journal, replica).await;
+    println!();
+
+    let mut lines = BufReader::new(tokio::io::stdin()).lines();
+    while let Some(line) = lines.next_line().await? {
+        match serde_json::from_str::<Order>(&line)? {
+            Order::ReadTopic => read_topic(network, journal).await?,
+            order => bail!("a node that has only the topic cannot carry out {order:?}"),
+        }
+        println!();
+    }
+    network.shutdown().await;
+    Ok(())
+}
+
+async fn read_topic(network: &Network, journal: &Journal) -> Result<()> {
+    let messages = topic::read(network).await?;
+    journal.note(Event::TopicRead(messages));
     Ok(())
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Both travel as lines of JSON, so they do not depend on the library under test.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 /// The name of the network.
@@ -10,6 +12,30 @@ pub(crate) const NETWORK: &str = "mixed";
 pub(crate) const AS_CLI: &str = "MIXED_AS_CLI";
 /// The file in the trial's folder to which all nodes append their entries.
 pub(crate) const JOURNAL: &str = "journal";
+/// The name of the durable topic's group.
+pub(crate) const TOPIC_GROUP: &str = "topic:parcels";
+/// The time after which the topic's format level rises by itself. It is so short that a rollback works only under a hold.
+pub(crate) const UPGRADE_AFTER: Duration = Duration::from_secs(2);
+
+/// The parts of the application that a process runs.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Scope {
+    /// It joins all groups, and writes to all features.
+    All,
+    /// It joins only the durable topic and writes nothing. Its only order is [`Order::ReadTopic`].
+    Topic,
+}
+
+/// What the driver expects of a process's replica of the topic. The process confirms its start once that has happened.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Replica {
+    /// It comes online, together with the replicas of the other nodes.
+    Serves,
+    /// It stops, because the process's build does not know the topic's format level.
+    Stops,
+    /// It founds an empty topic without other nodes, and comes online.
+    FoundsAlone,
+}
 
 /// A line on a node's standard input. The node prints a line when it has carried the order out, and shuts down when its
 /// input ends.
@@ -23,6 +49,8 @@ pub(crate) enum Order {
     EndLoad,
     /// Write the content of each replicated feature to the journal.
     Report,
+    /// Read the topic from its first message, and write the result to the journal.
+    ReadTopic,
 }
 
 /// A part of mosaik that the nodes write to.
@@ -79,6 +107,8 @@ pub(crate) struct Entry {
 pub(crate) enum Event {
     /// The node runs. `version` comes from the library that is linked into the process.
     Started { peer: String, version: String },
+    /// The process's replica of the topic has stopped, and gives this reason.
+    ReplicaStopped(String),
     /// A write has returned `Ok`.
     Acknowledged(Feature, WriteId),
     /// A consumer, a handler or a worker of this process has got a write.
@@ -93,4 +123,6 @@ pub(crate) enum Event {
     Stopping,
     /// The writes that a replicated feature holds, in their order.
     Holds(Feature, Vec<WriteId>),
+    /// The messages that the process has read for [`Order::ReadTopic`], in their order.
+    TopicRead(Vec<WriteId>),
 }

@@ -1,15 +1,15 @@
 //! Starts, instructs and stops the nodes' processes, runs the CLI, and waits for conditions.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::File,
+    mem,
     path::{Path, PathBuf},
     process::{Output, Stdio},
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use serde::Deserialize;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     process::{Child, Command},
@@ -18,8 +18,9 @@ use tokio::{
 
 use crate::{
     HOPS, WRITES_PER_HOP,
-    history::History,
-    messages::{AS_CLI, Hop, NETWORK, Order},
+    history::{History, Process},
+    messages::{AS_CLI, Feature, Hop, NETWORK, Order, Replica, Scope, WriteId},
+    survey::Survey,
     verdict,
 };
 
@@ -57,25 +58,6 @@ struct Node {
     version: String,
 }
 
-/// The part of `mosaik status --json` that the trial reads.
-#[derive(Deserialize)]
-struct Survey {
-    problems: Vec<serde_json::Value>,
-    nodes: Vec<SurveyedNode>,
-}
-
-#[derive(Deserialize)]
-struct SurveyedNode {
-    /// `None` if the node has not answered.
-    status: Option<NodeStatus>,
-}
-
-#[derive(Deserialize)]
-struct NodeStatus {
-    name: String,
-    version: String,
-}
-
 /// The file that gets the standard error of all processes of a node.
 pub(crate) fn log_path(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("{name}.log"))
@@ -91,8 +73,20 @@ impl Cluster {
         })
     }
 
-    /// Starts nodes together, and returns once they are online and have reported the version of `build`.
+    /// Starts nodes that write to all features, and returns once they are online.
     pub(crate) async fn start(&mut self, names: &[&'static str], build: &Build) -> Result<()> {
+        self.start_as(names, build, Scope::All, Replica::Serves)
+            .await
+    }
+
+    /// Starts nodes together, and returns once they have confirmed their start and have reported the version of `build`.
+    pub(crate) async fn start_as(
+        &mut self,
+        names: &[&'static str],
+        build: &Build,
+        scope: Scope,
+        replica: Replica,
+    ) -> Result<()> {
         for &name in names {
             self.processes += 1;
             let log_path = log_path(&self.folder, name);
@@ -102,6 +96,8 @@ impl Cluster {
                 .arg(&self.folder)
                 .arg(name)
                 .arg(self.processes.to_string())
+                .arg(serde_json::to_string(&scope)?)
+                .arg(serde_json::to_string(&replica)?)
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
                 .stderr(log)
@@ -116,8 +112,9 @@ impl Cluster {
         }
         for name in names {
             let node = self.nodes.get_mut(name).expect("a started node");
-            let online = node.await_line().await;
-            online.with_context(|| format!("{name} has not come online"))?;
+            let confirmed = node.await_line().await;
+            confirmed
+                .with_context(|| format!("{name} has not started as {scope:?}, {replica:?}"))?;
 
             self.history.update()?;
             let reported = &self.history.processes[&node.process].version;
@@ -141,19 +138,56 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops all nodes, and returns all that they have noted.
-    pub(crate) async fn finish(mut self) -> Result<History> {
+    pub(crate) async fn stop_all(&mut self) -> Result<()> {
         while let Some(&name) = self.nodes.keys().next() {
             self.stop(name).await?;
         }
+        Ok(())
+    }
+
+    /// Ends all nodes at once and without a shutdown, so that none saves a last snapshot.
+    pub(crate) async fn kill_all(&mut self) -> Result<()> {
+        for node in self.nodes.values_mut() {
+            node.child.start_kill()?;
+        }
+        for (name, mut node) in mem::take(&mut self.nodes) {
+            let exit = timeout(LIMIT, node.child.wait()).await;
+            exit.with_context(|| format!("{name} does not end"))??;
+        }
+        Ok(())
+    }
+
+    /// Returns all that the nodes have noted so far.
+    pub(crate) fn history(&mut self) -> Result<&History> {
         self.history.update()?;
-        Ok(self.history)
+        Ok(&self.history)
+    }
+
+    /// Returns the messages that the topic has acknowledged so far.
+    pub(crate) fn acknowledged_jobs(&mut self) -> Result<BTreeSet<WriteId>> {
+        let jobs = self.history()?.acknowledged.get(&Feature::Queue);
+        jobs.cloned().context("the topic has acknowledged no write")
+    }
+
+    /// What the process of a running node had noted at the end of the latest start, order or wait.
+    pub(crate) fn process(&self, name: &str) -> &Process {
+        &self.history.processes[&self.nodes[name].process]
+    }
+
+    pub(crate) fn running(&self) -> Vec<&'static str> {
+        self.nodes.keys().copied().collect()
     }
 
     pub(crate) fn is_mixed(&self) -> bool {
         let mut versions = self.nodes.values().map(|node| &node.version);
         let first = versions.next();
         versions.any(|version| Some(version) != first)
+    }
+
+    pub(crate) async fn order(&mut self, name: &str, order: Order) -> Result<()> {
+        let node = self.nodes.get_mut(name).expect("a running node");
+        node.order(name, order).await?;
+        self.history.update()
     }
 
     /// Gives an order to the last node that runs `build`.
@@ -165,10 +199,17 @@ impl Cluster {
     }
 
     pub(crate) async fn order_all(&mut self, order: Order) -> Result<()> {
-        for (name, node) in &mut self.nodes {
-            node.order(name, order).await?;
+        for name in self.running() {
+            self.order(name, order).await?;
         }
         Ok(())
+    }
+
+    /// Has a node read the topic from its first message.
+    pub(crate) async fn read_topic(&mut self, name: &str) -> Result<Vec<WriteId>> {
+        self.order(name, Order::ReadTopic).await?;
+        let messages = self.process(name).topic_read.clone();
+        messages.with_context(|| format!("{name} has not noted what it has read"))
     }
 
     /// Waits until further writes have completed each hop, between the builds that `direction` returns for it.
@@ -206,40 +247,41 @@ impl Cluster {
 
     /// Asks the CLI of `build` until it lets a node stop, as the book's procedure for a deployment does.
     pub(crate) async fn await_may_stop(&mut self, name: &str, build: &Build) -> Result<()> {
-        self.await_condition(async |cluster| {
-            let output = cluster.cli(build, &["status", "--may-stop", name]).await?;
-            ensure_success(&output)
-        })
-        .await
+        self.await_cli(build, &["status", "--may-stop", name]).await
+    }
+
+    /// Repeats a command of the CLI until it succeeds, so the command must be idempotent.
+    pub(crate) async fn await_cli(&mut self, build: &Build, args: &[&str]) -> Result<()> {
+        let succeeded = self.await_condition(async |cluster| cluster.run_cli(build, args).await);
+        let context = || format!("`mosaik {}` of {}", args.join(" "), build.version);
+        succeeded.await.with_context(context)
     }
 
     /// Waits until the CLI of `build` shows each running node with its version, and no problem.
     pub(crate) async fn await_healthy(&mut self, build: &Build) -> Result<()> {
         let healthy = self.await_condition(async |cluster| {
-            let output = cluster.cli(build, &["status", "--json"]).await?;
-            // The CLI also fails if there are problems, but then it prints them.
-            if output.stdout.is_empty() {
-                ensure_success(&output)?;
-            }
-            let survey: Survey = serde_json::from_slice(&output.stdout)?;
+            let survey = cluster.survey(build).await?;
             let problems = serde_json::to_string_pretty(&survey.problems)?;
             ensure!(survey.problems.is_empty(), "problems: {problems}");
 
-            let statuses = survey.nodes.iter().flat_map(|node| &node.status);
+            let statuses = survey.statuses();
             let shown: BTreeMap<&str, &String> = statuses
                 .map(|status| (status.name.as_str(), &status.version))
                 .collect();
             let nodes = cluster.nodes.iter();
             let running = nodes.map(|(name, node)| (*name, &node.version)).collect();
             ensure!(shown == running, "it shows {shown:?}, not {running:?}");
-            ensure_success(&output)
+            Ok(())
         });
         let context = || format!("`mosaik status` of {}", build.version);
         healthy.await.with_context(context)
     }
 
     /// Repeats `check` until it succeeds. Fails at once if a node has noted a failed call, or has exited.
-    async fn await_condition(&mut self, check: impl AsyncFn(&Self) -> Result<()>) -> Result<()> {
+    pub(crate) async fn await_condition<T>(
+        &mut self,
+        check: impl AsyncFn(&Self) -> Result<T>,
+    ) -> Result<T> {
         let deadline = Instant::now() + LIMIT;
         loop {
             self.history.update()?;
@@ -249,14 +291,35 @@ impl Cluster {
                     bail!("{name} has ended with {status}");
                 }
             }
-            let Err(obstacle) = check(self).await else {
-                return Ok(());
+            let obstacle = match check(self).await {
+                Ok(found) => return Ok(found),
+                Err(obstacle) => obstacle,
             };
             if Instant::now() >= deadline {
                 return Err(obstacle.context(format!("still after {LIMIT:?}")));
             }
             sleep(POLL).await;
         }
+    }
+
+    /// Runs `mosaik status` of `build` once.
+    pub(crate) async fn survey(&self, build: &Build) -> Result<Survey> {
+        let output = self.cli(build, &["status", "--json"]).await?;
+        if output.stdout.is_empty() {
+            ensure_success(&output)?;
+        }
+        let survey: Survey = serde_json::from_slice(&output.stdout)?;
+        // The CLI also fails if there are problems, and the caller decides whether those matter.
+        if survey.problems.is_empty() {
+            ensure_success(&output)?;
+        }
+        Ok(survey)
+    }
+
+    /// Runs a command of the CLI once, and fails if the command does.
+    pub(crate) async fn run_cli(&self, build: &Build, args: &[&str]) -> Result<()> {
+        let output = self.cli(build, args).await?;
+        ensure_success(&output)
     }
 
     async fn cli(&self, build: &Build, args: &[&str]) -> Result<Output> {

@@ -31,8 +31,14 @@ pub(crate) struct Process {
     pub(crate) version: String,
     /// The writes that its consumer, its handler and its worker have got, in their order.
     pub(crate) received: BTreeMap<Feature, Vec<WriteId>>,
-    /// Its report, which only the processes at the end of the trial give.
+    /// The number of its writes to the queue that are acknowledged.
+    pub(crate) sent_jobs: usize,
+    /// Its report, which only the processes at the end of the load give.
     pub(crate) holds: BTreeMap<Feature, Vec<WriteId>>,
+    /// The result of its latest read of the whole topic.
+    pub(crate) topic_read: Option<Vec<WriteId>>,
+    /// Why its replica of the topic has stopped, if the driver has expected a stop.
+    pub(crate) stop_reason: Option<String>,
     /// The processes that have flushed their stream before this process began to stop.
     pub(crate) outlived: BTreeSet<u32>,
     is_stopping: bool,
@@ -78,7 +84,11 @@ impl History {
                 process.version = version;
                 self.latest_process.insert(peer, entry.process);
             }
+            Event::ReplicaStopped(reason) => process.stop_reason = Some(reason),
             Event::Acknowledged(feature, id) => {
+                if feature == Feature::Queue {
+                    process.sent_jobs += 1;
+                }
                 self.acknowledged.entry(feature).or_default().insert(id);
             }
             Event::Received(feature, id) => process.received.entry(feature).or_default().push(id),
@@ -103,6 +113,7 @@ impl History {
             Event::Holds(feature, writes) => {
                 process.holds.insert(feature, writes);
             }
+            Event::TopicRead(messages) => process.topic_read = Some(messages),
         }
         Ok(())
     }

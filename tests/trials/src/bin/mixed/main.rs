@@ -2,25 +2,38 @@
 //!
 //! Three nodes start with the old build, and write all the time to a group, a store, a stream, a service, a queue, an outbox
 //! and a key. They are replaced one by one with the new build, then with the old build, and then with the new build again.
-//! At the end, a fourth node joins with an empty disk. No call may fail, and no acknowledged write may be lost or doubled.
+//! Later, a fourth node joins with an empty disk. No call may fail, and no acknowledged write may be lost or doubled.
 //!
 //! A roll alone proves little, because the leaders could stay on nodes of one build. So whenever both builds run, the trial
 //! moves the leaders to each build in turn, and waits until each feature has carried writes in both directions.
 //!
+//! The queue is a durable topic, which the old build can store only while its format level is 4. The roll back therefore
+//! works only because the old CLI holds that level beforehand. After the last roll, the new CLI raises the level, and one
+//! node returns with the old build: its replica must stop, while its clients and the other nodes go on (`level.rs`).
+//!
+//! The last two steps run after the load has ended. All nodes return to the old build, which must stop their replicas and
+//! leave the data intact for the new build (`rollback.rs`). Finally, each build restores a backup that the old CLI has made
+//! of the raised topic under load (`backup.rs`).
+//!
 //! `.ci/mixed` builds the nodes' program, `mixed-node`, and then runs `mixed OLD_PROGRAM OLD_VERSION NEW_PROGRAM`.
 //! Linux only, as root or with unprivileged user namespaces.
 
+mod backup;
 mod cluster;
 mod history;
+mod level;
 #[path = "../mixed-node/messages.rs"]
 mod messages;
+mod rollback;
+mod survey;
 mod verdict;
 
 use std::{env, fs, path::Path};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use backup::Backup;
 use cluster::{Build, Cluster};
-use messages::{Hop, Order};
+use messages::{Feature, Hop, Order};
 use mosaik_trials::namespaces::{enter, ip};
 
 /// The environment variable that is set inside the namespaces.
@@ -28,6 +41,10 @@ const INSIDE: &str = "MIXED_INSIDE";
 /// The nodes that found the groups, in the order in which a roll replaces them.
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 const FRESH_NODE: &str = "node-4";
+const ALL_NODES: [&str; 4] = [NODES[0], NODES[1], NODES[2], FRESH_NODE];
+/// The two nodes that restore the backup, each as a cluster of its own.
+const RESTORED_OLD: &str = "restored-old";
+const RESTORED_NEW: &str = "restored-new";
 const HOPS: [Hop; 8] = [
     Hop::Group,
     Hop::Store,
@@ -72,7 +89,7 @@ fn isolate(args: &[&str]) -> Result<()> {
 }
 
 fn print_logs(folder: &Path) -> Result<()> {
-    for name in NODES.into_iter().chain([FRESH_NODE]) {
+    for name in ALL_NODES.into_iter().chain([RESTORED_OLD, RESTORED_NEW]) {
         let path = cluster::log_path(folder, name);
         // The trial may have failed before this node's first start.
         if !path.exists() {
@@ -101,20 +118,16 @@ async fn trial(folder: &Path, old: &Build, new: &Build) -> Result<()> {
     cluster.start(&NODES, old).await?;
     cluster.await_traffic(|_| (old, old)).await?;
 
-    // Of the steps under "Rolling back" in `book/src/versions.md`, none applies to these nodes: they return to 0.1.3 or later,
-    // and no topic is recovered.
-    for (from, to) in [(old, new), (new, old), (old, new)] {
-        println!("rolling from {} to {}", from.version, to.version);
-        for name in NODES {
-            cluster.await_may_stop(name, from).await?;
-            cluster.stop(name).await?;
-            cluster.start(&[name], to).await?;
-            println!("  {name} runs {}", to.version);
-            if cluster.is_mixed() {
-                exercise_mixed(&mut cluster, old, new).await?;
-            }
-        }
-    }
+    level::hold(&mut cluster, old).await?;
+    roll(&mut cluster, old, new, Roll::Forward).await?;
+    level::outlast_countdown(&mut cluster, new).await?;
+    // Apart from the hold, none of the steps under "Rolling back" in `book/src/versions.md` applies to these nodes: they return
+    // to 0.1.3 or later, and no topic is recovered.
+    roll(&mut cluster, old, new, Roll::Back).await?;
+    roll(&mut cluster, old, new, Roll::Forward).await?;
+
+    level::raise(&mut cluster, old, new).await?;
+    let backup = Backup::create(&mut cluster, old, folder).await?;
 
     cluster.start(&[FRESH_NODE], new).await?;
     println!("{FRESH_NODE} has joined with an empty disk");
@@ -124,12 +137,46 @@ async fn trial(folder: &Path, old: &Build, new: &Build) -> Result<()> {
     cluster.order_all(Order::EndLoad).await?;
     cluster.await_deliveries().await?;
     cluster.order_all(Order::Report).await?;
-    let history = cluster.finish().await?;
+    let messages = cluster.process(FRESH_NODE).holds[&Feature::Queue].clone();
+    // A shutdown would save a snapshot of level 5, and the first rollback below must find the raise in the log.
+    cluster.kill_all().await?;
 
+    let history = cluster.history()?;
     // Before 0.1.4, a queue's new leader repeats the jobs whose acknowledgements are not stored yet.
     let may_repeat_jobs = old.version == "0.1.3";
-    verdict::judge(&history, may_repeat_jobs)?;
-    verdict::judge_traffic(&history, &old.version, &new.version)
+    verdict::judge(history, may_repeat_jobs)?;
+    verdict::judge_traffic(history, &old.version, &new.version)?;
+
+    rollback::attempt(&mut cluster, old, new, &messages).await?;
+    for (name, build) in [(RESTORED_OLD, old), (RESTORED_NEW, new)] {
+        backup.restore(&mut cluster, name, build, &messages).await?;
+    }
+    Ok(())
+}
+
+#[derive(Clone, Copy)]
+enum Roll {
+    Forward,
+    Back,
+}
+
+/// Replaces the three founders one by one.
+async fn roll(cluster: &mut Cluster, old: &Build, new: &Build, direction: Roll) -> Result<()> {
+    let (from, to) = match direction {
+        Roll::Forward => (old, new),
+        Roll::Back => (new, old),
+    };
+    println!("rolling from {} to {}", from.version, to.version);
+    for name in NODES {
+        cluster.await_may_stop(name, from).await?;
+        cluster.stop(name).await?;
+        cluster.start(&[name], to).await?;
+        println!("  {name} runs {}", to.version);
+        if cluster.is_mixed() {
+            exercise_mixed(cluster, old, new).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Makes each feature carry writes from the old build to the new build and back, and asks both CLIs for the status.

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::{
-    HOPS, NODES, WRITES_PER_HOP,
-    history::History,
+    ALL_NODES, HOPS, WRITES_PER_HOP,
+    history::{History, Process},
     messages::{Feature, WriteId},
 };
 
-/// The features whose content the nodes report at the end.
+/// The features whose content the nodes report at the end of the load.
 const REPLICATED: [Feature; 5] = [
     Feature::Group,
     Feature::Store,
@@ -92,6 +92,24 @@ pub(crate) fn judge_deliveries(history: &History) -> Result<()> {
     Ok(())
 }
 
+/// Checks that a process's replica of the topic has stopped, with a reason that contains `expected`.
+pub(crate) fn judge_stop(process: &Process, expected: &str) -> Result<()> {
+    let reason = process.stop_reason.as_deref();
+    let reason = reason.context("the replica has not stopped")?;
+    ensure!(
+        reason.contains(expected),
+        "the replica has stopped with `{reason}`, not with `{expected}`"
+    );
+    Ok(())
+}
+
+/// Checks messages that were read or saved under load. Each write that was acknowledged beforehand must be among them, and
+/// later writes may be. None may appear twice, or out of its writer's order.
+pub(crate) fn judge_excerpt(acknowledged: &BTreeSet<WriteId>, messages: &[WriteId]) -> Result<()> {
+    ensure_none_lost(acknowledged, messages)?;
+    ensure_consecutive(messages)
+}
+
 /// Checks that all nodes hold the same list, with each acknowledged write once, and in the order of its writer.
 fn judge_replicas(history: &History, feature: Feature) -> Result<()> {
     let processes = history.processes.values();
@@ -99,7 +117,7 @@ fn judge_replicas(history: &History, feature: Feature) -> Result<()> {
         .filter_map(|process| process.holds.get(&feature))
         .collect();
     ensure!(
-        reports.len() == NODES.len() + 1,
+        reports.len() == ALL_NODES.len(),
         "only {} nodes have reported",
         reports.len()
     );
