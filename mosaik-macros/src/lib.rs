@@ -61,6 +61,7 @@ use proc_macro::TokenStream;
 /// | `remember = "…"` | `"2m"` | the least time for which `send_once` knows an idempotency key |
 /// | `queues = ["…"]` | none | the shares that exist from the first message on, and keep their jobs until a worker starts |
 /// | `bury_unreadable_after = "…"` | never | the time after which a job that no worker can read becomes a dead letter |
+/// | `upgrade_after = "…"` | `"10m"` | how long all members must run a newer version of mosaik before the topic's format level rises |
 /// | `founders`, `voters`, `key`, `evict_after`, `command_timeout`, `fail_fast`, `heartbeat`, `election_timeout`, `preference` | | as in [`macro@group`] |
 ///
 /// # Generic types

@@ -21,7 +21,7 @@ const OF_QUEUES: [&str; 2] = ["queues", "bury_unreadable_after"];
 /// The longest name of a queue, in bytes.
 const MAX_QUEUE_NAME: usize = 100;
 /// The options that go to the topic's group.
-const OF_GROUP: [&str; 13] = [
+const OF_GROUP: [&str; 14] = [
     "join",
     "founders",
     "voters",
@@ -35,6 +35,7 @@ const OF_GROUP: [&str; 13] = [
     "heartbeat",
     "election_timeout",
     "preference",
+    "upgrade_after",
 ];
 /// The options that a durable topic shares with a volatile topic.
 const SHARED: [&str; 8] = [

@@ -6,6 +6,7 @@ use mosaik::{
     Group,
     groups::Upgrade,
     sim::{Host, World},
+    topics::DurableTopic as _,
 };
 use mosaik_tests::{
     Fleet,
@@ -18,6 +19,16 @@ use crate::{
     outbox::site::{Hosted, Program, SIMULATION, WAIT, check_words, require},
     topics::store::{GROUP, Item, PLAIN},
 };
+
+#[test]
+fn attribute_sets_the_delay() {
+    #[mosaik::stream(retain = "1h", upgrade_after = "8s", join = tag("hasty topic"))]
+    struct Reading {
+        value: u32,
+    }
+
+    assert_eq!(Reading::group_options().upgrade_after, DELAY);
+}
 
 #[test]
 #[ignore = "long"]
