@@ -364,16 +364,31 @@ async fn upgrade_one(network: &Network, args: &args::Upgrade, group: &str) -> an
         printable(group)
     ));
     if let Some(level) = upgraded.level {
-        // The operator must learn that a hold has come too late to keep the way back.
-        let limit = Level::stated(level)
-            .map(|level| format!(", so versions before {} cannot store it", level.version()));
         note(format_args!(
-            "`{}` has format level {level}{}",
+            "`{}` {}",
             printable(group),
-            limit.unwrap_or_default()
+            level_after(order, level)
         ));
     }
     Ok(number)
+}
+
+/// Says what `order` means for the way back of a topic that has `level` afterwards.
+fn level_after(order: Upgrade, level: u8) -> String {
+    let first_version = Level::stated(level).map(Level::version);
+    match (order, first_version) {
+        (Upgrade::Hold, Some(version)) => format!(
+            "has already risen to format level {level}, so the hold is too late: versions before {version} cannot store it"
+        ),
+        (_, Some(version)) => {
+            format!("has format level {level}, so versions before {version} cannot store it")
+        }
+        (Upgrade::Hold, None) => format!("stays at format level {level} until you release it"),
+        (Upgrade::Release, None) => {
+            format!("has format level {level}, which may now rise at any moment")
+        }
+        (Upgrade::Now, None) => format!("has format level {level}"),
+    }
 }
 
 fn read(path: &Path) -> anyhow::Result<ProgramSchemas> {
@@ -390,5 +405,15 @@ mod tests {
         let schema = Schema::trace::<u8>().unwrap();
         let text = method("query", "c\nd", &schema, &schema);
         assert_eq!(text.lines().count(), 5, "{text}");
+    }
+
+    #[test]
+    fn hold_says_whether_it_keeps_the_way_back() {
+        assert_eq!(
+            level_after(Upgrade::Hold, 4),
+            "stays at format level 4 until you release it"
+        );
+        let late = level_after(Upgrade::Hold, 5);
+        assert!(late.contains("too late: versions before 0.1.5"), "{late}");
     }
 }
