@@ -98,6 +98,24 @@ mod book {
     mod leading {}
     #[doc = include_str!("../../book/src/founding.md")]
     mod founding {}
+    #[doc = include_str!("../../book/src/inside.md")]
+    mod inside {}
+    #[doc = include_str!("../../book/src/inside-raft.md")]
+    mod inside_raft {}
+    #[doc = include_str!("../../book/src/inside-membership.md")]
+    mod inside_membership {}
+    #[doc = include_str!("../../book/src/inside-repair.md")]
+    mod inside_repair {}
+    #[doc = include_str!("../../book/src/inside-storage.md")]
+    mod inside_storage {}
+    #[doc = include_str!("../../book/src/inside-wire.md")]
+    mod inside_wire {}
+    #[doc = include_str!("../../book/src/inside-macros.md")]
+    mod inside_macros {}
+    #[doc = include_str!("../../book/src/inside-testing.md")]
+    mod inside_testing {}
+    #[doc = include_str!("../../book/src/inside-decisions.md")]
+    mod inside_decisions {}
     #[doc = include_str!("../../book/src/operating.md")]
     mod operating {}
     #[doc = include_str!("../../book/src/seeing.md")]
