@@ -50,7 +50,8 @@
 //!
 //! One wait remains. If one founder has pledged and another stays silent, a sealed founder keeps
 //! waiting, because the silent founder may have sealed too. The wait ends when the silent founder
-//! returns, restarts as a new incarnation, or departs.
+//! returns. In an in-memory group, it also ends when that founder restarts as a new incarnation, or
+//! departs. A durable founder that has lost its disk does not end it.
 
 mod accepted_charter;
 pub(crate) mod assent;

@@ -30,7 +30,8 @@ pub(crate) enum End {
     /// The contact has ended while the local log had this many entries.
     ///
     /// A leader commits an entry through a majority, and a follower gets it from the leader. So a member that
-    /// has answered an entry was connected to a holder of that entry.
+    /// has answered an entry was connected to a holder of that entry. The module's "Limits" say what happens if
+    /// that holder takes no part in the round.
     Lost(u64),
     /// The run has stopped in order, with final results for this many entries.
     Stopped(u64),

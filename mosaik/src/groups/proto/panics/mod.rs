@@ -26,6 +26,10 @@
 //! - The member starts after the first round has asked, and the second round does not reach it.
 //! - The member comes online through a peer that has dropped the record in a repair.
 //!
+//! The model is too small to show a third such case. Runs are announced only over direct connections, and passed on only in
+//! replies. So the first round can miss a corrected member that has answered a success, if that member and all its contacts
+//! are cut off before they reply.
+//!
 //! A voter that abstains also counts towards the majority of the second round, although it has stored no record.
 
 mod builds;
