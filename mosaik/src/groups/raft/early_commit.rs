@@ -45,16 +45,16 @@ impl EarlyCommit {
 
     /// Whether followers may learn of a commit before this member does as leader.
     ///
-    /// Returns false once a change to more than `MAX_VOTERS` voters is complete. The two-step
-    /// change has committed all entries from the time with fewer voters.
+    /// Returns false once a change to more than `MAX_VOTERS` voters is committed. Having it in the log
+    /// is not enough: while the metrics lag, a follower can commit entries that follow the joint
+    /// membership, and only the commit of the final membership covers those.
     pub(super) fn may_know_first(&self) -> bool {
         self.role_metrics.get().is_some_and(|role_metrics| {
             let role_metrics = role_metrics.borrow_watched();
-            let voters = role_metrics
-                .membership_config
-                .membership()
-                .get_joint_config();
-            !matches!(voters.as_slice(), [voters] if voters.len() > MAX_VOTERS)
+            !has_outgrown_pairs(
+                role_metrics.committed_membership_config.membership(),
+                role_metrics.membership_config.membership(),
+            )
         })
     }
 
@@ -77,6 +77,12 @@ impl EarlyCommit {
                 )
         })
     }
+}
+
+fn has_outgrown_pairs(committed: &RaftMembership, latest: &RaftMembership) -> bool {
+    [committed, latest].iter().all(|membership| {
+        matches!(membership.get_joint_config().as_slice(), [voters] if voters.len() > MAX_VOTERS)
+    })
 }
 
 fn is_pair(membership: &RaftMembership, leader: MemberId, follower: MemberId) -> bool {
@@ -103,13 +109,28 @@ mod tests {
         }
     }
 
-    /// Whether member 1 and `other` may commit early, given these voter sets among five members.
-    fn pair(voters: &[&[u8]], other: u8) -> bool {
+    /// A membership with these voter sets among five members.
+    fn membership(voters: &[&[u8]]) -> RaftMembership {
         let configs = voters.iter().map(|set| set.iter().copied().map(member));
         let configs = configs.map(|set| set.collect()).collect();
         let nodes: BTreeMap<_, _> = (1..=5).map(|n| (member(n), EmptyNode::new())).collect();
-        let membership = Membership::new(configs, nodes).unwrap();
-        is_pair(&membership, member(1), member(other))
+        Membership::new(configs, nodes).unwrap()
+    }
+
+    /// Whether member 1 and `other` may commit early.
+    fn pair(voters: &[&[u8]], other: u8) -> bool {
+        is_pair(&membership(voters), member(1), member(other))
+    }
+
+    #[test]
+    fn reads_cover_the_log_until_growth_is_committed() {
+        let three = membership(&[&[1, 2, 3]]);
+        let joint = membership(&[&[1, 2, 3], &[1, 2, 3, 4, 5]]);
+        let five = membership(&[&[1, 2, 3, 4, 5]]);
+        assert!(!has_outgrown_pairs(&three, &joint));
+        assert!(!has_outgrown_pairs(&joint, &five));
+        assert!(has_outgrown_pairs(&five, &five));
+        assert!(!has_outgrown_pairs(&five, &joint));
     }
 
     #[test]
