@@ -56,6 +56,8 @@ pub(super) enum Timer {
     Hint(PeerId, Version, PeerId),
     /// Exchange catalogs with the neighbours that may have missed a change.
     Settle,
+    /// Tell another peer that this node is back after a long pause.
+    Resume,
     Maintain,
     /// Ping the next neighbour.
     Heartbeat,

@@ -24,6 +24,7 @@ use super::{
     lost_peers::LostPeers,
     pages::Pages,
     peers::BRIEF_IDLE,
+    resumption::Resumption,
     rivals::Rivals,
     roll_call::RollCall,
 };
@@ -56,6 +57,9 @@ const MAINTENANCE: Duration = Duration::from_secs(1);
 const INPUT_BATCH: usize = 128;
 /// The age at which gossip should have delivered an entry.
 const GOSSIP_OVERDUE: Duration = Duration::from_secs(5);
+/// Maximum number of returned peers that are announced from one batch of an exchange. After a partition, a batch brings
+/// hundreds, and further exchanges spread those more cheaply.
+const MAX_RETURNS: usize = 4;
 /// A node with fewer neighbours joins more peers, if it knows any.
 pub(in crate::discovery) const MIN_NEIGHBOURS: usize = 3;
 
@@ -71,6 +75,7 @@ pub(in crate::discovery) struct Driver {
     detector: Detector,
     lost: LostPeers,
     roll_call: RollCall,
+    resumption: Resumption,
     gossip: Gossip,
     links: Links,
     joins: Joins,
@@ -102,6 +107,7 @@ impl Driver {
             detector: Detector::new(),
             lost: LostPeers::new(),
             roll_call: RollCall::new(),
+            resumption: Resumption::default(),
             gossip,
             links: Links::default(),
             joins: Joins::default(),
@@ -207,6 +213,12 @@ impl Driver {
                 Timer::Hint(peer, version, from) => {
                     self.hints.retry(&mut self.cx, peer, version, from);
                 }
+                Timer::Resume => {
+                    let has_neighbour = !self.gossip.neighbours().is_empty();
+                    if let Some(peer) = self.resumption.next_peer(&mut self.cx, has_neighbour) {
+                        self.exchanges.sync_soon(&self.cx, peer);
+                    }
+                }
                 Timer::Maintain => self.maintain(),
                 Timer::Heartbeat => {
                     let neighbours = self.gossip.neighbours();
@@ -231,6 +243,7 @@ impl Driver {
             Input::Flush(reply) => self.publisher.flush(reply),
             Input::Refute(version) => {
                 self.detector.on_healed();
+                self.resumption.on_refuted();
                 self.rivals.end_conflict(&self.cx);
                 self.supersede(version);
             }
@@ -396,6 +409,7 @@ impl Driver {
     fn merge(&mut self, entries: Vec<(Arc<Record>, Duration)>, from: Option<PeerId>) {
         let unix_millis = rt::unix_millis();
         let mut buried = Vec::new();
+        let mut announced = 0;
         for (record, age) in entries {
             if record.peer() == self.cx.shared.me()
                 && !self.rivals.should_supersede(&self.cx, &record)
@@ -413,9 +427,9 @@ impl Driver {
                 first_hand,
                 unix_millis,
             });
-            if let Some(lost) = lost {
-                self.check_return(&lost, first_hand);
-            }
+            let may_announce = first_hand || (from.is_some() && announced < MAX_RETURNS);
+            let is_announced = lost.is_some_and(|lost| self.check_return(&lost, may_announce));
+            announced += usize::from(is_announced);
             self.pages.fetch(&mut self.cx, peer, from);
             // A fetch follows a hint, so its entry has come by gossip.
             let Some(from) = from.filter(|_| !self.hints.is_fetching(&peer)) else {
@@ -426,7 +440,7 @@ impl Driver {
             } else if self.cx.catalog.live(&peer) != before.as_ref() {
                 self.join_if_apart(from, first_hand && before.is_none(), age);
                 // A mere refresh causes no event, and can wait.
-                if self.publisher.pending_events() > events {
+                if self.publisher.pending_events() > events && !is_announced {
                     self.exchanges.settle_soon(&mut self.cx);
                 }
             }
@@ -437,17 +451,20 @@ impl Driver {
     }
 
     /// Checks whether a merged entry has brought back the incarnation whose last entry was `lost`.
-    fn check_return(&mut self, lost: &Record, first_hand: bool) {
+    /// Returns whether this node has announced that entry.
+    fn check_return(&mut self, lost: &Record, may_announce: bool) -> bool {
         let live = self.cx.catalog.live(&lost.peer());
         let Some(record) = live.filter(|live| live.body().boot == lost.body().boot) else {
-            return;
+            return false;
         };
         self.detector.on_healed();
         // The peer has lost its neighbours, so we announce its refutation for it. All nodes that
         // do so use the same nonce, and gossip carries the entry only once.
-        if first_hand && record.version() > lost.version() && self.cx.is_large() {
+        let announces = may_announce && record.version() > lost.version() && self.cx.is_large();
+        if announces {
             self.broadcast(&Announcement::of(record, 0));
         }
+        announces
     }
 
     /// Handles the tombstone of a departing peer, and gossips it to reach the nodes that were not
@@ -540,7 +557,9 @@ impl Driver {
             return;
         }
         // Gossip dials many peers that decline to be neighbours. Those that accept get an exchange then.
-        if linked && self.cx.is_large() && self.cx.catalog.live(&peer).is_some() {
+        // A redial needs none either, once gossip has brought its peer back.
+        let is_incidental = linked || self.lost.redialed().contains(&peer);
+        if is_incidental && self.cx.is_large() && self.cx.catalog.live(&peer).is_some() {
             return;
         }
         // The dialer starts the exchange, so that the work is not done twice.
@@ -682,6 +701,9 @@ impl Driver {
     }
 
     fn join_if_due(&mut self) {
+        if self.resumption.is_quiet() {
+            return;
+        }
         let neighbours = self.gossip.neighbours();
         let due = self.joins.take_due(&self.cx, neighbours.len());
         let Some(peer) = due.filter(|peer| !neighbours.contains(peer)) else {
@@ -746,13 +768,16 @@ impl Driver {
             && gossip::is_of_broadcast(message)
     }
 
-    /// Whether a message to `peer` would make an overloaded node dial, although it has enough neighbours.
+    /// Whether a message to `peer` needs a dial that this node should not make now: it has just resumed
+    /// from a pause, or it is overloaded and has enough neighbours.
     fn is_spare_dial(&self, peer: PeerId) -> bool {
         let needs_dial = !self.links.contains(&peer) && !self.cx.peers.is_connected(&peer);
-        needs_dial
-            && self.cx.is_strained()
-            && self.gossip.neighbours().len() >= MIN_NEIGHBOURS
-            && !self.joins.is_latest(peer)
+        let is_unaffordable = || {
+            self.cx.is_strained()
+                && self.gossip.neighbours().len() >= MIN_NEIGHBOURS
+                && !self.joins.is_latest(peer)
+        };
+        needs_dial && (self.resumption.is_quiet() || is_unaffordable())
     }
 
     fn execute_gossip_once(&mut self, outputs: Vec<gossip::Output>) {
@@ -797,6 +822,7 @@ impl Driver {
         // newer entry, its first exchange already carries the refutation.
         if delay > outbound::PROBE_TIMEOUT && self.cx.is_large() && !self.cx.has_departed() {
             self.detector.on_resumed();
+            self.resumption.begin(&mut self.cx);
             let own = self.cx.shared.own().record().version();
             self.supersede(own);
         }

@@ -14,6 +14,7 @@
 //! - [`links`] sends gossip messages, and [`joins`] paces the search for neighbours.
 //! - [`failure_detection`] probes suspects, and [`lost_peers`] retries the peers that were declared dead.
 //! - [`roll_call`] finds the dead peers that no live node was connected to.
+//! - [`resumption`] tells the peers that this node is back after a long pause.
 
 mod announcer;
 mod catalog;
@@ -28,6 +29,7 @@ mod links;
 mod lost_peers;
 mod pages;
 mod peers;
+mod resumption;
 mod rivals;
 mod roll_call;
 
