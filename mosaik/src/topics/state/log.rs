@@ -3,6 +3,22 @@
 //! A datum enters the *tail*. Once the open blocks fill a segment, they are *sealed*, and each member writes that segment's file.
 //! The leader then *releases* the segment, which removes its blocks from the tail. At last, retention *drops* the segment, and each
 //! member deletes its file.
+//!
+//! # The life of a message
+//!
+//! Paths are below `topics`. `api/hosting.rs` starts the tasks of each member and of the leader.
+//!
+//! 1. `DurableProducer::send` adds the message to a batch (`client/batcher.rs`). `client/writer.rs` sends the batch as a
+//!    command of the topic's group, and the command's result is the acknowledgement.
+//! 2. On each replica, `machine.rs` passes the command to `state/append.rs`, and the batch becomes a block of the tail.
+//! 3. `Log::push` seals a full segment, and on each member `member/maintenance.rs` writes its file.
+//! 4. `leader/release.rs` releases the segment once a majority has the file. `member/repair.rs` fetches each released
+//!    file that a member lacks.
+//! 5. A consumer asks any member for pages (`client/reader.rs`), beside the log. `member/pages.rs` responds with the
+//!    blocks that `member/seek.rs` finds in the tail or in a file.
+//! 6. For each queue, `leader/feeder.rs` passes the offset to `proto/dispatcher.rs`, and commits the result. A worker
+//!    (`client/worker_session.rs`) fetches the job from `member/queues.rs`, under a lease (`proto/exchange.rs`).
+//! 7. `Log::trim` drops the segment when an append needs its room, or at a tick of `leader/retention.rs`.
 
 use std::collections::{BTreeMap, VecDeque};
 
