@@ -229,7 +229,10 @@ impl Discovery {
     ///
     /// Expired JSON Web Tokens leave the entry once their class has a current token. The expiry of other tickets is
     /// unknown. If they fill the entry, the oldest ticket of the largest or the same class leaves with a warning, so renew them with
-    /// [`replace_tickets`](Self::replace_tickets).
+    /// [`replace_tickets`](Self::replace_tickets). Each class keeps its two newest tickets.
+    ///
+    /// Before that, a full entry drops the tokens that have expired or been renewed. A token counts as renewed if a later,
+    /// current token differs from it only in `iat`, `nbf`, `exp` and `jti`, and doesn't expire sooner.
     ///
     /// # Errors
     /// Fails if the ticket is too large, or if the entry is full and no ticket can leave. The entry then stays unchanged.

@@ -69,7 +69,8 @@ impl JwtKeySet {
     /// `oct`. A key with `alg` verifies only that algorithm.
     ///
     /// A key is skipped if `use` or `key_ops` rules out verification, or if its type, curve or
-    /// algorithm is not supported. A damaged or private key is skipped with a warning.
+    /// algorithm is not supported. A damaged, private or P-521 key is skipped with a warning.
+    /// SPIFFE's `use` of `jwt-svid` counts as `sig`.
     ///
     /// # Errors
     /// Fails if the document is not a key set, has more than 256 keys, or has no usable key.
