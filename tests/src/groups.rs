@@ -901,7 +901,8 @@ impl Run {
     fn check_history(&self) -> Seen {
         let operations = self.history.operations();
         if let Err(violation) = check_linearizable(&Sequential, &operations) {
-            assert!(violation.is_inconclusive(), "{violation}");
+            // A search that gives up fails too, or the run would pass without having been checked.
+            panic!("{violation}");
         }
         let mut seen = Seen {
             imports: self.restores.lock().unwrap().count,
