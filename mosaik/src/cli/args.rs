@@ -251,7 +251,7 @@ pub(super) enum Group {
     /// Wait until all members of a group have caught up, and show how far each is
     #[command(after_help = GROUP_EXAMPLES)]
     Wait(Wait),
-    /// Found the group again from one member's replica, after the quorum was lost
+    /// Found the group again from the latest surviving log, after the quorum was lost
     #[command(after_help = GROUP_EXAMPLES)]
     Recover(Recover),
     /// End one of several charters of a group
@@ -541,7 +541,7 @@ pub(super) struct Repair {
 pub(super) struct Recover {
     /// Name of the group
     pub(super) group: String,
-    /// Name or id of the member to recover from, as `mosaik group show` prints it
+    /// Name or id of the surviving member to ask, as `mosaik group show` prints it
     #[arg(long, value_name = "PEER")]
     pub(super) at: String,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `mosaik group recover`: founds a group again from one member's replica after quorum loss.
+//! `mosaik group recover`: founds a group again from the latest surviving log after quorum loss.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::{id::PeerId, status::suggest};
 const TICK: Duration = Duration::from_millis(200);
 const BAR: &str = "{spinner} {msg}, {elapsed}";
 const WARNING: &str = "\
-this founds the group again from the replica of one member. Commands that the member has not received are lost. If the
+this founds the group again from the latest log of the running members. Commands that none of them has are lost. If the
 majority is only unreachable, it may continue: then there are two groups, and you must discard one of them.
 Recover only if the majority is permanently lost, or is shut down and stays down.";
 

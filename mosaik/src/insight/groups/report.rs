@@ -28,7 +28,7 @@ const MAX_UNJOINED: usize = 64;
 const MAX_NAMED: usize = 8;
 /// A new member or client of a key has this long to come online and to find its voters, before that is a problem.
 const SETTLING: Duration = Duration::from_secs(3);
-const MEND_DISK: &str = "free or mend the disk, and the node rejoins by itself; replace the disk only if its groups work on other voters, or else keep its files and restore a backup";
+const MEND_DISK: &str = "free or mend the disk, and the node rejoins by itself; replace the disk only if its groups work on other voters, or else keep its files, and recover from a surviving member or restore a backup";
 
 /// The groups of a node.
 #[derive(Debug, Default)]
