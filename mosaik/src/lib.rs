@@ -176,6 +176,10 @@ pub use transport::{BindError, CloseCode, ConnectError};
 /// Install a recorder to read the counters, gauges and histograms. This module is not called
 /// `metrics`, so that `mosaik::*` does not conflict with the `metrics` crate.
 ///
+/// The recorder also gets the labelled metrics, where a histogram arrives as its series `_bucket`,
+/// `_count` and `_sum`. If your recorder is a zero-sized type, install it globally, or mosaik takes
+/// it for the facade's default and sends it no labelled metrics.
+///
 /// ```
 /// use mosaik::*;
 ///
