@@ -50,6 +50,9 @@ impl Client {
     }
 
     /// Whether bytes, UUIDs, addresses and wide integers are returned as text. Default: `false`. Input may always use text.
+    ///
+    /// `Vec<u8>` and arrays below 16 bytes stay arrays of numbers. A wide integer in a newtype may or may not be signed, so
+    /// its values that have the top bit set are returned in hexadecimal.
     #[must_use]
     pub fn readable(mut self, is_readable: bool) -> Self {
         self.dialect = match is_readable {
