@@ -209,6 +209,9 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
     ///
     /// Each producer sends the later messages that its history or buffer still has. The others are
     /// reported as [`Event::Lagged`](crate::streams::Event::Lagged). A position of another topic is refused.
+    ///
+    /// If a producer in the position no longer exists, the consumer gets `Event::Restarted` soon after its node has
+    /// met another node. A node that finds no peers waits half a minute before it concludes that the producer is gone.
     pub fn resume(mut self, position: Position) -> Self {
         self.request.resume = position;
         self
