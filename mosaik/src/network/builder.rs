@@ -177,6 +177,7 @@ impl Builder {
     ///
     /// The two signals then no longer kill the process. After a signal, the node is never ready again, and
     /// [`Network::run`] shuts it down at once. Until that call, the node keeps working. A simulated node gets no signals.
+    /// If your startup code can take long, run that code beside `network.run()` in a `select!`.
     pub fn catch_signals(mut self, on: bool) -> Self {
         self.catches_signals = Some(on);
         self

@@ -135,6 +135,9 @@ impl Groups {
     ///
     /// # Errors
     /// See [`ExportError`]. The group of a durable topic refuses, because only `mosaik backup` saves its files.
+    ///
+    /// An export fails while the member is reopening its files, or if the receiver reads nothing for 30 seconds.
+    /// It leaves no file behind, so you can simply try again.
     pub async fn export(
         &self,
         name: impl Into<String>,
