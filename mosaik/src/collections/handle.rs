@@ -297,6 +297,9 @@ macro_rules! collection {
             ///
             /// Prefer [`changes_from`](Self::changes_from). A version does not name its charter, so it is not
             /// safe for resuming after a restart.
+            ///
+            /// Many changes can have the same version, so resume only from a version whose changes you have
+            /// all seen.
             pub fn changes_since(
                 &self,
                 version: Version,

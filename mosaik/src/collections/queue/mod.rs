@@ -234,6 +234,8 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
     /// `Ok` means that a majority of the voters has stored the write, and that reads on this node
     /// see it. If the queue has a [limit](Self::set_limit), check [`Inserted::evicted`], which can be
     /// the new item itself.
+    /// No change feed shows an item that is evicted by its own insertion. Replacing the item of an
+    /// existing key doesn't grow the queue, so it succeeds with any priority.
     ///
     /// # Errors
     ///

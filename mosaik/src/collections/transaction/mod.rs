@@ -20,18 +20,20 @@
 //! # What counts as read
 //! | a transaction that | is applied if |
 //! |---|---|
-//! | reads a key, with `get`, `contains_key`, `contains`, `remove` | the key has not been written since, or is still absent |
-//! | reads an index of a [`Vec`](super::Vec) | the same element is still at that index |
+//! | reads a key of a map or a queue, with `get`, `contains_key`, `replace`, `remove`, `update_value`, `update_priority` | the key has not been written since, even with an equal value, or is still absent |
+//! | reads an element of a set, with `contains`, `remove` | the element is still present, even if reinserted, or still absent |
+//! | reads an index of a [`Vec`](super::Vec), with `get`, `set`, `swap`, `remove` | the same element is still at that index, or the index is still out of bounds |
 //! | reads the front of a `Vec`, or pops it | the same elements are still at the front |
 //! | reads the back of a `Vec`, or pops it | the same element is still last; for earlier elements, or after the transaction has written to the vector, the length must also be unchanged |
 //! | reads an end of a [`PriorityQueue`](super::PriorityQueue), or pops it | the popped items, and the next item if it was read, are still first at that end |
 //! | reads a `PriorityQueue` after writing to it | the items read and the limit are unchanged; if there is a limit, the whole queue must be unchanged |
-//! | reads the length of a `Vec` | the length is unchanged |
+//! | reads a queue's `limit` | the limit is the same |
+//! | reads the length of a `Vec`, with `len`, `is_empty`, `insert`, or by a `set` or `swap` that is out of bounds | the length is unchanged |
 //! | reads a [`Cell`](super::Cell) or a [`Once`](super::Once) | the value has not been written since, or the cell is still empty |
 //! | reads a [`Counter`](super::Counter) | the counter has not changed since |
 //! | reads a [`Lock`](super::Lock) | the lock has the same holder and token, or is still free |
 //! | reads a whole collection, with `iter`, `len`, `index_of` or the like | nothing in the collection has changed |
-//! | only writes, with `insert`, `push_back`, `set`, `add`, `extend`, `clear` | always: blind writes conflict with nothing |
+//! | only writes, with a map's `insert`, `push_back`, a cell's `set`, `add`, `extend`, `clear` | always: blind writes conflict with nothing |
 //!
 //! Returning the previous value would count as a read, so `insert` and similar methods return
 //! nothing in a transaction. If you need the previous value, read it first.

@@ -63,6 +63,7 @@ impl<M: Leadable> Lead<M> {
     /// include the events of the timers that came due while the group had no leader, unless an earlier turn
     /// of this leader has failed.
     ///
+    /// The stream misses events that an earlier turn left unhandled, and those between two turns.
     /// Call it as `Lead::follow_turn(&lead)`. To continue where an earlier turn has stopped, save a cursor and use
     /// [`follow_from`](Group::follow_from).
     pub fn follow_turn(lead: &Self) -> Follower<M::Event>

@@ -16,6 +16,8 @@ const MAX_EXPIRED: usize = 64;
 
 /// The first answer for each key of a `#[command(once = …)]`. Declare it with `#[remember("24h")]`.
 ///
+/// A table can exceed its `limit`, through commands that were already in flight.
+///
 /// `V` is the command's return type. A command that replaces a table panics, and is undone.
 #[doc(alias("idempotency key", "deduplication"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
