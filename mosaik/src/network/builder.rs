@@ -331,8 +331,10 @@ impl Builder {
     ///
     /// [`build`](Self::build) fails without a first quote, with a data directory that is not declared
     /// [sealed](Attester::sealed_disk), or with a key from `MOSAIK_SECRET_KEY`. A key given to
-    /// [`secret_key`](Self::secret_key) must never exist outside the guest. No variable replaces a secret or a
-    /// data directory that the program sets.
+    /// [`secret_key`](Self::secret_key) must never exist outside the guest.
+    ///
+    /// With `env`, the host's variables still override the shared secrets and the data directory that the program
+    /// sets, with a warning. They don't replace the program's operator secret, and `MOSAIK_ACCESS_TICKET_FILE` is ignored.
     ///
     /// **Requires the `tdx` feature.**
     #[cfg(feature = "tdx")]
