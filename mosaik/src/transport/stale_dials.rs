@@ -5,7 +5,7 @@
 //! A peer that still waits is usually only delayed, because QUIC repeats its first packet. At worst
 //! its dial fails, as it would have if the pause had lasted a little longer.
 //!
-//! The row `half:50:2` of the discovery benchmark takes about 1.0 seconds with this, and 1.5 without.
+//! The row `half:50:2` of the discovery benchmark takes about 0.4 seconds with this, and 1.1 without.
 
 use std::time::Duration;
 
