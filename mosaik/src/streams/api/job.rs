@@ -4,7 +4,8 @@ use std::{
     fmt,
     ops::{Deref, DerefMut},
     panic::RefUnwindSafe,
-    sync::Arc,
+    sync::{Arc, OnceLock},
+    task::{Context, Poll},
     time::Duration,
 };
 
@@ -13,7 +14,7 @@ use crate::streams::{
     proto::receipt::Outcome,
 };
 
-/// Longest reason of a rejection, in bytes.
+/// Longest text of a rejection or an error, in bytes.
 const MAX_REASON: usize = 256;
 
 /// A message that its worker must acknowledge. Dereferences to the message.
@@ -21,7 +22,6 @@ const MAX_REASON: usize = 256;
 #[must_use = "a job that is dropped without `ack` has failed, and is delivered again"]
 pub struct Job<T> {
     datum: T,
-    offset: Option<u64>,
     claim: Claim,
 }
 
@@ -30,16 +30,11 @@ impl<T> Job<T> {
         let number = tracker.take(ticket.clone());
         let owner = Owner::JobTracker(tracker);
         let claim = Claim {
-            control: JobControl { owner, number },
-            failures: ticket.header.failures,
+            control: JobControl::new(owner, number, ticket.header.failures),
             ticket: Some(ticket),
             is_acknowledged: false,
         };
-        Self {
-            datum,
-            offset: None,
-            claim,
-        }
+        Self { datum, claim }
     }
 
     /// Makes the job that `tries` knows by `number`.
@@ -52,16 +47,11 @@ impl<T> Job<T> {
     ) -> Self {
         let owner = Owner::Queue { tries, offset };
         let claim = Claim {
-            control: JobControl { owner, number },
-            failures,
+            control: JobControl::new(owner, number, failures),
             ticket: None,
             is_acknowledged: false,
         };
-        Self {
-            datum,
-            offset: Some(offset),
-            claim,
-        }
+        Self { datum, claim }
     }
 
     /// Marks the job as done, and returns the message.
@@ -85,7 +75,7 @@ impl<T> Job<T> {
 
     /// The number of tries that have failed. Even with 0, a worker that died may have seen the message.
     pub fn failures(&self) -> u32 {
-        self.claim.failures
+        self.claim.control.failures
     }
 
     /// Returns a handle that prolongs or ends the job's try: `Job::control(&job).still_working()`.
@@ -99,16 +89,20 @@ impl<T> Job<T> {
     ///
     /// Call it as `Job::offset(&job)`. A method would hide a method of the message.
     pub fn offset(job: &Self) -> Option<u64> {
-        job.offset
+        job.claim.control.offset
     }
 
     /// Replaces the envelope of a stored job with its message.
-    pub(crate) fn stored<U>(job: Self, datum: U, offset: u64) -> Job<U> {
+    pub(crate) fn stored<U>(mut job: Self, datum: U, offset: u64) -> Job<U> {
+        job.claim.control.offset = Some(offset);
         Job {
             datum,
-            offset: Some(offset),
             claim: job.claim,
         }
+    }
+
+    pub(super) fn into_parts(job: Self) -> (T, Claim) {
+        (job.datum, job.claim)
     }
 
     pub(crate) fn return_unseen(job: Self) {
@@ -139,15 +133,27 @@ impl<T> DerefMut for Job<T> {
     }
 }
 
-/// Prolongs or ends one try of a job. Returned by [`Job::control`], and can move to another task.
+/// Prolongs or ends one try of a job. It can move to another task.
 ///
-/// Once the try has ended, the calls do nothing. A producer of mosaik 0.1.1 ignores `still_working`, and takes
+/// The handler of a worker's `run` gets it as its second argument. If the handler ends the try, for example with
+/// [`snooze`](Self::snooze), that takes effect when the handler returns, and replaces the handler's result. So the job
+/// keeps its key for as long as the handler runs.
+///
+/// In a loop around `recv`, you get it from [`Job::control`]. There the try ends at once, and you drop the job afterwards.
+///
+/// Only the first call that ends a try counts. A producer of mosaik 0.1.1 ignores `still_working`, and takes
 /// the other calls for an ordinary failure.
 #[derive(Clone)]
 pub struct JobControl {
     owner: Owner,
     number: u64,
+    failures: u32,
+    offset: Option<u64>,
+    /// Set for a handler. It holds the handler's choice of an outcome until the handler returns.
+    verdict: Option<Verdict>,
 }
+
+pub(super) type Verdict = Arc<OnceLock<Outcome>>;
 
 #[derive(Clone)]
 enum Owner {
@@ -162,11 +168,37 @@ enum Owner {
 pub(crate) trait StoredTries: Send + Sync + RefUnwindSafe {
     /// Returns `false` if the try has ended.
     fn renew(&self, number: u64) -> bool;
+    /// Is ready once the try has ended, or has lost its lease.
+    fn poll_ended(&self, number: u64, cx: &mut Context<'_>) -> Poll<()>;
     fn acknowledge(&self, number: u64, offset: u64);
     fn end(&self, number: u64, outcome: Outcome);
 }
 
 impl JobControl {
+    fn new(owner: Owner, number: u64, failures: u32) -> Self {
+        let offset = match owner {
+            Owner::JobTracker(_) => None,
+            Owner::Queue { offset, .. } => Some(offset),
+        };
+        Self {
+            owner,
+            number,
+            failures,
+            offset,
+            verdict: None,
+        }
+    }
+
+    /// The number of earlier tries that have failed. Even with 0, a worker that died may have seen the message.
+    pub fn failures(&self) -> u32 {
+        self.failures
+    }
+
+    /// The offset of the message in its [durable topic](crate::topics), which is the same in each try. `None` in a volatile share.
+    pub fn offset(&self) -> Option<u64> {
+        self.offset
+    }
+
     /// Starts the job's `ack_timeout` again. Returns `false` if the try has ended, for example by that time-out.
     ///
     /// In a [durable queue](crate::topics::DurableWorker), `true` also means that no other worker has the job or its key now.
@@ -177,26 +209,87 @@ impl JobControl {
         }
     }
 
-    /// Ends this try as failed. The next try begins after `delay`, in place of the usual delay. Drop the job
-    /// afterwards.
+    /// Ends this try as failed, and says why.
+    ///
+    /// The job is retried after the usual delay, as if you had dropped it. If this was its last try, the first
+    /// 256 bytes of `error` appear in its dead letter.
+    pub fn fail(&self, error: impl fmt::Display) {
+        // The alternate form lets an error of `anyhow` include its causes.
+        self.end(Outcome::Error(shortened(format!("{error:#}"))));
+    }
+
+    /// Ends this try as failed. The next try begins after `delay`, in place of the usual delay.
     pub fn retry_after(&self, delay: Duration) {
         self.end(Outcome::RetryAfter(delay));
     }
 
-    /// Abandons the job without another try. The producer gets the first 256 bytes of `reason`. Drop the job
-    /// afterwards.
-    pub fn never_retry(&self, reason: impl fmt::Display) {
-        let mut reason = reason.to_string();
-        reason.truncate(reason.floor_char_boundary(MAX_REASON));
-        self.end(Outcome::Rejected(reason));
+    /// Postpones the job by `delay`, without using up a try.
+    ///
+    /// Use this when nothing has gone wrong but the job cannot run yet, for example because an API asks you to slow down.
+    /// The job keeps its place in the order of its key, so the later jobs of that key wait too. Nothing limits how often
+    /// a job is snoozed.
+    ///
+    /// If the queue's leader, or the producer of a volatile share, runs mosaik 0.1.4 or earlier, a snooze counts as a try.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn is_market_open() -> bool { true }
+    /// async fn settle(order: String, job: mosaik::streams::JobControl) -> anyhow::Result<()> {
+    ///     if !is_market_open().await {
+    ///         job.snooze(Duration::from_secs(60));
+    ///         return Ok(());
+    ///     }
+    ///     println!("settling {order}");
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn snooze(&self, delay: Duration) {
+        self.end(Outcome::Snoozed(delay));
     }
 
-    fn end(&self, outcome: Outcome) {
-        match &self.owner {
-            Owner::JobTracker(tracker) => _ = tracker.settle(self.number, Some(outcome)),
-            Owner::Queue { tries, .. } => tries.end(self.number, outcome),
+    /// Returns the job to its consumer group without using up a try. Any worker can get it again at once.
+    ///
+    /// Use this for a job that you have received but not started, such as one that waits behind a failed job of its key.
+    #[doc(alias = "nack")]
+    pub fn give_back(&self) {
+        self.end(Outcome::Unseen);
+    }
+
+    /// Abandons the job without another try. Its dead letter gets the first 256 bytes of `reason`.
+    pub fn never_retry(&self, reason: impl fmt::Display) {
+        self.end(Outcome::Rejected(shortened(reason.to_string())));
+    }
+
+    /// Returns a handle that only records its first outcome in `verdict`.
+    pub(super) fn deferring_to(&self, verdict: &Verdict) -> Self {
+        Self {
+            verdict: Some(verdict.clone()),
+            ..self.clone()
         }
     }
+
+    /// Is ready once the try has ended, so that another worker may get the job or its key.
+    pub(super) fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
+        match &self.owner {
+            Owner::JobTracker(tracker) => tracker.poll_ended(self.number, cx),
+            Owner::Queue { tries, .. } => tries.poll_ended(self.number, cx),
+        }
+    }
+
+    pub(super) fn end(&self, outcome: Outcome) {
+        match (&self.verdict, &self.owner) {
+            (Some(verdict), _) => _ = verdict.get_or_init(|| outcome),
+            (None, Owner::JobTracker(tracker)) => _ = tracker.settle(self.number, Some(outcome)),
+            (None, Owner::Queue { tries, .. }) => tries.end(self.number, outcome),
+        }
+    }
+}
+
+fn shortened(mut text: String) -> String {
+    text.truncate(text.floor_char_boundary(MAX_REASON));
+    text
 }
 
 impl fmt::Debug for JobControl {
@@ -207,16 +300,15 @@ impl fmt::Debug for JobControl {
 
 /// Fails the try when it is dropped, unless the try has ended.
 #[derive(Debug)]
-struct Claim {
-    control: JobControl,
-    failures: u32,
+pub(super) struct Claim {
+    pub(super) control: JobControl,
     /// Set in a volatile share.
     ticket: Option<Ticket>,
     is_acknowledged: bool,
 }
 
 impl Claim {
-    fn acknowledge(&mut self) {
+    pub(super) fn acknowledge(&mut self) {
         self.is_acknowledged = true;
         let number = self.control.number;
         match &self.control.owner {

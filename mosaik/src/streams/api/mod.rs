@@ -12,6 +12,7 @@ pub(super) mod consumer;
 pub(super) mod dead_letters;
 mod encoded;
 pub(super) mod feed;
+pub(super) mod handlers;
 pub(super) mod job;
 pub(super) mod named;
 pub(super) mod position;

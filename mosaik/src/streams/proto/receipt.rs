@@ -69,6 +69,10 @@ pub(crate) enum Outcome {
     RetryAfter(Duration),
     /// The application has ruled out another try, with this reason.
     Rejected(String),
+    /// The application has postponed the job, which uses up no try. Needs protocol 5.
+    Snoozed(Duration),
+    /// Like `Dropped`, with the text of the application's error. Needs protocol 5.
+    Error(String),
 }
 
 /// Why a worker wants no more jobs.

@@ -10,6 +10,8 @@ mod member;
 mod pacing;
 mod reserve;
 mod routing;
+mod standing;
+mod suspicion;
 mod takeover;
 #[cfg(test)]
 mod tests;
@@ -19,3 +21,5 @@ pub use jobs::AbandonReason;
 pub(crate) use jobs::{Abandoned, JobResult, Share};
 pub(crate) use member::{Profile, retry_delay};
 pub(crate) use reserve::JOB_COST;
+pub(crate) use standing::Standing;
+pub(crate) use suspicion::Suspicion;
