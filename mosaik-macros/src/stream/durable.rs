@@ -18,6 +18,13 @@ use crate::{
 const LIMITS: [&str; 3] = ["retain", "remember", "retain_bytes"];
 /// The options for the topic's queues.
 const OF_QUEUES: [&str; 2] = ["queues", "bury_unreadable_after"];
+/// The limits of the messages beside the log, in the order of `DurableTopic::__CAPACITIES`.
+const CAPACITIES: [&str; 4] = [
+    "max_dead_letters",
+    "max_dead_letter_bytes",
+    "max_delayed",
+    "max_delayed_bytes",
+];
 /// The longest name of a queue, in bytes.
 const MAX_QUEUE_NAME: usize = 100;
 /// The options that go to the topic's group.
@@ -44,7 +51,11 @@ const SHARED: [&str; 8] = [
 
 /// The options that only a durable topic has.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    LIMITS.into_iter().chain(OF_QUEUES).chain(OF_GROUP)
+    LIMITS
+        .into_iter()
+        .chain(OF_QUEUES)
+        .chain(CAPACITIES)
+        .chain(OF_GROUP)
 }
 
 #[derive(Default)]
@@ -52,6 +63,7 @@ pub(crate) struct Durable {
     /// The names of all options in the attribute.
     pub(super) given: Vec<Ident>,
     limits: [Option<u64>; 3],
+    capacities: [Option<u64>; 4],
     queues: Vec<Name>,
     /// In milliseconds.
     bury_unreadable_after: Option<u64>,
@@ -60,6 +72,15 @@ pub(crate) struct Durable {
 
 impl Durable {
     pub(super) fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
+        if let Some(at) = CAPACITIES.iter().position(|name| *name == key) {
+            self.capacities[at] = Some(match key {
+                "max_dead_letters" | "max_delayed" => {
+                    literal::count(&literal::number(value(meta)?)?, 1)?
+                }
+                _ => literal::size(value(meta)?)?,
+            });
+            return Ok(());
+        }
         let millis = || literal::duration(&literal::time(value(meta)?)?);
         match (key, LIMITS.iter().position(|limit| *limit == key)) {
             ("retain_bytes", Some(at)) => self.limits[at] = Some(literal::size(value(meta)?)?),
@@ -132,9 +153,10 @@ impl Durable {
         let network = variable("network");
         let topics = quote!(#root::topics);
         let options = self.group.statements();
-        let limits = self.limits.map(|limit| match limit {
-            Some(limit) => quote!(::core::option::Option::Some(#limit)),
-            None => quote!(::core::option::Option::None),
+        let limits = self.limits.map(optional);
+        let capacities = self.capacities.iter().any(Option::is_some).then(|| {
+            let values = self.capacities.map(optional);
+            quote! { const __CAPACITIES: [::core::option::Option<u64>; 4] = [#(#values),*]; }
         });
         let queues = (!self.queues.is_empty()).then(|| {
             let names = self.queues.iter().map(|name| name.expand(runtime));
@@ -154,6 +176,7 @@ impl Durable {
                 const LIMITS: [::core::option::Option<u64>; 3] = [#(#limits),*];
                 #queues
                 #bury_after
+                #capacities
 
                 fn declaration() -> #private::TopicDecl {
                     #declaration
@@ -196,6 +219,13 @@ impl Durable {
             }
             #joining
         }
+    }
+}
+
+fn optional(limit: Option<u64>) -> TokenStream {
+    match limit {
+        Some(limit) => quote!(::core::option::Option::Some(#limit)),
+        None => quote!(::core::option::Option::None),
     }
 }
 

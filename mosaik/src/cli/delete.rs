@@ -79,6 +79,12 @@ impl Command {
                     printable(sender)
                 ));
             }
+            let Deletion { open_jobs, delayed, .. } = plan.deletion;
+            if open_jobs > 0 || delayed > 0 {
+                note(format_args!(
+                    "warning: `{name}` still has {open_jobs} open job(s) and {delayed} delayed datum(s), which will never run"
+                ));
+            }
             note(format_args!(
                 "warning: this erases `{name}` for good; the unsent messages of its own outboxes are lost too"
             ));

@@ -235,7 +235,7 @@ pub(crate) mod layer {
         proto::level::Level,
         proto::membership::Membership,
         schema::{Placed, Relation, Selector, Setting, SettingId, Settings},
-        supervisor::erasure::{Appraisal, Appraiser, Eraser, Erasure, StoredLog},
+        supervisor::erasure::{Appraisal, Appraiser, Eraser, Erasure, StoredLog, Unfinished},
         supervisor::resting::RestingLog,
     };
 }

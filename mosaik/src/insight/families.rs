@@ -582,6 +582,11 @@ impl Families<'_> {
             "The topic's retain_bytes.",
             Sum(topic.retain_bytes),
         );
+        self.add(
+            "mosaik_topic_delayed_datums",
+            "Delayed datums that wait for their time.",
+            Sum(topic.delayed),
+        );
         topic
             .readers
             .iter()
@@ -607,6 +612,11 @@ impl Families<'_> {
             "mosaik_topic_share_is_stalled",
             "Whether a share has workers and due jobs, but makes no progress.",
             Greatest(reader.is_stalled.into()),
+        );
+        self.add(
+            "mosaik_topic_share_is_paused",
+            "Whether an operator, or too many dead letters, have paused a share.",
+            Greatest((reader.is_paused || reader.is_paused_by_operator).into()),
         );
         self.add(
             "mosaik_topic_workers",

@@ -76,7 +76,10 @@ pub(super) fn judge(
                     .unwrap_or_default();
                 let feed = with_all_workers(feed, reader);
                 own.extend(of_letters(&subject, reader));
-                own.extend(of_workers(&subject, reader, &feed));
+                own.extend(
+                    of_pause(&subject, reader).or_else(|| of_workers(&subject, reader, &feed)),
+                );
+                own.extend(of_suspects(&subject, reader));
             }
             if let Some(stall) = reader.stall.take() {
                 reader.is_stalled = true;
@@ -234,6 +237,17 @@ fn of_topic(subject: &Subject, topic: &TopicStatus, entries: &[Entry], found: &m
             &format!("send less, or check the members and limits with {show}"),
         ));
     }
+    if topic.overdue > 0 {
+        let cause = format!(
+            "{} delayed datum(s) are due, but wait until the topic takes datums again",
+            topic.overdue
+        );
+        let delayed = suggest("topic delayed {}", &[subject.topic()]);
+        let remedy = &format!(
+            "mend the topic's other problems; the datums keep their order, and {delayed} lists them"
+        );
+        found.push(subject.risk(Code::DelayedOverdue, cause, remedy));
+    }
     // The command may try both kinds of topic.
     let programs = entries.iter().filter(|entry| !entry.is_command());
     if let Some(peer) = programs
@@ -363,7 +377,10 @@ fn of_stall(subject: &Subject, reader: &TopicReader, stall: Stall) -> Option<Pro
             )
         }
         Stall::Crowded(_) => {
-            "mend the jobs that fail, postpone fewer jobs, or use more keys".into()
+            let jobs = suggest("topic jobs {} {}", &names);
+            format!(
+                "mend the jobs that fail, postpone fewer jobs, or use more keys; {jobs} lists them"
+            )
         }
         // `of_loss` reports this gap.
         Stall::Gap if reader.missed > 0 => return None,
@@ -420,6 +437,32 @@ fn of_letters(subject: &Subject, share: &TopicReader) -> Option<Problem> {
         false => subject
             .risk(Code::DeadLetters, cause, remedy)
             .raising(Alert::DeadLetters),
+    })
+}
+
+fn of_pause(subject: &Subject, share: &TopicReader) -> Option<Problem> {
+    share.is_paused_by_operator.then(|| {
+        let resume = suggest("topic resume {} {}", &[subject.topic(), &share.name]);
+        let cause = format!(
+            "an operator has paused {share}, which has {} open job(s)",
+            share.backlog
+        );
+        subject.risk(
+            Code::QueuePaused,
+            cause,
+            &format!("{resume} lets its jobs run again"),
+        )
+    })
+}
+
+fn of_suspects(subject: &Subject, share: &TopicReader) -> Option<Problem> {
+    (share.suspects > 0).then(|| {
+        let cause = format!(
+            "workers of {share} have died repeatedly with the same {} job(s), which now run in smaller groups",
+            share.suspects
+        );
+        let remedy = "find out why the workers die; if one of these jobs kills them, it becomes a dead letter by itself";
+        subject.risk(Code::JobsSuspected, cause, remedy)
     })
 }
 

@@ -47,6 +47,12 @@ pub struct TopicStatus {
     pub stall: Option<String>,
     /// Why producers have to wait.
     pub throttle: Option<String>,
+    /// The number of delayed messages that wait for their time.
+    pub delayed: u64,
+    /// The size of those messages, in bytes.
+    pub delayed_bytes: u64,
+    /// The number of delayed messages that have been due for over 5 seconds, but could not be appended.
+    pub overdue: u64,
     /// The number of named consumers.
     pub consumers: u64,
     /// All shares, and the 32 named consumers that are stalled or furthest behind. The reader that needs the oldest message comes first.
@@ -92,6 +98,10 @@ pub struct TopicReader {
     pub dead_letters: u64,
     /// Whether a share takes no new jobs, because it has too many dead letters.
     pub is_paused: bool,
+    /// Whether an operator has paused a share.
+    pub is_paused_by_operator: bool,
+    /// The number of a share's jobs among which the leader searches for one that kills its workers. Only the leader knows it.
+    pub suspects: u64,
     /// The number of a share's connected workers. Only the leader knows it.
     pub workers: Option<usize>,
     /// Whether the reader is connected and has due work, but makes no progress. Only the leader knows it, and its health has the cause.
@@ -155,6 +165,9 @@ impl TopicStatus {
             )?,
         }
         writeln!(f, "  {}", self.format)?;
+        if self.delayed > 0 {
+            writeln!(f, "  {} delayed datum(s) wait", self.delayed)?;
+        }
         let full = self.is_full.then_some("the topic is full");
         for why in [full, self.stall.as_deref(), self.throttle.as_deref()]
             .into_iter()
@@ -187,7 +200,11 @@ impl TopicStatus {
                 f,
                 ", {} missed{}",
                 reader.missed,
-                if reader.is_paused { ", paused" } else { "" }
+                if reader.is_paused || reader.is_paused_by_operator {
+                    ", paused"
+                } else {
+                    ""
+                }
             )?;
             if let Some(stall) = reader.stall {
                 writeln!(f, "  {reader} {stall}")?;

@@ -12,7 +12,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AppendError {
-    /// The topic has no room. The text names the consumer, the share or the disk.
+    /// The topic has no room. The text names the consumer, the share, the disk or the limit of delayed messages.
     #[error("the topic is full: {0}")]
     Full(String),
     /// The topic has taken no messages for its `command_timeout`. Try again.
@@ -49,6 +49,14 @@ impl AppendError {
                 Outcome::DidNotRun
             }
             Self::InDoubt(_) | Self::Closed => Outcome::MayHaveRun,
+        }
+    }
+
+    pub(super) fn of_read(error: ReadError) -> Self {
+        match error {
+            ReadError::Closed => Self::Closed,
+            ReadError::Refused(why) => Self::Refused(why),
+            error => Self::Unavailable(error.to_string()),
         }
     }
 

@@ -6,8 +6,10 @@ use super::state::{
     annex::LEVELS,
     append::Append,
     consumer::{Claim, Commit, Renew},
+    delayed::{AppendDue, Delay, DelayedOrder},
     log::{Command, Log},
     order::Order,
+    queue_upkeep::QueueUpkeep,
     upkeep::Upkeep,
 };
 use crate::{
@@ -39,13 +41,17 @@ struct Entry {
     decode: fn(&[u8]) -> Decoded<'_>,
 }
 
-const COMMANDS: [Entry; 6] = [
+const COMMANDS: [Entry; 10] = [
     entry::<Append>(),
     entry::<Claim>(),
     entry::<Commit>(),
     entry::<Renew>(),
     entry::<Upkeep>(),
     entry::<Order>(),
+    entry::<Delay>(),
+    entry::<AppendDue>(),
+    entry::<DelayedOrder>(),
+    entry::<QueueUpkeep>(),
 ];
 
 const fn entry<C: Command>() -> Entry {
@@ -95,8 +101,22 @@ impl Application for Log {
             |_| Right::Operator,
             |arguments| Unknown::arguments::<Order>(arguments).ok()?.0.action(),
         );
-        // Only the leader itself sends this command, which can drop datums.
-        interface.guard(Upkeep::NAME, |_| Right::Operator, |_| None);
+        interface.guard(
+            DelayedOrder::NAME,
+            |_| Right::Operator,
+            |arguments| {
+                Some(
+                    Unknown::arguments::<DelayedOrder>(arguments)
+                        .ok()?
+                        .0
+                        .action(),
+                )
+            },
+        );
+        // Only the leader itself sends these commands, which can drop datums.
+        for name in [Upkeep::NAME, AppendDue::NAME, QueueUpkeep::NAME] {
+            interface.guard(name, |_| Right::Operator, |_| None);
+        }
         INBOX.declare(&mut interface);
         interface
     }

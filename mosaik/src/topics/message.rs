@@ -10,10 +10,18 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     error::ReadError,
-    proto::exchange::Call,
-    state::{block::Layout, log::SegmentId, position::TopicPosition},
+    proto::{
+        exchange::Call,
+        orders::{JobState, QueueOrder},
+    },
+    state::{
+        block::Layout,
+        delayed::{DelayedId, Slot},
+        log::SegmentId,
+        position::TopicPosition,
+    },
 };
-use crate::{id::MemberId, outbox::OutboxMark, streams::Key};
+use crate::{id::MemberId, outbox::OutboxMark, streams::Key, wire::Protocol};
 
 /// A member answers after this time, even if the awaited datum or file has not come.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(5);
@@ -54,6 +62,48 @@ pub(crate) enum Request {
     Postponed,
     /// Returns whether an operator keeps a rollback possible, with `group upgrade --hold`.
     IsHeld,
+    /// Raises the format level to 5, and returns `Result<(), String>`. This request and all later ones need protocol 5.
+    RequireLevel,
+    /// Returns a `Summary`, and an `Open<AnnexSummary>` of the same moment.
+    SummaryWithAnnex,
+    /// Returns the `Open<JobPage>` of a share, or `None` for an unknown share. Only the leader answers.
+    Jobs(String, JobQuery),
+    /// An order for this share, which only the leader carries out. Returns `Result<Open<QueueOutcome>, String>`.
+    Order(String, QueueOrder),
+    /// Returns an `Open<DelayedPage>`.
+    Delayed(DelayedQuery),
+}
+
+impl Request {
+    /// Whether a member with this protocol number knows the request.
+    pub(crate) fn is_known_at(&self, protocol: Protocol) -> bool {
+        let needs_five = matches!(
+            self,
+            Self::RequireLevel
+                | Self::SummaryWithAnnex
+                | Self::Jobs(..)
+                | Self::Order(..)
+                | Self::Delayed(_)
+                | Self::Queue(_, Call::ReportOfHandlers { .. })
+        );
+        !needs_five || protocol >= Protocol::V5
+    }
+}
+
+/// Selects up to `limit` open jobs with offsets from `first` to `last`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct JobQuery {
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+    pub(crate) state: Option<JobState>,
+    pub(crate) limit: u32,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum DelayedQuery {
+    One(DelayedId),
+    /// The messages after this slot, or from the first on.
+    After(Option<Slot>),
 }
 
 /// Tells the leader that a named consumer runs.

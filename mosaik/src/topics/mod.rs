@@ -26,8 +26,11 @@
 //! let (trade, position) = audit.recv().await?;
 //! audit.commit(position).await?;
 //!
-//! let mut worker = Trade::consumer_builder(&network).share("settlers").build();
-//! worker.recv().await?.ack();
+//! let settlers = Trade::consumer_builder(&network).share("settlers");
+//! settlers.run(16, |trade, _job| async move {
+//!     println!("settling {} cents", trade.cents);
+//!     anyhow::Ok(())
+//! }).await?;
 //! # Ok(())
 //! # }
 //! # fn main() {}
@@ -39,7 +42,8 @@
 //! - Retention drops nothing that a named consumer or a share still needs, unless the topic has `lag = drop_oldest`.
 //! - Stored positions never expire. Only the latest holder of a name can commit.
 //! - A consumer gets the next message, or an error that says why not.
-//! - Each job is acknowledged by a worker, or becomes a stored dead letter.
+//! - Each job is acknowledged by a worker or becomes a stored dead letter, unless an operator removes it.
+//! - A delayed message is appended once, and not before its time.
 
 // A topic is a durable group. Its `state` holds the newest datums, and lists the older ones, which are in files (`segment`).
 // Each `member` keeps those files, and answers the requests in `message`. The `leader` drops datums from the state once a
@@ -75,5 +79,6 @@ pub use api::{
 pub use error::{AppendError, CommitError, ReadError};
 pub use state::{
     block::MAX_DATUM,
+    delayed::{DelayedId, ParseDelayedIdError},
     position::{ParsePositionError, TopicPosition},
 };

@@ -2,17 +2,24 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::state::{
-    block::Layout,
-    limits::Limits,
-    log::{Log, SegmentId},
-    position::TopicPosition,
-    share::Letter,
+use super::{
+    message::DelayedQuery,
+    proto::orders::JobFacts,
+    state::{
+        block::Layout,
+        delayed::{Slot, Waiting},
+        limits::{Capacity, Limits},
+        log::{Log, SegmentId},
+        position::TopicPosition,
+        share::{Letter, StoredJob},
+    },
 };
 use crate::id::PeerId;
 
-/// A page of dead letters ends once its datums have this size: 1 MiB.
-const PAGE_BYTES: usize = 1 << 20;
+/// A page of a list ends once its datums have this size: 1 MiB.
+pub(super) const PAGE_BYTES: usize = 1 << 20;
+/// The most jobs or delayed messages in a page.
+pub(super) const PAGE_ITEMS: usize = 1_000;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Summary {
@@ -42,13 +49,13 @@ pub(crate) struct ShareSummary {
 
 impl Summary {
     /// Leaves the members to the caller.
-    pub(crate) fn of(log: &Log) -> Self {
+    pub(crate) fn of(log: &Log, max_letters: Capacity) -> Self {
         let shares = log.shares.iter().map(|(name, share)| ShareSummary {
             name: name.clone(),
             open: share.open(log.end.offset),
             dead_letters: share.letters.len().saturating_sub(share.queued.len()),
             missed: share.missed,
-            is_paused: share.is_paused(),
+            is_paused: share.has_too_many_letters(max_letters),
         });
         Self {
             limits: log.limits,
@@ -66,6 +73,63 @@ impl Summary {
                 .collect(),
             shares: shares.collect(),
             members: Vec::new(),
+        }
+    }
+}
+
+/// The parts of the state that [`Summary`] has no field for.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct AnnexSummary {
+    pub(crate) delayed: Capacity,
+    /// The shares that an operator has paused.
+    pub(crate) paused: Vec<String>,
+}
+
+impl AnnexSummary {
+    pub(crate) fn of(log: &Log) -> Self {
+        Self {
+            delayed: log.annex.delayed.size(),
+            paused: log.annex.paused.iter().cloned().collect(),
+        }
+    }
+}
+
+/// Open jobs, each with its datum if the leader can read that.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct JobPage {
+    pub(crate) jobs: Vec<(JobFacts, Option<StoredJob>)>,
+    /// The offset at which the list may go on.
+    pub(crate) next: Option<u64>,
+    pub(crate) layouts: Vec<Layout>,
+}
+
+/// Delayed messages in the order of their appending, with their layouts.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct DelayedPage {
+    pub(crate) messages: Vec<(Slot, Waiting)>,
+    pub(crate) layouts: Vec<Layout>,
+}
+
+impl DelayedPage {
+    pub(crate) fn of(log: &Log, query: DelayedQuery) -> Self {
+        let delayed = &log.annex.delayed;
+        let found = match query {
+            DelayedQuery::One(id) => Vec::from_iter(delayed.get(id)),
+            DelayedQuery::After(slot) => delayed.after(slot).take(PAGE_ITEMS).collect(),
+        };
+        let mut messages = Vec::new();
+        let mut bytes = 0;
+        for (slot, message) in found {
+            messages.push((*slot, message.clone()));
+            bytes += message.payload.len();
+            if bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        Self {
+            layouts: log
+                .layouts_where(|id| messages.iter().any(|(_, message)| message.layout == id)),
+            messages,
         }
     }
 }

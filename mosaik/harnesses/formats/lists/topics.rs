@@ -8,19 +8,24 @@ use crate::{
     fuzz::formats::{fingerprint, pin_layouts, pin_types, signatures},
     topics::{
         message::{Failure, Holdings, Page, Request, Synced},
-        proto::exchange::{Answer, Turn},
+        proto::{
+            exchange::{Answer, Turn},
+            orders::QueueOutcome,
+        },
         segment,
         state::{
             annex::Annex,
             append::Append,
             block::{Block, Layout, Origin, Record},
             consumer::{Claim, Commit, Renew},
+            delayed::{AppendDue, Delay, DelayedOrder},
             log::{Command, Log, SegmentId},
             order::Order,
             position::TopicPosition,
+            queue_upkeep::QueueUpkeep,
             upkeep::Upkeep,
         },
-        summary::{LetterPage, Summary},
+        summary::{AnnexSummary, DelayedPage, JobPage, LetterPage, Summary},
     },
     wire,
 };
@@ -40,6 +45,11 @@ pin_types! {
     "topics/upkeep": Upkeep,
     "topics/order": Order,
     "topics/result of order": Output<Order>,
+    "topics/delay": Delay,
+    "topics/result of delay": Output<Delay>,
+    "topics/append of due datums": (AppendDue, Output<AppendDue>),
+    "topics/order for a delayed datum": DelayedOrder,
+    "topics/upkeep of a queue": QueueUpkeep,
     "topics/request": Request,
     // Each response is a `Result` with this error.
     "topics/failure": Result<(), Failure>,
@@ -47,6 +57,11 @@ pin_types! {
     "topics/synced segments": Synced,
     "topics/holdings": Holdings,
     "topics/summary": Summary,
+    // These four travel inside an `Open`.
+    "topics/summary of the annex": AnnexSummary,
+    "topics/page of jobs": JobPage,
+    "topics/outcome of an order for a queue": QueueOutcome,
+    "topics/page of delayed datums": DelayedPage,
     "topics/list of segments": BTreeMap<SegmentId, bool>,
     "topics/page of dead letters": LetterPage,
     "topics/turn of a queue": Turn,
@@ -60,6 +75,7 @@ pin_layouts! {
     "topics/name of a segment": segment_name,
     "topics/fingerprint of the state": fingerprint::<Log>,
     "topics/signatures of the methods": || signatures::<Log>(&METHODS),
+    "topics/signatures of the methods at level 5": || signatures::<Log>(&METHODS_AT_5),
 }
 
 const METHODS: [&str; 12] = [
@@ -75,6 +91,13 @@ const METHODS: [&str; 12] = [
     "outbox.reached",
     "outbox.list",
     "outbox.read",
+];
+
+const METHODS_AT_5: [&str; 4] = [
+    "topic.delay",
+    "topic.append_due",
+    "topic.delayed_order",
+    "topic.queue_upkeep",
 ];
 
 /// A block that came through a link, with one record that has a key and one that has none.

@@ -6,6 +6,7 @@ use anyhow::anyhow;
 use clap::Args;
 
 use super::{
+    jobs::{ChosenJobs, DelayedFilter, JobFilter},
     mend::{Chosen, Mender, NewLimits, Reader, Target},
     show,
 };
@@ -22,7 +23,10 @@ use crate::{
     },
     network::Network,
     status::text::escaped_lines,
-    topics::operator::{GROUP_PREFIX, Operator},
+    topics::{
+        DelayedId,
+        operator::{GROUP_PREFIX, Operator},
+    },
 };
 
 pub(in crate::cli) const EXAMPLES: &str = "\
@@ -32,6 +36,10 @@ Examples:
   mosaik topic limits trades --retain 30d      keep datums longer
   mosaik topic forget trades --consumer audit  stop keeping datums for a consumer
   mosaik topic seek trades audit --since 2h    let a consumer read two hours again
+  mosaik topic jobs trades settlers            the open jobs of a share, and what they wait for
+  mosaik topic cancel trades settlers 17       make a dead letter of job 17
+  mosaik topic pause trades settlers           give its workers no jobs until `resume`
+  mosaik topic delayed trades                  the datums that wait for their time
   mosaik topic bury trades settlers --all      make dead letters of unreadable jobs
   mosaik topic letters trades settlers         the dead letters of a share
   mosaik topic requeue trades settlers --all   run them again
@@ -78,6 +86,85 @@ pub(in crate::cli) enum Command {
         order: Order,
         /// Name of the consumer
         consumer: String,
+    },
+    /// Print the open jobs of a share, the oldest first
+    #[command(after_help = EXAMPLES)]
+    Jobs {
+        #[command(flatten)]
+        readable: Readable,
+        #[command(flatten)]
+        one: One,
+        #[command(flatten)]
+        filter: JobFilter,
+    },
+    /// End the delays of postponed jobs
+    #[command(after_help = EXAMPLES)]
+    Run {
+        #[command(flatten)]
+        one: One,
+        #[command(flatten)]
+        chosen: ChosenJobs,
+    },
+    /// Make dead letters of open jobs that no worker has
+    #[command(after_help = EXAMPLES)]
+    Cancel {
+        /// Print the jobs, and remove them for good
+        #[arg(long)]
+        discard: bool,
+        #[command(flatten)]
+        order: Order,
+        #[command(flatten)]
+        chosen: ChosenJobs,
+    },
+    /// Stop giving the jobs of a share to its workers
+    #[command(after_help = EXAMPLES)]
+    Pause {
+        #[command(flatten)]
+        one: One,
+        /// Name of the share
+        share: String,
+    },
+    /// End the pause of a share
+    #[command(after_help = EXAMPLES)]
+    Resume {
+        #[command(flatten)]
+        one: One,
+        /// Name of the share
+        share: String,
+    },
+    /// Remove all open jobs of a share for good
+    #[command(after_help = EXAMPLES)]
+    Purge {
+        #[command(flatten)]
+        order: Order,
+        /// Name of the share
+        share: String,
+    },
+    /// Print the datums that wait for their time, the next first
+    #[command(after_help = EXAMPLES)]
+    Delayed {
+        #[command(flatten)]
+        readable: Readable,
+        #[command(flatten)]
+        one: One,
+        #[command(flatten)]
+        filter: DelayedFilter,
+    },
+    /// Append a delayed datum now
+    #[command(after_help = EXAMPLES)]
+    RunDelayed {
+        #[command(flatten)]
+        one: One,
+        /// Id of the datum, as `delayed` prints it
+        id: DelayedId,
+    },
+    /// Print a delayed datum, and remove it for good
+    #[command(after_help = EXAMPLES)]
+    CancelDelayed {
+        #[command(flatten)]
+        order: Order,
+        /// Id of the datum, as `delayed` prints it
+        id: DelayedId,
     },
     /// Print the dead letters of a share, the oldest first
     #[command(after_help = EXAMPLES)]
@@ -191,6 +278,8 @@ impl Command {
                         .map(str::to_owned)
                 });
             if let Self::Letters { one, readable, .. }
+            | Self::Jobs { one, readable, .. }
+            | Self::Delayed { one, readable, .. }
             | Self::Discard {
                 order: Order { one, .. },
                 readable,
@@ -245,6 +334,19 @@ impl Command {
                 limit,
                 ..
             } => mender(one, false).letters(share, *from, *limit).await,
+            Self::Jobs { one, filter, .. } => mender(one, false).jobs(filter).await,
+            Self::Run { one, chosen } => mender(one, false).run_jobs(chosen).await,
+            Self::Cancel {
+                order,
+                chosen,
+                discard,
+            } => ordered(order).cancel_jobs(chosen, *discard).await,
+            Self::Pause { one, share } => mender(one, false).pause(share).await,
+            Self::Resume { one, share } => mender(one, false).resume(share).await,
+            Self::Purge { order, share } => ordered(order).purge(share).await,
+            Self::Delayed { one, filter, .. } => mender(one, false).delayed(filter).await,
+            Self::RunDelayed { one, id } => mender(one, false).run_delayed(*id).await,
+            Self::CancelDelayed { order, id } => ordered(order).cancel_delayed(*id).await,
             Self::Bury { one, chosen } => mender(one, false).bury(chosen).await,
             Self::Requeue { one, chosen } => mender(one, false).requeue(chosen).await,
             Self::Discard { order, chosen, .. } => ordered(order).discard(chosen).await,
@@ -258,11 +360,20 @@ impl Command {
             Self::Show(one)
             | Self::Verify(one)
             | Self::Letters { one, .. }
+            | Self::Jobs { one, .. }
+            | Self::Run { one, .. }
+            | Self::Pause { one, .. }
+            | Self::Resume { one, .. }
+            | Self::Delayed { one, .. }
+            | Self::RunDelayed { one, .. }
             | Self::Bury { one, .. }
             | Self::Requeue { one, .. } => &one.common,
             Self::Limits { order, .. }
             | Self::Forget { order, .. }
             | Self::Seek { order, .. }
+            | Self::Cancel { order, .. }
+            | Self::Purge { order, .. }
+            | Self::CancelDelayed { order, .. }
             | Self::Discard { order, .. }
             | Self::AcceptLoss(order) => &order.one.common,
         }

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     cli::output::{self, Output, note, print},
     status::suggest,
-    topics::operator::{ConsumerView, DeadLetter, Operator, Place, TopicLimits},
+    topics::operator::{ConsumerView, DeadLetter, Operator, Place, ShareView, TopicLimits},
 };
 
 #[derive(Debug, Args)]
@@ -135,11 +135,7 @@ impl Mender<'_> {
             self.confirm(&format!("removes the position {position} of `{name}`, and lets retention drop its {lag} unread datum(s)"))?;
             self.operator.forget_consumer(&self.topic, name).await?;
         } else {
-            let shares = self.operator.get(&self.topic).await?.shares;
-            let share = shares
-                .iter()
-                .find(|share| share.name == *name)
-                .with_context(|| format!("the topic has no share `{name}`"))?;
+            let share = self.share(name).await?;
             self.confirm(&format!("removes {} open job(s), {} dead letter(s), and the record of the jobs that `{name}` has finished", share.open, share.dead_letters))?;
             self.operator.forget_share(&self.topic, name).await?;
         }
@@ -258,12 +254,7 @@ impl Mender<'_> {
         letters.retain(|letter| *all || offsets.contains(&letter.offset));
         let found: Vec<_> = letters.iter().map(|letter| letter.offset).collect();
         for letter in &letters {
-            let mut out = Output::new();
-            let readers = [out.line(self.letter(letter).as_bytes())?, out.flush()?];
-            ensure!(
-                readers == [output::Reader::There; 2],
-                "nothing has changed, because standard output is closed"
-            );
+            self.print_last_copy(&self.letter(letter))?;
         }
         self.confirm(&format!("removes {} dead letter(s) for good", found.len()))?;
         let count = self
@@ -299,7 +290,26 @@ impl Mender<'_> {
             .with_context(|| format!("the topic has no consumer `{name}`"))
     }
 
-    fn confirm(&self, loss: &str) -> anyhow::Result<()> {
+    pub(super) async fn share(&self, name: &str) -> anyhow::Result<ShareView> {
+        let shares = self.operator.get(&self.topic).await?.shares;
+        shares
+            .into_iter()
+            .find(|share| share.name == name)
+            .with_context(|| format!("the topic has no share `{name}`"))
+    }
+
+    /// Prints what an order is about to remove. Fails unless somebody reads the output.
+    pub(super) fn print_last_copy(&self, line: &str) -> anyhow::Result<()> {
+        let mut out = Output::new();
+        let readers = [out.line(line.as_bytes())?, out.flush()?];
+        ensure!(
+            readers == [output::Reader::There; 2],
+            "nothing has changed, because standard output is closed"
+        );
+        Ok(())
+    }
+
+    pub(super) fn confirm(&self, loss: &str) -> anyhow::Result<()> {
         ensure!(
             self.yes,
             "this {loss}\nnothing has changed; to confirm, repeat the command with `--yes`, before any `--`"
@@ -307,7 +317,7 @@ impl Mender<'_> {
         Ok(())
     }
 
-    fn conclude(&self, value: &Value, text: &str) -> anyhow::Result<()> {
+    pub(super) fn conclude(&self, value: &Value, text: &str) -> anyhow::Result<()> {
         print([line(self.json, value, text)])
     }
 

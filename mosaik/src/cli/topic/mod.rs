@@ -1,6 +1,7 @@
-//! Durable topics: `mosaik topic` (`command`, `show`, `mend`), and their part of `mosaik pub` and `mosaik sub`.
+//! Durable topics: `mosaik topic` (`command`, `show`, `mend`, `jobs`), and their part of `mosaik pub` and `mosaik sub`.
 
 mod command;
+mod jobs;
 mod mend;
 pub(super) mod publish;
 mod reach;

@@ -103,6 +103,12 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
     if !view.lost.is_empty() {
         rows.push(("lost", offsets(&view.lost)));
     }
+    if view.delayed > 0 {
+        rows.push((
+            "delayed",
+            format!("{} datum(s), {}", view.delayed, size(view.delayed_bytes)),
+        ));
+    }
     for consumer in &view.consumers {
         rows.push((
             "consumer",
@@ -115,7 +121,9 @@ pub(super) async fn topic(operator: &Operator, topic: &str, json: bool) -> anyho
         ));
     }
     for share in &view.shares {
-        let pause = if share.is_paused {
+        let pause = if share.is_paused_by_operator {
+            "; paused by an operator"
+        } else if share.is_paused {
             "; paused by its dead letters"
         } else {
             ""

@@ -126,6 +126,14 @@ impl Groups {
         report(self.peer_table(), name.into()).await
     }
 
+    /// Makes sure that a group has `level`, for a layer on a node that runs a member. See [`require_level`].
+    pub(crate) async fn require_level(&self, group: GroupId, level: Level) -> Result<(), String> {
+        match self.peer_table().local_member(&group) {
+            Some(member) => require_level(&member, level).await,
+            None => Err(raise::cannot_rise(level, "the member has stopped")),
+        }
+    }
+
     /// The group's time in milliseconds since 1970, if this node runs a member.
     pub(crate) fn time_of(&self, group: GroupId) -> Option<u64> {
         let member = self.peer_table().local_member(&group)?;

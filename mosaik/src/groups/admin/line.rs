@@ -103,6 +103,13 @@ impl Groups {
 }
 
 impl Line {
+    pub(crate) fn protocol(&self) -> wire::Protocol {
+        match self {
+            Self::Local(_) => crate::rt::protocol(),
+            Self::Remote(frames) => frames.conn.protocol(),
+        }
+    }
+
     /// Not cancel-safe.
     pub(crate) async fn ask(&mut self, request: Bytes) -> Result<Bytes, LineError> {
         let answer = match self {
@@ -190,7 +197,7 @@ pub(crate) struct Frames {
     tx: SendHalf,
     rx: LinkReceiver<()>,
     /// Keeps the connection open.
-    _conn: PeerConnection,
+    conn: PeerConnection,
 }
 
 impl Frames {
@@ -199,7 +206,7 @@ impl Frames {
         Self {
             tx: tx.into_half(),
             rx,
-            _conn: conn,
+            conn,
         }
     }
 

@@ -65,12 +65,24 @@ inventory::collect!(Appraiser);
 pub(crate) struct Appraisal {
     pub(crate) keeps_log: bool,
     pub(crate) disposable: Vec<PathBuf>,
+    pub(crate) unfinished: Unfinished,
+}
+
+/// The accepted work that an erasure would end.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Unfinished {
+    pub(crate) jobs: u64,
+    pub(crate) delayed: u64,
 }
 
 impl Appraisal {
     pub(crate) const KEEP_ALL: Self = Self {
         keeps_log: true,
         disposable: Vec::new(),
+        unfinished: Unfinished {
+            jobs: 0,
+            delayed: 0,
+        },
     };
 }
 

@@ -23,7 +23,7 @@ use crate::{
     id::{TOPIC_PREFIX, keyed, topic_folder},
     insight::{inventory::Inventory, node::Insight},
     rt::{self, fs, lock},
-    wire::{self, EncodeError},
+    wire::{self, EncodeError, Open},
 };
 
 /// The kind of setting that an outbox with `to` adds to a schema.
@@ -43,11 +43,16 @@ pub(crate) struct Deleter {
 impl Responder for Deleter {
     fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>> {
         Box::pin(async move {
-            let answer = match wire::decode(&request) {
+            let request = wire::decode(&request);
+            let is_with_work = matches!(request, Ok(Request::InspectWithWork(_)));
+            let answer = match request {
                 Ok(request) => self.execute(request).await,
                 Err(error) => Err(format!("it cannot read the request: {error}")),
             };
-            wire::encode(&answer)
+            if !is_with_work {
+                return wire::encode(&answer);
+            }
+            wire::encode(&answer.map(|holding| (Open(holding.unfinished), holding)))
         })
     }
 }
@@ -98,7 +103,7 @@ impl Deleter {
             eraser.finish().await?;
         }
         match request {
-            Request::Inspect(group) => self.inspect(&group).await,
+            Request::Inspect(group) | Request::InspectWithWork(group) => self.inspect(&group).await,
             Request::Erase(group, logs) => self.erase(&group, logs).await,
         }
     }
@@ -167,8 +172,10 @@ async fn read_disk(eraser: &Eraser, dir: &Path, group: &str, holding: &mut Holdi
         false => Appraisal {
             keeps_log: false,
             disposable: files.clone(),
+            ..Appraisal::KEEP_ALL
         },
     };
+    holding.unfinished = appraisal.unfinished;
     holding
         .logs
         .extend(eraser.describe(group, appraisal.keeps_log).await?);

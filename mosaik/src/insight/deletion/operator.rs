@@ -63,7 +63,11 @@ async fn poll(groups: &Groups, group: String) -> Poll {
     let mut requests = Vec::new();
     for entry in catalog.iter().chain([discovery.me()]) {
         if !entry.has_tag(WATCHER) {
-            requests.push((entry.peer(), Request::Inspect(group.clone())));
+            let request = match entry.protocol() >= wire::Protocol::V5 {
+                true => Request::InspectWithWork(group.clone()),
+                false => Request::Inspect(group.clone()),
+            };
+            requests.push((entry.peer(), request));
         }
     }
     let mut poll = Poll {
@@ -126,8 +130,19 @@ async fn ask(groups: &Groups, peer: PeerId, request: Request) -> anyhow::Result<
         let own = groups.singletons::<Deleter>().pop();
         own.context("it has shut down")?.execute(request).await
     } else {
-        let request = wire::encode(&request)?;
-        wire::decode(&groups.ask_deleter(peer, request.into()).await?)?
+        let bytes = groups
+            .ask_deleter(peer, wire::encode(&request)?.into())
+            .await?;
+        match request {
+            Request::InspectWithWork(_) => {
+                let answer: Result<(wire::Open<_>, Holding), String> = wire::decode(&bytes)?;
+                answer.map(|(wire::Open(unfinished), holding)| Holding {
+                    unfinished,
+                    ..holding
+                })
+            }
+            Request::Inspect(_) | Request::Erase(..) => wire::decode(&bytes)?,
+        }
     };
     answer.map_err(anyhow::Error::msg)
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     compact::VecMap,
-    groups::layer::StoredLog,
+    groups::layer::{StoredLog, Unfinished},
     id::{PeerId, TOPIC_PREFIX, keyed},
     status::suggest,
 };
@@ -30,6 +30,10 @@ pub struct Deletion {
     pub stopped_senders: Vec<String>,
     /// The nodes whose programs still have a client of the name. Backups wait for the group while such a handle exists.
     pub clients: Vec<PeerId>,
+    /// For a durable topic, the number of jobs that its queues have not finished. Nodes of mosaik 0.1.4 count none.
+    pub open_jobs: u64,
+    /// For a durable topic, the number of delayed messages that still wait.
+    pub delayed: u64,
 }
 
 /// Why a [deletion](crate::Network::delete) has failed. Only after [`Unfinished`](Self::Unfinished) has anything changed.
@@ -78,6 +82,8 @@ pub(super) enum Request {
     Inspect(String),
     /// Erases the holding of this group, if it still consists of these logs.
     Erase(String, Vec<StoredLog>),
+    /// Like `Inspect`. In the answer, an `Open<Unfinished>` precedes the holding. Needs protocol 5.
+    InspectWithWork(String),
 }
 
 /// The node's holding after the request, or the reason for its failure.
@@ -97,6 +103,9 @@ pub(super) struct Holding {
     /// The names of the segments or records that go.
     pub(super) files: Vec<PathBuf>,
     pub(super) kept: Vec<String>,
+    /// Travels beside the holding, in the answer to [`Request::InspectWithWork`].
+    #[serde(skip)]
+    pub(super) unfinished: Unfinished,
     /// The names of the members, which may be dead.
     pub(super) names: Vec<(PeerId, String)>,
     /// The node's groups with links.
@@ -198,6 +207,14 @@ impl Poll {
                     *known = log;
                 }
             }
+        }
+        let latest = self
+            .holdings
+            .values()
+            .max_by_key(|holding| holding.logs.first().map(|log| log.last));
+        if let Some(holding) = latest {
+            deletion.open_jobs = holding.unfinished.jobs;
+            deletion.delayed = holding.unfinished.delayed;
         }
         let mut needed = self.needed.clone();
         for log in longest.values() {

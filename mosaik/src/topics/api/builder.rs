@@ -49,6 +49,10 @@ pub trait DurableTopic: Serialize + DeserializeOwned + Send + Sync + 'static {
     #[doc(hidden)]
     const __BURY_AFTER: Option<u64> = None;
 
+    /// The declared `max_dead_letters`, `max_dead_letter_bytes`, `max_delayed` and `max_delayed_bytes`.
+    #[doc(hidden)]
+    const __CAPACITIES: [Option<u64>; 4] = [None; 4];
+
     #[doc(hidden)]
     fn declaration() -> TopicDecl;
 
@@ -80,7 +84,7 @@ impl<T: DurableTopic> TopicBuilder<T> {
             name: declaration.name.into(),
             options: options_of::<T>(network.groups()),
             limits: declared_limits(&declaration, T::LIMITS),
-            queues: QueueOptions::declared(T::__QUEUES, T::__BURY_AFTER),
+            queues: QueueOptions::declared(T::__QUEUES, T::__BURY_AFTER, T::__CAPACITIES),
             datum: PhantomData,
         }
     }
@@ -119,6 +123,35 @@ impl<T: DurableTopic> TopicBuilder<T> {
         self
     }
 
+    /// The number of dead letters at which a queue takes no new jobs. Default 10,000. Only the leader's value counts.
+    ///
+    /// Dead letters live in the memory of each member. So do the copies that keep postponed jobs from filling the topic,
+    /// which may take half as much room again.
+    pub fn max_dead_letters(mut self, count: u64) -> Self {
+        self.queues.letters.count = count;
+        self
+    }
+
+    /// Like [`max_dead_letters`](Self::max_dead_letters), for the size of their messages. Default 16 MiB.
+    pub fn max_dead_letter_bytes(mut self, bytes: u64) -> Self {
+        self.queues.letters.bytes = bytes;
+        self
+    }
+
+    /// The number of waiting messages at which [`send_after`](DurableProducer::send_after) fails. Default 100,000.
+    ///
+    /// Delayed messages live in the memory of each member. Each producer compares its own value with all that wait in the topic.
+    pub fn max_delayed(mut self, count: u64) -> Self {
+        self.queues.delayed.count = count;
+        self
+    }
+
+    /// Like [`max_delayed`](Self::max_delayed), for the size of the messages. Default 64 MiB.
+    pub fn max_delayed_bytes(mut self, bytes: u64) -> Self {
+        self.queues.delayed.bytes = bytes;
+        self
+    }
+
     setters!();
 
     /// Makes this node store the topic, as the option `join` does. The node takes part until it stops.
@@ -133,7 +166,7 @@ impl<T: DurableTopic> TopicBuilder<T> {
     /// Creates a producer. Clone it to share its batches. With the declared options, prefer `Trade::producer(&network)`.
     pub fn producer(self) -> DurableProducer<T> {
         let (builder, codec) = self.group();
-        DurableProducer::new(connect(builder), codec, self.limits)
+        DurableProducer::new(connect(builder), codec, self.limits, self.queues.delayed)
     }
 
     /// Creates a consumer without a name, which begins with the oldest message. With the declared options, prefer

@@ -13,7 +13,7 @@ use crate::{
     operator::Reach,
     topics::{
         client::access::Access,
-        leader::{feeder, release, retention},
+        leader::{due, feeder, release, retention},
         member::{check::Checker, declared, maintenance, repair, replica::TopicReplica, spill},
         queue_options::QueueOptions,
         state::{limits::Limits, log::Log},
@@ -61,6 +61,9 @@ fn start(replica: Arc<TopicReplica>, limits: Limits) {
     });
     lead(&replica, "`topic.shares`", |replica, lead| {
         async move { feeder::run(&replica, &lead).await }.boxed()
+    });
+    lead(&replica, "`topic.delayed`", |replica, lead| {
+        async move { due::run(&replica, &lead.caller()).await }.boxed()
     });
     let tasks = replica.group.tasks().child();
     tasks.clone().spawn(async move {

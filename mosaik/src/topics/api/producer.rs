@@ -1,21 +1,35 @@
 //! The handle that appends messages.
 
-use std::{collections::VecDeque, fmt, marker::PhantomData, pin::pin, sync::Arc};
+use std::{
+    collections::VecDeque,
+    fmt,
+    marker::PhantomData,
+    pin::pin,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use futures::{Stream, StreamExt as _, future::OptionFuture};
 use serde::Serialize;
 
 use crate::{
     groups::{GroupExplanation, When},
+    rt,
     topics::{
         client::{
             access::Access,
-            batcher::{Batcher, Queued},
+            batcher::{Batcher, Queued, check_size},
             codec::Codec,
+            delay::Delayer,
             writer::Writer,
         },
         error::AppendError,
-        state::{block::Record, limits::Limits, position::TopicPosition},
+        state::{
+            block::Record,
+            delayed::{DelayedId, DueTime, Waiting},
+            limits::{Capacity, Limits},
+            position::TopicPosition,
+        },
     },
 };
 
@@ -29,15 +43,17 @@ const PIPELINE: usize = 3;
 pub struct DurableProducer<T> {
     access: Arc<Access>,
     batcher: Arc<Batcher>,
+    delayer: Arc<Delayer>,
     datum: PhantomData<fn(T)>,
 }
 
 impl<T: Serialize + 'static> DurableProducer<T> {
-    pub(super) fn new(access: Access, codec: Codec, limits: Limits) -> Self {
+    pub(super) fn new(access: Access, codec: Codec, limits: Limits, max_delayed: Capacity) -> Self {
         let batcher = Batcher::new(Writer::new(access.caller.clone(), codec), limits);
         Self {
             access: Arc::new(access),
             batcher,
+            delayer: Arc::new(Delayer::new(max_delayed)),
             datum: PhantomData,
         }
     }
@@ -160,6 +176,113 @@ impl<T: Serialize + 'static> DurableProducer<T> {
         ended
     }
 
+    /// Stores a message now, and appends it to the topic after `delay`.
+    ///
+    /// `Ok` means that a majority of the topic's voters has synced the message, so it survives restarts and is part of backups.
+    /// While it waits, it has no offset, holds up no other message of its key, and is seen by no consumer or worker. It is
+    /// appended once the clock of the topic's leader reaches its time, or later if the topic is full or offline. Messages with
+    /// the same time keep the order in which the topic has accepted them.
+    ///
+    /// With the returned id, an [operator](super::operator::Operator::cancel_delayed) can cancel the message.
+    /// [`flush`](Self::flush) does not wait for this call.
+    ///
+    /// The first delayed message raises the topic's format level at once, after which mosaik 0.1.4 can no longer store the
+    /// topic. Its consumers and workers keep working.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`AppendError::Full`] beyond [`max_delayed`](super::TopicBuilder::max_delayed), by default 100,000 waiting
+    /// messages or 64 MiB. Fails with [`AppendError::Unavailable`] while an older member or an operator's hold keeps the
+    /// format level from rising.
+    ///
+    /// After [`AppendError::InDoubt`] or [`AppendError::Closed`], the message may have been stored. If you intend to retry,
+    /// use [`send_after_once`](Self::send_after_once) from the first attempt on.
+    ///
+    /// # Cancel safety
+    ///
+    /// If you drop the future, the message may still be stored.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(mails: mosaik::topics::DurableProducer<String>) -> anyhow::Result<()> {
+    /// use std::time::Duration;
+    ///
+    /// let id = mails.send_after(Duration::from_secs(86_400), "How was your first day?".into()).await?;
+    /// println!("the reminder has the id {id}");
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("schedule", "delay"))]
+    pub async fn send_after(&self, delay: Duration, datum: T) -> Result<DelayedId, AppendError> {
+        self.delay(None, after(delay), datum).await
+    }
+
+    /// Like [`send_after`](Self::send_after), with a time of day. If that time has passed, the message is appended at once.
+    ///
+    /// # Errors
+    ///
+    /// See [`send_after`](Self::send_after).
+    pub async fn send_at(&self, time: SystemTime, datum: T) -> Result<DelayedId, AppendError> {
+        self.delay(None, at(time), datum).await
+    }
+
+    /// Like [`send_after`](Self::send_after), unless the topic already knows the idempotency key. The first message then
+    /// keeps its time.
+    ///
+    /// The topic knows the key while the message waits, and afterwards as long as a key of [`send_once`](Self::send_once),
+    /// whose keys are separate. Cancelling the message frees its key. The id is always [`DelayedId::of_key`].
+    ///
+    /// # Errors
+    ///
+    /// See [`send_after`](Self::send_after). While the topic knows the key, it is safe to repeat the call after any error.
+    pub async fn send_after_once(
+        &self,
+        key: impl fmt::Display,
+        delay: Duration,
+        datum: T,
+    ) -> Result<DelayedId, AppendError> {
+        let id = DelayedId::of_key(key);
+        self.delay(Some(id), after(delay), datum).await
+    }
+
+    /// Like [`send_after_once`](Self::send_after_once), with a time of day.
+    ///
+    /// # Errors
+    ///
+    /// See [`send_after_once`](Self::send_after_once).
+    pub async fn send_at_once(
+        &self,
+        key: impl fmt::Display,
+        time: SystemTime,
+        datum: T,
+    ) -> Result<DelayedId, AppendError> {
+        let id = DelayedId::of_key(key);
+        self.delay(Some(id), at(time), datum).await
+    }
+
+    async fn delay(
+        &self,
+        once: Option<DelayedId>,
+        time: DueTime,
+        datum: T,
+    ) -> Result<DelayedId, AppendError> {
+        let writer = &self.batcher.writer;
+        let (key, payload) = writer.codec.encode(&datum).map_err(AppendError::Encode)?;
+        check_size(payload.len())?;
+        let id = once.unwrap_or_else(|| DelayedId(rt::random_bytes()));
+        let message = Waiting {
+            id,
+            is_once: once.is_some(),
+            layout: writer.layout,
+            key,
+            payload: payload.into(),
+        };
+        self.delayer
+            .send(&self.access, writer, message, time)
+            .await?;
+        Ok(id)
+    }
+
     fn push(
         &self,
         datum: T,
@@ -250,6 +373,7 @@ impl<T> Clone for DurableProducer<T> {
         Self {
             access: self.access.clone(),
             batcher: self.batcher.clone(),
+            delayer: self.delayer.clone(),
             datum: PhantomData,
         }
     }
@@ -261,4 +385,22 @@ impl<T> fmt::Debug for DurableProducer<T> {
             .field("topic", &self.topic())
             .finish_non_exhaustive()
     }
+}
+
+fn after(delay: Duration) -> DueTime {
+    DueTime::After(whole_millis(delay))
+}
+
+fn at(time: SystemTime) -> DueTime {
+    DueTime::At(whole_millis(
+        time.duration_since(UNIX_EPOCH).unwrap_or_default(),
+    ))
+}
+
+/// Rounds up, so that no message comes early.
+fn whole_millis(time: Duration) -> u64 {
+    time.as_nanos()
+        .div_ceil(1_000_000)
+        .try_into()
+        .unwrap_or(u64::MAX)
 }

@@ -21,7 +21,7 @@ use tracing::warn;
 use super::condition::TopicWhen;
 use crate::{
     rt::{self, next_method},
-    streams::{Job, RETRY_DELAY, Shift, Streams, Terms},
+    streams::{Job, JobControl, RETRY_DELAY, Shift, Streams, Terms, run_handlers},
     topics::{
         client::{
             access::Access,
@@ -45,7 +45,7 @@ const MAX_UPDATES: usize = 3;
 const RECLAIM: Duration = Duration::from_secs(3);
 
 /// Configures a worker of a durable share. The options are those of [`WorkerBuilder`](crate::streams::WorkerBuilder).
-#[must_use = "call `build` to get the worker"]
+#[must_use = "call `run`, or `build` to get the worker"]
 pub struct DurableWorkerBuilder<T> {
     access: Access,
     codec: Codec,
@@ -77,7 +77,9 @@ impl<T> DurableWorkerBuilder<T> {
         }
     }
 
-    /// The most jobs that the worker holds. Default 32.
+    /// The most jobs that the worker holds. With [`run`](Self::run), the most that it holds beyond one for each handler. Default 32.
+    ///
+    /// Prefetching saves quick jobs a round trip. A worker with slow jobs stops prefetching by itself.
     pub fn prefetch(mut self, jobs: u32) -> Self {
         self.terms.prefetch = jobs;
         self
@@ -102,7 +104,79 @@ impl<T> DurableWorkerBuilder<T> {
     }
 
     /// Creates the worker. The first worker of a name creates the share, which stays until an operator removes it.
+    ///
+    /// You then call [`recv`](DurableWorker::recv) in a loop. To run several jobs at once, prefer [`run`](Self::run).
     pub fn build(self) -> DurableWorker<T> {
+        self.start(None)
+    }
+
+    /// Calls `handler` for each job of the queue, for up to `concurrency` jobs at once, until the node stops.
+    ///
+    /// Each call runs in a task of its own. The jobs of one key run one after another, in the order of the topic, and a job
+    /// that waits for its key uses up no try.
+    ///
+    /// If the handler returns `Ok`, the job is acknowledged. An `Err` or a panic is a failed try, so the job is retried
+    /// after a delay. After its last try it becomes a dead letter, which quotes the error. For another outcome, such as a
+    /// [`snooze`](JobControl::snooze), use the handler's second argument.
+    ///
+    /// **A handler can be cancelled at any `await`,** because another worker is about to get its job and its key. That happens
+    /// after `ack_timeout`, which [`still_working`](JobControl::still_working) restarts, and after 8 seconds without a
+    /// response from the topic's leader. Jobs run at least once, so make the handler safe to repeat.
+    ///
+    /// When the node shuts down, the running handlers get its `task_grace` to finish. The call then returns `Ok`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the worker is refused, if `concurrency` is 0, or if an operator removes the share.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future cancels the running handlers. Their jobs go back to the queue without using up a try.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// #[mosaik::stream(name = "mails", retain = "1d", join = tag("storage"))]
+    /// struct Mail {
+    ///     #[key]
+    ///     to: String,
+    ///     text: String,
+    /// }
+    ///
+    /// # async fn deliver(_: &Mail) -> std::io::Result<()> { Ok(()) }
+    /// # async fn run(network: mosaik::Network) -> anyhow::Result<()> {
+    /// let senders = Mail::consumer_builder(&network).share("senders");
+    /// senders.run(100, |mail, _job| async move { deliver(&mail).await }).await?;
+    /// # Ok(()) }
+    /// # fn main() {}
+    /// ```
+    #[doc(alias("for_each_concurrent", "process"))]
+    pub async fn run<F, E>(
+        self,
+        concurrency: u32,
+        handler: impl FnMut(T, JobControl) -> F,
+    ) -> Result<(), ReadError>
+    where
+        T: DeserializeOwned,
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: fmt::Display,
+    {
+        if concurrency == 0 {
+            return Err(ReadError::Refused(
+                "a worker's concurrency must be at least 1".into(),
+            ));
+        }
+        let mut worker = self.start(Some(concurrency));
+        run_handlers(&mut worker, concurrency, handler).await;
+        // The program may exit after this call, so the last results must be stored.
+        worker.drain().await;
+        match worker.intake.ended.take() {
+            None | Some(ReadError::Closed) => Ok(()),
+            Some(error) => Err(error),
+        }
+    }
+
+    fn start(self, concurrency: Option<u32>) -> DurableWorker<T> {
         let at_work = watch::Sender::new(());
         let session = WorkerSession {
             access: self.access,
@@ -110,7 +184,8 @@ impl<T> DurableWorkerBuilder<T> {
             share: self.share,
             terms: self.terms,
             retry_delay: self.retry_delay,
-            shared: Arc::new(SharedWorker::new(self.terms, self.retry_delay)),
+            concurrency,
+            shared: Arc::new(SharedWorker::new(self.terms, self.retry_delay, concurrency)),
             has_place: watch::Sender::new(false),
             at_work: at_work.subscribe(),
         };

@@ -126,12 +126,28 @@ impl Access {
     pub(crate) async fn dial(&self, peer: PeerId) -> Result<Host, Failure> {
         Ok(Host(self.reach.line(self.caller.shared.id(), peer).await?))
     }
+
+    /// Sends one request to a member, within the caller's timeout.
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &self,
+        peer: PeerId,
+        request: &Request,
+    ) -> Result<T, Failure> {
+        let asked = async { self.dial(peer).await?.ask(request).await };
+        let limit = self.caller.timeout;
+        let answer = rt::timeout(limit, Box::pin(asked)).await;
+        answer.map_err(|_| Failure::Unavailable(format!("no answer came within {limit:?}")))?
+    }
 }
 
 /// A connection to one member. Drop it after a request was cancelled.
 pub(crate) struct Host(Line);
 
 impl Host {
+    pub(crate) fn protocol(&self) -> wire::Protocol {
+        self.0.protocol()
+    }
+
     pub(crate) async fn ask<T: DeserializeOwned>(
         &mut self,
         request: &Request,

@@ -102,11 +102,7 @@ impl Batcher {
         follows: Option<&Queued>,
     ) -> Result<Queued, AppendError> {
         let len = record.payload.len();
-        if len > MAX_DATUM {
-            return Err(AppendError::Encode(format!(
-                "it has {len} bytes, and the limit is {MAX_DATUM}: send it in parts"
-            )));
-        }
+        check_size(len)?;
         let once = once.map(|key| shortened(blake3::hash(key.as_bytes())));
         let mut queue = lock(&self.queue);
         if queue.bytes + len > MAX_QUEUED {
@@ -203,6 +199,15 @@ impl Batcher {
             drop(batch.done.send(Err(error.clone())));
         }
     }
+}
+
+pub(crate) fn check_size(len: usize) -> Result<(), AppendError> {
+    if len > MAX_DATUM {
+        return Err(AppendError::Encode(format!(
+            "it has {len} bytes, and the limit is {MAX_DATUM}: send it in parts"
+        )));
+    }
+    Ok(())
 }
 
 impl Batch {

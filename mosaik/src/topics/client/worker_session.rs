@@ -3,6 +3,7 @@
 //! A leader of mosaik 0.1.3 knows no reports. Under such a leader, the jobs come from a volatile share.
 
 use std::{
+    collections::BTreeMap,
     convert::Infallible,
     sync::{Arc, Mutex},
     task::{Context, Poll, Waker},
@@ -30,6 +31,7 @@ use crate::{
         },
         state::{position::TopicPosition, share::StoredJob},
     },
+    wire::Protocol,
 };
 
 /// The interval at which a worker with jobs checks its times.
@@ -49,6 +51,7 @@ const UNSERVED: Duration = Duration::from_secs(3);
 /// The state that a worker shares with its jobs and its task.
 pub(crate) struct SharedWorker {
     began: Instant,
+    has_handlers: bool,
     state: Mutex<State>,
     /// Notified when a report becomes more urgent.
     news: Notify,
@@ -77,16 +80,20 @@ struct State {
     worker: WorkerJobs,
     urgency: Urgency,
     application: Option<Waker>,
+    /// The task of each running handler, by the number of its try.
+    handlers: BTreeMap<u64, Waker>,
 }
 
 impl SharedWorker {
-    pub(crate) fn new(terms: Terms, retry_delay: Duration) -> Self {
+    pub(crate) fn new(terms: Terms, retry_delay: Duration, concurrency: Option<u32>) -> Self {
         Self {
             began: rt::now(),
+            has_handlers: concurrency.is_some(),
             state: Mutex::new(State {
-                worker: WorkerJobs::new(new_id(), terms, retry_delay),
+                worker: WorkerJobs::new(new_id(), terms, retry_delay, concurrency),
                 urgency: Urgency::None,
                 application: None,
+                handlers: BTreeMap::new(),
             }),
             news: Notify::new(),
             filled: Notify::new(),
@@ -158,6 +165,30 @@ impl SharedWorker {
         result
     }
 
+    /// Like [`change`](Self::change), for a change that can end any tries. Wakes their handlers, which then cancel themselves.
+    fn interrupt<T>(&self, change: impl FnOnce(&mut WorkerJobs, Duration) -> T) -> T {
+        let result = self.change(change);
+        let ended = {
+            let State {
+                worker, handlers, ..
+            } = &mut *lock(&self.state);
+            let now = self.began.elapsed();
+            Vec::from_iter(handlers.extract_if(.., |number, _| !worker.is_leased(*number, now)))
+        };
+        for (_, handler) in ended {
+            handler.wake();
+        }
+        result
+    }
+
+    /// Forgets the handler of a try that has ended. The next job of its key may start now.
+    fn end_handler(&self, number: u64) {
+        if self.has_handlers {
+            lock(&self.state).handlers.remove(&number);
+            self.wake();
+        }
+    }
+
     fn count(&self, answer: &Answer) {
         let jobs = answer.jobs.len() as u64;
         let bytes = answer.payload_bytes();
@@ -187,15 +218,31 @@ impl SharedWorker {
 
 impl StoredTries for SharedWorker {
     fn renew(&self, number: u64) -> bool {
-        self.change(|worker, now| worker.renew(number, now))
+        let goes_on = self.change(|worker, now| worker.renew(number, now));
+        if !goes_on {
+            self.interrupt(|_, _| ());
+        }
+        goes_on
+    }
+
+    fn poll_ended(&self, number: u64, cx: &mut Context<'_>) -> Poll<()> {
+        let mut state = lock(&self.state);
+        // The handler then gives its job back, which ends a try that has only lost its lease.
+        if !state.worker.is_leased(number, self.began.elapsed()) {
+            return Poll::Ready(());
+        }
+        state.handlers.insert(number, cx.waker().clone());
+        Poll::Pending
     }
 
     fn acknowledge(&self, number: u64, offset: u64) {
-        self.change(|worker, _| worker.acknowledge(number, offset));
+        self.change(|worker, now| worker.acknowledge(number, offset, now));
+        self.end_handler(number);
     }
 
     fn end(&self, number: u64, outcome: Outcome) {
         self.change(|worker, _| worker.end(number, outcome));
+        self.end_handler(number);
     }
 }
 
@@ -211,6 +258,8 @@ pub(crate) struct WorkerSession {
     pub(crate) share: String,
     pub(crate) terms: Terms,
     pub(crate) retry_delay: Duration,
+    /// The number of handlers, if the application has called `run`.
+    pub(crate) concurrency: Option<u32>,
     pub(crate) shared: Arc<SharedWorker>,
     /// Whether a leader serves the worker.
     pub(crate) has_place: watch::Sender<bool>,
@@ -243,7 +292,7 @@ impl WorkerSession {
         shift.ending().await;
         self.shared.drain();
         shift.overdue().await;
-        let jobs = self.shared.change(|worker, _| worker.give_up());
+        let jobs = self.shared.interrupt(|worker, _| worker.give_up());
         if jobs > 0 {
             warn!(
                 topic = self.access.topic(),
@@ -275,7 +324,7 @@ impl WorkerSession {
                 self.shared.filled.notified().await;
             }
             rt::sleep(TICK).await;
-            let jobs = self.shared.change(WorkerJobs::tick);
+            let jobs = self.shared.interrupt(WorkerJobs::tick);
             if jobs > 0 {
                 warn!(
                     topic = self.access.topic(),
@@ -367,7 +416,7 @@ impl WorkerSession {
         if std::mem::replace(history, next) != next {
             // The register may still list this id, and a leader would wait for it.
             self.shared
-                .change(|worker, _| worker.restart(worker.id, false));
+                .interrupt(|worker, _| worker.restart(worker.id, false));
             *lock(&self.shared.delivered) = None;
         }
     }
@@ -391,11 +440,25 @@ impl WorkerSession {
         turn: u64,
         is_greeting: bool,
     ) -> Result<bool, Failure> {
-        let report = self
+        let (mut report, per_key) = self
             .shared
-            .change(|worker, now| worker.report(is_greeting, now));
+            .change(|worker, now| (worker.report(is_greeting, now), worker.per_key()));
         let is_leaving = report.is_leaving;
-        let request = self.request(Call::Report { turn, report });
+        let is_old_leader = host.protocol() < Protocol::V5;
+        if is_old_leader {
+            report
+                .ends
+                .iter_mut()
+                .for_each(|(_, end)| end.fit_old_leader());
+        }
+        let request = self.request(match per_key {
+            Some(per_key) if !is_old_leader => Call::ReportOfHandlers {
+                turn,
+                report,
+                per_key,
+            },
+            _ => Call::Report { turn, report },
+        });
         let (answer, end): (Option<Answer>, TopicPosition) = host.ask(&request).await?;
         match answer {
             Some(answer) => {
@@ -418,7 +481,7 @@ impl WorkerSession {
                     );
                 }
                 self.shared
-                    .change(|worker, _| worker.restart(new_id(), true));
+                    .interrupt(|worker, _| worker.restart(new_id(), true));
                 Err(Failure::unavailable("the worker's lease has ended"))
             }
         }
@@ -455,7 +518,8 @@ impl WorkerSession {
     }
 
     fn volatile(&self) -> Worker<StoredJob> {
-        self.streams
+        let builder = self
+            .streams
             .topic(feed_name(self.access.caller.shared.name(), &self.share))
             .of_feed()
             .with_tickets(self.access.reach.options.all_tickets())
@@ -465,8 +529,11 @@ impl WorkerSession {
             .prefetch(self.terms.prefetch)
             .ack_timeout(self.terms.timeout)
             .tries(self.terms.tries)
-            .retry_delay(self.retry_delay)
-            .build()
+            .retry_delay(self.retry_delay);
+        match self.concurrency {
+            Some(concurrency) => builder.for_handlers(concurrency).build(),
+            None => builder.build(),
+        }
     }
 
     fn retire_volatile(&self) {
@@ -522,7 +589,7 @@ impl Drop for WorkerSession {
     fn drop(&mut self) {
         self.set_place(false);
         self.shared.drain();
-        self.shared.change(|worker, _| worker.give_up());
+        self.shared.interrupt(|worker, _| worker.give_up());
         self.retire_volatile();
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     topics::{
         error::AppendError,
         state::{
-            append::{Append, Appended, Declined},
+            append::{Append, Appended, Declined, Registration},
             block::Layout,
         },
     },
@@ -27,7 +27,7 @@ const FULL_PAUSE: Duration = Duration::from_millis(200);
 pub(crate) struct Writer {
     pub(crate) caller: Caller,
     pub(crate) codec: Codec,
-    layout: u64,
+    pub(crate) layout: u64,
     /// Whether a command has been in flight for longer than its timeout.
     is_overdue: AtomicBool,
     was_full: AtomicBool,
@@ -69,7 +69,7 @@ impl Writer {
                 }
                 Err(Declined::Invalid(why)) => return Err(AppendError::Refused(why)),
                 Err(Declined::Unregistered(known)) => {
-                    batch.registration = Some((self.codec.layout.clone(), self.readable(&known)?))
+                    batch.registration = Some(self.registration(&known)?)
                 }
                 Err(Declined::Later(why)) => {
                     if declined_at.get_or_insert_with(rt::now).elapsed() >= self.caller.timeout {
@@ -108,8 +108,11 @@ impl Writer {
         }
     }
 
-    /// The ids of the layouts that the own type reads. Fails unless those include all retained layouts.
-    fn readable(&self, known: &[(Layout, bool)]) -> Result<Vec<u64>, AppendError> {
+    /// Lists the layouts that the own type reads. Fails unless those include all retained layouts.
+    pub(super) fn registration(
+        &self,
+        known: &[(Layout, bool)],
+    ) -> Result<Registration, AppendError> {
         let mut readable = Vec::new();
         for (layout, is_retained) in known {
             match self.codec.check_reads(layout) {
@@ -127,6 +130,6 @@ impl Writer {
                 Err(_) => {}
             }
         }
-        Ok(readable)
+        Ok((self.codec.layout.clone(), readable))
     }
 }

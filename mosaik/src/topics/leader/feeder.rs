@@ -4,9 +4,9 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use tracing::warn;
+use tracing::{debug, warn};
 
-use super::relay::Relay;
+use super::{copier, relay::Relay};
 use crate::{
     groups::Lead,
     rt,
@@ -25,6 +25,7 @@ use crate::{
             block::MAX_DATUM,
             legacy::{self, Notes, Origin},
             log::Log,
+            queue_upkeep::{QueueChange, QueueUpkeep},
             share::{Letter, Share},
             upkeep::{Results, Upkeep},
         },
@@ -41,6 +42,9 @@ const DEPOSING: Duration = Duration::from_secs(3);
 const CHUNK: usize = 2048;
 /// The most bytes that a dead letter takes beside its job.
 const LETTER_COST: usize = 512;
+/// The interval at which the slots of due times are checked, and the number of slots that are never worth a command.
+const COMPACT_EVERY: Duration = Duration::from_secs(30);
+const SPARE_SLOTS: usize = 256;
 
 pub(crate) async fn run(replica: &TopicReplica, lead: &Lead<Log>) -> anyhow::Result<()> {
     let mut fed = Vec::<String>::new();
@@ -107,30 +111,21 @@ impl Feeder<'_> {
             .await
     }
 
-    /// The group's time, so that a successor with a wrong clock shortens no delay.
-    fn now(&self) -> u64 {
-        let groups = &self.replica.access.reach.groups;
-        // Without a replica, the turn has ended, and commits nothing.
-        groups
-            .time_of(self.replica.group.id())
-            .unwrap_or_else(rt::unix_millis)
-    }
-
     async fn serve(&self) -> anyhow::Result<()> {
         let replica = self.replica;
         let mut relay = Relay::new(replica, self.lead, &self.name)?;
         // After this commit, the state has all that earlier turns have stored, and those turns grant no further lease.
         self.commit(Results::default()).await?;
-        let now = self.now();
-        let begin = |share: &Share| {
+        let now = self.replica.now();
+        let begin = |log: &Log| {
+            let share = self.share(log)?;
             let (notes, delays) = Notes::read(share, now);
-            let limit = replica.queue_options.bury_unreadable_after;
-            (
-                Dispatcher::new(share, &notes.workers(), &delays, limit),
-                notes,
-            )
+            let options = &replica.queue_options;
+            let is_paused = log.annex.paused.contains(&self.name);
+            let dispatcher = Dispatcher::new(share, &notes.workers(), &delays, options, is_paused);
+            Some((dispatcher, notes))
         };
-        let (mut dispatcher, mut notes) = self.look(begin).await;
+        let (mut dispatcher, mut notes) = replica.until(begin).await;
         let charter = replica.until(|_| replica.access.charter()).await;
         let groups = &replica.access.reach.groups;
         let import = replica
@@ -157,6 +152,7 @@ impl Feeder<'_> {
             Err(error) = relay.run(&queue) => return Err(error),
             Err(error) = self.complete_register(origin, stray_lease) => return Err(error),
             never = self.keep_feeding(&queue) => match never {},
+            never = self.keep_copying(&queue) => match never {},
         }
         // Workers of mosaik 0.1.3 do not repeat their results to the next leader.
         relay.collect(&queue)?;
@@ -210,10 +206,49 @@ impl Feeder<'_> {
         }
     }
 
+    async fn keep_copying(&self, queue: &Queue) -> Infallible {
+        let room = self.replica.queue_options.copies();
+        loop {
+            let pinned = |log: &Log| copier::pinned_through(log, self.share(log)?);
+            let through = self.replica.until(pinned).await;
+            let choose =
+                |share: &Share| (copier::choose(share, through, room), share.queued_size());
+            let (offsets, used) = self.look(choose).await;
+            let mut jobs = Vec::new();
+            // A copy is no reason to end the way back to an earlier version, so it waits until the level has risen.
+            if self.replica.is_raised() {
+                jobs = copier::read(queue, &offsets, used, room).await;
+            }
+            if jobs.is_empty() || !self.try_change(QueueChange::Copy(jobs)).await {
+                rt::sleep(copier::PAUSE).await;
+            }
+        }
+    }
+
+    /// Frees the slots that a burst of delays has left. No other commit may write notes meanwhile, because the slots move.
+    async fn compact_dues(&self, notes: &mut Notes) -> anyhow::Result<()> {
+        if notes.slots() <= SPARE_SLOTS || !self.replica.is_raised() {
+            return Ok(());
+        }
+        let read = |share: &Share| Notes::read(share, self.replica.now());
+        let (_, delays) = self.look(read).await;
+        if delays.len() <= notes.slots() / 2 {
+            // After an error the slots may have moved or not, so the turn ends, and the next one reads them again.
+            self.change(QueueChange::CompactDues).await?;
+            (*notes, _) = self.look(read).await;
+        }
+        Ok(())
+    }
+
     /// Returns when the node stops.
     async fn keep_committing(&self, queue: &Queue, notes: &mut Notes) -> anyhow::Result<()> {
         let control = Lead::control(self.lead);
+        let mut compacted = rt::now();
         loop {
+            if compacted.elapsed() >= COMPACT_EVERY {
+                self.compact_dues(notes).await?;
+                compacted = rt::now();
+            }
             let tick = |share: &Share| {
                 queue.payloads.forgive(|offset| share.is_finished(offset));
                 queue.change(|dispatcher| dispatcher.tick(share))
@@ -235,7 +270,11 @@ impl Feeder<'_> {
         let Some(mut batch) = queue.change(Dispatcher::take_batch) else {
             return Ok(());
         };
-        let mut results = batch.results(notes, self.now());
+        if let Some(is_paused) = batch.is_paused {
+            self.change(QueueChange::SetPaused(is_paused)).await?;
+        }
+        let now = self.replica.now();
+        let mut results = self.look(|share| batch.results(share, notes, now)).await;
         self.add_letters(queue, &mut batch, &mut results).await?;
         self.commit(results).await?;
         self.look(|share| queue.change(|dispatcher| dispatcher.stored(share, &batch)))
@@ -254,10 +293,16 @@ impl Feeder<'_> {
         let mut page = Arc::default();
         let mut bytes = 0;
         for burial in std::mem::take(&mut batch.dead) {
-            let job = if burial.can_wait && self.look(Share::is_paused).await {
-                None
-            } else {
+            let max_letters = self.replica.queue_options.letters;
+            // A job that was purged while it ran has ended already.
+            let may_bury = |share: &Share| {
+                share.is_open(burial.offset)
+                    && !(burial.can_wait && share.has_too_many_letters(max_letters))
+            };
+            let job = if self.look(may_bury).await {
                 queue.load(burial.offset, &mut page, deadline).await
+            } else {
+                None
             };
             let Some(mut job) = job else {
                 batch.returned.push(burial.offset);
@@ -280,6 +325,24 @@ impl Feeder<'_> {
             }
         }
         Ok(())
+    }
+
+    async fn change(&self, change: QueueChange) -> anyhow::Result<()> {
+        let upkeep = QueueUpkeep {
+            name: self.name.clone(),
+            id: self.id,
+            change,
+        };
+        Ok(insist(&self.lead.caller(), &upkeep).await?)
+    }
+
+    /// Returns whether the change is stored. The queue's jobs must go on without it.
+    async fn try_change(&self, change: QueueChange) -> bool {
+        let changed = self.change(change).await;
+        if let Err(error) = &changed {
+            debug!(share = self.name, %error, "open jobs were not copied");
+        }
+        changed.is_ok()
     }
 
     async fn commit(&self, results: Results) -> anyhow::Result<()> {

@@ -1,5 +1,7 @@
 //! The tasks of a topic's leader. Their commands are confined to one turn.
 
+mod copier;
+pub(super) mod due;
 pub(super) mod feeder;
 mod relay;
 pub(super) mod release;

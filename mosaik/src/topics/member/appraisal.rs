@@ -6,7 +6,7 @@ use tracing::warn;
 
 use super::files;
 use crate::{
-    groups::layer::{Appraisal, Appraiser, RestingLog},
+    groups::layer::{Appraisal, Appraiser, RestingLog, Unfinished},
     id::TOPIC_PREFIX,
     topics::state::log::Log,
 };
@@ -34,5 +34,13 @@ async fn appraise(stored: RestingLog, mut paths: Vec<PathBuf>) -> Appraisal {
         // A dead letter has a copy of its datum, so it needs no segment.
         keeps_log: log.shares.values().any(|share| !share.letters.is_empty()),
         disposable: paths,
+        unfinished: Unfinished {
+            jobs: log
+                .shares
+                .values()
+                .map(|share| share.open(log.end.offset))
+                .sum(),
+            delayed: log.annex.delayed.size().count,
+        },
     }
 }

@@ -15,6 +15,7 @@ pub(super) mod maintenance;
 mod pages;
 mod payloads;
 mod progress;
+mod queue_orders;
 pub(super) mod queues;
 pub(super) mod repair;
 pub(super) mod replica;

@@ -1,11 +1,16 @@
 //! Reads the jobs of a queue by their offsets, and keeps the last pages.
+//!
+//! A file can only be read and verified in pages of 512 KiB. New jobs are read in order, so one page serves many of them.
+//! But retries with jitter come in random order, and each would read a page of its own. So when a retry reads a page, the
+//! other jobs in it that are due soon are kept too.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex},
     time::Duration,
 };
 
+use bytes::Bytes;
 use tracing::warn;
 
 use crate::{
@@ -22,6 +27,9 @@ const MAX_PAGES: usize = 256;
 const MAX_BYTES: usize = 4 << 20;
 /// The most jobs that are taken from one page.
 const PAGE_JOBS: usize = 8192;
+/// A job is kept for its retry if that is due within this time. All such jobs take at most 8 MiB.
+pub(super) const RETRY_WINDOW: Duration = Duration::from_secs(10);
+const MAX_RETRY_BYTES: usize = 8 << 20;
 /// A failed read is reported for this time, unless that job is read. The next attempt ends sooner.
 const LATELY: Duration = Duration::from_secs(15);
 
@@ -51,6 +59,10 @@ impl Jobs {
         }
     }
 
+    pub(super) fn last_offset(&self) -> u64 {
+        self.jobs.last().map_or(0, |job| job.offset)
+    }
+
     /// The job with this offset and the later jobs. Empty without that job.
     pub(crate) fn starting_at(&self, offset: u64) -> &[StoredJob] {
         let index = self
@@ -67,6 +79,8 @@ pub(crate) struct Payloads {
     access: Access,
     /// The page that was used last comes first.
     pages: Mutex<VecDeque<Arc<Jobs>>>,
+    /// The jobs whose retries are due soon, each with the time at which it was read.
+    retries: Mutex<BTreeMap<u64, (StoredJob, Instant)>>,
     idle_reader: Mutex<Option<Reader>>,
     failure: Mutex<Option<FailedRead>>,
 }
@@ -82,6 +96,7 @@ impl Payloads {
         Self {
             access,
             pages: Mutex::default(),
+            retries: Mutex::default(),
             idle_reader: Mutex::default(),
             failure: Mutex::default(),
         }
@@ -111,6 +126,35 @@ impl Payloads {
         });
         pages.push_front(page.clone());
         Some(page)
+    }
+
+    pub(super) fn take_retry(&self, offset: u64) -> Option<StoredJob> {
+        lock(&self.retries).remove(&offset).map(|(job, _)| job)
+    }
+
+    /// Keeps these jobs of a page, as far as there is room.
+    pub(super) fn keep_retries(&self, page: &Jobs, offsets: &[u64]) {
+        if offsets.is_empty() {
+            return;
+        }
+        let size = |job: &StoredJob| job.payload.len() + size_of::<(u64, StoredJob, Instant)>();
+        let now = rt::now();
+        let mut retries = lock(&self.retries);
+        // A job that was cancelled, or found in a page, is never taken.
+        retries.retain(|_, (_, read_at)| now < *read_at + 2 * RETRY_WINDOW);
+        let mut bytes: usize = retries.values().map(|(job, _)| size(job)).sum();
+        for job in offsets
+            .iter()
+            .filter_map(|offset| page.starting_at(*offset).first())
+        {
+            if retries.contains_key(&job.offset) || bytes + size(job) > MAX_RETRY_BYTES {
+                continue;
+            }
+            bytes += size(job);
+            // A slice would keep its whole page in memory.
+            let payload = Bytes::copy_from_slice(&job.payload);
+            retries.insert(job.offset, (StoredJob { payload, ..*job }, now));
+        }
     }
 
     fn kept(&self, offset: u64) -> Option<Arc<Jobs>> {

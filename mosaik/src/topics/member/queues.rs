@@ -10,7 +10,7 @@ use std::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::payloads::{Jobs, Payloads};
+use super::payloads::{Jobs, Payloads, RETRY_WINDOW};
 use crate::{
     compact::VecMap,
     groups::Group,
@@ -38,18 +38,22 @@ const ANSWER_BYTES: usize = 1 << 20;
 pub(crate) const READ_TIME: Duration = Duration::from_secs(2);
 /// A job whose payload cannot be read waits this long for the next attempt.
 const READ_PAUSE: Duration = Duration::from_secs(5);
+/// How long an operator's request waits for a new leader to open the queue.
+const OPENING: Duration = Duration::from_secs(2);
 /// An operator's burial is answered after this time without a further unreadable job.
 const BURIAL_LULL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Queues {
     led: Mutex<VecMap<String, Arc<Queue>>>,
+    has_opened: Notify,
 }
 
 impl Queues {
     /// Serves a queue until the result is dropped.
     pub(crate) fn open<'a>(&'a self, queue: &'a Arc<Queue>) -> Opened<'a> {
         lock(&self.led).insert(queue.name.clone(), queue.clone());
+        self.has_opened.notify_waiters();
         Opened {
             queues: self,
             queue,
@@ -82,7 +86,22 @@ impl Queues {
                 None => queue.bury_all().await,
             }
         };
-        queue.ended.run_until_cancelled(burial).await
+        queue.during_turn(burial).await
+    }
+
+    /// Waits a moment for the queue, because a leader opens it only after a commit. Returns `None` if another member leads.
+    pub(super) async fn opened(&self, share: &str) -> Option<Arc<Queue>> {
+        let opened = async {
+            loop {
+                let mut notified = pin!(self.has_opened.notified());
+                notified.as_mut().enable();
+                match self.get(share) {
+                    Some(queue) => return queue,
+                    None => notified.await,
+                }
+            }
+        };
+        rt::timeout(OPENING, opened).await.ok()
     }
 
     pub(super) fn turn(&self, share: &str) -> Result<Turn, Failure> {
@@ -98,9 +117,10 @@ impl Queues {
         share: &str,
         turn: u64,
         report: Report,
+        per_key: Option<u32>,
     ) -> Result<Option<Answer>, Failure> {
         let queue = self.of_turn(share, turn)?;
-        let answer = queue.ended.run_until_cancelled(queue.answer(report)).await;
+        let answer = queue.during_turn(queue.answer(report, per_key)).await;
         answer.ok_or_else(not_led)?
     }
 
@@ -108,7 +128,7 @@ impl Queues {
         let queue = self.of_turn(share, turn)?;
         queue.change(|dispatcher| dispatcher.note_call(worker));
         let rung = rt::timeout(BELL_POLL, queue.rung(worker));
-        let rung = queue.ended.run_until_cancelled(rung).await;
+        let rung = queue.during_turn(rung).await;
         Ok(rung.ok_or_else(not_led)?.is_ok())
     }
 
@@ -143,7 +163,7 @@ impl Drop for Opened<'_> {
 pub(crate) struct Queue {
     name: String,
     turn: Turn,
-    group: Group<Log>,
+    pub(super) group: Group<Log>,
     pub(crate) payloads: Payloads,
     began: Instant,
     /// Locked after the topic's state.
@@ -211,7 +231,7 @@ impl Queue {
             .await;
     }
 
-    async fn stored(&self, batch: u64) {
+    pub(super) async fn stored(&self, batch: u64) {
         self.until(&self.changed, |dispatcher| {
             dispatcher.stored_batches >= batch
         })
@@ -229,8 +249,17 @@ impl Queue {
         }
     }
 
+    /// Returns `None` if this leader's turn ends first.
+    pub(super) async fn during_turn<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        self.ended.run_until_cancelled(work).await
+    }
+
+    pub(super) fn last_offset(&self) -> Option<u64> {
+        self.group.local(|log| log.end.offset)
+    }
+
     /// Returns `None` if the share is removed, or the state is being restored.
-    fn look<T>(&self, look: impl FnOnce(&Share) -> T) -> Option<T> {
+    pub(super) fn look<T>(&self, look: impl FnOnce(&Share) -> T) -> Option<T> {
         let (_, id) = self.turn.history;
         self.group.local(|log| {
             log.shares
@@ -240,13 +269,18 @@ impl Queue {
         })?
     }
 
-    async fn answer(&self, mut report: Report) -> Result<Option<Answer>, Failure> {
+    async fn answer(
+        &self,
+        mut report: Report,
+        per_key: Option<u32>,
+    ) -> Result<Option<Answer>, Failure> {
         let Report { worker, stamp, .. } = report;
         if worker == RELAY {
             return Err(Failure::unavailable("the worker's id is reserved"));
         }
-        report.confine(self.group.local(|log| log.end.offset).ok_or_else(not_led)?);
-        let batch = self.look(|share| self.change(|dispatcher| dispatcher.receive(share, report)));
+        report.confine(self.last_offset().ok_or_else(not_led)?);
+        let batch =
+            self.look(|share| self.change(|dispatcher| dispatcher.receive(share, report, per_key)));
         self.stored(batch.ok_or_else(not_led)?).await;
         let answer = self.deliver(worker, stamp).await;
         if let Some(answer) = &answer {
@@ -288,12 +322,18 @@ impl Queue {
             if self.look(|share| share.is_finished(offset))? {
                 return self.look(letter)?;
             }
+            if let Some(job) = self.payloads.take_retry(offset) {
+                return Some(job);
+            }
             let Ok(read) = rt::timeout_at(deadline, self.payloads.page(offset)).await else {
                 self.payloads
                     .fail(offset, format!("no member has served job {offset} in time"));
                 return None;
             };
             *page = read?;
+            let last = page.last_offset();
+            let retries = lock(&self.dispatcher).retried_soon(offset, last, RETRY_WINDOW);
+            self.payloads.keep_retries(page, &retries);
         }
         page.starting_at(offset).first().cloned()
     }
@@ -352,7 +392,7 @@ impl Queue {
 
     /// Why the unreadable jobs among these will not be buried.
     fn obstacle_of(&self, followers: &BTreeSet<u64>) -> Option<&'static str> {
-        if self.look(Share::is_paused)? {
+        if self.look(|share| lock(&self.dispatcher).has_too_many_letters(share))? {
             return Some("the share is paused until you discard dead letters");
         }
         let dispatcher = lock(&self.dispatcher);

@@ -8,7 +8,7 @@ use tracing::{info, warn};
 
 use super::{check::Checker, files::Files, progress::Progress, queues::Queues};
 use crate::{
-    groups::Group,
+    groups::{Group, layer::Level},
     rt,
     topics::{
         client::access::Access,
@@ -92,6 +92,25 @@ impl TopicReplica {
     /// Reads the local state, once it is not being restored.
     pub(crate) async fn look<T>(&self, mut look: impl FnMut(&Log) -> T) -> T {
         self.until(|log| Some(look(log))).await
+    }
+
+    /// The group's time in milliseconds since 1970, so that a new leader with a wrong clock shortens no delay.
+    pub(crate) fn now(&self) -> u64 {
+        let time = self.access.reach.groups.time_of(self.group.id());
+        // Without a replica, this member commits nothing.
+        time.unwrap_or_else(rt::unix_millis)
+    }
+
+    /// Whether the topic admits the commands of format level 5.
+    pub(crate) fn is_raised(&self) -> bool {
+        let selection = self.group.joined().shared.program().schemas().get();
+        selection.state.level >= Level::V5
+    }
+
+    /// Raises the format level to 5 without the usual wait. The error names the member or the hold that prevents it.
+    pub(super) async fn require_level(&self) -> Result<(), String> {
+        let groups = &self.access.reach.groups;
+        Box::pin(groups.require_level(self.group.id(), Level::V5)).await
     }
 
     pub(super) fn holds(&self, id: &SegmentId) -> bool {

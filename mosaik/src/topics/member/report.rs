@@ -19,10 +19,13 @@ use crate::{
 const MAX_CONSUMERS: usize = 32;
 /// A missed job is a problem for this many milliseconds.
 const LATELY: u64 = 3_600_000;
+/// A delayed message is overdue after this many milliseconds. A change of the leader takes less.
+const OVERDUE: u64 = 5_000;
 
 /// Returns `None` while the state is being restored.
 pub(super) fn status(replica: &TopicReplica) -> Option<TopicStatus> {
-    let status = replica.group.local(|log| describe(log, replica))?;
+    let now = replica.now();
+    let status = replica.group.local(|log| describe(log, replica, now))?;
     let holdings = replica.holdings.borrow();
     Some(TopicStatus {
         name: replica.access.topic().into(),
@@ -39,7 +42,8 @@ pub(super) fn status(replica: &TopicReplica) -> Option<TopicStatus> {
     })
 }
 
-fn describe(log: &Log, replica: &TopicReplica) -> TopicStatus {
+fn describe(log: &Log, replica: &TopicReplica, now: u64) -> TopicStatus {
+    let delayed = &log.annex.delayed;
     let program = replica.program;
     let limits = log.declared.map_or(program, |_| log.limits);
     let unneeded = log.slowest().map_or(u64::MAX, |(offset, ..)| offset);
@@ -75,6 +79,9 @@ fn describe(log: &Log, replica: &TopicReplica) -> TopicStatus {
             Err(Declined::Later(why)) if log.declared.is_some() => Some(why),
             _ => None,
         },
+        delayed: delayed.size().count,
+        delayed_bytes: delayed.size().bytes,
+        overdue: delayed.due_by(now.saturating_sub(OVERDUE)).count() as u64,
         consumers: log.consumers.len() as u64,
         readers: readers(log, replica),
         absent_queues: absent_queues(log, replica),
@@ -164,19 +171,19 @@ fn readers(log: &Log, replica: &TopicReplica) -> Vec<TopicReader> {
             stall: stall(name),
             ..reader(name, offset)
         });
-    let shares = log.shares.iter().map(|(name, share)| TopicReader {
-        is_share: true,
-        backlog: share.open(end),
-        missed: share.missed,
-        has_missed_lately: share.missed > share.missed_at.0
-            || (share.missed > 0 && rt::unix_millis().abs_diff(share.missed_at.1) < LATELY),
-        dead_letters: share.letters.len().saturating_sub(share.queued.len()) as u64,
-        is_paused: share.is_paused(),
-        ..with_queue(
-            reader(name, share.finished_from(0)),
-            replica,
-            share.is_paused(),
-        )
+    let shares = log.shares.iter().map(|(name, share)| {
+        let stored = TopicReader {
+            is_share: true,
+            backlog: share.open(end),
+            missed: share.missed,
+            has_missed_lately: share.missed > share.missed_at.0
+                || (share.missed > 0 && rt::unix_millis().abs_diff(share.missed_at.1) < LATELY),
+            dead_letters: share.letters.len().saturating_sub(share.queued.len()) as u64,
+            is_paused: share.has_too_many_letters(replica.queue_options.letters),
+            is_paused_by_operator: log.annex.paused.contains(name),
+            ..reader(name, share.finished_from(0))
+        };
+        with_queue(stored, replica)
     });
     let mut readers: Vec<_> = consumers.chain(shares).collect();
     readers.order_by_key(|reader| reader.offset);
@@ -184,11 +191,13 @@ fn readers(log: &Log, replica: &TopicReplica) -> Vec<TopicReader> {
 }
 
 /// Adds the facts that only the leader has.
-fn with_queue(share: TopicReader, replica: &TopicReplica, is_paused: bool) -> TopicReader {
+fn with_queue(share: TopicReader, replica: &TopicReplica) -> TopicReader {
     let Some(queue) = replica.queues.report(&share.name) else {
         return share;
     };
+    let is_paused = share.is_paused || share.is_paused_by_operator;
     TopicReader {
+        suspects: queue.suspects,
         workers: Some(queue.workers),
         // A pause and a lack of workers are problems of their own.
         stall: stall_of(&queue).filter(|_| queue.workers > 0 && !is_paused),

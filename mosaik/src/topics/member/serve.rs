@@ -1,30 +1,34 @@
 //! Answers the requests of readers, of other members and of operators.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::Serialize;
 
-use super::{pages, replica::TopicReplica, report, seek};
+use super::{pages, queue_orders::Setback, queues::Queue, replica::TopicReplica, report, seek};
 use crate::{
     groups::{
         Refusal,
-        layer::{Reporter, Responder},
+        layer::{Level, Reporter, Responder},
     },
     rt,
     status::LayerStatus,
     topics::{
         error::ReadError,
-        message::{Failure, LONG_POLL, Request, Synced},
-        proto::exchange::Call,
+        message::{Failure, JobQuery, LONG_POLL, Request, Synced},
+        proto::{
+            exchange::{Call, Report},
+            orders::{QueueOrder, QueueOutcome},
+        },
         state::{
             legacy::Notes,
             log::{Log, SegmentId},
+            order::unknown,
         },
-        summary::{LetterPage, Summary},
+        summary::{AnnexSummary, DelayedPage, JobPage, LetterPage, Summary},
     },
-    wire::{self, EncodeError},
+    wire::{self, EncodeError, Open},
 };
 
 /// After this time, a member with a hanging disk lets the caller try another member.
@@ -41,7 +45,7 @@ impl Responder for TopicReplica {
         match wire::decode(request) {
             // Members repair their files from each other.
             Ok(Request::Fetch(_)) if is_member => Ok(None),
-            Ok(Request::Fetch(_) | Request::Put(..) | Request::Bury(..)) => {
+            Ok(Request::Fetch(_) | Request::Put(..) | Request::Bury(..) | Request::Order(..)) => {
                 let by = self.access.caller.shared.peer();
                 let refusal = ReadError::Refused(Refusal::Operator { by }.to_string());
                 encode::<()>(Err(refusal.into())).map(Some)
@@ -53,14 +57,25 @@ impl Responder for TopicReplica {
     fn action(&self, request: &[u8]) -> Option<String> {
         match wire::decode(request) {
             Ok(Request::Bury(share, _)) => Some(format!("bury jobs of `{share}`")),
+            Ok(Request::Order(share, order)) => Some(order.action(&share)),
             _ => None,
+        }
+    }
+
+    fn level_of_export(&self) -> Level {
+        match self.group.local(|log| log.annex.is_empty()) {
+            Some(false) => Level::V5,
+            Some(true) | None => Level::V4,
         }
     }
 
     fn answer(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, EncodeError>> {
         Box::pin(async move {
             let failed = |why| encode::<()>(Err(Failure::unavailable(why)));
-            let Ok(request) = wire::decode(&request) else {
+            // A simulated host can stand in for an earlier version.
+            let request = wire::decode::<Request>(&request).ok();
+            let Some(request) = request.filter(|request| request.is_known_at(rt::protocol()))
+            else {
                 return failed(Failure::UNKNOWN_REQUEST);
             };
             rt::timeout(TIMEOUT, execute(self, request))
@@ -89,16 +104,8 @@ async fn execute(replica: &TopicReplica, request: Request) -> Result<Vec<u8>, En
             drop(replica.deleting.lock().await);
             encode(replica.verify(id).await.map_err(Failure::unavailable))
         }
-        Request::Summary => encode(current(replica, Summary::of).await.map(|summary| {
-            let members = replica.group.members();
-            Summary {
-                members: members
-                    .iter()
-                    .map(|member| (member.peer, member.voter))
-                    .collect(),
-                ..summary
-            }
-        })),
+        Request::Summary => encode(summarize(replica).await.map(|(summary, _)| summary)),
+        Request::SummaryWithAnnex => encode(summarize(replica).await),
         Request::Segments => {
             let list = |log: &Log| {
                 log.released_segments()
@@ -120,10 +127,16 @@ async fn execute(replica: &TopicReplica, request: Request) -> Result<Vec<u8>, En
         }
         Request::Queue(share, Call::Turn) => encode(replica.queues.turn(&share)),
         Request::Queue(share, Call::Report { turn, report }) => {
-            let answer = replica.queues.answer(&share, turn, report).await;
-            let end = replica.look(|log| log.end).await;
-            encode(answer.map(|answer| (answer, end)))
+            answer_worker(replica, &share, turn, report, None).await
         }
+        Request::Queue(
+            share,
+            Call::ReportOfHandlers {
+                turn,
+                report,
+                per_key,
+            },
+        ) => answer_worker(replica, &share, turn, report, Some(per_key)).await,
         Request::Queue(_, Call::Continues(position)) => {
             encode(Ok(Box::pin(seek::continues(replica, position)).await))
         }
@@ -132,8 +145,7 @@ async fn execute(replica: &TopicReplica, request: Request) -> Result<Vec<u8>, En
         }
         Request::Bury(share, offsets) => encode(Box::pin(bury(replica, &share, offsets)).await),
         Request::Postponed => {
-            let time = replica.access.reach.groups.time_of(replica.group.id());
-            let now = time.unwrap_or_else(rt::unix_millis);
+            let now = replica.now();
             encode(current(replica, |log| postponed(log, now)).await)
         }
         Request::IsHeld => {
@@ -141,7 +153,86 @@ async fn execute(replica: &TopicReplica, request: Request) -> Result<Vec<u8>, En
             encode(Ok(schemas.get().state.is_held))
         }
         Request::Holdings => encode(Ok(&*replica.holdings.borrow())),
+        Request::RequireLevel => encode(Ok(replica.require_level().await)),
+        Request::Jobs(share, query) => encode(Box::pin(list_jobs(replica, &share, query)).await),
+        Request::Order(share, order) => encode(Box::pin(carry_out(replica, &share, order)).await),
+        Request::Delayed(query) => {
+            encode(current(replica, |log| Open(DelayedPage::of(log, query))).await)
+        }
     }
+}
+
+async fn summarize(replica: &TopicReplica) -> Result<(Summary, Open<AnnexSummary>), Failure> {
+    let max_letters = replica.queue_options.letters;
+    let both = |log: &Log| (Summary::of(log, max_letters), Open(AnnexSummary::of(log)));
+    let (mut summary, annex) = current(replica, both).await?;
+    let members = replica.group.members();
+    summary.members = members
+        .iter()
+        .map(|member| (member.peer, member.voter))
+        .collect();
+    Ok((summary, annex))
+}
+
+async fn answer_worker(
+    replica: &TopicReplica,
+    share: &str,
+    turn: u64,
+    report: Report,
+    per_key: Option<u32>,
+) -> Result<Vec<u8>, EncodeError> {
+    let answer = replica.queues.answer(share, turn, report, per_key).await;
+    let end = replica.look(|log| log.end).await;
+    encode(answer.map(|answer| (answer, end)))
+}
+
+async fn list_jobs(
+    replica: &TopicReplica,
+    share: &str,
+    query: JobQuery,
+) -> Result<Option<Open<JobPage>>, Failure> {
+    let Some(queue) = led_queue(replica, share).await? else {
+        return Ok(None);
+    };
+    let page = queue.during_turn(queue.list(query)).await.flatten();
+    Ok(Some(Open(page.ok_or_else(deposed)?)))
+}
+
+async fn carry_out(
+    replica: &TopicReplica,
+    share: &str,
+    order: QueueOrder,
+) -> Result<Result<Open<QueueOutcome>, String>, Failure> {
+    let Some(queue) = led_queue(replica, share).await? else {
+        return Ok(Err(unknown("share", share)));
+    };
+    if matches!(order, QueueOrder::Pause)
+        && let Err(why) = replica.require_level().await
+    {
+        return Ok(Err(why));
+    }
+    match queue.during_turn(queue.carry_out(order)).await {
+        Some(Ok(outcome)) => Ok(Ok(Open(outcome))),
+        Some(Err(Setback::Refused(why))) => Ok(Err(why)),
+        Some(Err(Setback::Gone)) | None => Err(deposed()),
+    }
+}
+
+/// Returns `None` if the topic has no such share.
+async fn led_queue(replica: &TopicReplica, share: &str) -> Result<Option<Arc<Queue>>, Failure> {
+    if !current(replica, |log| log.shares.contains_key(share)).await? {
+        return Ok(None);
+    }
+    replica
+        .queues
+        .opened(share)
+        .await
+        .map(Some)
+        .ok_or_else(deposed)
+}
+
+fn deposed() -> Failure {
+    Failure::unavailable("the topic's leader has changed")
 }
 
 fn postponed(log: &Log, now: u64) -> Vec<(String, u64, Duration)> {
@@ -159,10 +250,10 @@ async fn bury(
     offsets: Option<Vec<u64>>,
 ) -> Result<Result<u64, String>, Failure> {
     if !current(replica, |log| log.shares.contains_key(share)).await? {
-        return Ok(Err(format!("the topic has no share `{share}`")));
+        return Ok(Err(unknown("share", share)));
     }
     let buried = replica.queues.bury(share, offsets).await;
-    buried.ok_or_else(|| Failure::unavailable("the topic's leader has changed"))
+    buried.ok_or_else(deposed)
 }
 
 async fn current<T>(replica: &TopicReplica, look: impl FnMut(&Log) -> T) -> Result<T, Failure> {

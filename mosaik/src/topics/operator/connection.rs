@@ -9,7 +9,6 @@ use super::view::{MemberView, OperatorError, Place};
 use crate::{
     groups::GroupError,
     id::PeerId,
-    rt,
     streams::Key,
     topics::{
         client::{
@@ -21,11 +20,13 @@ use crate::{
         member::legacy::QueueRecord,
         message::{Failure, Page, Read, Request},
         state::{
+            log::Command,
             order::{Order, unknown},
             position::TopicPosition,
         },
-        summary::Summary,
+        summary::{AnnexSummary, Summary},
     },
+    wire::Open,
 };
 
 /// Clones share one client of the topic's group.
@@ -50,25 +51,37 @@ impl Connection {
         Cursor::open(self.0.clone(), place.start(), keys, holder)
     }
 
-    pub(super) async fn summary(&self) -> Result<Summary, OperatorError> {
-        self.ask_any(&Request::Summary).await
+    pub(super) async fn summary(&self) -> Result<(Summary, AnnexSummary), OperatorError> {
+        self.first_answer(|peer| async move {
+            match self.ask(peer, &Request::SummaryWithAnnex).await {
+                // An earlier version answers only below format level 5, where the annex is empty.
+                Err(failure) if failure.is_unknown_request() => Ok((
+                    self.ask(peer, &Request::Summary).await?,
+                    AnnexSummary::default(),
+                )),
+                answer => answer.map(|(summary, Open(annex))| (summary, annex)),
+            }
+        })
+        .await
     }
 
-    /// Returns the first answer. All members are asked at once, so that a dead member costs no time.
     pub(super) async fn ask_any<T: DeserializeOwned>(
         &self,
         request: &Request,
+    ) -> Result<T, OperatorError> {
+        self.first_answer(|peer| self.ask(peer, request)).await
+    }
+
+    /// All members are asked at once, so that a dead member costs no time.
+    async fn first_answer<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        ask: impl Fn(PeerId) -> F,
     ) -> Result<T, OperatorError> {
         let patience = self.0.reach.patience();
         let mut retry = RETRY;
         loop {
             self.0.check_open().map_err(refused)?;
-            let mut answers: FuturesUnordered<_> = self
-                .0
-                .hosts()
-                .into_iter()
-                .map(|peer| self.ask(peer, request))
-                .collect();
+            let mut answers: FuturesUnordered<_> = self.0.hosts().into_iter().map(&ask).collect();
             let mut refusal = None;
             let mut obstacle = None;
             while let Some(answer) = answers.next().await {
@@ -94,17 +107,14 @@ impl Connection {
         peer: PeerId,
         request: &Request,
     ) -> Result<T, Failure> {
-        let asked = async { self.0.dial(peer).await?.ask(request).await };
-        let limit = self.0.caller.timeout;
-        let answer = rt::timeout(limit, Box::pin(asked)).await;
-        answer.map_err(|_| Failure::Unavailable(format!("no answer came within {limit:?}")))?
+        self.0.ask(peer, request).await
     }
 
     pub(super) async fn each_member<T, F: Future<Output = Result<T, Failure>>>(
         &self,
         ask: impl Fn(PeerId) -> F,
     ) -> Result<Vec<MemberView<T>>, OperatorError> {
-        let members = self.summary().await?.members;
+        let members = self.summary().await?.0.members;
         let asked: Vec<_> = members.iter().map(|(peer, _)| ask(*peer)).collect();
         let answers = join_all(asked).await.into_iter().zip(members);
         Ok(answers
@@ -140,14 +150,34 @@ impl Connection {
         }
     }
 
+    /// Asks a question that only the leader can answer, and asks again after a change of the leader.
+    pub(super) async fn ask_leader<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+    ) -> Result<T, OperatorError> {
+        let patience = self.0.reach.patience();
+        let mut retry = RETRY;
+        loop {
+            let why = match self.ask(self.leader().await?, request).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) if failure.is_unknown_request() => return Err(old_leader()),
+                Err(Failure::Read(error)) => return Err(refused(error)),
+                Err(Failure::Unavailable(why)) => why,
+            };
+            let error = OperatorError::Unavailable(why);
+            patience.wait_or(retry.delay(), error).await?;
+        }
+    }
+
     /// Sends an order that only the leader can carry out.
-    pub(super) async fn order_leader(&self, request: &Request) -> Result<u64, OperatorError> {
+    pub(super) async fn order_leader<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+    ) -> Result<T, OperatorError> {
         let leader = self.leader().await?;
-        match self.ask::<Result<u64, String>>(leader, request).await {
+        match self.ask::<Result<T, String>>(leader, request).await {
             Ok(outcome) => outcome.map_err(OperatorError::Refused),
-            Err(failure) if failure.is_unknown_request() => Err(OperatorError::Refused(
-                "the topic's leader needs a later version of mosaik for this".into(),
-            )),
+            Err(failure) if failure.is_unknown_request() => Err(old_leader()),
             Err(Failure::Read(error)) => Err(refused(error)),
             Err(Failure::Unavailable(why)) => Err(OperatorError::InDoubt(why)),
         }
@@ -156,7 +186,7 @@ impl Connection {
     /// Records the share before it removes that share, so that no declaration creates it again.
     pub(super) async fn forget_share(&self, name: &str) -> Result<(), OperatorError> {
         // A mistyped name must leave no record, because a later release may declare that name.
-        let summary = self.summary().await?;
+        let (summary, _) = self.summary().await?;
         if summary.shares.iter().all(|share| share.name != name) {
             return Err(OperatorError::Refused(unknown("share", name)));
         }
@@ -170,9 +200,19 @@ impl Connection {
     }
 
     pub(super) async fn order(&self, order: Order) -> Result<u64, OperatorError> {
-        let outcome = call(&self.0.caller, &order).await.map_err(failed)?;
-        outcome.map_err(OperatorError::Refused)
+        self.command(&order).await?.map_err(OperatorError::Refused)
     }
+
+    pub(super) async fn command<C: Command>(
+        &self,
+        command: &C,
+    ) -> Result<C::Output, OperatorError> {
+        call(&self.0.caller, command).await.map_err(failed)
+    }
+}
+
+fn old_leader() -> OperatorError {
+    OperatorError::Refused("the topic's leader needs a later version of mosaik for this".into())
 }
 
 /// An order may have taken effect in the same cases as an append.

@@ -61,7 +61,8 @@ impl Operator {
     /// # Errors
     /// Like all calls, fails if the topic refuses this node or does not answer.
     pub async fn get(&self, topic: &str) -> Result<TopicView, OperatorError> {
-        Ok(TopicView::new(topic, self.open(topic).summary().await?))
+        let (summary, annex) = self.open(topic).summary().await?;
+        Ok(TopicView::new(topic, summary, &annex))
     }
 
     /// Lists the shares that have postponed jobs. The list is empty if the leader runs mosaik 0.1.3.
@@ -283,7 +284,7 @@ impl fmt::Debug for Operator {
     }
 }
 
-fn distinct(offsets: &[u64]) -> Vec<u64> {
+pub(super) fn distinct(offsets: &[u64]) -> Vec<u64> {
     let distinct: BTreeSet<_> = offsets.iter().copied().collect();
     distinct.into_iter().collect()
 }

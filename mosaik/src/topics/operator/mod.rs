@@ -1,7 +1,7 @@
 //! Inspects and repairs any durable topic, as `mosaik topic` does.
 //!
 //! An [`Operator`] shows a topic's consumers, changes its retention, moves a consumer's position,
-//! and requeues dead letters. It addresses topics by name, so an admin tool doesn't need their Rust
+//! lists and cancels jobs, pauses queues, and requeues dead letters. It addresses topics by name, so an admin tool doesn't need their Rust
 //! types.
 //!
 //! # Examples
@@ -20,11 +20,13 @@
 mod connection;
 mod files;
 mod handle;
+mod jobs;
 mod json;
 mod producer;
 mod view;
 
 pub use handle::Operator;
+pub use jobs::{DelayedMessage, OpenJob};
 pub use view::{
     ConsumerView, DeadLetter, FileCheck, MemberFiles, MemberView, OperatorError, Place,
     PostponedJobs, SchemaView, ShareView, TopicLimits, TopicView,
@@ -33,4 +35,5 @@ pub(crate) use {connection::Connection, json::Schemas, producer::RawProducer};
 
 #[cfg(feature = "cli")]
 pub(crate) use super::client::{batcher::Queued, cursor::ERROR_PAUSE};
+pub use super::proto::orders::{JobState, QueueOutcome};
 pub(crate) use super::{client::cursor::Cursor, machine::GROUP_PREFIX};

@@ -10,7 +10,7 @@ use crate::{
     topics::{
         message::{Holdings, Start},
         state::{limits::Limits, log::SegmentId, position::TopicPosition},
-        summary::Summary,
+        summary::{AnnexSummary, Summary},
     },
 };
 
@@ -38,6 +38,10 @@ pub struct TopicView {
     pub stall: Option<String>,
     /// The limits in force.
     pub limits: TopicLimits,
+    /// The number of delayed messages that wait for their time.
+    pub delayed: u64,
+    /// The size of those messages.
+    pub delayed_bytes: u64,
     /// The named consumers.
     pub consumers: Vec<ConsumerView>,
     /// The shares.
@@ -87,6 +91,8 @@ pub struct ShareView {
     pub missed: u64,
     /// Whether the share has too many dead letters to take new jobs.
     pub is_paused: bool,
+    /// Whether an operator has paused the share.
+    pub is_paused_by_operator: bool,
 }
 
 /// A type in which messages were stored.
@@ -193,7 +199,7 @@ pub enum OperatorError {
 }
 
 impl TopicView {
-    pub(super) fn new(topic: &str, summary: Summary) -> Self {
+    pub(super) fn new(topic: &str, summary: Summary, annex: &AnnexSummary) -> Self {
         let Summary { start, end, .. } = summary;
         let consumers = summary
             .consumers
@@ -204,6 +210,7 @@ impl TopicView {
                 lag: end.offset.saturating_sub(position.offset),
             });
         let shares = summary.shares.into_iter().map(|share| ShareView {
+            is_paused_by_operator: annex.paused.contains(&share.name),
             name: share.name,
             open: share.open,
             dead_letters: share.dead_letters,
@@ -234,6 +241,8 @@ impl TopicView {
                 remember_millis: summary.limits.remember_millis,
                 keeps_unread: summary.limits.keeps_unread,
             },
+            delayed: annex.delayed.count,
+            delayed_bytes: annex.delayed.bytes,
             consumers: consumers.collect(),
             shares: shares.collect(),
             schemas,
@@ -283,7 +292,10 @@ pub(super) fn offsets<'a>(
     ids.into_iter().map(|id| id.first..=id.end.offset).collect()
 }
 
-fn as_text<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
+pub(super) fn as_text<S: Serializer>(
+    value: &impl Display,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.collect_str(value)
 }
 

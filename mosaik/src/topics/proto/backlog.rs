@@ -33,8 +33,6 @@ pub(super) struct Job {
     pub(super) failures: u32,
     pub(super) place: Place,
     pub(super) origin: Origin,
-    /// The number of workers that died while they held the job.
-    pub(super) deaths: u8,
     /// Whether the job goes to the least busy worker, whatever its key.
     pub(super) is_moving: bool,
 }
@@ -50,7 +48,7 @@ pub(super) enum Place {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// Only a worker has named the job, so earlier jobs of its key may be unknown.
+    /// Only a worker or an operator has named the job, so earlier jobs of its key may be unknown.
     Greeting,
     Log,
     Letter,
@@ -60,7 +58,10 @@ pub(super) enum Origin {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Hold {
     pub(super) worker: u64,
+    /// The held jobs, including those whose ends are not stored yet.
     pub(super) jobs: u32,
+    /// The held jobs that the worker has not ended.
+    pub(super) unended: u32,
     /// Whether further jobs wait for the end of the hold.
     is_halted: bool,
 }
@@ -76,7 +77,6 @@ impl Backlog {
                 failures: job.failures,
                 place: Place::Waiting,
                 origin: Origin::Greeting,
-                deaths: 0,
                 is_moving: false,
             }
         })
@@ -148,14 +148,37 @@ impl Backlog {
             let hold = self.holds.entry(lane).or_insert(Hold {
                 worker,
                 jobs: 0,
+                unended: 0,
                 is_halted: false,
             });
             hold.jobs += 1;
+            hold.unended += 1;
             // Two workers may greet a new leader with jobs of one key. The key then waits for both.
             hold.is_halted |= hold.worker != worker;
             self.offer_head(lane, now);
         }
         true
+    }
+
+    /// Records that a worker has ended a held job, and returns the job's key.
+    pub(super) fn note_end(&mut self, offset: u64) -> Option<Lane> {
+        let lane = self.jobs.get(&offset)?.lane?;
+        self.holds.get_mut(&lane)?.unended -= 1;
+        Some(lane)
+    }
+
+    /// Whether an earlier job of this job's key is still open.
+    pub(super) fn is_behind_key(&self, offset: u64, job: &Job) -> bool {
+        job.lane
+            .is_some_and(|lane| self.holds.contains_key(&lane) || self.head(lane) != Some(offset))
+    }
+
+    pub(super) fn end_delay(&mut self, offset: u64, now: Millis) {
+        if let Some(job) = self.jobs.get_mut(&offset) {
+            self.timers.remove(&(job.due, offset));
+            job.due = job.due.min(now);
+            self.offer(offset, now);
+        }
     }
 
     pub(super) fn halt(&mut self, lane: Lane) {
@@ -217,7 +240,7 @@ impl Backlog {
         self.offer_head(lane, now);
     }
 
-    fn offer_head(&mut self, lane: Lane, now: Millis) {
+    pub(super) fn offer_head(&mut self, lane: Lane, now: Millis) {
         if let Some(head) = self.head(lane) {
             self.offer(head, now);
         }

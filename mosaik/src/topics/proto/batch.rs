@@ -1,10 +1,14 @@
 //! The results that a dispatcher collects between two commits.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
     compact::Order as _,
-    topics::state::{legacy::Notes, upkeep::Results},
+    topics::state::{
+        legacy::{self, Notes},
+        share::Share,
+        upkeep::Results,
+    },
 };
 
 /// The changes that one commit stores.
@@ -14,7 +18,13 @@ pub(crate) struct Batch {
     /// Offsets with their failures. A later entry replaces an earlier entry.
     pub(crate) failed: Vec<(u64, u32)>,
     pub(crate) delays: Vec<(u64, Duration)>,
+    /// The jobs whose stored delays an operator has ended.
+    pub(super) undelayed: BTreeSet<u64>,
     pub(crate) dead: Vec<Burial>,
+    /// An operator has ended all jobs through this offset.
+    pub(super) purged: Option<u64>,
+    /// Set if an operator has paused or resumed the queue. This takes a command of its own.
+    pub(crate) is_paused: Option<bool>,
     /// The jobs that wait again afterwards.
     pub(crate) returned: Vec<u64>,
     pub(crate) joined: Vec<u64>,
@@ -35,7 +45,7 @@ pub(crate) struct Burial {
 
 impl Batch {
     /// Leaves the dead letters to the caller, because they need payloads. `now` is in milliseconds since 1970.
-    pub(crate) fn results(&self, notes: &mut Notes, now: u64) -> Results {
+    pub(crate) fn results(&self, share: &Share, notes: &mut Notes, now: u64) -> Results {
         let mut failed = self.failed.clone();
         for worker in &self.joined {
             notes.register(*worker, &mut failed);
@@ -43,12 +53,17 @@ impl Batch {
         for worker in &self.left {
             notes.remove(*worker, &mut failed);
         }
+        if !self.undelayed.is_empty() {
+            legacy::void_dues(share, &self.undelayed, &mut failed);
+        }
         for (offset, delay) in &self.delays {
             notes.postpone(*offset, *delay, now, &mut failed);
         }
+        let mut done = runs(self.done.clone());
+        done.extend(self.purged.map(|last| (1, last)));
         Results {
             failed,
-            done: runs(self.done.clone()),
+            done,
             dead: Vec::new(),
             takeovers: self.takeovers,
         }

@@ -2,8 +2,10 @@
 //!
 //! All results collect in a [`Batch`]. A job or a key moves to another worker only after that batch is stored.
 //!
-//! A worker holds several jobs, so its death blames none. A job that was held in two deaths is a *suspect*, and gets a trial. If a
-//! worker dies with the leader, its jobs are unknown. So after two such turns, each job is a suspect for a while.
+//! A worker holds several jobs, so its death blames none. [`Suspicion`] describes the search for a job that kills its workers. If a
+//! worker dies with the leader, its jobs are unknown. So after two such turns, each job gets a trial for a while.
+
+mod operator;
 
 use std::{
     cmp::Reverse,
@@ -19,8 +21,14 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    streams::AbandonReason,
-    topics::state::share::{Share, StoredJob},
+    streams::{AbandonReason, Suspicion},
+    topics::{
+        queue_options::QueueOptions,
+        state::{
+            limits::Capacity,
+            share::{Share, StoredJob},
+        },
+    },
     wire,
 };
 
@@ -30,8 +38,10 @@ pub(crate) const MAX_JOBS: usize = 105_000;
 pub(crate) const RELAY: u64 = 0;
 /// The most waiting jobs that one batch buries.
 pub(crate) const MAX_BURIALS: usize = 256;
-/// The number of deaths that raise a suspicion.
-const SUSPICIOUS: u8 = 2;
+/// The number of leaders that must vanish together with a worker, before each job gets a trial.
+const SUSPICIOUS: u32 = 2;
+/// The most jobs whose last errors a leader keeps. With 256 bytes each, they take about 1 MiB.
+const MAX_ERRORS: usize = 4_096;
 /// The time for which each job is a suspect. Jobs that ran before the fatal job, but were not stored, fit into it.
 const SINGLY: Millis = 10_000;
 /// The interval of the checks that no event causes.
@@ -69,6 +79,8 @@ pub(crate) struct QueueReport {
     /// Whether [`MAX_JOBS`] postponed or blocked jobs hide the later jobs from an idle worker.
     pub(crate) is_full: bool,
     pub(crate) is_singly: bool,
+    /// The jobs among which the leader searches for one that kills its workers.
+    pub(crate) suspects: u64,
     /// Why the leader cannot read jobs from the topic.
     pub(crate) read_error: Option<String>,
 }
@@ -90,8 +102,15 @@ pub(crate) struct Dispatcher {
     bury_unreadable_after: Option<Millis>,
     /// The jobs that have waited behind a buried job of their key. Each is buried as soon as the same workers find it unreadable.
     followers: BTreeSet<u64>,
-    /// The suspects that wait for the end of a trial.
+    /// The jobs that a worker held when it died.
+    suspicions: BTreeMap<u64, Suspicion>,
+    /// The suspects that wait for the end of a trial, or for room in a group.
     suspects: BTreeSet<u64>,
+    /// The error of each job's last try, for operators.
+    errors: BTreeMap<u64, String>,
+    /// Whether an operator has paused the queue.
+    is_paused: bool,
+    max_letters: Capacity,
     /// The held jobs that an earlier holder has acknowledged.
     done_late: BTreeSet<u64>,
     batch: Option<Batch>,
@@ -104,7 +123,7 @@ pub(crate) struct Dispatcher {
     tries: u32,
     /// These three fields follow the stored share.
     missed: u64,
-    is_paused: bool,
+    has_too_many_letters: bool,
     takeovers: u32,
     /// Whether a worker has vanished together with the last leader.
     has_absentee: bool,
@@ -120,14 +139,17 @@ impl Dispatcher {
         share: &Share,
         workers: &[u64],
         delays: &[(u64, Duration)],
-        bury_unreadable_after: Option<Duration>,
+        options: &QueueOptions,
+        is_paused: bool,
     ) -> Self {
         let mut dispatcher = Self {
             workers: workers
                 .iter()
                 .map(|id| (*id, WorkerView::default()))
                 .collect(),
-            bury_unreadable_after: bury_unreadable_after.map(millis),
+            bury_unreadable_after: options.bury_unreadable_after.map(millis),
+            max_letters: options.letters,
+            is_paused,
             takeovers: share.takeovers,
             tries: share.tries,
             ..Self::default()
@@ -151,7 +173,10 @@ impl Dispatcher {
 
     /// Whether to read further jobs from the topic.
     pub(crate) fn wants_jobs(&self) -> bool {
-        if !self.backlog.pool.is_empty() || self.backlog.jobs.len() >= MAX_JOBS || self.is_paused {
+        if !self.backlog.pool.is_empty()
+            || self.backlog.jobs.len() >= MAX_JOBS
+            || self.has_too_many_letters
+        {
             return false;
         }
         // A payload that is read too early leaves the memory, and is read again.
@@ -187,7 +212,7 @@ impl Dispatcher {
     }
 
     /// Handles a report. Returns the number of the batch that its answer must wait for.
-    pub(crate) fn receive(&mut self, share: &Share, report: Report) -> u64 {
+    pub(crate) fn receive(&mut self, share: &Share, report: Report, per_key: Option<u32>) -> u64 {
         let id = report.worker;
         let is_new = report
             .greeting
@@ -207,6 +232,7 @@ impl Dispatcher {
         worker.stamp = report.stamp;
         worker.last_call = self.now;
         worker.is_running = report.is_running;
+        worker.per_key = per_key;
         worker.is_notified = true;
         match report.greeting {
             Some(greeting) => self.greet(share, id, &greeting, report.ends),
@@ -237,15 +263,15 @@ impl Dispatcher {
                     self.end(id, job, end);
                 }
                 // If this end was stored, another worker may hold the job by now.
-                End::Failed(delay) | End::Postponed(delay) => {
-                    let failures = job.failures.saturating_add(1);
+                _ if let Some((failures, delay)) = end.retry(job) => {
                     let stored = share.failures.get(&job.offset).copied().unwrap_or(0);
                     if failures >= stored && failures >= self.backlog.know(job).failures {
                         self.record_failure(job.offset, failures, delay);
                     }
                 }
                 End::DoneLate => self.finish_late(job.offset),
-                End::Returned | End::Unreadable => {}
+                // The job has not run, and goes back below.
+                _ => {}
             }
         }
         // A job whose datum is gone still keeps its key.
@@ -283,14 +309,15 @@ impl Dispatcher {
         if !worker.held.contains(&offset) {
             return;
         }
+        let now = Duration::from_millis(self.now);
         match end {
-            End::Done => worker.count_success(),
+            End::Done => worker.standing.count_success(now),
             End::Unreadable => _ = worker.unreadable.insert(offset),
-            End::Failed(_) => {
+            End::Failed(_) | End::Errored(..) => {
                 worker.failed.insert(offset);
                 // A job that has failed before says little about this worker.
                 if job.failures == 0 {
-                    worker.count_failure(self.now);
+                    worker.standing.count_failure(now);
                 }
             }
             _ => {}
@@ -310,17 +337,33 @@ impl Dispatcher {
                 });
             }
             End::Done | End::Dead { .. } => self.batch().done.push(offset),
-            End::Failed(delay) | End::Postponed(delay) => {
-                self.record_failure(offset, job.failures.saturating_add(1), delay);
+            _ if let Some((failures, delay)) = end.retry(job) => {
+                self.record_failure(offset, failures, delay);
+                self.record_error(offset, end);
             }
-            End::Returned | End::Unreadable | End::DoneLate => return,
+            // The job has not run.
+            _ => return,
         }
+        // The job has run without killing its worker.
+        self.suspicions.remove(&offset);
         self.unreadable_for.remove(&offset);
         self.followers.remove(&offset);
         self.last_progress = self.now;
     }
 
-    /// Counts a failure, and leaves the job where it is.
+    fn record_error(&mut self, offset: u64, end: End) {
+        match end {
+            End::Errored(_, text) => _ = self.errors.insert(offset, text),
+            End::Snoozed(_) => {}
+            _ => _ = self.errors.remove(&offset),
+        }
+        // An operator's list begins with the oldest jobs.
+        if self.errors.len() > MAX_ERRORS {
+            self.errors.pop_last();
+        }
+    }
+
+    /// Sets a job's count of failures and its delay, and leaves the job where it is.
     pub(crate) fn record_failure(&mut self, offset: u64, failures: u32, delay: Duration) {
         self.backlog.update(offset, |job| job.failures = failures);
         self.batch().failed.push((offset, failures));
@@ -333,7 +376,9 @@ impl Dispatcher {
     fn delay(&mut self, offset: u64, delay: Duration) {
         // Both times are rounded down.
         let due = millis(delay).saturating_add(self.now + 2);
-        self.backlog.update(offset, |job| job.due = due);
+        // A worker may repeat an old end to a new leader, which must not shorten a later delay.
+        self.backlog
+            .update(offset, |job| job.due = job.due.max(due));
     }
 
     fn finish_late(&mut self, offset: u64) {
@@ -359,11 +404,20 @@ impl Dispatcher {
             !was_held || self.backlog.place_of(offset) == Some(Place::Held),
             "job {offset} was free for others while a worker held it"
         );
-        if worker
+        let was_tried = worker
             .trial
             .take_if(|trial| trial.offset == offset)
-            .is_some()
+            .is_some();
+        if was_tried || worker.suspects.remove(&offset).is_some() {
+            self.backlog.pool.extend(std::mem::take(&mut self.suspects));
+        }
+        if was_held
+            && let Some(lane) = self.backlog.note_end(offset)
+            && worker.per_key.is_some()
         {
+            self.backlog.offer_head(lane, self.now);
+        }
+        if was_tried {
             // This takes back the failure that was stored in advance.
             let failed = self
                 .backlog
@@ -371,7 +425,6 @@ impl Dispatcher {
                 .get(&offset)
                 .map(|job| (offset, job.failures));
             self.batch().failed.extend(failed);
-            self.backlog.pool.extend(std::mem::take(&mut self.suspects));
         }
         was_held
     }
@@ -404,6 +457,12 @@ impl Dispatcher {
         let unsent = self.workers.get_mut(&id).map(WorkerView::take_unsent);
         for offset in unsent.unwrap_or_default() {
             self.take_back(id, offset);
+        }
+    }
+
+    fn take_all_unsent(&mut self) {
+        for id in Vec::from_iter(self.workers.keys().copied()) {
+            self.take_unsent(id);
         }
     }
 
@@ -448,15 +507,21 @@ impl Dispatcher {
         self.set_state(id, Presence::Gone, Demand::default());
         let worker = &self.workers[&id];
         let tried = worker.trial.map(|trial| trial.offset);
-        for offset in worker.held.clone() {
-            self.backlog.update(offset, |job| {
-                job.deaths = job.deaths.saturating_add(1);
-                // Only a job on trial is blamed for the death, and uses up a try.
-                if tried == Some(offset) {
-                    job.deaths = SUSPICIOUS;
-                    job.failures = job.failures.saturating_add(1);
+        let held = worker.held.clone();
+        for &offset in &held {
+            let mut before = self.suspicions.get(&offset).copied();
+            if tried == Some(offset) {
+                before = before
+                    .filter(|known| known.needs_trial())
+                    .or(Some(Suspicion::Alone));
+                // Only a job that ran alone in its trial is blamed for the death, and uses up a try.
+                if held.len() == 1 {
+                    self.backlog
+                        .update(offset, |job| job.failures = job.failures.saturating_add(1));
                 }
-            });
+            }
+            self.suspicions
+                .insert(offset, Suspicion::after_death(before, held.len()));
             self.take_back(id, offset);
         }
         debug_assert!(
@@ -560,18 +625,21 @@ impl Dispatcher {
 
     /// Gives the due jobs to workers with room, oldest first.
     pub(crate) fn dispatch(&mut self) {
-        if self.awaits_workers() {
+        if self.is_paused || self.awaits_workers() {
             return;
         }
         for worker in self.workers.values_mut() {
             worker.advance_trial(self.now, self.stored_batches);
         }
-        let has_sound_worker = self.workers.values().any(WorkerView::is_sound);
+        let throttles = self
+            .workers
+            .values()
+            .any(|worker| worker.can_relieve(self.now));
         while !(self.is_singly() && self.has_trial()) {
             let with_room = self
                 .workers
                 .values_mut()
-                .filter(|worker| worker.has_room(self.now, has_sound_worker));
+                .filter(|worker| worker.has_room(self.now, throttles));
             let next_of =
                 |worker: &WorkerView| worker.queue.first().copied().unwrap_or((true, u64::MAX));
             let Some(worker) = with_room.min_by_key(|worker| next_of(worker)) else {
@@ -583,16 +651,17 @@ impl Dispatcher {
                 && (false, offset) < next_of(worker)
             {
                 pool.pop_first();
-                self.route(offset, has_sound_worker, true);
+                self.route(offset, throttles, true);
             } else if let Some((_, offset)) = worker.queue.pop_first() {
-                self.route(offset, has_sound_worker, false);
+                self.route(offset, throttles, false);
             } else {
                 return;
             }
         }
     }
 
-    fn route(&mut self, offset: u64, has_sound_worker: bool, may_yield: bool) {
+    /// With `throttles`, a sick worker gets few jobs. With `may_yield`, a job of a busy key lets other keys pass.
+    fn route(&mut self, offset: u64, throttles: bool, may_yield: bool) {
         debug_assert!(
             !self.awaits_workers(),
             "a worker of an earlier leader may still hold job {offset}"
@@ -601,24 +670,25 @@ impl Dispatcher {
         let Some(job) = self.backlog.ready(offset, now) else {
             return;
         };
-        // Too many dead letters pause a queue. Requeued letters still run, because they can end the pause.
-        if self.is_paused && job.origin != Origin::Letter {
+        // Too many dead letters pause a queue. Requeued letters and copies still run, because they need no further room.
+        if self.has_too_many_letters && job.origin != Origin::Letter {
             return;
         }
         debug_assert!(
             !self.has_holder(offset),
             "job {offset} would go to a second worker"
         );
-        let is_suspect = job.deaths >= SUSPICIOUS || self.is_singly();
-        if is_suspect && job.failures >= self.tries {
+        let suspicion = self.suspicion_of(offset);
+        let needs_trial = suspicion.is_some_and(Suspicion::needs_trial);
+        if needs_trial && job.failures >= self.tries {
             return self.bury(offset, &AbandonReason::WorkerDied.to_string());
         }
         let hold = self.backlog.hold_of(&job);
         let id = match hold {
             // The end of the hold offers the job again.
-            Some(_) if is_suspect => return,
+            Some(_) if needs_trial => return,
             Some(hold) => Some(hold.worker),
-            None => self.choose(offset, &job, is_suspect, has_sound_worker),
+            None => self.choose(offset, &job, suspicion, throttles),
         };
         let Some(id) = id else {
             self.unreadable.insert(offset);
@@ -627,14 +697,21 @@ impl Dispatcher {
             }
             return;
         };
-        let must_wait = is_suspect && self.has_trial();
+        let must_wait = needs_trial && self.has_trial();
         let worker = self.workers.get_mut(&id);
         let Some(worker) = worker.filter(|worker| !worker.unreadable.contains(&offset)) else {
             return;
         };
-        let has_room = worker.has_room(now, has_sound_worker);
+        // The end of one of those jobs offers this job again.
+        if hold
+            .zip(worker.per_key)
+            .is_some_and(|(hold, limit)| hold.unended >= limit.max(1))
+        {
+            return;
+        }
+        let has_room = worker.has_room(now, throttles) && worker.admits(suspicion);
         let is_busy = hold.is_some_and(|hold| hold.jobs >= BUSY_KEY);
-        if is_suspect && (must_wait || !has_room || worker.trial.is_some()) {
+        if suspicion.is_some() && (must_wait || !has_room) {
             self.suspects.insert(offset);
         } else if !has_room || (is_busy && may_yield) {
             worker.queue.insert((is_busy, offset));
@@ -644,20 +721,46 @@ impl Dispatcher {
                 self.backlog.timers.insert((again, offset));
             }
         } else {
-            worker.held.insert(offset);
-            self.backlog.hold(offset, id, now);
-            self.first_delivery.get_or_insert((now, offset));
-            if !is_suspect || id == RELAY {
-                return worker.unsent.push_back(offset);
+            self.assign(id, offset, job.failures, suspicion);
+        }
+    }
+
+    fn assign(&mut self, id: u64, offset: u64, failures: u32, suspicion: Option<Suspicion>) {
+        let now = self.now;
+        let Some(worker) = self.workers.get_mut(&id) else {
+            return;
+        };
+        worker.held.insert(offset);
+        self.backlog.hold(offset, id, now);
+        self.first_delivery.get_or_insert((now, offset));
+        // The relay's feed watches its own workers.
+        match suspicion.filter(|_| id != RELAY) {
+            None | Some(Suspicion::Noted) => worker.unsent.push_back(offset),
+            Some(Suspicion::Among(size)) => {
+                worker.add_suspect(offset, size, now);
+                worker.unsent.push_back(offset);
             }
-            worker.trial = Some(Trial {
-                offset,
-                batch: self.taken_batches + 1,
-                since: now,
-                has_begun: false,
-            });
-            // Store the failure in advance, because the job may kill this leader together with the worker.
-            self.batch().failed.push((offset, job.failures + 1));
+            Some(Suspicion::Alone | Suspicion::Isolated) => {
+                worker.trial = Some(Trial {
+                    offset,
+                    batch: self.taken_batches + 1,
+                    since: now,
+                    has_begun: false,
+                    is_isolated: suspicion == Some(Suspicion::Isolated),
+                });
+                // Store the failure in advance, because the job may kill this leader together with the worker.
+                self.batch().failed.push((offset, failures + 1));
+            }
+        }
+    }
+
+    /// Returns `None` for a job that runs as usual.
+    fn suspicion_of(&self, offset: u64) -> Option<Suspicion> {
+        match self.suspicions.get(&offset).copied() {
+            Some(Suspicion::Isolated) => Some(Suspicion::Isolated),
+            _ if self.is_singly() => Some(Suspicion::Alone),
+            None | Some(Suspicion::Noted) => None,
+            suspicion => suspicion,
         }
     }
 
@@ -666,10 +769,13 @@ impl Dispatcher {
         &self,
         offset: u64,
         job: &Job,
-        is_suspect: bool,
-        has_sound_worker: bool,
+        suspicion: Option<Suspicion>,
+        throttles: bool,
     ) -> Option<u64> {
         let is_patient = job.failures > 0 && self.now < job.due.saturating_add(PATIENCE);
+        // A sick worker may be broken, so it must not use up the retries while a sound worker exists, however busy.
+        let throttles =
+            throttles || (job.failures > 0 && self.workers.values().any(WorkerView::is_sound));
         let workers = self.workers.iter();
         let able = workers
             .filter(|(_, worker)| worker.is_present() && !worker.unreadable.contains(&offset));
@@ -677,10 +783,10 @@ impl Dispatcher {
             let is_promising =
                 job.failures == 0 || !(worker.is_sick() || worker.failed.contains(&offset));
             // Rendezvous hashing keeps a key at one worker, while that worker has room.
-            let lane = job.lane.filter(|_| !job.is_moving && !is_suspect);
+            let lane = job.lane.filter(|_| !job.is_moving && suspicion.is_none());
             (
                 is_patient && is_promising,
-                worker.has_room(self.now, has_sound_worker),
+                worker.has_room(self.now, throttles) && worker.admits(suspicion),
                 is_promising,
                 lane.map(|lane| wire::mix(wire::mix(0, lane.get()), **id)),
                 Reverse(worker.held.len()),
@@ -717,7 +823,7 @@ impl Dispatcher {
 
     fn is_singly(&self) -> bool {
         self.has_absentee
-            && self.takeovers >= u32::from(SUSPICIOUS)
+            && self.takeovers >= SUSPICIOUS
             && self
                 .first_delivery
                 .is_none_or(|(at, _)| self.now < at + SINGLY)
@@ -744,6 +850,22 @@ impl Dispatcher {
         if let Some(lane) = self.backlog.jobs.get(&offset).and_then(|job| job.lane) {
             self.followers.extend(self.backlog.behind(lane, offset));
         }
+    }
+
+    pub(crate) fn has_too_many_letters(&self, share: &Share) -> bool {
+        share.has_too_many_letters(self.max_letters)
+    }
+
+    /// The jobs after this one, through `last`, whose delays end within `time`. Empty unless this job had a delay too.
+    pub(crate) fn retried_soon(&self, offset: u64, last: u64, time: Duration) -> Vec<u64> {
+        let mut jobs = self.backlog.jobs.range(offset..=last.max(offset));
+        if jobs.next().is_none_or(|(_, job)| job.due == 0) {
+            return Vec::new();
+        }
+        let soon = 1..=self.now + millis(time);
+        let retried =
+            jobs.filter(|(_, job)| job.place == Place::Waiting && soon.contains(&job.due));
+        retried.map(|(offset, _)| *offset).collect()
     }
 
     /// Whether a job is known, and no worker can have it.
@@ -803,7 +925,7 @@ impl Dispatcher {
             "a job has moved before its batch was stored"
         );
         self.stored_batches += 1;
-        self.is_paused |= share.is_paused();
+        self.has_too_many_letters |= share.has_too_many_letters(self.max_letters);
         for (id, stamp) in &batch.stamps {
             if let Some(worker) = self.workers.get_mut(id) {
                 worker.stored = *stamp;
@@ -826,6 +948,10 @@ impl Dispatcher {
                 self.finish_late(*offset);
             }
         }
+        if batch.purged.is_some() {
+            self.take_all_unsent();
+            self.review_waiting(share);
+        }
     }
 
     fn forget(&mut self, offset: u64) {
@@ -838,6 +964,9 @@ impl Dispatcher {
         self.unreadable_for.remove(&offset);
         self.followers.remove(&offset);
         self.done_late.remove(&offset);
+        self.dues.remove(&offset);
+        self.suspicions.remove(&offset);
+        self.errors.remove(&offset);
         for worker in self.workers.values_mut() {
             worker.failed.remove(&offset);
             worker.unreadable.remove(&offset);
@@ -872,19 +1001,25 @@ impl Dispatcher {
         {
             self.list(share, &letter.job, Origin::Letter);
         }
-        let has_resumed = self.is_paused && !share.is_paused();
-        self.is_paused = share.is_paused();
+        let had_too_many = self.has_too_many_letters;
+        self.has_too_many_letters = share.has_too_many_letters(self.max_letters);
+        let has_resumed = had_too_many && !self.has_too_many_letters;
         let has_missed_jobs = self.missed != share.missed;
         self.missed = share.missed;
-        if !has_missed_jobs && !has_resumed {
-            return;
+        if has_missed_jobs || has_resumed {
+            self.review_waiting(share);
         }
+    }
+
+    /// Forgets the waiting jobs that are no longer open, and offers the others again.
+    fn review_waiting(&mut self, share: &Share) {
+        self.dues.retain(|offset, _| share.is_open(*offset));
         let jobs = self.backlog.jobs.iter();
         let waiting = jobs.filter(|(_, job)| job.place == Place::Waiting);
         for offset in Vec::from_iter(waiting.map(|(offset, _)| *offset)) {
             if !share.is_open(offset) {
                 self.forget(offset);
-            } else if has_resumed {
+            } else if !self.unreadable.contains(&offset) {
                 self.backlog.offer(offset, self.now);
             }
         }
@@ -943,7 +1078,8 @@ impl Dispatcher {
             return;
         };
         // Without workers, a newer worker may be just about to start.
-        if self.is_paused || !self.workers.values().any(WorkerView::is_present) {
+        let is_paused = self.is_paused || self.has_too_many_letters;
+        if is_paused || !self.workers.values().any(WorkerView::is_present) {
             return;
         }
         let passed = (self.now - self.last_sweep).min(PAUSED);
@@ -974,6 +1110,7 @@ impl Dispatcher {
         if is_running
             || report.due + report.held == relayed as u64
             || report.workers == 0
+            || self.is_paused
             || self.awaits_workers()
         {
             self.last_progress = self.now;
@@ -1033,6 +1170,11 @@ impl Dispatcher {
             is_full: self.backlog.jobs.len() >= MAX_JOBS
                 && self.workers.values().any(WorkerView::is_idle),
             is_singly: self.is_singly() && self.first_delivery.is_some(),
+            suspects: self
+                .suspicions
+                .values()
+                .filter(|known| **known != Suspicion::Noted)
+                .count() as u64,
             ..QueueReport::default()
         };
         for (id, worker) in self.workers.iter() {

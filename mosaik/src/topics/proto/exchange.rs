@@ -32,6 +32,14 @@ pub(crate) enum Call {
     Bell { turn: u64, worker: u64 },
     /// Returns whether the topic still has the datums up to this position.
     Continues(TopicPosition),
+    /// Like `Report`, from a worker that runs the jobs of each key one after another. Needs protocol 5.
+    ///
+    /// Such a worker should hold at most `per_key` jobs of one key, because further jobs would only take the room of other keys.
+    ReportOfHandlers {
+        turn: u64,
+        report: Report,
+        per_key: u32,
+    },
 }
 
 /// One leader's time at one queue.
@@ -124,9 +132,33 @@ pub(crate) enum End {
         failures: u32,
         reason: String,
     },
+    /// Like `Postponed`, without using up the try. This end and the next need protocol 5.
+    Snoozed(Duration),
+    /// Like `Failed`, with the text of the application's error.
+    Errored(Duration, String),
 }
 
 impl End {
+    /// Replaces this end with the nearest one that a leader of mosaik 0.1.4 knows.
+    pub(crate) fn fit_old_leader(&mut self) {
+        match *self {
+            Self::Snoozed(delay) => *self = Self::Postponed(delay),
+            Self::Errored(delay, _) => *self = Self::Failed(delay),
+            _ => {}
+        }
+    }
+
+    /// For an end that delays its job: the job's failures afterwards, and the delay.
+    pub(super) fn retry(&self, job: Try) -> Option<(u32, Duration)> {
+        match *self {
+            Self::Failed(delay) | Self::Errored(delay, _) | Self::Postponed(delay) => {
+                Some((job.failures.saturating_add(1), delay))
+            }
+            Self::Snoozed(delay) => Some((job.failures, delay)),
+            _ => None,
+        }
+    }
+
     /// Whether the job must run again before the later jobs of its key.
     pub(super) fn is_setback(&self) -> bool {
         !matches!(self, Self::Done | Self::DoneLate | Self::Dead { .. })

@@ -2,11 +2,13 @@
 //!
 //! `exchange` has the messages, and explains the leases. `worker_jobs` is the worker's side. `dispatcher` is the leader's side, with the
 //! open jobs in `backlog`, its view of each worker in `worker_view`, and its unstored results in `batch`.
+//! `orders` has the requests of operators.
 
 mod backlog;
 pub(super) mod batch;
 pub(super) mod dispatcher;
 pub(super) mod exchange;
+pub(super) mod orders;
 #[cfg(test)]
 mod tests;
 pub(super) mod worker_jobs;

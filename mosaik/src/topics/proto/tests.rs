@@ -11,9 +11,11 @@ use super::{
 use crate::{
     groups::Ctx,
     streams::{Key, Outcome, Terms},
+    topics::queue_options::QueueOptions,
     topics::state::{
         legacy::Notes,
         log::{Command as _, Log},
+        queue_upkeep::{QueueChange, QueueUpkeep},
         share::{Share, StoredJob},
         upkeep::Upkeep,
     },
@@ -21,7 +23,7 @@ use crate::{
 
 const SHARE: &str = "mail";
 const SECOND: Duration = Duration::from_secs(1);
-const BURY_AFTER: Duration = Duration::from_secs(10);
+const BURY_AFTER_MILLIS: u64 = 10_000;
 
 struct Scene {
     log: Log,
@@ -59,7 +61,8 @@ impl Scene {
     fn change_leader(&mut self) {
         let share = &self.log.shares[SHARE];
         let (notes, delays) = Notes::read(share, self.now.as_millis() as u64);
-        self.dispatcher = Dispatcher::new(share, &notes.workers(), &delays, Some(BURY_AFTER));
+        let options = QueueOptions::declared(&[], Some(BURY_AFTER_MILLIS), [None; 4]);
+        self.dispatcher = Dispatcher::new(share, &notes.workers(), &delays, &options, false);
         self.dispatcher.add(share, &self.jobs);
         self.notes = notes;
         self.turn_began = self.now;
@@ -68,7 +71,11 @@ impl Scene {
     fn commit(&mut self) {
         self.dispatcher.dispatch();
         while let Some(batch) = self.dispatcher.take_batch() {
-            let results = batch.results(&mut self.notes, self.now.as_millis() as u64);
+            let results = batch.results(
+                &self.log.shares[SHARE],
+                &mut self.notes,
+                self.now.as_millis() as u64,
+            );
             assert!(Upkeep::Settle(SHARE.into(), 0, results).apply(&mut self.log, &Ctx::example()));
             self.dispatcher.stored(&self.log.shares[SHARE], &batch);
             self.dispatcher.dispatch();
@@ -76,11 +83,15 @@ impl Scene {
     }
 
     fn join(&mut self, id: u64, prefetch: u32) -> WorkerJobs {
+        self.join_with(id, prefetch, None)
+    }
+
+    fn join_with(&mut self, id: u64, prefetch: u32, concurrency: Option<u32>) -> WorkerJobs {
         let terms = Terms {
             prefetch,
             ..Terms::DEFAULT
         };
-        let mut worker = WorkerJobs::new(id, terms, Duration::ZERO);
+        let mut worker = WorkerJobs::new(id, terms, Duration::ZERO, concurrency);
         assert!(worker.take(self.now).is_none());
         assert!(self.exchange(&mut worker, true));
         worker
@@ -91,7 +102,11 @@ impl Scene {
         let mut report = worker.report(is_greeting, self.now);
         report.confine(self.log.end.offset);
         let stamp = report.stamp;
-        if self.dispatcher.receive(&self.log.shares[SHARE], report) > 0 {
+        if self
+            .dispatcher
+            .receive(&self.log.shares[SHARE], report, worker.per_key())
+            > 0
+        {
             self.commit();
         }
         self.dispatcher.dispatch();
@@ -112,6 +127,16 @@ impl Scene {
             self.commit();
             assert!(self.exchange(worker, false));
         }
+    }
+
+    fn upkeep(&mut self, change: QueueChange) {
+        let name = SHARE.into();
+        QueueUpkeep {
+            name,
+            id: 0,
+            change,
+        }
+        .apply(&mut self.log, &Ctx::example());
     }
 
     /// Starts all jobs that a worker can get now, and returns their offsets.
@@ -165,9 +190,9 @@ fn results_reach_the_next_leader_and_count_once() {
         let mut scene = Scene::new("---");
         let mut worker = scene.join(1, 8);
         assert_eq!(scene.start(&mut worker), [1, 2, 3]);
-        worker.acknowledge(1, 1);
+        worker.acknowledge(1, 1, scene.now);
         worker.end(2, Outcome::Dropped);
-        worker.acknowledge(3, 3);
+        worker.acknowledge(3, 3, scene.now);
         assert!(scene.exchange(&mut worker, false));
         if is_stored {
             scene.commit();
@@ -186,7 +211,7 @@ fn key_moves_only_after_its_results_are_stored() {
     let mut first = scene.join(1, 3);
     assert_eq!(scene.start(&mut first), [1, 2, 3]);
     let mut second = scene.join(2, 8);
-    first.acknowledge(1, 1);
+    first.acknowledge(1, 1, scene.now);
     first.end(2, Outcome::Unseen);
     first.drain();
     assert!(scene.exchange(&mut first, false));
@@ -241,7 +266,7 @@ fn unreadable_job_blocks_only_its_key() {
     assert_eq!(scene.start(&mut old), [1]);
     old.end(1, Outcome::Unreadable);
     assert_eq!(scene.start(&mut old), [3]);
-    old.acknowledge(2, 3);
+    old.acknowledge(2, 3, scene.now);
     scene.pass(2, &mut old);
     assert_eq!(scene.dispatcher.unreadable(), [1]);
     let mut new = scene.join(2, 8);
@@ -273,7 +298,7 @@ fn late_acknowledgement_prevents_the_next_try() {
     assert_eq!(scene.start(&mut worker), [1]);
     worker.end(1, Outcome::TimedOut);
     scene.pass(2, &mut worker);
-    worker.acknowledge(1, 1);
+    worker.acknowledge(1, 1, scene.now);
     scene.pass(2, &mut worker);
     assert!(scene.start(&mut worker).is_empty());
     assert!(scene.log.shares[SHARE].is_finished(1));
@@ -305,7 +330,7 @@ fn try_beyond_the_end_finishes_no_later_job() {
     worker.drain();
     assert!(scene.exchange(&mut worker, true));
     scene.log.end.offset = 1;
-    worker.acknowledge(1, 1);
+    worker.acknowledge(1, 1, scene.now);
     assert!(!scene.exchange(&mut worker, false));
     assert!(scene.log.shares[SHARE].is_open(1));
 }
@@ -330,4 +355,150 @@ fn postponed_jobs_fit_into_their_memory() {
         assert!((BUDGET / 2..=BUDGET).contains(&bytes), "{bytes}");
         scene.change_leader();
     }
+}
+
+#[test]
+fn each_death_halves_the_suspects() {
+    let mut scene = Scene::new(&"-".repeat(8));
+    let mut worker = scene.join(1, 8);
+    for (id, jobs) in (2..).zip([8, 8, 4, 2, 1]) {
+        assert_eq!(scene.start(&mut worker), Vec::from_iter(1..=jobs));
+        // Only the trial stores a failure, in advance.
+        assert_eq!(scene.log.shares[SHARE].failures.contains_key(&1), jobs == 1);
+        worker = scene.join(id, 8);
+        scene.pass(9, &mut worker);
+    }
+}
+
+#[test]
+fn death_in_company_blames_no_suspect() {
+    let mut scene = Scene::new("-");
+    let mut worker = scene.join(1, 8);
+    for id in 2..=3 {
+        assert_eq!(scene.start(&mut worker), [1]);
+        worker = scene.join(id, 8);
+        scene.pass(9, &mut worker);
+    }
+    assert_eq!(scene.start(&mut worker), [1]);
+
+    // The trial takes long, so a further job joins it.
+    scene.jobs = Scene::new("--").jobs;
+    scene.log.end.offset = 2;
+    scene.dispatcher.add(&scene.log.shares[SHARE], &scene.jobs);
+    scene.pass(6, &mut worker);
+    assert_eq!(scene.start(&mut worker), [2]);
+    for (id, failures) in [(4, 0), (5, 1)] {
+        worker = scene.join(id, 8);
+        scene.pass(9, &mut worker);
+        assert_eq!(scene.start(&mut worker), [1]);
+        let facts = scene
+            .dispatcher
+            .describe(&scene.log.shares[SHARE], 1, 1, None, 1);
+        assert_eq!(facts[0].failures, failures);
+        scene.pass(20, &mut worker);
+        assert!(scene.start(&mut worker).is_empty());
+    }
+}
+
+#[test]
+fn handlers_start_one_job_of_each_key() {
+    let mut scene = Scene::new("aab-");
+    let mut worker = scene.join_with(1, 8, Some(4));
+    assert_eq!(scene.start(&mut worker), [1, 3, 4]);
+    worker.acknowledge(1, 1, scene.now);
+    assert_eq!(scene.start(&mut worker), [2]);
+}
+
+#[test]
+fn snooze_outlasts_leaders_and_uses_no_try() {
+    for is_stored in [false, true] {
+        let mut scene = Scene::new("aa");
+        let mut worker = scene.join(1, 8);
+        assert_eq!(scene.start(&mut worker), [1, 2]);
+        worker.end(1, Outcome::Snoozed(20 * SECOND));
+        worker.end(2, Outcome::Unseen);
+        if is_stored {
+            scene.pass(3, &mut worker);
+        }
+        scene.change_leader();
+        assert!(scene.exchange(&mut worker, true));
+        scene.pass(17, &mut worker);
+        assert!(scene.start(&mut worker).is_empty());
+        scene.pass(4, &mut worker);
+        assert_eq!(scene.start(&mut worker), [1, 2]);
+        assert_eq!(scene.log.shares[SHARE].failures[&1], 0);
+    }
+}
+
+#[test]
+fn run_now_clears_the_stored_delay() {
+    let mut scene = Scene::new("a");
+    let mut worker = scene.join(1, 1);
+    assert_eq!(scene.start(&mut worker), [1]);
+    assert!(
+        scene
+            .dispatcher
+            .run_now(&scene.log.shares[SHARE], &[1])
+            .is_err()
+    );
+    worker.end(1, Outcome::RetryAfter(3600 * SECOND));
+    scene.pass(3, &mut worker);
+    assert_eq!(
+        scene.dispatcher.run_now(&scene.log.shares[SHARE], &[1]),
+        Ok(1)
+    );
+    scene.commit();
+    scene.change_leader();
+    assert!(scene.exchange(&mut worker, true));
+    assert_eq!(scene.start(&mut worker), [1]);
+}
+
+#[test]
+fn copies_skip_finished_jobs_and_keep_the_order() {
+    let mut scene = Scene::new("a-aa");
+    let mut worker = scene.join(1, 2);
+    assert_eq!(scene.start(&mut worker), [1, 2]);
+    worker.acknowledge(2, 2, scene.now);
+    worker.drain();
+    worker.give_up();
+    assert!(!scene.exchange(&mut worker, false));
+
+    // Job 4 must not be copied before job 3.
+    let copies = [0, 1, 3].map(|index| scene.jobs[index].clone());
+    scene.upkeep(QueueChange::Copy(copies.into()));
+    let share = &scene.log.shares[SHARE];
+    assert_eq!(Vec::from_iter(share.queued.iter().copied()), [1]);
+    assert_eq!(share.finished_from(0), 2);
+    assert_eq!(Vec::from_iter(share.open_jobs(1, 4)), [1, 3, 4]);
+    scene.change_leader();
+    let mut worker = scene.join(2, 8);
+    assert_eq!(scene.start(&mut worker), [1, 3, 4]);
+}
+
+#[test]
+fn compaction_keeps_only_pending_delays() {
+    const YEARS: Duration = Duration::from_secs(100 * 365 * 86_400);
+    let mut scene = Scene::new(&"-".repeat(100));
+    let mut worker = scene.join(1, 100);
+    assert_eq!(scene.start(&mut worker).len(), 100);
+    for number in 1..100 {
+        worker.end(number, Outcome::Snoozed(SECOND));
+    }
+    worker.end(100, Outcome::Snoozed(YEARS));
+    scene.pass(4, &mut worker);
+    for (number, offset) in (101..).zip(scene.start(&mut worker)) {
+        worker.acknowledge(number, offset, scene.now);
+    }
+    scene.pass(2, &mut worker);
+    scene.upkeep(QueueChange::CompactDues);
+
+    // One job, one worker of two words, and one due time of three.
+    let share = &scene.log.shares[SHARE];
+    assert_eq!(share.failures.len(), 6);
+    let (notes, delays) = Notes::read(share, 0);
+    assert_eq!(notes.workers(), [1]);
+    assert!(
+        matches!(delays[..], [(100, delay)] if delay >= YEARS),
+        "{delays:?}"
+    );
 }

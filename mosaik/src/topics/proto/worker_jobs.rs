@@ -1,11 +1,15 @@
 //! A worker's jobs, its lease, and the results that no leader has stored yet. All times are on the worker's monotonic clock.
+//!
+//! A worker fetches jobs before the application asks for them, so that quick jobs wait for no round trip. But behind a slow job,
+//! these *unseen* jobs would only wait, so they go back to the leader. The worker then asks only for jobs that it can start,
+//! and looks one job further ahead after each quick job. So on average, no job crosses the network more than twice.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
-use super::exchange::{Answer, Demand, End, Greeting, LEASE, Report, Try};
+use super::exchange::{Answer, Demand, End, Greeting, LEASE, Lane, Report, Try};
 use crate::{
     streams::{AbandonReason, Outcome, Terms, retry_delay},
     topics::state::share::StoredJob,
@@ -19,6 +23,8 @@ const RENEW: Duration = Duration::from_secs(1);
 const STALE: Duration = Duration::from_secs(4);
 /// If the application asks for no job within this time, the unseen jobs go back.
 const BUSY: Duration = Duration::from_millis(500);
+/// A job that takes less than this time lets the worker look further ahead.
+const QUICK: Duration = Duration::from_millis(250);
 /// After this time, an unseen job goes to an idle worker.
 const HOARDED: Duration = Duration::from_millis(250);
 /// A worker takes no more jobs while its unseen jobs have this size: 2 MiB.
@@ -37,6 +43,8 @@ pub(crate) enum Urgency {
 pub(crate) struct WorkerJobs {
     terms: Terms,
     first_delay: Duration,
+    /// The number of handlers, if the application has called `run`.
+    concurrency: Option<u32>,
     pub(crate) id: u64,
     /// The start of the lease. `None` until the first answer.
     granted: Option<Duration>,
@@ -49,6 +57,10 @@ pub(crate) struct WorkerJobs {
     unseen_bytes: usize,
     /// The jobs of the application by their numbers, each with the start of its time-out.
     running: BTreeMap<u64, (Try, Duration)>,
+    /// With handlers, the key of each running job, and that job's start. Later jobs of the key stay unseen.
+    busy_keys: BTreeMap<Lane, Duration>,
+    /// The number of jobs that the worker asks for beyond those that it can start.
+    lookahead: u32,
     taken: u64,
     /// The jobs through this number belong to another history.
     foreign: u64,
@@ -57,6 +69,8 @@ pub(crate) struct WorkerJobs {
     unstored: VecDeque<(Duration, Vec<(Try, End)>)>,
     /// The application's last request for a job. `None` while it is busy.
     asked: Option<Duration>,
+    /// Whether that request has found no job.
+    is_waiting: bool,
     is_draining: bool,
 }
 
@@ -68,10 +82,16 @@ struct Unseen {
 }
 
 impl WorkerJobs {
-    pub(crate) fn new(id: u64, terms: Terms, first_delay: Duration) -> Self {
+    pub(crate) fn new(
+        id: u64,
+        terms: Terms,
+        first_delay: Duration,
+        concurrency: Option<u32>,
+    ) -> Self {
         Self {
             terms,
             first_delay,
+            concurrency,
             id,
             granted: None,
             stamp: Duration::ZERO,
@@ -80,32 +100,75 @@ impl WorkerJobs {
             unseen: VecDeque::new(),
             unseen_bytes: 0,
             running: BTreeMap::new(),
+            busy_keys: BTreeMap::new(),
+            lookahead: terms.prefetch,
             taken: 0,
             foreign: 0,
             unreported: Vec::new(),
             unstored: VecDeque::new(),
             asked: None,
+            is_waiting: false,
             is_draining: false,
         }
     }
 
     /// Starts the next job. Returns its number, its datum and its failures.
     pub(crate) fn take(&mut self, now: Duration) -> Option<(u64, StoredJob, u32)> {
-        self.asked = Some(now);
+        let before = self.asked.replace(now);
+        // In a loop around `recv`, the time between two requests is the time of a job.
+        if !self.has_handlers()
+            && !self.is_waiting
+            && let Some(taken_at) = before
+        {
+            self.count_job_time(now.saturating_sub(taken_at));
+        }
+        self.is_waiting = true;
         if self.lease_age(now) >= STALE {
             return None;
         }
-        let Unseen { stored, job, .. } = self.unseen.pop_front()?;
+        let Unseen { stored, job, .. } = self.unseen.remove(self.next_unseen()?)?;
+        self.is_waiting = false;
         self.unseen_bytes -= stored.payload.len();
         self.taken += 1;
         self.running.insert(self.taken, (job, now));
+        if let Some(lane) = job.lane.filter(|_| self.has_handlers()) {
+            self.busy_keys.insert(lane, now);
+        }
         Some((self.taken, stored, job.failures))
+    }
+
+    /// The index of the first unseen job that can start.
+    fn next_unseen(&self) -> Option<usize> {
+        let is_free = |lane: Lane| !self.busy_keys.contains_key(&lane);
+        self.unseen
+            .iter()
+            .position(|unseen| unseen.job.lane.is_none_or(is_free))
+    }
+
+    fn count_job_time(&mut self, time: Duration) {
+        if time < QUICK && self.lookahead < self.terms.prefetch {
+            self.lookahead += 1;
+        }
+    }
+
+    /// Removes a running job, and returns it with the start of its time-out.
+    fn stop(&mut self, number: u64) -> Option<(Try, Duration)> {
+        let (job, since) = self.running.remove(&number)?;
+        if let Some(lane) = job.lane {
+            self.busy_keys.remove(&lane);
+        }
+        Some((job, since))
+    }
+
+    /// Whether a try goes on under a lease, so that no other worker has its job or its key.
+    pub(crate) fn is_leased(&self, number: u64, now: Duration) -> bool {
+        self.lease_age(now) < LEASE - DRIFT && self.running.contains_key(&number)
     }
 
     /// Starts a job's time-out again. Returns `false` if its try has ended.
     pub(crate) fn renew(&mut self, number: u64, now: Duration) -> bool {
         // The application gives the job up on this answer, so the try ends even if a leader renews the lease.
-        if self.lease_age(now) >= LEASE - DRIFT {
+        if !self.is_leased(number, now) {
             self.end(number, Outcome::Unseen);
         }
         let Some((_, since)) = self.running.get_mut(&number) else {
@@ -115,9 +178,12 @@ impl WorkerJobs {
         true
     }
 
-    pub(crate) fn acknowledge(&mut self, number: u64, offset: u64) {
-        if let Some((job, _)) = self.running.remove(&number) {
+    pub(crate) fn acknowledge(&mut self, number: u64, offset: u64, now: Duration) {
+        if let Some((job, since)) = self.stop(number) {
             self.unreported.push((job, End::Done));
+            if self.has_handlers() {
+                self.count_job_time(now.saturating_sub(since));
+            }
         } else if number > self.foreign {
             // The try has ended already, for example by a time-out. The result can still spare a repetition.
             let job = Try {
@@ -131,7 +197,7 @@ impl WorkerJobs {
     }
 
     pub(crate) fn end(&mut self, number: u64, outcome: Outcome) {
-        let Some((job, _)) = self.running.remove(&number) else {
+        let Some((job, _)) = self.stop(number) else {
             return;
         };
         let failures = job.failures.saturating_add(1);
@@ -144,6 +210,12 @@ impl WorkerJobs {
             Outcome::Unseen | Outcome::Fenced => End::Returned,
             Outcome::Unreadable => End::Unreadable,
             Outcome::Rejected(why) => dead(job.failures, AbandonReason::Rejected(why)),
+            Outcome::Snoozed(delay) => End::Snoozed(delay),
+            Outcome::Error(text) if is_last => End::Dead {
+                failures,
+                reason: format!("{}: {text}", AbandonReason::Failed),
+            },
+            Outcome::Error(text) => End::Errored(retry_delay(self.first_delay, failures), text),
             Outcome::TimedOut if is_last => dead(failures, AbandonReason::TimedOut),
             _ if is_last => dead(failures, AbandonReason::Failed),
             Outcome::RetryAfter(delay) => End::Postponed(delay),
@@ -182,14 +254,29 @@ impl WorkerJobs {
         for number in &late {
             self.end(*number, Outcome::TimedOut);
         }
-        if let Some(next) = self.unseen.front()
-            && self.lease_age(now) < STALE
-            && now >= next.arrived.max(self.asked.unwrap_or_default()) + BUSY
-        {
+        if self.lease_age(now) < STALE {
+            self.return_stuck_jobs(now);
+        }
+        late.len()
+    }
+
+    /// Hands back the unseen jobs that wait behind slow jobs.
+    fn return_stuck_jobs(&mut self, now: Duration) {
+        let before = self.unseen.len();
+        let next = self.next_unseen().map(|index| self.unseen[index].arrived);
+        if next.is_some_and(|arrived| now >= arrived.max(self.asked.unwrap_or_default()) + BUSY) {
             self.asked = None;
             self.hand_back(|_| true);
         }
-        late.len()
+        let slow = self
+            .busy_keys
+            .iter()
+            .filter(|(_, start)| now >= **start + BUSY);
+        let slow = BTreeSet::from_iter(slow.map(|(lane, _)| *lane));
+        self.hand_back(|unseen| unseen.job.lane.is_some_and(|lane| slow.contains(&lane)));
+        if self.unseen.len() < before {
+            self.lookahead = 0;
+        }
     }
 
     /// Takes no more jobs.
@@ -213,6 +300,7 @@ impl WorkerJobs {
         self.granted = None;
         self.hand_back(|_| true);
         self.running.clear();
+        self.busy_keys.clear();
         // A job with a key must run again, because an earlier job of that key may have been repeated.
         let ends = self.take_all_ends().into_iter();
         let done = ends
@@ -309,6 +397,18 @@ impl WorkerJobs {
         }
     }
 
+    fn has_handlers(&self) -> bool {
+        self.concurrency.is_some()
+    }
+
+    /// With handlers, the most jobs of one key that the worker wants to hold. The busy keys share the lookahead, so that their
+    /// unseen jobs leave room for a job in each handler.
+    pub(crate) fn per_key(&self) -> Option<u32> {
+        let keys = u32::try_from(self.busy_keys.len()).unwrap_or(u32::MAX);
+        self.has_handlers()
+            .then(|| (self.lookahead / keys.max(1)).saturating_add(1))
+    }
+
     pub(crate) fn is_draining(&self) -> bool {
         self.is_draining
     }
@@ -327,12 +427,16 @@ impl WorkerJobs {
 
     fn demand(&self) -> Demand {
         let is_open = self.asked.is_some() && !self.is_draining;
+        let limit = match self.concurrency {
+            Some(handlers) => handlers.saturating_add(self.lookahead),
+            None => {
+                let startable = self.running.len() + usize::from(self.is_waiting);
+                let wanted = startable + self.lookahead as usize;
+                wanted.min(self.terms.prefetch.max(1) as usize) as u32
+            }
+        };
         Demand {
-            limit: if is_open {
-                self.terms.prefetch.max(1)
-            } else {
-                0
-            },
+            limit: if is_open { limit } else { 0 },
             is_sated: self.unseen_bytes >= WINDOW,
         }
     }

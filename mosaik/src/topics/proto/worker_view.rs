@@ -1,19 +1,17 @@
 //! The leader's view of one worker.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
-use super::{backlog::Millis, exchange::Demand};
+use super::{
+    backlog::{Millis, millis},
+    exchange::Demand,
+};
+use crate::streams::{Standing, Suspicion};
 
-/// A worker is sick from this surplus of failed over acknowledged jobs.
-const SICK_FROM: u8 = 4;
-/// The surplus stops growing here, so that a repaired worker recovers soon.
-const MAX_SURPLUS: u8 = 8;
-/// Beside a sound worker, a sick worker gets no job for this time after a failure.
-const REST: Millis = 1_000;
-/// A trial waits this long for the worker's other jobs, and then keeps further jobs away for as long. So no long job stops a queue.
+/// A trial waits this long for the worker's other jobs. A suspect then keeps further jobs away for as long. So no long job stops a queue.
 const TRIAL: Millis = 5_000;
 
 #[derive(Debug, Default)]
@@ -25,6 +23,8 @@ pub(super) struct WorkerView {
     pub(super) stamp: Duration,
     pub(super) stored: Duration,
     pub(super) demand: Demand,
+    /// The most jobs of one key that the worker wants, if it runs them one after another.
+    pub(super) per_key: Option<u32>,
     pub(super) is_running: bool,
     /// Whether the worker will get an answer without a further bell.
     pub(super) is_notified: bool,
@@ -37,8 +37,11 @@ pub(super) struct WorkerView {
     pub(super) failed: BTreeSet<u64>,
     pub(super) unreadable: BTreeSet<u64>,
     pub(super) trial: Option<Trial>,
-    surplus: u8,
-    rests_until: Millis,
+    /// The held suspects that run as a group, each with the greatest size of its group.
+    pub(super) suspects: BTreeMap<u64, u32>,
+    /// Until this time, that size also limits the worker's other jobs.
+    limited_until: Millis,
+    pub(super) standing: Standing,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,6 +65,8 @@ pub(super) struct Trial {
     /// The start of the wait, and then of the try.
     pub(super) since: Millis,
     pub(super) has_begun: bool,
+    /// Whether the trial admits no other job, however long it takes.
+    pub(super) is_isolated: bool,
 }
 
 impl WorkerView {
@@ -74,7 +79,7 @@ impl WorkerView {
     }
 
     pub(super) fn is_sick(&self) -> bool {
-        self.surplus >= SICK_FROM
+        self.standing.is_sick()
     }
 
     pub(super) fn is_sound(&self) -> bool {
@@ -85,12 +90,43 @@ impl WorkerView {
         self.is_sound() && self.held.is_empty()
     }
 
-    pub(super) fn has_room(&self, now: Millis, has_sound_worker: bool) -> bool {
-        let is_rested = self.held.is_empty() && self.rests_until <= now;
+    /// Whether the worker can take another job. With `throttles`, a sick worker takes one at a time, and rests after a failure.
+    pub(super) fn has_room(&self, now: Millis, throttles: bool) -> bool {
+        let is_rested = || self.held.is_empty() && millis(self.standing.rests_until()) <= now;
         self.is_open()
             && self.held.len() < self.demand.limit as usize
-            && (!self.is_sick() || !has_sound_worker || is_rested)
+            && (!self.is_sick() || !throttles || is_rested())
             && !self.is_reserved(now)
+            && (now >= self.limited_until || self.held.len() < self.group_limit() as usize)
+    }
+
+    /// Whether this worker is a reason to throttle a sick one.
+    pub(super) fn can_relieve(&self, now: Millis) -> bool {
+        let has_room = self.has_room(now, false);
+        self.is_open()
+            && self
+                .standing
+                .can_relieve(has_room, Duration::from_millis(now))
+    }
+
+    /// Whether the worker's other suspects leave room for a job with this suspicion.
+    pub(super) fn admits(&self, suspicion: Option<Suspicion>) -> bool {
+        match suspicion {
+            None | Some(Suspicion::Noted) => true,
+            Some(Suspicion::Among(size)) => {
+                self.suspects.len() < size.min(self.group_limit()) as usize
+            }
+            Some(Suspicion::Alone | Suspicion::Isolated) => self.trial.is_none(),
+        }
+    }
+
+    pub(super) fn add_suspect(&mut self, offset: u64, size: u32, now: Millis) {
+        self.suspects.insert(offset, size);
+        self.limited_until = now + TRIAL;
+    }
+
+    fn group_limit(&self) -> u32 {
+        self.suspects.values().copied().min().unwrap_or(u32::MAX)
     }
 
     pub(super) fn has_delivery(&self) -> bool {
@@ -104,14 +140,14 @@ impl WorkerView {
     /// Whether a trial keeps other jobs away.
     pub(super) fn is_reserved(&self, now: Millis) -> bool {
         self.trial
-            .is_some_and(|trial| !trial.has_begun || now < trial.since + TRIAL)
+            .is_some_and(|trial| trial.is_isolated || !trial.has_begun || now < trial.since + TRIAL)
     }
 
     pub(super) fn advance_trial(&mut self, now: Millis, stored_batches: u64) {
         if let Some(trial) = &mut self.trial
             && !trial.has_begun
             && trial.batch <= stored_batches
-            && (self.held.len() == 1 || now >= trial.since + TRIAL)
+            && (self.held.len() == 1 || (!trial.is_isolated && now >= trial.since + TRIAL))
         {
             debug_assert!(
                 self.held.contains(&trial.offset),
@@ -128,14 +164,5 @@ impl WorkerView {
         let trial = self.trial.filter(|trial| !trial.has_begun);
         let unsent = self.unsent.drain(..);
         unsent.chain(trial.map(|trial| trial.offset)).collect()
-    }
-
-    pub(super) fn count_success(&mut self) {
-        self.surplus = self.surplus.saturating_sub(1);
-    }
-
-    pub(super) fn count_failure(&mut self, now: Millis) {
-        self.surplus = (self.surplus + 1).min(MAX_SURPLUS);
-        self.rests_until = now + REST;
     }
 }

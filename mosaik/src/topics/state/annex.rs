@@ -1,38 +1,60 @@
 //! The fields that a topic's state gains above format level 4.
 //!
 //! The serde layout of [`Log`] is frozen, because members of all versions compare it. To add a field,
-//! put it into [`Annex`], and change it only in commands that [`LEVELS`] lists. If the field is safe to
-//! forget, clear it in `Application::exported`, so that backups keep the format of version 0.1.4.
+//! put it into [`Annex`], and fill it only in commands that [`LEVELS`] lists. A field must equal its
+//! default whenever the topic does not use the feature, so that backups keep the format of version 0.1.4.
 //! Replicas compare the encoded annex, so it must hold no hash map.
 //!
 //! Once a level is released, its stored form is frozen too. A later field then needs the next level, and
 //! one more arm in [`store`] and in [`load`].
 
-use std::any::Any;
+use std::{any::Any, collections::BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::log::Log;
+use super::{
+    delayed::{AppendDue, Delay, Delayed, DelayedOrder},
+    log::{Command as _, Log},
+    queue_upkeep::QueueUpkeep,
+};
 use crate::{
-    groups::layer::{Level, Levels, StoredAnnex, typed, typed_mut},
+    groups::{
+        layer::{Level, Levels, StoredAnnex, typed, typed_mut},
+        number,
+    },
     wire::{self, DecodeError, EncodeError},
 };
 
 /// The format levels of every durable topic.
 pub(crate) const LEVELS: Levels = Levels {
     highest: Level::V5,
-    commands: &[],
+    commands: &[
+        (number(Delay::NAME), Level::V5),
+        (number(AppendDue::NAME), Level::V5),
+        (number(DelayedOrder::NAME), Level::V5),
+        (number(QueueUpkeep::NAME), Level::V5),
+    ],
     store_annex: store,
     load_annex: load,
 };
 
 /// The fields of level 5. It is empty in each topic at level 4.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Annex {}
+pub(crate) struct Annex {
+    pub(crate) delayed: Delayed,
+    /// The names of the shares that an operator has paused.
+    pub(crate) paused: BTreeSet<String>,
+}
+
+impl Annex {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
 
 fn store(log: &dyn Any) -> Result<Option<StoredAnnex>, EncodeError> {
     let annex = &typed::<Log>(log).annex;
-    if *annex == Annex::default() {
+    if annex.is_empty() {
         return Ok(None);
     }
     Ok(Some(StoredAnnex {

@@ -19,14 +19,16 @@ use crate::{
 const MAX_LAYOUT_BYTES: usize = 1 << 20;
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
+/// A new layout, with the ids of the known layouts that its type can read.
+///
+/// The producer compares the types, because replicas of two versions could judge them differently.
+pub(crate) type Registration = (Layout, Vec<u64>);
+
 /// Adds the datums of a producer or of an outbox. A batch without datums only asks whether the tail has room.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Append {
     pub(crate) layout: u64,
-    /// A new layout, with the ids of the known layouts that its type can read.
-    ///
-    /// The producer compares the types, because replicas of two versions could judge them differently.
-    pub(crate) registration: Option<(Layout, Vec<u64>)>,
+    pub(crate) registration: Option<Registration>,
     pub(crate) records: Bytes,
     /// The keys of `send_once`, by the index of their record.
     pub(crate) once: BTreeMap<u32, Hash>,
@@ -70,6 +72,12 @@ pub(crate) enum Declined {
     /// The layout is new. Lists the known layouts, each with whether the topic still holds datums of it.
     Unregistered(Vec<(Layout, bool)>),
     Invalid(String),
+}
+
+impl Declined {
+    pub(super) fn undeclared() -> Self {
+        Self::Later("the leader has not set the topic's limits yet".into())
+    }
 }
 
 impl Command for Append {
@@ -117,7 +125,7 @@ impl Append {
         block.hash = block.digest();
         let first = block.position(log.end.offset + 1);
         if block.count > 0 {
-            let kept_layouts = self.admit_layout(log)?;
+            let kept_layouts = admit_layout(log, self.layout, self.registration.as_ref())?;
             if !log.trim(0, block.size()) {
                 log.refused_bytes = block.size();
                 let (offset, kind, name) = log.slowest().unwrap_or_default();
@@ -126,10 +134,7 @@ impl Append {
                     offset + 1
                 )));
             }
-            if let Some((kept, (layout, _))) = kept_layouts.zip(self.registration.as_ref()) {
-                log.layouts.retain(|id, _| kept.contains(id));
-                log.layouts.insert(self.layout, (layout.clone(), 0));
-            }
+            register_layout(log, kept_layouts, self.registration.as_ref());
             for (key, offset) in fresh {
                 log.once.insert(key, block.position(offset), log.clock.now);
             }
@@ -187,46 +192,59 @@ impl Append {
             hash: Hash::default(),
         })
     }
+}
 
-    /// Checks a new layout, and returns the layouts that stay beside it. A known layout is not checked again, so old producers
-    /// survive a deployment.
-    fn admit_layout(&self, log: &Log) -> Result<Option<Vec<u64>>, Declined> {
-        if log.layouts.contains_key(&self.layout) {
-            return Ok(None);
-        }
-        let has_letter = |id| {
-            log.shares
-                .values()
-                .flat_map(|share| share.letters.values())
-                .any(|letter| letter.job.layout == id)
-        };
-        let used = log
+/// Checks a new layout, and returns the layouts that stay beside it. A known layout is not checked again, so old producers
+/// survive a deployment.
+pub(super) fn admit_layout(
+    log: &Log,
+    id: u64,
+    registration: Option<&Registration>,
+) -> Result<Option<Vec<u64>>, Declined> {
+    if log.layouts.contains_key(&id) {
+        return Ok(None);
+    }
+    let is_beside_log = |id| {
+        let mut letters = log.shares.values().flat_map(|share| share.letters.values());
+        letters.any(|letter| letter.job.layout == id) || log.annex.delayed.has_layout(id)
+    };
+    let used = log
+        .layouts
+        .iter()
+        .filter(|(id, (_, last))| *last > log.start.offset || is_beside_log(**id));
+    let used: Vec<u64> = used.map(|(id, _)| *id).collect();
+    let is_sound = |(layout, readable): &&Registration| {
+        layout.id() == id && used.iter().all(|id| readable.contains(id))
+    };
+    let Some((layout, readable)) = registration.filter(is_sound) else {
+        let known = log
             .layouts
             .iter()
-            .filter(|(id, (_, last))| *last > log.start.offset || has_letter(**id));
-        let used: Vec<u64> = used.map(|(id, _)| *id).collect();
-        let is_sound = |(layout, readable): &&(Layout, Vec<u64>)| {
-            layout.id() == self.layout && used.iter().all(|id| readable.contains(id))
-        };
-        let Some((layout, readable)) = self.registration.as_ref().filter(is_sound) else {
-            let known = log
-                .layouts
-                .iter()
-                .map(|(id, (layout, _))| (layout.clone(), used.contains(id)));
-            return Err(Declined::Unregistered(known.collect()));
-        };
-        let fits = |ids: &Vec<u64>| {
-            let kept = log.layouts_where(|id| ids.contains(&id));
-            kept.iter()
-                .chain([layout])
-                .map(|layout| layout.schema.len())
-                .sum::<usize>()
-                <= MAX_LAYOUT_BYTES
-        };
-        let kept = [readable.clone(), used].into_iter().find(fits);
-        kept.map(Some).ok_or_else(|| {
-            Declined::Invalid("the schemas of the retained datums exceed 1 MiB".into())
-        })
+            .map(|(id, (layout, _))| (layout.clone(), used.contains(id)));
+        return Err(Declined::Unregistered(known.collect()));
+    };
+    let fits = |ids: &Vec<u64>| {
+        let kept = log.layouts_where(|id| ids.contains(&id));
+        kept.iter()
+            .chain([layout])
+            .map(|layout| layout.schema.len())
+            .sum::<usize>()
+            <= MAX_LAYOUT_BYTES
+    };
+    let kept = [readable.clone(), used].into_iter().find(fits);
+    kept.map(Some)
+        .ok_or_else(|| Declined::Invalid("the schemas of the retained datums exceed 1 MiB".into()))
+}
+
+/// Stores a layout that [`admit_layout`] has found new, and forgets all but the `kept` ones.
+pub(super) fn register_layout(
+    log: &mut Log,
+    kept: Option<Vec<u64>>,
+    registration: Option<&Registration>,
+) {
+    if let Some((kept, (layout, _))) = kept.zip(registration) {
+        log.layouts.retain(|id, _| kept.contains(id));
+        log.layouts.insert(layout.id(), (layout.clone(), 0));
     }
 }
 
@@ -234,7 +252,7 @@ impl Append {
 pub(crate) fn check_pace(log: &Log, has_keys: bool) -> Result<(), Declined> {
     let why = match &log.stall {
         Some(why) => return Err(Declined::Full(why.clone())),
-        None if log.declared.is_none() => "the leader has not set the topic's limits yet",
+        None if log.declared.is_none() => return Err(Declined::undeclared()),
         None if log.is_tail_full() => "the members write their segments too slowly",
         None if has_keys && log.once.is_full() => {
             "the topic holds a million keys of `send_once` that are younger than `remember`"

@@ -2,8 +2,8 @@
 //!
 //! A queue's leader leaves notes for its successors: which workers are registered, and when each failed
 //! job is due again. A note is split into 32-bit words, which are stored in [`Share::failures`] at
-//! offsets that no datum reaches. No command removes such a word, so each note has a slot that a later
-//! note uses again.
+//! offsets that no datum reaches. No command of format level 4 removes such a word, so each note has a slot
+//! that a later note uses again. From level 5 on, [`compact_dues`] frees the slots that a burst has left.
 //!
 //! The notes are stored like this because [`Share`] was already released and could not gain a field:
 //! `mosaik backup` of 0.1.3 cannot read a state that has one more. Members of 0.1.3 store the words like
@@ -13,7 +13,11 @@
 //! level 4 need it for ever. Do not imitate it for new data. A new field of a topic goes into its
 //! [annex](super::annex).
 
-use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, BinaryHeap},
+    time::Duration,
+};
 
 use super::share::Share;
 
@@ -60,6 +64,37 @@ pub(crate) fn mark_complete(origin: Origin, words: &mut Vec<(u64, u32)>) {
     COMPLETE_IN.write(0, origin.0, words);
 }
 
+/// Adds the words that void the due times of these jobs.
+pub(crate) fn void_dues(share: &Share, offsets: &BTreeSet<u64>, words: &mut Vec<(u64, u32)>) {
+    for (slot, note) in DUES.read(share).enumerate() {
+        if offsets.contains(&((note >> TIME_BITS) as u64)) {
+            DUES.write(slot, 0, words);
+        }
+    }
+}
+
+/// Moves the due times after `now` into the first slots, and removes all other slots.
+pub(super) fn compact_dues(share: &mut Share, now: u64) {
+    let mut words = Vec::new();
+    let pending = DUES
+        .read(share)
+        .filter(|note| pending_due(share, *note, now).is_some());
+    for (slot, note) in pending.enumerate() {
+        DUES.write(slot, note, &mut words);
+    }
+    // `DUES` is the last table.
+    drop(share.failures.split_off(&DUES.start));
+    share.failures.extend(words);
+}
+
+/// The offset and the time in a note of `DUES`, unless the note is obsolete at the time `now`.
+fn pending_due(share: &Share, note: u128, now: u64) -> Option<(u64, u64)> {
+    let offset = (note >> TIME_BITS) as u64;
+    let due = note as u64 & MAX_TIME;
+    // A job that is finished or requeued has no count of failures. A snoozed job has one, even if it is zero.
+    (due > now && share.failures.contains_key(&offset)).then_some((offset, due))
+}
+
 /// The use of the slots. Each change adds its words to a list for `Results::failed`.
 #[derive(Debug)]
 pub(crate) struct Notes {
@@ -74,10 +109,7 @@ impl Notes {
         let mut dues = BinaryHeap::new();
         let mut delays = Vec::new();
         for (slot, note) in DUES.read(share).enumerate() {
-            let offset = (note >> TIME_BITS) as u64;
-            let due = note as u64 & MAX_TIME;
-            // A job that is finished or requeued has no failures.
-            if due > now && share.failures.contains_key(&offset) {
+            if let Some((offset, due)) = pending_due(share, note, now) {
                 delays.push((offset, Duration::from_millis(due - now)));
                 dues.push(Reverse((due, slot)));
             } else {
@@ -86,6 +118,11 @@ impl Notes {
         }
         let workers = WORKERS.read(share).map(|id| id as u64).collect();
         (Self { workers, dues }, delays)
+    }
+
+    /// The number of slots for due times, used or not.
+    pub(crate) fn slots(&self) -> usize {
+        self.dues.len()
     }
 
     pub(crate) fn workers(&self) -> Vec<u64> {

@@ -92,6 +92,24 @@ impl Default for Limits {
     }
 }
 
+/// A number of messages beside the log, and the size of their payloads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Capacity {
+    pub(crate) count: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Capacity {
+    /// Whether one more message of this size fits beside the `used` room.
+    pub(crate) fn admits(self, used: Self, len: usize) -> bool {
+        used.count < self.count && used.bytes + len as u64 <= self.bytes
+    }
+
+    pub(crate) fn is_reached_by(self, used: Self) -> bool {
+        used.count >= self.count || used.bytes >= self.bytes
+    }
+}
+
 /// Adds up the time that leaders have measured with their monotonic clocks, so a jump of all wall clocks erases nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AgeClock {

@@ -18,7 +18,10 @@
 //!    blocks that `member/seek.rs` finds in the tail or in a file.
 //! 6. For each queue, `leader/feeder.rs` passes the offset to `proto/dispatcher.rs`, and commits the result. A worker
 //!    (`client/worker_session.rs`) fetches the job from `member/queues.rs`, under a lease (`proto/exchange.rs`).
-//! 7. `Log::trim` drops the segment when an append needs its room, or at a tick of `leader/retention.rs`.
+//! 7. `Log::trim` drops the segment when an append needs its room, or at a tick of `leader/retention.rs`. If only a few
+//!    open jobs need the segment, `leader/copier.rs` has copied them into the state before.
+//!
+//! A delayed message first waits in `state/delayed.rs`, and reaches step 2 when `leader/due.rs` finds it due.
 
 use std::collections::{BTreeMap, VecDeque};
 

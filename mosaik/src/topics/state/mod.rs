@@ -6,12 +6,14 @@ pub(super) mod annex;
 pub(super) mod append;
 pub(super) mod block;
 pub(super) mod consumer;
+pub(super) mod delayed;
 pub(super) mod legacy;
 pub(super) mod limits;
 pub(super) mod log;
 mod once;
 pub(super) mod order;
 pub(super) mod position;
+pub(super) mod queue_upkeep;
 pub(super) mod share;
 pub(super) mod tail;
 #[cfg(test)]

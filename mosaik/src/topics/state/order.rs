@@ -77,6 +77,7 @@ impl Command for Order {
                     .shares
                     .remove(&name)
                     .ok_or_else(|| unknown("share", &name))?;
+                log.annex.paused.remove(&name);
                 if legacy::has_workers(&share) {
                     log.register_lost_at = Some(rt::now());
                 }

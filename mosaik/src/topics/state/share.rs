@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::limits::Capacity;
 use crate::{id::PeerId, streams::Key};
 
-/// A share takes no new jobs while it has this number of dead letters, or of their bytes.
-const MAX_LETTERS: (usize, u64) = (10_000, 16 << 20);
 /// The number of worker nodes that a share remembers. A forgotten node registers again.
 const MAX_WORKERS: usize = 1024;
 
@@ -26,7 +25,7 @@ pub(crate) struct Share {
     pub(crate) failures: BTreeMap<u64, u32>,
     pub(crate) letters: BTreeMap<u64, Letter>,
     letter_bytes: u64,
-    /// The dead letters that an operator has queued again.
+    /// The letters that are open jobs: those that an operator has queued again, and the leader's [copies](Self::keep_copy).
     pub(crate) queued: BTreeSet<u64>,
     /// The number of jobs that were dropped or lost while they were open.
     pub(crate) missed: u64,
@@ -97,8 +96,81 @@ impl Share {
         end.saturating_sub(finished) + self.queued.len() as u64
     }
 
-    pub(crate) fn is_paused(&self) -> bool {
-        self.letters.len() >= MAX_LETTERS.0 || self.letter_bytes >= MAX_LETTERS.1
+    /// The last offset that the share no longer needs, whatever lies before it.
+    pub(crate) fn last_finished(&self) -> u64 {
+        self.finished.values().next_back().copied().unwrap_or(0)
+    }
+
+    /// The offsets from `first` to `last` whose datums the share still needs.
+    pub(crate) fn unfinished(&self, first: u64, last: u64) -> impl Iterator<Item = u64> {
+        let after = |offset: u64| self.finished_from(offset).checked_add(1);
+        let all =
+            std::iter::successors(after(first.saturating_sub(1)), move |offset| after(*offset));
+        all.take_while(move |offset| *offset <= last)
+    }
+
+    /// The offsets of the open jobs from `first` to `last`, in order.
+    pub(crate) fn open_jobs(&self, first: u64, last: u64) -> impl Iterator<Item = u64> {
+        let queued = self.queued.range(first..).copied();
+        let mut queued = queued.take_while(move |offset| *offset <= last).peekable();
+        let mut unfinished = self.unfinished(first, last).peekable();
+        std::iter::from_fn(move || {
+            let next = unfinished.peek().copied().unwrap_or(u64::MAX);
+            queued
+                .next_if(|offset| *offset < next)
+                .or_else(|| unfinished.next())
+        })
+    }
+
+    /// Whether the dead letters have reached their limit, so that the share takes no new jobs. Open jobs do not count.
+    pub(crate) fn has_too_many_letters(&self, limit: Capacity) -> bool {
+        let mut letters = Capacity {
+            count: self.letters.len() as u64,
+            bytes: self.letter_bytes,
+        };
+        if !limit.is_reached_by(letters) {
+            return false;
+        }
+        let queued = self.queued_size();
+        letters.count -= queued.count;
+        letters.bytes -= queued.bytes;
+        limit.is_reached_by(letters)
+    }
+
+    /// The room that the open jobs take among the letters.
+    pub(crate) fn queued_size(&self) -> Capacity {
+        let mut size = Capacity::default();
+        for letter in self
+            .queued
+            .iter()
+            .filter_map(|offset| self.letters.get(offset))
+        {
+            size.count += 1;
+            size.bytes += letter.job.payload.len() as u64;
+        }
+        size
+    }
+
+    /// Keeps a copy of the oldest job that needs its segment. The copy is stored as a requeued letter, which already means
+    /// an open job whose payload lies beside the log. The job keeps its failures and its due time.
+    ///
+    /// Any other job is skipped. If it has finished, it must not run again. And if an earlier job has no copy, a new
+    /// leader could start this job first, although the two may have one key.
+    pub(super) fn keep_copy(&mut self, job: StoredJob, time: u64) {
+        let offset = job.offset;
+        if offset != self.finished_from(0) + 1 {
+            return;
+        }
+        self.queued.insert(offset);
+        self.finish(offset, offset);
+        self.letter_bytes += job.payload.len() as u64;
+        let letter = Letter {
+            job,
+            reason: String::new(),
+            failures: 0,
+            time,
+        };
+        self.letters.insert(offset, letter);
     }
 
     pub(super) fn acknowledge(&mut self, first: u64, last: u64) {

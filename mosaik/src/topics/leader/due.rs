@@ -1,0 +1,42 @@
+//! Appends the [delayed messages](crate::topics::state::delayed) of a topic when they are due.
+
+use std::time::Duration;
+
+use tracing::debug;
+
+use crate::{
+    groups::layer::Caller,
+    rt,
+    topics::{
+        client::access::{RETRY, insist},
+        member::replica::{RECHECK, TopicReplica},
+        state::{delayed::AppendDue, log::Log},
+    },
+};
+
+pub(crate) async fn run(replica: &TopicReplica, lead: &Caller) -> anyhow::Result<()> {
+    let next_due = |log: &Log| log.annex.delayed.next_due();
+    let mut retry = RETRY;
+    loop {
+        let due = replica.until(next_due).await;
+        let wait = Duration::from_millis(due.saturating_sub(replica.now()));
+        if !wait.is_zero() {
+            // An earlier message may arrive, and the group's time may jump.
+            let changed = replica.until(|log| (next_due(log) != Some(due)).then_some(()));
+            _ = rt::timeout(wait.min(RECHECK), changed).await;
+            continue;
+        }
+        match insist(lead, &AppendDue).await? {
+            Ok(1..) => retry.reset(),
+            outcome => {
+                // The messages stay in the state, and health reports them as overdue.
+                debug!(
+                    topic = replica.access.topic(),
+                    ?outcome,
+                    "due datums must wait"
+                );
+                rt::sleep(retry.delay()).await;
+            }
+        }
+    }
+}

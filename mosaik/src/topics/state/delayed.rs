@@ -1,0 +1,287 @@
+//! The messages that wait for their time, and the commands that add, append and cancel them. All need format level 5.
+//!
+//! A delayed message waits in the topic's [annex](super::annex), and has no offset yet. So it blocks no key and pins no
+//! segment. Once it is due by the group's time, one command removes it there and appends it to the log. From then on it
+//! is an ordinary message, which consumers and workers of every version can read.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    ops::Bound::{Excluded, Unbounded},
+    str::FromStr,
+};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    append::{Append, BATCH_BYTES, Declined, Registration, admit_layout, register_layout},
+    block::{MAX_DATUM, Record},
+    limits::Capacity,
+    log::{Command, Log},
+    position::{Hash, shortened},
+};
+use crate::{groups::Ctx, streams::Key};
+
+/// Names a delayed message while it waits, so that an [operator](crate::topics::operator::Operator::cancel_delayed) can cancel it.
+///
+/// Store it with serde, or as its text of 32 hexadecimal digits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct DelayedId(pub(crate) Hash);
+
+impl DelayedId {
+    /// The id of the message that `send_at_once` or `send_after_once` sends with this idempotency key.
+    pub fn of_key(key: impl fmt::Display) -> Self {
+        // The context keeps these ids apart from the keys of `send_once`, which the topic remembers in the same table.
+        let hash = blake3::derive_key("mosaik delayed message", key.to_string().as_bytes());
+        Self(shortened(hash.into()))
+    }
+}
+
+impl fmt::Display for DelayedId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", u128::from_be_bytes(self.0))
+    }
+}
+
+impl fmt::Debug for DelayedId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "DelayedId({self})")
+    }
+}
+
+impl FromStr for DelayedId {
+    type Err = ParseDelayedIdError;
+
+    fn from_str(text: &str) -> Result<Self, ParseDelayedIdError> {
+        let digits = text.trim();
+        match u128::from_str_radix(digits, 16) {
+            Ok(number) if digits.len() == 32 => Ok(Self(number.to_be_bytes())),
+            _ => Err(ParseDelayedIdError),
+        }
+    }
+}
+
+/// The text is no [`DelayedId`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the id of a delayed message has 32 hexadecimal digits")]
+#[non_exhaustive]
+pub struct ParseDelayedIdError;
+
+/// The waiting messages of a topic. Without a message it equals its default, so that the annex is not stored.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Delayed {
+    messages: BTreeMap<Slot, Waiting>,
+    slots: BTreeMap<DelayedId, Slot>,
+    /// The size of all payloads.
+    bytes: u64,
+    next_number: u64,
+}
+
+/// The place of a message in the order of appending.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Slot {
+    /// In milliseconds since 1970.
+    pub(crate) due: u64,
+    /// Keeps the messages with one due time in the order of their arrival.
+    number: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Waiting {
+    pub(crate) id: DelayedId,
+    /// Whether the id stands for an idempotency key, which the topic must remember after it has appended the message.
+    pub(crate) is_once: bool,
+    pub(crate) layout: u64,
+    pub(crate) key: Option<Key>,
+    pub(crate) payload: Bytes,
+}
+
+impl Delayed {
+    pub(crate) fn size(&self) -> Capacity {
+        Capacity {
+            count: self.messages.len() as u64,
+            bytes: self.bytes,
+        }
+    }
+
+    pub(crate) fn next_due(&self) -> Option<u64> {
+        self.messages.keys().next().map(|slot| slot.due)
+    }
+
+    pub(crate) fn get(&self, id: DelayedId) -> Option<(&Slot, &Waiting)> {
+        self.messages.get_key_value(self.slots.get(&id)?)
+    }
+
+    /// The messages after a slot, or all, in the order in which they will be appended.
+    pub(crate) fn after(&self, slot: Option<Slot>) -> impl Iterator<Item = (&Slot, &Waiting)> {
+        self.messages
+            .range((slot.map_or(Unbounded, Excluded), Unbounded))
+    }
+
+    pub(crate) fn due_by(&self, time: u64) -> impl Iterator<Item = &Waiting> {
+        let due = self
+            .after(None)
+            .take_while(move |(slot, _)| slot.due <= time);
+        due.map(|(_, message)| message)
+    }
+
+    pub(super) fn has_layout(&self, layout: u64) -> bool {
+        self.messages
+            .values()
+            .any(|message| message.layout == layout)
+    }
+
+    fn insert(&mut self, due: u64, message: Waiting) {
+        let number = self.next_number;
+        let slot = Slot { due, number };
+        self.next_number += 1;
+        self.bytes += message.payload.len() as u64;
+        self.slots.insert(message.id, slot);
+        self.messages.insert(slot, message);
+    }
+
+    fn remove(&mut self, id: DelayedId) -> Option<Waiting> {
+        let message = self.messages.remove(&self.slots.remove(&id)?)?;
+        self.bytes -= message.payload.len() as u64;
+        if self.messages.is_empty() {
+            *self = Self::default();
+        }
+        Some(message)
+    }
+}
+
+/// Stores a message that is due later. Does nothing if the topic knows the message's id.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Delay {
+    pub(crate) message: Waiting,
+    pub(crate) time: DueTime,
+    pub(crate) registration: Option<Registration>,
+    /// The producer's limit for all waiting messages. It travels in the command, because all replicas must decide alike.
+    pub(crate) limit: Capacity,
+}
+
+/// In milliseconds.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum DueTime {
+    /// Since 1970.
+    At(u64),
+    /// From the command on, so that the producer's clock does not matter.
+    After(u64),
+}
+
+impl Command for Delay {
+    const NAME: &'static str = "topic.delay";
+    type Output = Result<(), Declined>;
+
+    fn apply(self, log: &mut Log, ctx: &Ctx) -> Self::Output {
+        log.begin(ctx);
+        let message = self.message;
+        if log.annex.delayed.get(message.id).is_some() || log.once.get(&message.id.0).is_some() {
+            return Ok(());
+        }
+        if message.payload.len() > MAX_DATUM {
+            return Err(Declined::Invalid("the datum is too large".into()));
+        }
+        if log.declared.is_none() {
+            return Err(Declined::undeclared());
+        }
+        let waiting = log.annex.delayed.size();
+        if !self.limit.admits(waiting, message.payload.len()) {
+            return Err(Declined::Full(format!(
+                "{} delayed datum(s) with {} bytes wait already; see `max_delayed` and `max_delayed_bytes`",
+                waiting.count, waiting.bytes
+            )));
+        }
+        let kept = admit_layout(log, message.layout, self.registration.as_ref())?;
+        register_layout(log, kept, self.registration.as_ref());
+        let due = match self.time {
+            DueTime::At(time) => time,
+            // The group's time is rounded down, and no message may come early.
+            DueTime::After(delay) => delay.saturating_add(ctx.now_millis() + 1),
+        };
+        log.annex.delayed.insert(due, message);
+        Ok(())
+    }
+}
+
+/// Appends one block of the messages that are due. Only the leader sends this command.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct AppendDue;
+
+impl Command for AppendDue {
+    const NAME: &'static str = "topic.append_due";
+    /// The number of appended messages. If the topic declines them, they wait on in their order.
+    type Output = Result<u64, Declined>;
+
+    fn apply(self, log: &mut Log, ctx: &Ctx) -> Self::Output {
+        let room = BATCH_BYTES.min(log.limits.segment_bytes() as usize);
+        let mut batch = Append::default();
+        let mut records = Vec::new();
+        let mut ids = Vec::new();
+        for message in log.annex.delayed.due_by(ctx.now_millis()) {
+            let fits =
+                message.layout == batch.layout && records.len() + message.payload.len() <= room;
+            if !fits && !ids.is_empty() {
+                break;
+            }
+            batch.layout = message.layout;
+            if message.is_once {
+                batch.once.insert(ids.len() as u32, message.id.0);
+            }
+            let record = Record {
+                key: message.key,
+                payload: &message.payload,
+            };
+            record.write(&mut records);
+            ids.push(message.id);
+        }
+        batch.records = records.into();
+        batch.apply(log, ctx)?;
+        // The same command has put these messages into the log, so each is in exactly one place.
+        for id in &ids {
+            log.annex.delayed.remove(*id);
+        }
+        Ok(ids.len() as u64)
+    }
+}
+
+/// An operator's order for one waiting message.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum DelayedOrder {
+    /// Removes the message for good. The topic forgets its idempotency key, so the key can be sent again with another time.
+    Cancel(DelayedId),
+    /// Makes the message due now.
+    Run(DelayedId),
+}
+
+impl DelayedOrder {
+    /// Describes the order for the log.
+    pub(crate) fn action(&self) -> String {
+        match self {
+            Self::Cancel(id) => format!("cancel the delayed datum {id}"),
+            Self::Run(id) => format!("append the delayed datum {id} now"),
+        }
+    }
+}
+
+impl Command for DelayedOrder {
+    const NAME: &'static str = "topic.delayed_order";
+    /// Whether the message was waiting.
+    type Output = bool;
+
+    fn apply(self, log: &mut Log, ctx: &Ctx) -> bool {
+        let delayed = &mut log.annex.delayed;
+        match self {
+            Self::Cancel(id) => delayed.remove(id).is_some(),
+            Self::Run(id) => {
+                let now = ctx.now_millis();
+                let is_early = delayed.get(id).is_some_and(|(slot, _)| slot.due > now);
+                if is_early && let Some(message) = delayed.remove(id) {
+                    delayed.insert(now, message);
+                }
+                delayed.get(id).is_some()
+            }
+        }
+    }
+}
