@@ -6,7 +6,8 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    consumer::Consumer, position::Position, producer::Producer, streams::Streams, worker::Worker,
+    consumer::Consumer, handlers::run_handlers, job::JobControl, position::Position,
+    producer::Producer, streams::Streams, worker::Worker,
 };
 use crate::{
     declare::{self, DatumEncoder, Declaration, Declared},
@@ -14,10 +15,11 @@ use crate::{
     streams::{
         consumer::{job_tracker::JobTracker, receive_queue::ReceiveQueue},
         driver,
+        error::RecvError,
         node::Subscription,
         proto::{
             key::Key,
-            receipt::Terms,
+            receipt::{KeyLimit, Terms},
             subscription::{Extras, Filter},
         },
         topic::{self, Topic},
@@ -35,6 +37,9 @@ const MAX_KEYS: usize = 2048;
 
 /// Longest name of a share, in bytes.
 const MAX_SHARE_NAME: usize = 256;
+
+/// The least prefetch for each handler: the job that it runs, and the next one.
+const JOBS_PER_HANDLER: u32 = 2;
 
 impl Streams {
     /// Creates a producer of the topic that `T` declares, or else of a topic named after the type.
@@ -104,6 +109,7 @@ impl Streams {
             history: u32::MAX,
             resume: Position::default(),
             extras: Extras::default(),
+            key_limit: None,
         };
         ConsumerBuilder {
             request,
@@ -252,6 +258,7 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
             consumer: self,
             name: name.into(),
             terms: Terms::DEFAULT,
+            concurrency: None,
         }
     }
 
@@ -269,15 +276,18 @@ impl ConsumerBuilder<Bytes> {
 
 /// Options of a worker. Returned by [`ConsumerBuilder::share`].
 #[derive(Debug)]
-#[must_use = "call `build` to get the worker"]
+#[must_use = "call `run`, or call `build` to get the worker"]
 pub struct WorkerBuilder<T> {
     consumer: ConsumerBuilder<T>,
     name: String,
     terms: Terms,
+    /// The number of handlers, if the worker runs any.
+    concurrency: Option<u32>,
 }
 
 impl<T: DeserializeOwned + Send + 'static> WorkerBuilder<T> {
     /// The maximum number of unacknowledged jobs from each producer. Default 32, at least 1.
+    /// [`run`](Self::run) raises it to at least twice its concurrency.
     pub fn prefetch(mut self, jobs: u32) -> Self {
         self.terms.prefetch = jobs;
         self
@@ -303,13 +313,88 @@ impl<T: DeserializeOwned + Send + 'static> WorkerBuilder<T> {
         self
     }
 
+    /// Calls `handler` for each job, with up to `concurrency` jobs running at once, until the node shuts down.
+    ///
+    /// Each job runs in a task of its own. If the handler returns `Ok`, the job is acknowledged. An error or a panic is a
+    /// failed try, and the text of the last one appears in the job's [dead letter](crate::streams::DeadLetter). With its
+    /// [`JobControl`], the handler can choose another outcome, such as a snooze. Delivery is at least once, so the work must be
+    /// safe to repeat.
+    ///
+    /// Jobs of one key run one after another, in the order in which their producer sent them. A job that waits for its key
+    /// uses up no try, and takes up no handler.
+    ///
+    /// **A handler is cancelled** at its next `.await` if it exceeds the [`ack_timeout`](Self::ack_timeout), or if the worker
+    /// loses touch with the job's producer, because another worker may then get the job's key. When the node shuts down, the
+    /// running handlers may finish within [`task_grace`](crate::Builder::task_grace), and then this call returns `Ok`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RecvError::Refused`] if `concurrency` is 0, or if the worker's options or type are invalid.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future cancels the running handlers. Their jobs are delivered again.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn send_mail(_: &str) -> std::io::Result<()> { Ok(()) }
+    /// # async fn run(builder: mosaik::ConsumerBuilder<String>) -> anyhow::Result<()> {
+    /// builder
+    ///     .share("mailers")
+    ///     .run(16, |address, _job| async move {
+    ///         send_mail(&address).await?;
+    ///         // The compiler needs to know the type of the error.
+    ///         anyhow::Ok(())
+    ///     })
+    ///     .await?;
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias("concurrency", "process"))]
+    pub async fn run<F, E>(
+        self,
+        concurrency: u32,
+        handler: impl FnMut(T, JobControl) -> F,
+    ) -> Result<(), RecvError>
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: Display,
+    {
+        if concurrency == 0 {
+            let reason = "`run` needs a concurrency of at least 1";
+            return Err(RecvError::Refused(reason.into()));
+        }
+        let mut worker = self.for_handlers(concurrency).build();
+        run_handlers(&mut worker, concurrency, handler).await;
+        match worker.consumer.closed() {
+            RecvError::Closed => Ok(()),
+            refused => Err(refused),
+        }
+    }
+
+    /// Makes the worker hold a job back while another job of its key runs, and prefetch enough jobs for this many handlers.
+    pub(crate) fn for_handlers(mut self, concurrency: u32) -> Self {
+        self.concurrency = Some(concurrency.max(1));
+        self
+    }
+
     /// Creates the worker and starts subscribing to producers.
-    pub fn build(self) -> Worker<T> {
+    pub fn build(mut self) -> Worker<T> {
+        if let Some(concurrency) = self.concurrency {
+            let prefetch = (self.terms.prefetch).max(concurrency.saturating_mul(JOBS_PER_HANDLER));
+            let request = &mut self.consumer.request;
+            self.terms.prefetch = prefetch;
+            // With these limits, the prefetch and the window are full only if each handler has a job that it can run.
+            request.key_limit = Some(KeyLimit {
+                jobs: prefetch / concurrency,
+                job_bytes: request.window as u64 / u64::from(prefetch),
+            });
+        }
         let subscription = (self.consumer.request).subscribe(Some((self.name, self.terms)));
         // The queue of a refused worker has no job tracker.
         let tracker = subscription.receive_queue().tracker().cloned();
         Worker {
-            tracker: tracker.unwrap_or_else(|| Arc::new(JobTracker::new(self.terms))),
+            tracker: tracker.unwrap_or_else(|| Arc::new(JobTracker::new(self.terms, None))),
             consumer: Consumer::new(subscription),
         }
     }
@@ -326,6 +411,7 @@ struct Request {
     history: u32,
     resume: Position,
     extras: Extras,
+    key_limit: Option<KeyLimit>,
 }
 
 impl Request {
@@ -335,7 +421,7 @@ impl Request {
         let queue = ReceiveQueue::new(Arc::new(self.topic), self.window as u64, refused);
         queue.raise_fence(self.resume.fence);
         let filter = filter.unwrap_or_default();
-        let queue = queue.selecting(filter, self.extras, &self.resume.producers);
+        let queue = queue.selecting(filter, self.extras, self.key_limit, &self.resume.producers);
         driver::subscribe(&self.streams.node, queue)
     }
 

@@ -14,10 +14,13 @@ use std::{
 
 use futures::{Stream, StreamExt as _, future::BoxFuture};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tracing::{Span, debug};
+use tracing::{Span, debug, warn};
 
 use super::job::{Claim, Job, JobControl, Verdict};
-use crate::rt::{self, Tasks};
+use crate::{
+    rt::{self, Tasks},
+    streams::proto::receipt::Outcome,
+};
 
 /// Returns once `jobs` has ended and all handlers have returned. Dropping the future cancels the handlers, and gives their
 /// jobs back.
@@ -121,7 +124,7 @@ impl Running {
         if has_returned {
             self.attempt.conclude();
         } else {
-            debug!("a handler is cancelled, because its try has ended");
+            warn!("a handler is cancelled, because its try or its lease has ended");
         }
     }
 }
@@ -148,7 +151,11 @@ impl Attempt {
     fn conclude(mut self) {
         match self.verdict.get() {
             Some(outcome) => {
-                debug!(?outcome, "a handler has not completed its job");
+                match outcome {
+                    // Only the last error reaches a dead letter, so the earlier ones would be seen nowhere else.
+                    Outcome::Error(error) => warn!(error, "a handler has failed"),
+                    _ => debug!(?outcome, "a handler has not completed its job"),
+                }
                 self.claim.control.end(outcome.clone());
             }
             None => self.claim.acknowledge(),

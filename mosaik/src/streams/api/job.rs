@@ -141,7 +141,7 @@ impl<T> DerefMut for Job<T> {
 ///
 /// In a loop around `recv`, you get it from [`Job::control`]. There the try ends at once, and you drop the job afterwards.
 ///
-/// Only the first call that ends a try counts. A producer of mosaik 0.1.1 ignores `still_working`, and takes
+/// Only the first call that ends a try counts. A producer of mosaik 0.1.1 ignores `still_working` and `give_back`, and takes
 /// the other calls for an ordinary failure.
 #[derive(Clone)]
 pub struct JobControl {

@@ -32,7 +32,8 @@ use crate::{
 /// Delivery is at least once while the producer lives. A job goes to a member again if it is
 /// dropped without [`Job::ack`], or if its worker leaves or takes too long.
 ///
-/// A worker is also a [`Stream`].
+/// A worker is also a [`Stream`]. To run several jobs at once and keep each key's order, use
+/// [`WorkerBuilder::run`](crate::streams::WorkerBuilder::run) instead.
 pub struct Worker<T> {
     pub(crate) consumer: Consumer<T>,
     pub(crate) tracker: Arc<JobTracker>,
@@ -140,7 +141,7 @@ impl<T: DeserializeOwned> Worker<T> {
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event<Job<T>>>> {
         // A drain that begins after the first check must still wake this task.
         self.consumer.subscription().receive_queue().register(cx);
-        while self.tracker.ask()
+        while self.tracker.ask(cx)
             && let Some(event) = ready!(self.consumer.poll_event(cx))
         {
             let ticket = self.consumer.job.take();

@@ -6,14 +6,19 @@
 //! A suspect gets a *trial*: it is the only running job, whichever producers the other jobs have. The suspect starts
 //! once its producer knows that, and other jobs start once that producer knows the result. If a trial cannot start
 //! soon, it is *deferred*: the suspect goes back, and the jobs of the other producers continue.
+//!
+//! For a worker that runs handlers, the job tracker also holds a job back while another job of its key runs, and wakes
+//! a handler that must be cancelled.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     pin::pin,
     sync::{Arc, Mutex},
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 
+use futures::task::AtomicWaker;
 use tokio::sync::{Notify, OwnedMutexGuard};
 use tracing::warn;
 
@@ -21,7 +26,7 @@ use super::receipts::{Dialect, Receipts, Ticket};
 use crate::{
     id::PeerId,
     rt::{self, Instant, Tasks, lock},
-    streams::proto::receipt::{Outcome, Pause, Receipt, Terms},
+    streams::proto::receipt::{KeyLimit, Outcome, Pause, Receipt, Terms},
 };
 
 /// The interval at which a job tracker with jobs checks its times.
@@ -45,7 +50,11 @@ const SUSPECT_RETURN: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct JobTracker {
     terms: Terms,
+    /// Set if the jobs of each key run one after another.
+    key_limit: Option<KeyLimit>,
     state: Mutex<State>,
+    /// The task that asks for jobs. The end of a job may free the key of another.
+    asker: AtomicWaker,
     /// Notified when a job arrives or is taken.
     arrival: Notify,
     /// Notified when a job or a subscription ends during a drain.
@@ -59,6 +68,8 @@ struct State {
     ended: VecDeque<Arc<Receipts>>,
     /// The jobs that the application has taken, by their numbers.
     running: BTreeMap<u64, RunningJob>,
+    /// The keys of those jobs, if each key runs one job at a time.
+    busy_keys: BTreeSet<u64>,
     /// The number of jobs that the application has taken so far.
     taken: u64,
     /// The pause of all subscriptions.
@@ -116,13 +127,25 @@ struct RunningJob {
     taken_at: Instant,
     /// The start of the time-out.
     renewed_at: Instant,
+    /// The task of the job's handler.
+    handler: Option<Waker>,
+}
+
+impl RunningJob {
+    fn wake_handler(&self) {
+        if let Some(handler) = &self.handler {
+            handler.wake_by_ref();
+        }
+    }
 }
 
 impl JobTracker {
-    pub(crate) fn new(terms: Terms) -> Self {
+    pub(crate) fn new(terms: Terms, key_limit: Option<KeyLimit>) -> Self {
         Self {
             terms,
+            key_limit,
             state: Mutex::default(),
+            asker: AtomicWaker::new(),
             arrival: Notify::new(),
             ending: Notify::new(),
         }
@@ -142,6 +165,9 @@ impl JobTracker {
             earlier.hand_over(&receipts);
         }
         receipts.renew();
+        if let Some(limit) = self.key_limit {
+            receipts.add(Receipt::LimitKeys(limit));
+        }
         if state.has_asked && state.pause.is_none() {
             receipts.add(Receipt::Ready);
         }
@@ -172,7 +198,8 @@ impl JobTracker {
     }
 
     /// Records that the application asks for a job. Returns `false` if the worker drains.
-    pub(crate) fn ask(&self) -> bool {
+    pub(crate) fn ask(&self, cx: &Context<'_>) -> bool {
+        self.asker.register(cx.waker());
         let mut state = lock(&self.state);
         if state.pause == Some(Pause::Draining) {
             return false;
@@ -188,13 +215,33 @@ impl JobTracker {
         true
     }
 
+    /// The position of the first of a producer's queued items that does not wait for its key. `None` stands for an item
+    /// that is no job.
+    pub(super) fn first_unblocked<'a>(
+        &self,
+        mut queued: impl Iterator<Item = Option<&'a Ticket>>,
+    ) -> Option<usize> {
+        // One lock covers the whole search. If a key became free halfway, its later job would overtake the earlier one.
+        let state = lock(&self.state);
+        let waits = |ticket: &Ticket| {
+            let is_key_busy = ticket
+                .key()
+                .is_some_and(|key| state.busy_keys.contains(&key));
+            // A job that must go back is not passed over, because checking a later job would forget the setback.
+            is_key_busy && !ticket.is_out_of_order()
+        };
+        queued.position(|ticket| !ticket.is_some_and(waits))
+    }
+
     /// Whether the application may take a job now. If the job is a suspect, this advances its trial.
     pub(super) fn admits(
         &self,
         ticket: &Ticket,
         suspect_lock: &Arc<tokio::sync::Mutex<()>>,
     ) -> bool {
-        if !ticket.is_leased() {
+        // A handler is cancelled when its lease ends, so it starts only if there is time to renew that lease.
+        let margin = self.key_limit.map_or(Duration::ZERO, |_| ALIVE_EVERY);
+        if !ticket.is_leased_for(margin) {
             return false;
         }
         let state = &mut *lock(&self.state);
@@ -236,10 +283,14 @@ impl JobTracker {
         let number = state.taken;
         let taken_at = now;
         let renewed_at = now;
+        if self.key_limit.is_some() {
+            state.busy_keys.extend(ticket.key());
+        }
         let job = RunningJob {
             ticket,
             taken_at,
             renewed_at,
+            handler: None,
         };
         state.running.insert(number, job);
         // A check may have seen the job neither as queued nor as running.
@@ -257,16 +308,34 @@ impl JobTracker {
         true
     }
 
+    /// Is ready once a job has ended, or its lease is about to end.
+    pub(crate) fn poll_ended(&self, number: u64, cx: &mut Context<'_>) -> Poll<()> {
+        match lock(&self.state).running.get_mut(&number) {
+            // The lease may end before the next check, and the handler must be gone by then.
+            Some(job) if job.ticket.is_leased_for(TICK) => {
+                job.handler = Some(cx.waker().clone());
+                Poll::Pending
+            }
+            _ => Poll::Ready(()),
+        }
+    }
+
+    /// Wakes the handlers whose leases are about to end, so that they are cancelled.
+    pub(crate) fn wake_unleased(&self) {
+        for job in lock(&self.state).running.values() {
+            if !job.ticket.is_leased_for(TICK) {
+                job.wake_handler();
+            }
+        }
+    }
+
     /// Ends a job with an outcome, or acknowledges it. Returns `false` if the job has ended before.
     pub(crate) fn settle(&self, number: u64, outcome: Option<Outcome>) -> bool {
         let mut state = lock(&self.state);
         let Some(job) = state.running.remove(&number) else {
             return false;
         };
-        match outcome {
-            Some(outcome) => job.ticket.give_back(outcome),
-            None => job.ticket.acknowledge(),
-        }
+        self.end(&mut state, &job, outcome);
         let took = job.taken_at.elapsed();
         let average = |usual: Duration| (usual * (AVERAGE_OVER - 1) + took) / AVERAGE_OVER;
         state.usual = Some(state.usual.map_or(took, average));
@@ -284,6 +353,24 @@ impl JobTracker {
         true
     }
 
+    /// Answers a job that was removed from the running jobs, and frees its key.
+    fn end(&self, state: &mut State, job: &RunningJob, outcome: Option<Outcome>) {
+        match outcome {
+            Some(outcome) => {
+                job.wake_handler();
+                job.ticket.give_back(outcome);
+            }
+            None => job.ticket.acknowledge(),
+        }
+        if job
+            .ticket
+            .key()
+            .is_some_and(|key| state.busy_keys.remove(&key))
+        {
+            self.asker.wake();
+        }
+    }
+
     /// Completes when there may be a job to watch.
     pub(super) async fn arrived(&self) {
         self.arrival.notified().await;
@@ -295,10 +382,11 @@ impl JobTracker {
         let is_late = |_: &u64, job: &mut RunningJob| {
             now >= job.renewed_at && now - job.renewed_at >= self.terms.timeout
         };
-        let late = state.running.extract_if(.., is_late);
-        let jobs = late
-            .map(|(_, job)| job.ticket.give_back(Outcome::TimedOut))
-            .count();
+        let late = Vec::from_iter(state.running.extract_if(.., is_late));
+        let jobs = late.len();
+        for (_, job) in late {
+            self.end(&mut state, &job, Some(Outcome::TimedOut));
+        }
         if jobs > 0 {
             warn!(
                 topic,
@@ -353,7 +441,7 @@ impl JobTracker {
         let mut state = lock(&self.state);
         let jobs = state.running.len();
         for job in std::mem::take(&mut state.running).into_values() {
-            job.ticket.give_back(Outcome::Unseen);
+            self.end(&mut state, &job, Some(Outcome::Unseen));
         }
         if jobs > 0 {
             warn!(

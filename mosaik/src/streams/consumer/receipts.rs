@@ -10,6 +10,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, Mutex, OnceLock},
+    time::Duration,
 };
 
 use crate::{
@@ -25,13 +26,15 @@ use crate::{
 };
 
 /// The messages about jobs that a producer knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Dialect {
     /// Version 0.1.1 knows only `Done`, `Failed` and `Ready`.
     Legacy,
     /// Version 0.1.2 knows no leases.
     Unleased,
+    /// Versions 0.1.3 and 0.1.4 know no snoozes, texts of errors or limits for keys.
     Leased,
+    Current,
 }
 
 /// The receipts and the lease of one subscription.
@@ -136,6 +139,14 @@ impl Receipts {
 
     fn push(&self, state: &mut State, receipt: Receipt) {
         let receipt = match receipt {
+            _ if self.dialect == Dialect::Current => receipt,
+            Receipt::LimitKeys(_) => return,
+            Receipt::Unfinished(seq, Outcome::Snoozed(delay)) => {
+                return self.push(state, Receipt::Unfinished(seq, Outcome::RetryAfter(delay)));
+            }
+            Receipt::Unfinished(seq, Outcome::Error(_)) => {
+                return self.push(state, Receipt::Unfinished(seq, Outcome::Dropped));
+            }
             _ if self.dialect == Dialect::Leased => receipt,
             Receipt::DoneLate(seq) => Receipt::Done(seq),
             Receipt::Starting(_) | Receipt::Revoked | Receipt::Leaving | Receipt::Checkpoint => {
@@ -183,7 +194,7 @@ impl Receipts {
     /// Ends all deliveries so far, so that their receipts are not taken for those of later deliveries.
     pub(crate) fn revoke(&self) {
         let mut state = lock(&self.state);
-        state.revocations += u64::from(self.dialect == Dialect::Leased);
+        state.revocations += u64::from(self.dialect >= Dialect::Leased);
         self.push(&mut state, Receipt::Revoked);
     }
 
@@ -273,12 +284,22 @@ impl Ticket {
         self.receipts.answer(&mut state, self, receipt);
     }
 
-    /// Whether the job is still this worker's. This reads the clock, because no other task may have run since a pause.
-    pub(super) fn is_leased(&self) -> bool {
+    /// Whether the job stays this worker's for `time`, even without a further grant. This reads the clock, because no other
+    /// task may have run since a pause.
+    pub(super) fn is_leased_for(&self, time: Duration) -> bool {
         let receipts = &self.receipts;
         let state = lock(&self.receipts.state);
         !self.is_void(&state)
-            && (receipts.dialect != Dialect::Leased || state.lease.holds(receipts.began.elapsed()))
+            && (receipts.dialect < Dialect::Leased
+                || state.lease.holds(receipts.began.elapsed() + time))
+    }
+
+    /// The short digest of the job's key. A legacy producer names no keys, so all its jobs count as one key.
+    pub(super) fn key(&self) -> Option<u64> {
+        match self.receipts.dialect {
+            Dialect::Legacy => Some(self.receipts.epoch),
+            _ => self.order.map(|order| order.key),
+        }
     }
 
     pub(super) fn is_suspect(&self) -> bool {

@@ -34,7 +34,7 @@ use crate::{
         consumed::ConsumedBytes,
         info::{ChannelInfo, ChannelState, Counters, Totals},
         proto::{
-            receipt::Outcome,
+            receipt::{KeyLimit, Outcome},
             subscription::{Extras, Filter, Position},
             turns::Turns,
         },
@@ -239,6 +239,7 @@ impl ReceiveQueue {
         self,
         filter: Filter,
         extras: Extras,
+        key_limit: Option<KeyLimit>,
         saved: &[(PeerId, Position)],
     ) -> Self {
         for &(peer, position) in saved {
@@ -257,7 +258,7 @@ impl ReceiveQueue {
         }
         drop(state);
         let tracker = match &filter {
-            Filter::Share { terms, .. } => Some(Arc::new(JobTracker::new(*terms))),
+            Filter::Share { terms, .. } => Some(Arc::new(JobTracker::new(*terms, key_limit))),
             _ => None,
         };
         Self {
@@ -304,6 +305,7 @@ impl ReceiveQueue {
                 rt::sleep(TICK).await;
                 let has_jobs = self.has_jobs();
                 is_at_work = tracker.check(&self.topic.name, rt::now(), has_jobs);
+                tracker.wake_unleased();
                 self.hand_back(tracker);
                 if has_jobs {
                     // If the job tracker withholds the jobs, a waiting application asks again, and so does not seem busy.
@@ -493,9 +495,7 @@ impl ReceiveQueue {
     pub(crate) fn has_jobs(&self) -> bool {
         let state = self.state();
         let mut queued = state.sources.values().flat_map(|source| &source.queue);
-        queued.any(
-            |queued| matches!(&queued.item, Item::Datums(_, envelope) if envelope.job.is_some()),
-        )
+        queued.any(|queued| queued.job().is_some())
     }
 
     /// Removes the queued jobs of a producer, and hands them back.
@@ -718,17 +718,12 @@ impl ReceiveQueue {
             let Some(source) = state.sources.get_mut(&peer) else {
                 continue;
             };
-            if let Some(tracker) = &self.tracker
-                && let Some(Item::Datums(_, envelope)) =
-                    source.queue.front().map(|queued| &queued.item)
-                && let Some(job) = &envelope.job
-                && !tracker.admits(job, &self.totals.suspect_lock)
-            {
+            let Some(at) = self.next_in(&source.queue) else {
                 state.turns.push_back(peer);
                 withheld += 1;
                 continue;
-            }
-            let item = source.queue.pop_front();
+            };
+            let item = source.queue.remove(at);
             source.has_turn = !source.queue.is_empty();
             let consumed_bytes = source.consumed_bytes.clone();
             let ended = source.ended;
@@ -758,6 +753,16 @@ impl ReceiveQueue {
         } else {
             Taken::Nothing
         }
+    }
+
+    /// The position of the item to take from a producer's queue, or `None` if a worker's jobs must wait.
+    fn next_in(&self, queue: &VecDeque<Queued>) -> Option<usize> {
+        let Some(tracker) = self.tracker.as_ref().filter(|_| !queue.is_empty()) else {
+            return Some(0);
+        };
+        let at = tracker.first_unblocked(queue.iter().map(Queued::job))?;
+        let is_admitted = |job| tracker.admits(job, &self.totals.suspect_lock);
+        queue[at].job().is_none_or(is_admitted).then_some(at)
     }
 
     /// Waits until the peer's records take up less than the window.
@@ -1007,6 +1012,13 @@ impl Source {
 }
 
 impl Queued {
+    fn job(&self) -> Option<&Ticket> {
+        match &self.item {
+            Item::Datums(_, envelope) => envelope.job.as_ref(),
+            _ => None,
+        }
+    }
+
     /// Merges `next` into this item, or returns `next` if that is not possible.
     fn absorb(&mut self, next: Self) -> Option<Self> {
         let rest = match (&mut self.item, next.item) {

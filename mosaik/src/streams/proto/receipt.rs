@@ -53,6 +53,24 @@ pub(crate) enum Receipt {
     Leaving,
     /// The worker has received `Control::Checkpoint`.
     Checkpoint,
+    /// The worker runs the jobs of each key one after another. Needs protocol 5.
+    LimitKeys(KeyLimit),
+}
+
+/// Keeps the jobs that wait for their keys from filling a worker's prefetch or window while some of its handlers are idle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyLimit {
+    /// The maximum number of jobs of one key that the worker holds.
+    pub(crate) jobs: u32,
+    /// The size of the largest job that may wait for its key at the worker, in bytes.
+    pub(crate) job_bytes: u64,
+}
+
+impl KeyLimit {
+    /// Whether a job of `len` bytes may follow the `held` jobs of its key.
+    pub(crate) fn admits(self, held: u32, len: usize) -> bool {
+        held < self.jobs && len as u64 <= self.job_bytes
+    }
 }
 
 /// Why a worker gives a job back.

@@ -73,8 +73,9 @@ impl<'a> Intake<'a> {
 
     /// Gives a worker's lease up, and hands back the jobs that the application has not seen.
     pub(super) fn drop_jobs(&self) {
-        if self.queue.tracker().is_some() {
+        if let Some(tracker) = self.queue.tracker() {
             self.receipts.end();
+            tracker.wake_unleased();
         }
         self.queue.drop_jobs(self.peer);
     }

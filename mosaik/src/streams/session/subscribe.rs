@@ -433,7 +433,7 @@ impl Session {
             negotiation.plan(),
             &start,
             topic_producer.epoch(),
-            Dialect::Leased,
+            Dialect::Current,
         );
         let ended = self.read_local(&slot, &mut intake, &start).await;
         intake.drop_jobs();
@@ -663,7 +663,8 @@ fn dialect(connection: &Connection) -> Dialect {
     match connection.protocol() {
         Protocol::V0 | Protocol::V1 => Dialect::Legacy,
         Protocol::V2 => Dialect::Unleased,
-        _ => Dialect::Leased,
+        Protocol::V3 | Protocol::V4 => Dialect::Leased,
+        _ => Dialect::Current,
     }
 }
 
@@ -746,7 +747,7 @@ impl ActiveSubscription<'_> {
             self.start
                 .consumed_bytes
                 .set_paced(self.flow.due() == Due::Paced);
-            let reads_lease = self.intake.receipts.dialect == Dialect::Leased
+            let reads_lease = self.intake.receipts.dialect >= Dialect::Leased
                 && self.session.receive_queue.has_room_for_lease(held);
             let read = async {
                 if self.flow.has_room() || reads_lease {

@@ -52,7 +52,7 @@ impl<M: Copy + Ord> Share<M> {
             };
             let reason = if self.is_unreadable(job) {
                 AbandonReason::Unreadable
-            } else if is_deserted || (job.due >= now + LONG_DELAY && !job.is_suspect()) {
+            } else if is_deserted || (job.due >= now + LONG_DELAY && !job.needs_trial()) {
                 AbandonReason::NoWorker
             } else {
                 continue;

@@ -1,8 +1,7 @@
 //! The open jobs of a share, from their arrival to their acknowledgement or abandonment.
 //!
-//! A member holds several jobs at once, so its death does not show which job has caused it. Most deaths
-//! have another cause, and cost the jobs nothing. A job that was held in two deaths is a *suspect*, and is
-//! the only job of its next holder. Only the death of a suspect's holder uses up a try.
+//! A member holds several jobs at once, so its death does not show which job has caused it. Each death narrows
+//! the search, as [`Suspicion`] explains. Only a death during a job's trial uses up a try.
 //!
 //! No job leaves a member during its lease, unless the worker hands that job back. A lost member may have run jobs
 //! whose acknowledgements are lost too. If such a job is repeated, the later jobs of its key are repeated as well.
@@ -19,6 +18,7 @@ use foldhash::fast::FixedState;
 use super::{
     member::{Member, Profile},
     reserve::{Cause, Owner, Reserve},
+    suspicion::Suspicion,
 };
 use crate::{
     compact::VecMap,
@@ -29,13 +29,11 @@ use crate::{
     },
 };
 
-/// The number of deaths of its holders that make a job a suspect.
-const SUSPECT_FROM: u8 = 2;
 /// The number of times that the report of an abandoned job may fail.
 const MAX_REPORTS: u32 = 3;
 /// Maximum number of workers that are remembered to have failed one job.
 const MAX_FAILED_BY: usize = 16;
-/// How long a failed job waits for a busy worker, before a worker that has failed the job tries again.
+/// How long a failed job waits for a busy worker, before a sound worker that has failed the job tries again.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// After a pause of the producer, workers have this long to reconnect and to repeat their acknowledgements.
 const RETURN_TIME: Duration = Duration::from_secs(15);
@@ -62,6 +60,8 @@ pub enum AbandonReason {
     Removed,
     /// The producer's network has shut down.
     ShutDown,
+    /// The last try has failed with this text: the worker's handler returned an error or panicked, or the worker called `fail`.
+    Error(String),
 }
 
 impl AbandonReason {
@@ -69,7 +69,7 @@ impl AbandonReason {
     pub(crate) fn is_of_worker(&self) -> bool {
         matches!(
             self,
-            Self::Failed | Self::Rejected(_) | Self::TimedOut | Self::WorkerDied
+            Self::Failed | Self::Error(_) | Self::Rejected(_) | Self::TimedOut | Self::WorkerDied
         )
     }
 }
@@ -78,6 +78,7 @@ impl fmt::Display for AbandonReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Failed => "the last try has failed",
+            Self::Error(error) => return write!(f, "the last try has failed: {error}"),
             Self::TimedOut => "the last try has timed out",
             Self::WorkerDied => "the worker died or lost its connection in the last try",
             Self::Rejected(why) => return write!(f, "a worker has rejected the job: {why}"),
@@ -149,8 +150,8 @@ pub(super) struct Job<M> {
     pub(super) record: Bytes,
     pub(super) place: Place<M>,
     pub(super) failures: u32,
-    /// The number of members that died while they held the job.
-    deaths: u8,
+    /// Set once a member has died while it held the job.
+    pub(super) suspicion: Option<Suspicion>,
     /// The earliest time of the next try.
     pub(super) due: Duration,
     /// Until when the job waits for a busy worker that has not failed it.
@@ -204,13 +205,13 @@ pub(super) struct Lane<M> {
 }
 
 impl<M> Job<M> {
-    pub(super) fn is_suspect(&self) -> bool {
-        self.deaths >= SUSPECT_FROM
+    pub(super) fn needs_trial(&self) -> bool {
+        self.suspicion.is_some_and(Suspicion::needs_trial)
     }
 
     /// Whether some members are ruled out for the job.
     pub(super) fn excludes_members(&self) -> bool {
-        self.is_suspect() || !self.failed_by.is_empty() || !self.unreadable_by.is_empty()
+        self.needs_trial() || !self.failed_by.is_empty() || !self.unreadable_by.is_empty()
     }
 }
 
@@ -244,7 +245,7 @@ impl<M: Copy + Ord> Share<M> {
             record,
             place: key.map_or(Place::Pool, |_| Place::Nowhere),
             failures: 0,
-            deaths: 0,
+            suspicion: None,
             due: Duration::ZERO,
             patient_until: Duration::ZERO,
             failed_by: Vec::new(),
@@ -340,7 +341,7 @@ impl<M: Copy + Ord> Share<M> {
             Receipt::Done(seq) => match self.jobs.get(&seq) {
                 Some(job) if job.place == Place::Held(id) => {
                     if job.lost_reports.is_none() {
-                        member.count_success();
+                        member.standing.count_success(now);
                         self.reserve.note_success(seq);
                     }
                     self.complete(seq);
@@ -364,6 +365,13 @@ impl<M: Copy + Ord> Share<M> {
                 member.pause.get_or_insert(Pause::Busy);
                 member.promise = None;
                 member.is_barred = true;
+            }
+            Receipt::LimitKeys(limit) => {
+                member.key_limit = Some(limit);
+                // The jobs that were delivered before this receipt may exceed the limit.
+                let held = member.held.iter().copied();
+                let keyed = held.filter(|seq| self.jobs[seq].key.is_some()).collect();
+                self.recall(id, keyed);
             }
         }
     }
@@ -430,10 +438,12 @@ impl<M: Copy + Ord> Share<M> {
         };
         let profile = member.profile;
         // A job that fails at several workers says nothing about this worker.
-        if matches!(outcome, Outcome::Dropped | Outcome::TimedOut)
-            && job.failed_by.iter().all(|other| *other == profile.id)
+        if matches!(
+            outcome,
+            Outcome::Dropped | Outcome::Error(_) | Outcome::TimedOut
+        ) && job.failed_by.iter().all(|other| *other == profile.id)
         {
-            member.count_failure(now);
+            member.standing.count_failure(now);
         }
         match outcome {
             Outcome::Unseen => self.retry(seq),
@@ -444,7 +454,7 @@ impl<M: Copy + Ord> Share<M> {
                 if self.results.is_none() {
                     job.readable_by = job.readable_by.min(deadline);
                 }
-                self.note_failure(seq, &AbandonReason::Unreadable, now);
+                self.move_to_reserve(seq, Cause::Unreadable, now);
                 self.retry(seq);
             }
             Outcome::Fenced => self.abandon(seq, AbandonReason::Fenced),
@@ -457,6 +467,13 @@ impl<M: Copy + Ord> Share<M> {
                 self.fail(seq, profile, AbandonReason::Failed, Some(delay), now);
             }
             Outcome::Dropped => self.fail(seq, profile, AbandonReason::Failed, None, now),
+            Outcome::Error(error) => {
+                self.fail(seq, profile, AbandonReason::Error(error), None, now)
+            }
+            Outcome::Snoozed(delay) => {
+                self.move_to_reserve(seq, Cause::Snoozed, now);
+                self.retry_after(seq, delay, now);
+            }
             Outcome::TimedOut => self.fail(seq, profile, AbandonReason::TimedOut, None, now),
         }
     }
@@ -504,8 +521,10 @@ impl<M: Copy + Ord> Share<M> {
         // A legacy member has no time-out of its own.
         let is_overdue = profile.is_legacy && reason == AbandonReason::TimedOut;
         let is_to_blame = held.len() == 1 && (member.runs_suspect || is_overdue);
-        for seq in held {
-            (self.jobs.entry(seq)).and_modify(|job| job.deaths = job.deaths.saturating_add(1));
+        for &seq in &held {
+            self.jobs.entry(seq).and_modify(|job| {
+                job.suspicion = Some(Suspicion::after_death(job.suspicion, held.len()));
+            });
             match is_to_blame {
                 true => self.fail(seq, profile, reason.clone(), None, now),
                 false => self.retry(seq),
@@ -522,7 +541,12 @@ impl<M: Copy + Ord> Share<M> {
         delay: Option<Duration>,
         now: Duration,
     ) {
-        self.note_failure(seq, &reason, now);
+        let cause = match reason {
+            AbandonReason::TimedOut => Cause::TimedOut,
+            AbandonReason::WorkerDied => Cause::WorkerDied,
+            _ => Cause::Dropped,
+        };
+        self.move_to_reserve(seq, cause, now);
         let Some(job) = self.jobs.get_mut(&seq) else {
             return;
         };
@@ -534,28 +558,31 @@ impl<M: Copy + Ord> Share<M> {
         if *failures >= limit {
             return self.abandon(seq, reason);
         }
-        job.due = now.saturating_add(delay.unwrap_or(worker.delay(*failures)));
-        job.patient_until = job.due.saturating_add(PATIENCE);
+        let usual_delay = worker.delay(*failures);
         if delay.is_none() && !job.failed_by.contains(&worker.id) {
             job.failed_by.truncate(MAX_FAILED_BY - 1);
             job.failed_by.insert(0, worker.id);
         }
+        self.retry_after(seq, delay.unwrap_or(usual_delay), now);
+    }
+
+    /// Like `retry`, but the next try begins only after `delay`.
+    fn retry_after(&mut self, seq: u64, delay: Duration, now: Duration) {
+        let Some(job) = self.jobs.get_mut(&seq) else {
+            return;
+        };
+        job.due = now.saturating_add(delay);
+        job.patient_until = job.due.saturating_add(PATIENCE);
         let failed = JobResult::Failed(job.failures, job.due - now);
         self.report(seq, failed);
         self.retry(seq);
     }
 
     /// Moves a held job to the reserve, with all jobs of its key.
-    fn note_failure(&mut self, seq: u64, reason: &AbandonReason, now: Duration) {
+    fn move_to_reserve(&mut self, seq: u64, cause: Cause, now: Duration) {
         let job = self.jobs.get(&seq);
         let Some(job) = job.filter(|job| job.lost_reports.is_none() && !job.is_done) else {
             return;
-        };
-        let cause = match reason {
-            AbandonReason::TimedOut => Cause::TimedOut,
-            AbandonReason::WorkerDied => Cause::WorkerDied,
-            AbandonReason::Unreadable => Cause::Unreadable,
-            _ => Cause::Dropped,
         };
         let lane = job.key.and_then(|key| self.lanes.get(&key));
         let holder = lane.and_then(|lane| self.members.get(&lane.holder?.0));
@@ -706,6 +733,7 @@ impl<M: Copy + Ord> Share<M> {
                     && let Some(at) = member.held.iter().position(|held| *held == seq)
                 {
                     member.held.remove(at);
+                    member.group.remove(&seq);
                 }
                 if let Some(lane) = job.key.and_then(|key| self.lanes.get_mut(&key)) {
                     lane.holder = match lane.holder {

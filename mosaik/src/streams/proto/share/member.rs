@@ -1,16 +1,16 @@
 //! The producer's view of one worker.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
 use bytes::Bytes;
 
-use super::pacing::Pacing;
+use super::{pacing::Pacing, standing::Standing};
 use crate::streams::proto::{
     lease::Promise,
-    receipt::{Pause, Terms},
+    receipt::{KeyLimit, Pause, Terms},
     record::{Control, Piece},
 };
 
@@ -18,12 +18,6 @@ use crate::streams::proto::{
 const DELAY_GROWTH: u32 = 4;
 /// The number of times that the delay grows.
 const MAX_GROWTHS: u32 = 3;
-/// A member is sick from this surplus of failed over acknowledged jobs, until the surplus is gone.
-const SICK_FROM: u8 = 4;
-/// The surplus stops growing here, so that a repaired member recovers soon.
-const MAX_SURPLUS: u8 = 8;
-/// How long a sick member gets no job after a failure, if a sound member takes jobs.
-const REST: Duration = Duration::from_secs(1);
 /// The time beyond its time-out for which a member may be silent. A worker times its jobs out itself.
 const SILENCE_GRACE: Duration = Duration::from_secs(3);
 
@@ -73,7 +67,9 @@ pub(super) struct Member {
     /// The start of the member's time-out: its last message, or for a legacy member the end of the job before
     /// its oldest job.
     pub(super) since: Duration,
-    /// Whether the last delivered job must stay the only job.
+    /// The held suspects that need no trial yet, each with the greatest size of its group.
+    pub(super) group: BTreeMap<u64, u32>,
+    /// Whether the last delivered job is on trial, and so must stay the only job.
     pub(super) holds_suspect: bool,
     /// Whether the member may have started that job. A worker with leases announces the start.
     pub(super) runs_suspect: bool,
@@ -88,11 +84,10 @@ pub(super) struct Member {
     pub(super) has_asked: bool,
     /// The number of receipts so far.
     pub(super) receipts: u64,
-    /// The surplus of failed over acknowledged jobs.
-    surplus: u8,
-    is_sick: bool,
-    pub(super) rests_until: Duration,
-    /// The standing by which the waiting jobs were routed.
+    /// Set if the worker runs the jobs of each key one after another.
+    pub(super) key_limit: Option<KeyLimit>,
+    pub(super) standing: Standing,
+    /// The facts by which the waiting jobs were routed.
     pub(super) eligibility: Eligibility,
     pub(super) turn: u64,
     /// The messages that need no credit, and pass the unsent jobs.
@@ -121,6 +116,7 @@ impl Member {
             queue: BTreeSet::new(),
             held: VecDeque::new(),
             since: Duration::ZERO,
+            group: BTreeMap::new(),
             holds_suspect: false,
             runs_suspect: false,
             pause: None,
@@ -129,9 +125,8 @@ impl Member {
             lost_until: None,
             has_asked: profile.is_legacy,
             receipts: 0,
-            surplus: 0,
-            is_sick: false,
-            rests_until: Duration::ZERO,
+            key_limit: None,
+            standing: Standing::default(),
             eligibility: Eligibility::default(),
             turn: 0,
             notices: Vec::new(),
@@ -172,7 +167,7 @@ impl Member {
 
     /// Whether the member has no job, and should get some.
     pub(super) fn is_idle(&self) -> bool {
-        self.held.is_empty() && self.has_asked && self.is_sound()
+        self.held.is_empty() && self.has_asked && self.pause.is_none() && !self.standing.is_sick()
     }
 
     /// Whether a recall can free jobs. A paused worker hands its jobs back unasked.
@@ -180,9 +175,10 @@ impl Member {
         self.profile.has_leases && self.pause.is_none() && !self.held.is_empty()
     }
 
-    /// Whether the member takes jobs, and completes most of them.
-    pub(super) fn is_sound(&self) -> bool {
-        self.pause.is_none() && !self.is_sick
+    /// Whether the member can take the jobs that a sick member would get.
+    pub(super) fn can_relieve(&self, now: Duration) -> bool {
+        let has_room = self.held.is_empty() || (self.has_room() && !self.holds_suspect);
+        self.pause.is_none() && self.standing.can_relieve(has_room, now)
     }
 
     /// Whether the member works on jobs, or will take some.
@@ -190,22 +186,26 @@ impl Member {
         matches!(self.pause, None | Some(Pause::Busy)) || !self.held.is_empty()
     }
 
-    /// Beside a sound member, a sick member takes one job at a time, and rests after each failure.
-    pub(super) fn eligibility_at(&self, now: Duration, has_sound_member: bool) -> Eligibility {
-        let is_rested = self.held.is_empty() && self.rests_until <= now;
+    /// While another member can relieve it, a sick member takes one job at a time, and rests after each failure.
+    pub(super) fn eligibility_at(&self, now: Duration, has_relief: bool) -> Eligibility {
+        let is_sick = self.standing.is_sick();
+        let is_rested = self.held.is_empty() && self.standing.rests_until() <= now;
         Eligibility {
             is_present: matches!(self.pause, None | Some(Pause::Busy)),
             is_open: self.pause.is_none()
-                && (!self.is_sick || !has_sound_member || is_rested)
+                && (!is_sick || !has_relief || is_rested)
                 && (!self.holds_suspect || self.held.is_empty()),
-            is_sick: self.is_sick,
+            is_sick,
             has_asked: self.has_asked,
         }
     }
 
-    pub(super) fn can_take(&self, is_suspect: bool) -> bool {
-        let has_room = self.held.len() < self.profile.terms.prefetch as usize && !is_suspect;
-        self.eligibility.is_open && (self.held.is_empty() || has_room)
+    pub(super) fn can_take(&self, needs_trial: bool) -> bool {
+        self.eligibility.is_open && (self.held.is_empty() || (self.has_room() && !needs_trial))
+    }
+
+    fn has_room(&self) -> bool {
+        self.held.len() < self.profile.terms.prefetch as usize
     }
 
     pub(super) fn is_late(&self, now: Duration) -> bool {
@@ -223,18 +223,5 @@ impl Member {
             && !is_leased
             && self.lost_until.is_none()
             && now.saturating_sub(self.since) >= limit
-    }
-
-    pub(super) fn count_success(&mut self) {
-        self.surplus = self.surplus.saturating_sub(1);
-        self.is_sick &= self.surplus > 0;
-    }
-
-    pub(super) fn count_failure(&mut self, now: Duration) {
-        self.surplus = (self.surplus + 1).min(MAX_SURPLUS);
-        self.is_sick |= self.surplus >= SICK_FROM;
-        if self.is_sick {
-            self.rests_until = now + REST;
-        }
     }
 }

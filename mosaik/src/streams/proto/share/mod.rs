@@ -3,6 +3,7 @@
 //! `jobs` holds the life of a job: delivery, failure, retry and abandonment. `routing` chooses the member
 //! for each job, and `member` is the producer's view of one worker. `takeover` moves jobs to idle members, and
 //! `reserve` accounts for failing keys. `pacing` limits the jobs in flight. `feed` serves durable topics.
+//! `standing` and `suspicion` recognize broken workers and fatal jobs, and durable queues use them too.
 
 mod feed;
 mod jobs;

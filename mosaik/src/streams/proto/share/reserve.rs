@@ -3,6 +3,8 @@
 //! The first job of a failing key uses up tries, so it takes capacity until a later job succeeds. In an outage no job
 //! succeeds, so the producer waits, and no more jobs use up tries than fit the capacity.
 //!
+//! A key whose job is snoozed waits in the same way, but is not reported as failing.
+//!
 //! A key that has recovered gives its room up at half the speed of its jobs. Otherwise, its backlog would fill the
 //! share at the moment of the recovery.
 
@@ -67,7 +69,8 @@ struct Failure {
 impl Failure {
     /// One quick failure says little while the next try runs.
     fn is_lasting(&self, now: Duration) -> bool {
-        self.since + REPORT_AFTER <= now
+        self.cause != Cause::Snoozed
+            && self.since + REPORT_AFTER <= now
             && (self.is_repeated || !self.is_retried || self.cause == Cause::TimedOut)
     }
 }
@@ -78,6 +81,7 @@ pub(super) enum Cause {
     TimedOut,
     WorkerDied,
     Unreadable,
+    Snoozed,
 }
 
 impl Cause {
@@ -87,6 +91,7 @@ impl Cause {
             Self::TimedOut => "a job took longer than `ack_timeout`",
             Self::WorkerDied => "a worker died during a job",
             Self::Unreadable => "a worker cannot decode a job",
+            Self::Snoozed => "a worker has snoozed a job",
         }
     }
 }

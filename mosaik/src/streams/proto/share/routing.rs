@@ -4,12 +4,13 @@
 //! See D. Thaler, C. Ravishankar, *Using Name-Based Mappings to Increase Hit Rates* (rendezvous hashing).
 //! The jobs of a key are held by one member at a time, so a key moves only when no job of it is held.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     jobs::{AbandonReason, Job, Lane, Place, Share},
     member::Member,
     reserve::Owner,
+    suspicion::Suspicion,
 };
 use crate::{
     streams::proto::record::{Control, JobHeader, KeyOrder, Marks},
@@ -48,7 +49,7 @@ impl<M: Copy + Ord> Share<M> {
         let rests = self
             .members
             .values()
-            .map(|member| member.lost_until.unwrap_or(member.rests_until));
+            .map(|member| member.lost_until.unwrap_or(member.standing.rests_until()));
         let retry = self.timers.first().map(|(at, _)| *at);
         let search = self.awaits_search.then_some(self.next_search);
         rests
@@ -60,10 +61,10 @@ impl<M: Copy + Ord> Share<M> {
 
     /// Routes the waiting jobs again if a member has changed.
     fn update_eligibility(&mut self, now: Duration) {
-        let has_sound_member = self.members.values().any(Member::is_sound);
+        let has_relief = self.members.values().any(|member| member.can_relieve(now));
         let mut has_changed = std::mem::take(&mut self.has_lost_member);
         for member in self.members.values_mut() {
-            let eligibility = member.eligibility_at(now, has_sound_member);
+            let eligibility = member.eligibility_at(now, has_relief);
             has_changed |= std::mem::replace(&mut member.eligibility, eligibility) != eligibility;
         }
         if has_changed {
@@ -140,10 +141,13 @@ impl<M: Copy + Ord> Share<M> {
         // Further jobs of a hanging key would take up the member's prefetch.
         let hangs = self.reserve.hangs(Owner::of(seq, job.key));
         if let Some(lane) = lane
-            && let Some((holder, _)) = lane.holder
-            && (holder != id || hangs || lane.is_halted)
+            && let Some((holder, held)) = lane.holder
         {
-            return None;
+            let limit = self.members[&id].key_limit;
+            let is_over_limit = limit.is_some_and(|limit| !limit.admits(held, job.record.len()));
+            if holder != id || hangs || lane.is_halted || is_over_limit {
+                return None;
+            }
         }
         Some(id)
     }
@@ -156,30 +160,37 @@ impl<M: Copy + Ord> Share<M> {
         lane: Option<&Lane<M>>,
         now: Duration,
     ) -> Option<M> {
-        let able = self.members.iter().filter(|(_, member)| {
+        let present = self.members.iter().filter(|(_, member)| {
             member.eligibility.is_present
-                && (member.eligibility.is_open || job.patient_until > now)
                 && !job.unreadable_by.contains(&member.profile.id)
                 // A member's death counts against a suspect, so the member must be known to read.
-                && (member.eligibility.has_asked || !job.is_suspect())
+                && (member.eligibility.has_asked || !job.needs_trial())
         });
-        // A job that has failed waits a while for the best members, even if they are busy.
-        let flaws = |member: &Member| {
-            let is_sick = member.eligibility.is_sick && !job.failed_by.is_empty();
-            (is_sick, job.failed_by.contains(&member.profile.id))
-        };
-        let fewest = able.clone().map(|(_, member)| flaws(member)).min()?;
-        let open = able.filter(|(_, member)| member.eligibility.is_open && flaws(member) == fewest);
+        // A sick member would use up the retries, so a failed job waits for a sound member however busy that is.
+        let avoids_sick = !job.failed_by.is_empty()
+            && present
+                .clone()
+                .any(|(_, member)| !member.eligibility.is_sick);
+        // The job also waits for a busy member that has not failed it, but only for a while.
+        let able = present.filter(|(_, member)| {
+            !(avoids_sick && member.eligibility.is_sick)
+                && (member.eligibility.is_open || job.patient_until > now)
+        });
+        let has_failed = |member: &Member| job.failed_by.contains(&member.profile.id);
+        let have_all_failed = able.clone().all(|(_, member)| has_failed(member));
+        let open = able.filter(|(_, member)| {
+            member.eligibility.is_open && (have_all_failed || !has_failed(member))
+        });
         let detour = lane.and_then(|lane| lane.detour.filter(|(_, last)| seq <= *last));
         let hash = job.key.map_or(seq, |key| key.short());
         let (id, _) = open.max_by_key(|(id, member)| {
             let is_detour = detour.is_some_and(|(to, _)| to == **id);
             // A suspect waits until its member holds nothing, so it avoids members with old jobs.
             let oldest = member.held.front().copied().unwrap_or(u64::MAX);
-            let oldest_held = if job.is_suspect() { oldest } else { 0 };
+            let oldest_held = if job.needs_trial() { oldest } else { 0 };
             (
                 oldest_held,
-                job.is_suspect() && job.recalled_from != Some(**id),
+                job.needs_trial() && job.recalled_from != Some(**id),
                 is_detour,
                 wire::mix(wire::mix(0, hash), member.profile.id),
             )
@@ -194,14 +205,28 @@ impl<M: Copy + Ord> Share<M> {
             .iter()
             .filter(|(_, member)| member.can_take(false));
         let own = with_room.clone().find_map(|(id, member)| {
-            let seq = *member.queue.first()?;
-            (member.can_take(self.jobs[&seq].is_suspect())).then_some((*id, seq))
+            let seq = self.first_for(member, &member.queue)?;
+            (member.can_take(self.jobs[&seq].needs_trial())).then_some((*id, seq))
         });
         own.or_else(|| {
-            let free = with_room.filter(|(_, member)| member.queue.is_empty());
-            let (id, _) = free.min_by_key(|(_, member)| (member.held.len(), member.turn))?;
-            Some((*id, *self.pool.first()?))
+            let (id, _, seq) = with_room
+                .filter(|(_, member)| self.first_for(member, &member.queue).is_none())
+                .filter_map(|(id, member)| Some((*id, member, self.first_for(member, &self.pool)?)))
+                .min_by_key(|(_, member, _)| (member.held.len(), member.turn))?;
+            Some((id, seq))
         })
+    }
+
+    /// The oldest of `jobs`, passing over the suspects that would make the member's group of suspects too large.
+    fn first_for(&self, member: &Member, jobs: &BTreeSet<u64>) -> Option<u64> {
+        let Some(&strictest) = member.group.values().min() else {
+            return jobs.first().copied();
+        };
+        let fits = |seq: &u64| match self.jobs[seq].suspicion {
+            Some(Suspicion::Among(limit)) => member.group.len() < limit.min(strictest) as usize,
+            _ => true,
+        };
+        jobs.iter().copied().find(fits)
     }
 
     fn deliver(&mut self, id: M, seq: u64, now: Duration) {
@@ -217,7 +242,7 @@ impl<M: Copy + Ord> Share<M> {
         job.is_recalled = false;
         self.reserve.note_delivery(Owner::of(seq, job.key));
         let mut marks = Marks {
-            is_suspect: job.is_suspect(),
+            is_suspect: job.needs_trial(),
             must_repeat: false,
         };
         if let Some(lane) = job.key.and_then(|key| self.lanes.get_mut(&key)) {
@@ -255,9 +280,12 @@ impl<M: Copy + Ord> Share<M> {
         }
         self.turn += 1;
         member.turn = self.turn;
-        member.holds_suspect = job.is_suspect();
-        member.runs_suspect = job.is_suspect() && !member.profile.has_leases;
+        member.holds_suspect = job.needs_trial();
+        member.runs_suspect = job.needs_trial() && !member.profile.has_leases;
         member.held.push_back(seq);
+        if let Some(Suspicion::Among(limit)) = job.suspicion {
+            member.group.insert(seq, limit);
+        }
         let header = JobHeader {
             seq,
             failures: job.failures,

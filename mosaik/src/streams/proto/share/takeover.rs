@@ -64,8 +64,8 @@ impl<M: Copy + Ord> Share<M> {
                 .map(Box::as_ref);
             if now < job.delivered + RECALL_AFTER {
                 self.awaits_search |= at > 0;
-            } else if job.is_suspect() || (job.key.is_none() && !job.excludes_members()) {
-                if (at >= fair || job.is_suspect()) && *wanted > 0 {
+            } else if job.needs_trial() || (job.key.is_none() && !job.excludes_members()) {
+                if (at >= fair || job.needs_trial()) && *wanted > 0 {
                     *wanted -= 1;
                     surplus.insert(*seq);
                 }
@@ -83,7 +83,7 @@ impl<M: Copy + Ord> Share<M> {
         surplus
     }
 
-    fn recall(&mut self, id: M, mut jobs: BTreeSet<u64>) {
+    pub(super) fn recall(&mut self, id: M, mut jobs: BTreeSet<u64>) {
         let Some(member) = self.members.get_mut(&id) else {
             return;
         };

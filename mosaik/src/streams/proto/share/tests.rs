@@ -109,7 +109,7 @@ fn only_job_that_kills_members_is_abandoned() {
             }
         }
         assert!(key.is_none() || done.is_sorted());
-        assert_eq!((done.len(), member), (9, 7));
+        assert_eq!((done.len(), member), (9, 8));
         assert_eq!(bench.reasons(), [AbandonReason::WorkerDied]);
     }
 }
@@ -121,6 +121,24 @@ fn one_death_slows_no_member() {
     bench.share.leave(0, bench.now);
     bench.join(1);
     assert_eq!(bench.jobs(1), [0, 1, 2, 3]);
+}
+
+#[test]
+fn deaths_halve_the_suspects_beside_fresh_jobs() {
+    for key in [own_key, |_| None] {
+        let mut bench = Bench::new(0..1, 0..8, key);
+        for member in 0..2 {
+            assert_eq!(bench.jobs(member), [0, 1, 2, 3]);
+            bench.share.leave(member, bench.now);
+            bench.join(member + 1);
+        }
+        assert_eq!(bench.jobs(2), [0, 1, 4, 5]);
+        bench.send(2, Receipt::Done(0));
+        assert_eq!(bench.jobs(2), [2]);
+        bench.share.leave(2, bench.now);
+        bench.join(3);
+        assert_eq!(bench.jobs(3), [1]);
+    }
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Workers that share the datums of a topic.
 
+mod defences;
 mod endings;
 mod failures;
+mod handlers;
 mod pauses;
 mod reserve;
 mod rule;

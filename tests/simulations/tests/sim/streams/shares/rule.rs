@@ -1,12 +1,15 @@
 //! Holds the rule of shares under random workers: each datum is acknowledged by a worker that handled it, or
-//! counted in what `flush` returns. And `next` hands out each key's jobs in order, whoever is paused.
+//! counted in what `flush` returns. And `next` and `run` start each key's jobs in order, whoever is paused.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
 
 use futures::FutureExt as _;
 use mosaik::{
     sim::World,
-    streams::{Job, NamedTopic, SendError},
+    streams::{Job, NamedTopic, SendError, WorkerBuilder},
 };
 use mosaik_tests::Fleet;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -49,7 +52,8 @@ fn orders<K: 'static>(node: &Network, has_keys: bool) -> NamedTopic<Order<K>> {
 #[derive(Default)]
 struct Log {
     started: Vec<u64>,
-    handled: Vec<u64>,
+    /// Handlers add to this list from their own tasks.
+    handled: Arc<Mutex<Vec<u64>>>,
 }
 
 /// Runs one worker, whose application misbehaves at random, until that worker leaves.
@@ -60,9 +64,14 @@ async fn work<K: DeserializeOwned + Send + 'static>(
 ) {
     let builder = orders::<K>(node, false).consumer_builder().share("desk");
     let builder = builder.prefetch(world.random(1..9) as u32).tries(3);
-    let mut worker = builder.ack_timeout(Duration::from_secs(2)).build();
+    let builder = builder.ack_timeout(Duration::from_secs(2));
     let failing_percent = [0, 10, 100][world.random(0..3) as usize];
     let until = world.elapsed() + world.random_duration(Duration::from_secs(20));
+    if world.random(0..3) == 0 {
+        let run = run_handlers(world, builder, failing_percent, log);
+        return beside(run, world.sleep(until - world.elapsed())).await;
+    }
+    let mut worker = builder.build();
     while let Ok(job) =
         tokio::time::timeout(until.saturating_sub(world.elapsed()), worker.recv()).await
     {
@@ -77,7 +86,7 @@ async fn work<K: DeserializeOwned + Send + 'static>(
                 world
                     .sleep(world.random_duration(Duration::from_millis(50)))
                     .await;
-                log.borrow_mut().handled.push(job.ack().id);
+                log.borrow().handled.lock().unwrap().push(job.ack().id);
                 if world.random(0..10) == 0 {
                     world
                         .sleep(world.random_duration(Duration::from_secs(8)))
@@ -89,6 +98,37 @@ async fn work<K: DeserializeOwned + Send + 'static>(
     if world.random(0..2) == 0 {
         worker.drain().await;
     }
+}
+
+/// Runs handlers that misbehave at random.
+async fn run_handlers<K: DeserializeOwned + Send + 'static>(
+    world: &World,
+    builder: WorkerBuilder<Order<K>>,
+    failing_percent: u64,
+    log: &RefCell<Log>,
+) {
+    let run = builder.run(world.random(1..5) as u32, |Order { id, .. }, job| {
+        log.borrow_mut().started.push(id);
+        let handled = log.borrow().handled.clone();
+        let fails = world.random(0..100) < failing_percent;
+        let fate = world.random(0..100);
+        let time = world.random_duration(Duration::from_millis(300));
+        async move {
+            tokio::time::sleep(time).await;
+            match fate {
+                _ if fails => return Err("broken"),
+                0..3 => std::future::pending().await,
+                3..6 => job.never_retry("invalid"),
+                6..9 => job.snooze(Duration::from_secs(1)),
+                9..12 => job.give_back(),
+                _ => handled.lock().unwrap().push(id),
+            }
+            Ok(())
+        }
+    });
+    // The host of this worker may be killed, which ends the call.
+    run.await.unwrap();
+    std::future::pending().await
 }
 
 /// Runs workers of both types on one host, and sometimes kills its process.
@@ -163,6 +203,7 @@ async fn check(fleet: Fleet) -> usize {
         () = pause_hosts(&fleet) => unreachable!(),
     };
     let (Log { started, handled }, mut lost) = (log.take(), BTreeSet::new());
+    let handled = handled.lock().unwrap();
     for (counted, letters) in outcomes {
         assert_eq!(letters.len() as u64, counted);
         lost.extend(letters);
