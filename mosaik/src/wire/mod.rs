@@ -30,10 +30,6 @@ pub(crate) use digest::{DigestKind, digest, digest_of_kind, mix};
 pub(crate) use encoder::{
     Encodable, Remarks, SampleParts, Written, write, write_erased, write_released, write_to,
 };
-#[expect(
-    unused_imports,
-    reason = "each status and report so far has a released layout"
-)]
 pub(crate) use open::Open;
 pub(crate) use protocol::Protocol;
 pub(crate) use read_back::{ReadBack, Sent, WriteOriginal, check_units, fail_if_steady, read_back};

@@ -10,7 +10,6 @@ use super::{
 };
 use crate::{
     groups::GroupError,
-    rt,
     topics::{
         error::AppendError,
         message::{Failure, Request},

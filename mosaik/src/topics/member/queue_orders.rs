@@ -63,6 +63,7 @@ impl Queue {
 
     /// Returns after the commit.
     pub(super) async fn carry_out(&self, order: QueueOrder) -> Result<QueueOutcome, Setback> {
+        self.knows_workers().await;
         let last = self.last_offset().ok_or(Setback::Gone)?;
         let jobs = match &order {
             QueueOrder::Run(offsets) => {

@@ -201,6 +201,7 @@ impl Queue {
                 dispatcher.has_batch(),
                 dispatcher.wants_jobs(),
                 dispatcher.stored_batches,
+                dispatcher.awaits_workers(),
             )
         };
         let before = awaited(&dispatcher);
@@ -228,6 +229,12 @@ impl Queue {
 
     pub(crate) async fn rung(&self, worker: u64) {
         self.until(&self.bell, |dispatcher| dispatcher.ring(worker))
+            .await;
+    }
+
+    /// Waits until the dispatcher knows of all jobs that workers have.
+    pub(super) async fn knows_workers(&self) {
+        self.until(&self.changed, |dispatcher| !dispatcher.awaits_workers())
             .await;
     }
 

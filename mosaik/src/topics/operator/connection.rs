@@ -51,7 +51,11 @@ impl Connection {
         Cursor::open(self.0.clone(), place.start(), keys, holder)
     }
 
-    pub(super) async fn summary(&self) -> Result<(Summary, AnnexSummary), OperatorError> {
+    pub(super) async fn summary(&self) -> Result<Summary, OperatorError> {
+        self.ask_any(&Request::Summary).await
+    }
+
+    pub(super) async fn summary_with_annex(&self) -> Result<(Summary, AnnexSummary), OperatorError> {
         self.first_answer(|peer| async move {
             match self.ask(peer, &Request::SummaryWithAnnex).await {
                 // An earlier version answers only below format level 5, where the annex is empty.
@@ -114,7 +118,7 @@ impl Connection {
         &self,
         ask: impl Fn(PeerId) -> F,
     ) -> Result<Vec<MemberView<T>>, OperatorError> {
-        let members = self.summary().await?.0.members;
+        let members = self.summary().await?.members;
         let asked: Vec<_> = members.iter().map(|(peer, _)| ask(*peer)).collect();
         let answers = join_all(asked).await.into_iter().zip(members);
         Ok(answers
@@ -186,7 +190,7 @@ impl Connection {
     /// Records the share before it removes that share, so that no declaration creates it again.
     pub(super) async fn forget_share(&self, name: &str) -> Result<(), OperatorError> {
         // A mistyped name must leave no record, because a later release may declare that name.
-        let (summary, _) = self.summary().await?;
+        let summary = self.summary().await?;
         if summary.shares.iter().all(|share| share.name != name) {
             return Err(OperatorError::Refused(unknown("share", name)));
         }

@@ -61,7 +61,7 @@ impl Operator {
     /// # Errors
     /// Like all calls, fails if the topic refuses this node or does not answer.
     pub async fn get(&self, topic: &str) -> Result<TopicView, OperatorError> {
-        let (summary, annex) = self.open(topic).summary().await?;
+        let (summary, annex) = self.open(topic).summary_with_annex().await?;
         Ok(TopicView::new(topic, summary, &annex))
     }
 

@@ -797,7 +797,7 @@ impl Dispatcher {
     }
 
     /// Whether a worker may hold jobs that this leader does not know of.
-    fn awaits_workers(&self) -> bool {
+    pub(crate) fn awaits_workers(&self) -> bool {
         if self.now < self.strays_until {
             return true;
         }

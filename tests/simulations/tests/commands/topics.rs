@@ -1,6 +1,6 @@
 //! `mosaik topic`, and `mosaik pub` and `sub` on a durable topic.
 
-use std::{ops::RangeInclusive, path::PathBuf};
+use std::{ops::RangeInclusive, path::PathBuf, time::Duration};
 
 use mosaik::{insight::Code, sim::Damage, streams::Job};
 use mosaik_tests::{Wait, extends, until, within};
@@ -102,6 +102,91 @@ fn pub_stores_lines_that_sub_replays() {
             ]
         );
         assert_eq!(site.ok("topic list").await[0]["datums"], 2004);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn jobs_and_delayed_datums_can_be_steered() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    simulate(async {
+        let site = Trades::new(1).await;
+        let builder = || Trade::topic_builder(&site.nodes[0]).key(KEY);
+        let workers = builder().consumer_builder().share("settlers");
+        let mut worker = workers.prefetch(1).retry_delay(DAY).build();
+        for cents in 1..=4 {
+            site.send("a", cents).await;
+        }
+        Job::control(&within(worker.recv()).await.unwrap()).fail("no \u{1b}funds");
+        worker.drain().await;
+        let lines = site
+            .run("topic jobs trades settlers --limit 2", "", 0, "`--from 3`")
+            .await;
+        assert!(
+            lines[0].ends_with(r"after 1 failure(s): no \u{1b}funds"),
+            "{lines:?}"
+        );
+        assert_eq!(lines[1], r#"2  {"account":"a","cents":2}  blocked"#);
+        let postponed = site
+            .ok("topic jobs trades settlers --state postponed")
+            .await;
+        assert_eq!((postponed.len(), &postponed[0]["offset"]), (1, &json!(1)));
+        site.fails("topic jobs trades settlers 5", "no open job")
+            .await;
+
+        assert_eq!(site.ok("topic run trades settlers 1").await[0]["due"], 1);
+        assert_eq!(
+            site.ok("topic cancel trades settlers 1").await[0]["cancelled"],
+            1
+        );
+        site.fails("topic cancel trades settlers 2 --discard", "`--yes`")
+            .await;
+        let discarded = site
+            .ok("topic cancel trades settlers 2 --discard --yes")
+            .await;
+        assert_eq!(discarded[0]["value"]["cents"], 2);
+        assert_eq!(site.ok("topic pause trades settlers").await[0]["held"], 0);
+        let share = &site.ok("topic show trades").await[0]["shares"][0];
+        assert_eq!(
+            (&share["is_paused_by_operator"], &share["dead_letters"]),
+            (&json!(true), &json!(1))
+        );
+        site.ok("topic resume trades settlers").await;
+        site.fails("topic purge trades settlers", "(now 2)").await;
+        assert_eq!(
+            site.ok("topic purge trades settlers --yes").await[0]["purged"],
+            2
+        );
+
+        let producer = builder().producer();
+        let mut ids = Vec::new();
+        for cents in [5, 6] {
+            let account = "a".into();
+            ids.push(
+                producer
+                    .send_after(DAY, Trade { account, cents })
+                    .await
+                    .unwrap(),
+            );
+        }
+        assert_eq!(
+            site.ok("topic delayed trades").await[1]["id"],
+            ids[1].to_string()
+        );
+        let cancel = format!("topic cancel-delayed trades {}", ids[0]);
+        site.fails(&cancel, "`--yes`").await;
+        assert_eq!(
+            site.ok(&format!("{cancel} --yes")).await[0]["value"]["cents"],
+            5
+        );
+        site.fails(&format!("{cancel} --yes"), "no delayed datum waits")
+            .await;
+        site.ok(&format!("topic run-delayed trades {}", ids[1]))
+            .await;
+        assert_eq!(
+            site.ok("sub trades --after 4 --count 1").await[0]["cents"],
+            6
+        );
     });
 }
 

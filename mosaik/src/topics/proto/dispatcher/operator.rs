@@ -1,7 +1,8 @@
 //! The dispatcher's part in an operator's [orders](crate::topics::proto::orders).
 //!
 //! Each order becomes part of the next batch, like the result of a worker. So it is ordered with those results, and no job
-//! can both run and be cancelled. An order that names a wrong job changes nothing.
+//! can both run and be cancelled. An order that names a wrong job changes nothing. The caller gives no order while a new leader
+//! [awaits its workers](Dispatcher::awaits_workers), because that leader does not know yet which jobs they have.
 
 use std::time::Duration;
 
@@ -86,9 +87,6 @@ impl Dispatcher {
         jobs: &[Try],
         discards: bool,
     ) -> Result<(), String> {
-        if self.awaits_workers() {
-            return Err("the leader is new, and does not know yet which jobs its workers have; try again in a few seconds".into());
-        }
         for job in jobs {
             self.check_waiting(share, job.offset)?;
         }

@@ -8,7 +8,8 @@ use crate::{endpoint, systems::rabbitmq};
 
 const SYSTEMS: [&str; 5] = ["mosaik", "bare", "jetstream", "jetstream-sync", "rabbitmq"];
 /// `appends` includes the written bytes. Each round measures that row, because it fills the topic.
-const ROWS: [&str; 6] = ["appends", "send", "replay", "jobs", "neighbour", "sizes"];
+/// `delayed` repeats `jobs` in mosaik, while delayed messages wait.
+const ROWS: [&str; 7] = ["appends", "send", "replay", "jobs", "delayed", "neighbour", "sizes"];
 const QUICK: &str = "--quick";
 
 pub(crate) struct Plan {

@@ -113,6 +113,7 @@ impl Round<'_> {
                 self.read("replay", REPLAY, cluster.replay(self.stored))
                     .await?;
                 self.jobs(&mut cluster).await?;
+                self.jobs_beside_delayed(&cluster).await?;
                 cluster.shutdown().await;
                 stop(&mut cluster).await
             }
@@ -237,6 +238,16 @@ impl Round<'_> {
             cluster.work(self.stored),
         )
         .await
+    }
+
+    /// A second queue works off the same datums, while as many delayed datums wait as the default limit allows.
+    async fn jobs_beside_delayed(&mut self, cluster: &Mosaik) -> anyhow::Result<()> {
+        if self.plan.has("delayed") {
+            cluster.delay(100_000).await?;
+        }
+        let line = "jobs beside 100,000 delayed messages, thousands a second";
+        self.read("delayed", line, cluster.work_as("later workers", self.stored))
+            .await
     }
 
     /// Times the reading of all datums, with no file in the page cache.

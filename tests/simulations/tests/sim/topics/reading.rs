@@ -32,7 +32,7 @@ struct Noted {
 #[mosaik::stream(retain = "1h", join = tag("items"))]
 #[derive(Debug)]
 pub(super) struct Costed {
-    cents: u64,
+    pub(super) cents: u64,
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::{
     path::{Path, PathBuf},
     process::Stdio,
+    time::Duration,
 };
 
 use anyhow::Context as _;
@@ -95,6 +96,31 @@ impl Mosaik {
         Ok(())
     }
 
+    pub(crate) async fn work_as(&self, share: &str, count: u64) -> anyhow::Result<()> {
+        let share = Datum::consumer_builder(&self.network).share(share);
+        let mut worker = share.prefetch(PREFETCH.into()).build();
+        for number in 0..count {
+            let job = worker.recv().await?;
+            check(number, &job.bytes)?;
+            job.ack();
+        }
+        Ok(())
+    }
+
+    /// Sends datums of 512 bytes that are due in a day.
+    pub(crate) async fn delay(&self, count: u64) -> anyhow::Result<()> {
+        let sends = stream::iter(0..count).map(|_| {
+            let bytes = vec![0; 512].into();
+            self.producer
+                .send_after(Duration::from_secs(86_400), Datum { bytes })
+        });
+        let mut sends = sends.buffer_unordered(PREFETCH.into());
+        while let Some(sent) = sends.next().await {
+            sent?;
+        }
+        Ok(())
+    }
+
     pub(crate) async fn restart(&mut self, index: usize) -> anyhow::Result<()> {
         self.members[index].kill().await?;
         self.members[index] = member(&self.dir, index).await?;
@@ -116,14 +142,7 @@ impl Cluster for Mosaik {
     }
 
     async fn work(&mut self, count: u64) -> anyhow::Result<()> {
-        let share = Datum::consumer_builder(&self.network).share("workers");
-        let mut worker = share.prefetch(PREFETCH.into()).build();
-        for number in 0..count {
-            let job = worker.recv().await?;
-            check(number, &job.bytes)?;
-            job.ack();
-        }
-        Ok(())
+        self.work_as("workers", count).await
     }
 }
 

@@ -3,4 +3,4 @@
 mod campaign;
 mod old_nodes;
 mod raising;
-mod site;
+pub(super) mod site;

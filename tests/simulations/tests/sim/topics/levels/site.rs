@@ -18,26 +18,27 @@ use crate::{
 };
 
 /// The protocol number of version 0.1.4, which is also its format level.
-pub(super) const OLD: u8 = 4;
+pub(in crate::topics) const OLD: u8 = 4;
 /// The protocol number and the format level of this build.
-pub(super) const NEW: u8 = 5;
+pub(in crate::topics) const NEW: u8 = 5;
 /// The last member is old, which keeps a new topic from rising at once.
-pub(super) const MIXED: [u8; 3] = [NEW, NEW, OLD];
+pub(in crate::topics) const MIXED: [u8; 3] = [NEW, NEW, OLD];
 
 /// The `upgrade_after` of [`HASTY`]. The default is longer than any scenario.
-pub(super) const DELAY: Duration = Duration::from_secs(8);
+pub(in crate::topics) const DELAY: Duration = Duration::from_secs(8);
 /// The seconds after which a raise would have come. A quiesced group checks its countdown only every 10 s.
-pub(super) const PATIENCE: u64 = 20;
-pub(super) const RECOVER_AFTER: Duration = Duration::from_secs(30);
+pub(in crate::topics) const PATIENCE: u64 = 20;
+pub(in crate::topics) const RECOVER_AFTER: Duration = Duration::from_secs(30);
 
-pub(super) const HASTY: Program<TopicMember> = |seat| member(seat).upgrade_after(DELAY).join();
-pub(super) const RECOVERING: Program<TopicMember> =
+pub(in crate::topics) const HASTY: Program<TopicMember> =
+    |seat| member(seat).upgrade_after(DELAY).join();
+pub(in crate::topics) const RECOVERING: Program<TopicMember> =
     |seat| member(seat).recover_after(RECOVER_AFTER).join();
 
-pub(super) type Topic = Store<TopicMember>;
+pub(in crate::topics) type Topic = Store<TopicMember>;
 
 /// Runs a scenario with a topic whose founders have these protocol numbers.
-pub(super) fn with_versions(
+pub(in crate::topics) fn with_versions(
     protocols: [u8; 3],
     program: Program<TopicMember>,
     scenario: impl AsyncFnOnce(&Topic),
@@ -52,7 +53,7 @@ pub(super) fn with_versions(
 }
 
 impl Topic {
-    pub(super) async fn on_versions(
+    pub(in crate::topics) async fn on_versions(
         world: &World,
         protocols: [u8; 3],
         program: Program<TopicMember>,
@@ -68,7 +69,12 @@ impl Topic {
     }
 
     /// Starts a version on a host, and first shuts its node down if it has one. The member may never come online.
-    pub(super) async fn restart(&self, host: &Host, protocol: u8, program: Program<TopicMember>) {
+    pub(in crate::topics) async fn restart(
+        &self,
+        host: &Host,
+        protocol: u8,
+        program: Program<TopicMember>,
+    ) {
         if host.is_up() {
             self.stop(host).await;
         }
@@ -77,7 +83,7 @@ impl Topic {
     }
 
     /// Cuts the power of all members, so that none takes a last snapshot, and starts a version on their data.
-    pub(super) async fn restart_all(&self, protocol: u8, program: Program<TopicMember>) {
+    pub(in crate::topics) async fn restart_all(&self, protocol: u8, program: Program<TopicMember>) {
         self.crash().await;
         for host in &self.hosts {
             self.restart(host, protocol, program).await;
@@ -85,12 +91,12 @@ impl Topic {
     }
 
     /// Gives one host the new version, and waits until all running members are online.
-    pub(super) async fn upgrade(&self, host: &Host, program: Program<TopicMember>) {
+    pub(in crate::topics) async fn upgrade(&self, host: &Host, program: Program<TopicMember>) {
         self.restart(host, NEW, program).await;
         self.until_online().await;
     }
 
-    pub(super) async fn give_lead(&self, host: &Host) {
+    pub(in crate::topics) async fn give_lead(&self, host: &Host) {
         WAIT.retry("another leader", async || {
             if self.leader().await.host.peer() == host.peer() {
                 return Ok(());
@@ -102,12 +108,12 @@ impl Topic {
     }
 
     /// Gives an order from a node with the new version.
-    pub(super) async fn order(&self, order: Upgrade) -> Result<u32, UpgradeError> {
+    pub(in crate::topics) async fn order(&self, order: Upgrade) -> Result<u32, UpgradeError> {
         self.desk.groups().upgrade(GROUP, order, None).await
     }
 
     /// Repeats an order until the leader confirms it.
-    pub(super) async fn insist_on(&self, order: Upgrade) {
+    pub(in crate::topics) async fn insist_on(&self, order: Upgrade) {
         WAIT.retry("a confirmed order", async || {
             self.order(order).await.map_err(|error| error.to_string())
         })
@@ -115,7 +121,7 @@ impl Topic {
     }
 
     /// Stores each item once, even if the producer has yet to notice that its member has restarted.
-    pub(super) async fn append(&self, numbers: RangeInclusive<u64>) {
+    pub(in crate::topics) async fn append(&self, numbers: RangeInclusive<u64>) {
         for number in numbers {
             WAIT.retry("an acknowledgement", async || {
                 let sent = self.producer.send_once(number, item(number)).await;
@@ -126,7 +132,7 @@ impl Topic {
     }
 
     /// Reads the numbers of all items, from the oldest to the one with the number `last`.
-    pub(super) async fn read_through(&self, last: u64) -> Vec<u64> {
+    pub(in crate::topics) async fn read_through(&self, last: u64) -> Vec<u64> {
         let mut reader = self.reader().build();
         let mut numbers = Vec::new();
         while numbers.last() != Some(&last) {
@@ -140,17 +146,17 @@ impl Topic {
         numbers
     }
 
-    pub(super) async fn check_items(&self, last: u64) {
+    pub(in crate::topics) async fn check_items(&self, last: u64) {
         assert_eq!(self.read_through(last).await, Vec::from_iter(1..=last));
     }
 
-    pub(super) fn format_on(&self, host: &Host) -> FormatStatus {
+    pub(in crate::topics) fn format_on(&self, host: &Host) -> FormatStatus {
         let status = self.node(host).seat.status().topic;
         status.expect("a member with a replica").format
     }
 
     /// Waits until the status of the topic on one host meets a condition.
-    pub(super) async fn until_status(
+    pub(in crate::topics) async fn until_status(
         &self,
         host: &Host,
         what: &str,
@@ -164,7 +170,7 @@ impl Topic {
     }
 
     /// Waits until all running members have applied the raise, and are online.
-    pub(super) async fn until_raised(&self) {
+    pub(in crate::topics) async fn until_raised(&self) {
         for node in self.running() {
             self.until_status(&node.host, "the raise", |status| status.format.level == NEW)
                 .await;
@@ -173,7 +179,7 @@ impl Topic {
     }
 
     /// Waits until all running members have this offset, and leaves them time to store that it is committed.
-    pub(super) async fn until_replicated(&self, last: u64) {
+    pub(in crate::topics) async fn until_replicated(&self, last: u64) {
         for node in self.running() {
             self.until_status(&node.host, "the last item", |status| status.last == last)
                 .await;
@@ -182,20 +188,20 @@ impl Topic {
     }
 
     /// Waits until a member has stopped for good, and returns the reason.
-    pub(super) async fn until_stopped(&self, host: &Host) -> String {
+    pub(in crate::topics) async fn until_stopped(&self, host: &Host) -> String {
         let closed = self.node(host).handle.when().closed();
         within(closed).await
     }
 
     #[track_caller]
-    pub(super) fn check_level(&self, level: u8) {
+    pub(in crate::topics) fn check_level(&self, level: u8) {
         for node in self.running() {
             assert_eq!(self.format_on(&node.host).level, level, "{:?}", node.host);
         }
     }
 
     /// Runs the `mosaik` command, and returns its exit code and its output. `on_note` gets each message of standard error.
-    pub(super) async fn output_of(
+    pub(in crate::topics) async fn output_of(
         &self,
         line: &str,
         on_note: impl Fn(&str) + 'static,

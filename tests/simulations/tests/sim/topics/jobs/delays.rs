@@ -1,0 +1,211 @@
+//! Messages that are sent for a later time.
+
+use std::time::UNIX_EPOCH;
+
+use mosaik::{
+    groups::Upgrade,
+    insight::Code,
+    topics::{AppendError, DelayedId, TopicMember},
+};
+
+use super::scene::{DAY, ROOMY, SECOND, job};
+use crate::{
+    outbox::site::{Program, check_words, require},
+    topics::{
+        levels::site::{MIXED, NEW, OLD, with_versions},
+        queues::SHARE,
+        reading::Costed,
+        store::{GROUP, Item, PLAIN, TOPIC, item, member, receive, soon, with_store},
+    },
+};
+
+#[test]
+#[ignore = "long"]
+fn delayed_jobs_come_on_time_across_a_restart() {
+    with_store(3, ROOMY, async |topic| {
+        let began = topic.world.elapsed();
+        for (seconds, number) in [(40, 3), (30, 2)] {
+            topic
+                .producer
+                .send_after(seconds * SECOND, job(0, number))
+                .await
+                .unwrap();
+        }
+        // A delayed message holds up no other message of its key.
+        topic.send_jobs([job(0, 1)]).await;
+        let mut worker = topic.reader().share(SHARE).build();
+        assert_eq!(worker.recv().await.unwrap().ack().number, 1);
+        topic.until_open(0).await;
+        topic.crash().await;
+        topic.start(ROOMY).await;
+        for (seconds, number) in [(30, 2), (40, 3)] {
+            assert_eq!(worker.recv().await.unwrap().ack().number, number);
+            let due = began + seconds * SECOND;
+            assert!((due..due + SECOND).contains(&topic.world.elapsed()));
+        }
+    });
+}
+
+#[test]
+fn key_is_known_while_waiting_and_afterwards() {
+    with_store(1, PLAIN, async |topic| {
+        let send = async |delay, number| {
+            let sent = topic.producer.send_after_once("key", delay, item(number));
+            assert_eq!(sent.await, Ok(DelayedId::of_key("key")));
+        };
+        let mut reader = topic.reader().build();
+        send(DAY, 1).await;
+        send(SECOND, 2).await;
+        assert!(soon(reader.recv()).await.is_none());
+
+        // Cancelling frees the key.
+        let id = DelayedId::of_key("key");
+        assert_eq!(id.to_string().parse(), Ok(id));
+        assert_eq!(topic.orders().cancel_delayed(TOPIC, id).await, Ok(true));
+        send(DAY, 3).await;
+        assert_eq!(topic.orders().run_delayed(TOPIC, id).await, Ok(true));
+        receive(&mut reader, [3]).await;
+        send(SECOND, 4).await;
+        assert_eq!(topic.orders().cancel_delayed(TOPIC, id).await, Ok(false));
+        topic.producer.send_once("key", item(5)).await.unwrap();
+        receive(&mut reader, [5]).await;
+        assert!(soon(reader.recv()).await.is_none());
+    });
+}
+
+#[test]
+fn limits_reject_further_delayed_messages() {
+    with_store(1, PLAIN, async |topic| {
+        let builder = || Item::topic_builder(&topic.desk);
+        topic.producer.send_after(DAY, item(1)).await.unwrap();
+        for limited in [builder().max_delayed(1), builder().max_delayed_bytes(1500)] {
+            let sent = limited.producer().send_after(DAY, item(2)).await;
+            assert!(matches!(sent, Err(AppendError::Full(_))), "{sent:?}");
+        }
+        assert_eq!(topic.orders().get(TOPIC).await.unwrap().delayed, 1);
+    });
+}
+
+#[test]
+fn waiting_message_keeps_its_type_registered() {
+    with_store(1, PLAIN, async |topic| {
+        let id = topic.producer.send_after(DAY, item(1)).await.unwrap();
+        let other = Costed::topic_builder(&topic.desk).named(TOPIC).producer();
+        let sent = other.send(Costed { cents: 1 }).await;
+        assert!(matches!(sent, Err(AppendError::Refused(_))), "{sent:?}");
+        let waiting = topic.orders().delayed_message(TOPIC, id).await.unwrap();
+        assert_eq!(waiting.unwrap().value["number"], 1);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn due_messages_wait_in_order_for_a_full_topic() {
+    with_store(1, PLAIN, async |topic| {
+        let mut reader = topic.reader().name("slow").build();
+        topic.send(1..=1).await;
+        receive(&mut reader, [1]).await;
+        let (last, _) = topic.fill(2).await;
+        for number in 100..103 {
+            topic
+                .producer
+                .send_at(UNIX_EPOCH, item(number))
+                .await
+                .unwrap();
+        }
+        topic.pass(6).await;
+        check_words(
+            topic.problem(Code::DelayedOverdue).await.unwrap().cause,
+            "3 delayed",
+        );
+        let position = receive(&mut reader, 2..=last).await;
+        reader.commit(position).await.unwrap();
+        receive(&mut reader, 100..103).await;
+        assert_eq!(topic.problem(Code::DelayedOverdue).await, None);
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn backup_holds_delayed_messages_and_the_pause() {
+    with_store(1, ROOMY, async |topic| {
+        let id = topic.producer.send_after(DAY, job(0, 1)).await.unwrap();
+        topic.orders().pause(TOPIC, SHARE).await.unwrap();
+        let backup = topic.back_up().await;
+
+        // The CLI of 0.1.4 could not read this state.
+        let old = topic.world.host("old operator");
+        old.__limit_protocol(OLD);
+        let line = topic.addressed(&format!("backup {}/old", backup.path().display()));
+        let args = Vec::from_iter(line.split(' '));
+        let refusal = mosaik::cli::simulate(&old, &args).await.unwrap_err();
+        check_words(format!("{refusal:#}"), "0.1.5 or later");
+
+        topic.begin_empty(ROOMY).await;
+        topic.restore(&backup).await;
+        let starts = topic.work(1, |_, _| async { Ok(()) });
+        assert_eq!(topic.orders().run_delayed(TOPIC, id).await, Ok(true));
+        topic.until_open(1).await;
+        topic.pass(10).await;
+        assert_eq!(starts.count(), 0);
+        topic.orders().resume(TOPIC, SHARE).await.unwrap();
+        topic.until_started(&starts, &[1]).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn delayed_send_raises_the_level_or_names_the_obstacle() {
+    const QUEUED: Program<TopicMember> = |seat| member(seat).queues([SHARE]).join();
+    with_versions(MIXED, QUEUED, async |topic| {
+        let refusal = async || match topic.producer.send_after(SECOND, item(2)).await {
+            Err(AppendError::Unavailable(why)) => why,
+            sent => panic!("{sent:?}"),
+        };
+        topic.append(1..=1).await;
+        topic.give_lead(&topic.hosts[0]).await;
+        check_words(refusal().await, &topic.hosts[2].peer().short());
+        topic.insist_on(Upgrade::Hold).await;
+        topic.upgrade(&topic.hosts[2], QUEUED).await;
+        check_words(refusal().await, "held back");
+        let pause = topic.orders().pause(TOPIC, SHARE).await;
+        check_words(pause.unwrap_err(), "held back");
+        topic.check_level(OLD);
+
+        topic
+            .desk
+            .groups()
+            .upgrade(GROUP, Upgrade::Release, None)
+            .await
+            .unwrap();
+        topic.producer.send_after(SECOND, item(2)).await.unwrap();
+        topic.until_raised().await;
+        topic.check_level(NEW);
+        topic.check_items(2).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn old_leader_counts_a_snooze_as_a_try() {
+    with_versions([OLD; 3], ROOMY, async |topic| {
+        topic.append(1..=1).await;
+        let starts = topic.work(2, |_, job| async move {
+            match job.failures() {
+                0 => job.snooze(SECOND),
+                1 => job.fail("no funds"),
+                _ => {}
+            }
+            Ok(())
+        });
+        topic.until_open(0).await;
+        topic
+            .until_ok("three tries", || {
+                require(starts.all() == [1; 3], starts.all())
+            })
+            .await;
+        let listed = topic.orders().jobs(TOPIC, SHARE, None, 1, 10).await;
+        check_words(listed.unwrap_err(), "a later version");
+        assert_eq!(topic.orders().get(TOPIC).await.unwrap().delayed, 0);
+    });
+}
