@@ -203,11 +203,11 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// |---|---|---|---|
 /// | `limit = N` | `to`, `run`, a time | 1,000,000 | the number of messages or keys at which commands fail with `Busy` |
 /// | `then = Self::method` | `run` | none | is applied exactly once, with an optional `&Ctx`, the message and the function's output |
-/// | `otherwise = Self::method` | `then` | none | is applied in place of `then` to a message that is given up or skipped, with an `outbox::GivenUp` in place of the output |
-/// | the same, on a `KeyedOutbox` | `to` | none | gets each message whose key is unknown or deleted, and each skipped message |
+/// | `otherwise = Self::method` | `then` | none | is applied in place of `then` to a message that is given up or skipped, with an `outbox::GivenUp` in place of the output, and optionally the last error as an `Option<String>` |
+/// | the same, on a `KeyedOutbox` | `to` | none | gets each message whose key is unknown or deleted, and each skipped message; takes no error |
 /// | `tries = N` | `otherwise` | no limit | the number of failed calls after which a message is given up |
 /// | `give_up_after = "…"` | `otherwise` | no limit | the age of a message from which a failed call gives it up |
-/// | `backoff = "…"`, `max_backoff = "…"` | `run` | `"50ms"`, `"5s"` | the pause after the first failure, which doubles up to the longest pause |
+/// | `backoff = "…"`, `max_backoff = "…"` | `run` | `"50ms"`, `"5s"` | the pause after the first failure, which doubles up to the longest pause; with an `&outbox::NextTry`, the function can name another pause |
 /// | `batch = N` | `run` | none | the function takes a `Vec<(EffectKey, T)>`; with `then`, it returns a `Vec` of outputs |
 /// | `concurrency = N` | `run` | 1 | the most calls at a time |
 /// | `timeout = "…"` | `run` | `"60s"` | the time after which a call is cancelled and retried |

@@ -552,7 +552,7 @@ impl Field {
                     true => {
                         let lanes = quote_spanned!(command.span()=> lanes::#types(#access));
                         let otherwise = otherwise.iter();
-                        quote!(#lanes #(.otherwise(#otherwise))*)
+                        quote!(#lanes #(.returned(#otherwise))*)
                     }
                     false => quote_spanned!(command.span()=> link::#types(#access, #limit)),
                 }

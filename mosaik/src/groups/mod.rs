@@ -203,7 +203,10 @@ pub(crate) mod solo {
 
 /// The supervision of tasks, which locks share with leads.
 pub(crate) mod turns {
-    pub(crate) use super::api::transfer::to_next_voter;
+    pub(crate) use super::api::{
+        outage::{HAND_OVER, Outage, announce_end},
+        transfer::to_next_voter,
+    };
     pub use super::supervisor::turn::Hold;
     pub(crate) use super::supervisor::{
         turn::{Grant, Turn},

@@ -39,7 +39,7 @@ pub(super) fn apply(fields: &Fields, state: &mut dyn Any, ctx: &Ctx, order: Orde
                 let mut has_any = false;
                 for position in positions {
                     let skipped = (*position, GivenUp::Skipped);
-                    has_any |= give_up(outbox, key, otherwise, state, ctx, skipped);
+                    has_any |= give_up(outbox, key, otherwise, state, ctx, skipped, None);
                 }
                 return has_any;
             }

@@ -5,7 +5,7 @@ use std::any::Any;
 use super::{
     fields::{Fields, Otherwise, OutboxField},
     hooks::Command,
-    message::{FAILURE, Failure, naming_panics},
+    message::{FAILURE, Failure, GIVE_UP, LastError, naming_panics},
     state::{lanes::split_lane, position::Position, retries::GivenUp},
 };
 use crate::groups::{
@@ -42,6 +42,34 @@ impl Command for FailureCommand {
     }
 }
 
+/// The command [`GIVE_UP`].
+pub(super) struct GiveUpCommand;
+
+impl Command for GiveUpCommand {
+    fn declare(&self, interface: &mut Interface) {
+        interface.command::<(LastError,), ()>(GIVE_UP);
+        interface.guard(GIVE_UP, |_| Right::Member, |_| None);
+    }
+
+    fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
+        let (last, rest) = Unknown::arguments::<LastError>(arguments)?;
+        let run: LayerCommand = Box::new(move |state, ctx, reply| {
+            let mut positions = last.messages.iter().map(|(position, _)| *position);
+            reply.has_stray_completion |= fields.has_stray(state, &last.outbox, &mut positions);
+            if let Some(outbox) = fields.named(state, &last.outbox)
+                && let Some(otherwise) = outbox.otherwise(ctx.settings())
+            {
+                let error = outbox.takes_error(ctx.settings()).then_some(&*last.error);
+                for &message in &last.messages {
+                    give_up(outbox, None, otherwise, state, ctx, message, error);
+                }
+            }
+            reply.put(&())
+        });
+        Ok((run, rest))
+    }
+}
+
 /// Removes a message, and calls `otherwise` with it. Returns `false` if the message has gone already.
 ///
 /// `then` removes its message too, so only one of the two methods gets a message.
@@ -52,6 +80,7 @@ pub(super) fn give_up(
     state: &mut dyn Any,
     ctx: &Ctx,
     (position, why): (Position, GivenUp),
+    error: Option<&str>,
 ) -> bool {
     let queue = outbox.queue(state, key);
     let Some(at) = queue.and_then(|queue| queue.ledger().find(position)) else {
@@ -61,7 +90,7 @@ pub(super) fn give_up(
         _ = ledger.head.unblock(position.number)
     });
     naming_panics(position.number, || {
-        (otherwise.call)(state, ctx, key, at, why)
+        (otherwise.call)(state, ctx, key, at, why, error)
     });
     true
 }
@@ -82,7 +111,7 @@ fn apply(
         }),
         Failure::GivenUp(messages) => {
             for message in messages {
-                give_up(outbox, key, otherwise, state, ctx, message);
+                give_up(outbox, key, otherwise, state, ctx, message, None);
             }
         }
         Failure::Panicked(position, block) => outbox.edit(state, key, |ledger| {
@@ -105,7 +134,7 @@ fn apply(
             let marks = Vec::from_iter(ledger.marks.iter().take(count).copied());
             for mark in marks {
                 let message = (mark.position, GivenUp::UnknownKey);
-                give_up(outbox, key, otherwise, state, ctx, message);
+                give_up(outbox, key, otherwise, state, ctx, message, None);
             }
         }
     }

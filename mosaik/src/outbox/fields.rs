@@ -83,6 +83,16 @@ impl OutboxField {
         settings?.get(otherwise.id).map(|_| otherwise)
     }
 
+    /// Whether `otherwise` takes the last error, and the group has switched to that.
+    pub(super) fn takes_error(&self, settings: Option<&Settings>) -> bool {
+        let setting = self
+            .otherwise
+            .as_ref()
+            .and_then(|method| method.last_error.as_ref());
+        let in_effect = setting.and_then(|setting| settings?.get(setting.id()));
+        in_effect.is_some()
+    }
+
     pub(super) fn is_link(&self) -> bool {
         matches!(self.target, Target::Group(_))
     }
@@ -224,13 +234,16 @@ pub(super) struct Then {
     pub(super) revive: fn(&Kept) -> Result<Vec<u8>, String>,
 }
 
-type GiveUp = dyn Fn(&mut dyn Any, &Ctx, Option<&str>, usize, GivenUp) + Send + Sync;
+type GiveUp = dyn Fn(&mut dyn Any, &Ctx, Option<&str>, usize, GivenUp, Option<&str>) + Send + Sync;
 
 /// The `otherwise` of an outbox.
 pub(super) struct Otherwise {
     pub(super) setting: Setting,
     pub(super) id: SettingId,
-    /// Removes the message at an index of the outbox or of a key's lane, and calls the method with it.
+    /// Set if the method takes the last error. Members whose method lacks that argument would compute another state from
+    /// it, so the argument is a setting of its own, and stays `None` until the switch.
+    pub(super) last_error: Option<Setting>,
+    /// Removes the message at an index of the outbox or of a key's lane, and calls the method with it and the last error.
     pub(super) call: Box<GiveUp>,
 }
 

@@ -1,6 +1,9 @@
 //! Ties the declared fields and commands to a group, as its [`Layer`].
 
-use std::{any::Any, iter::repeat};
+use std::{
+    any::Any,
+    iter::{once, repeat},
+};
 
 use super::{
     control,
@@ -111,7 +114,7 @@ impl Layer for Hooks {
         let inbox = fields.inbox.iter().map(|inbox| &inbox.setting);
         let tables = fields.tables.iter().map(|table| &table.setting);
         let methods = fields.outboxes.iter().flat_map(|outbox| &outbox.otherwise);
-        let methods = methods.map(|otherwise| &otherwise.setting);
+        let methods = methods.flat_map(|method| once(&method.setting).chain(&method.last_error));
         for setting in outboxes.chain(inbox).chain(tables).chain(methods) {
             interface.setting(setting);
         }

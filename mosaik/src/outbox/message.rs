@@ -18,6 +18,8 @@ use crate::{groups::GroupError, rt, wire};
 pub(super) const ORDER: &str = "outbox.order";
 /// Takes the name of an outbox or a lane, and a [`Failure`]. Only a state with an `otherwise` has this command.
 pub(super) const FAILURE: &str = "outbox.failure";
+/// Takes a [`LastError`], and does what [`Failure::GivenUp`] does. Only a state whose `otherwise` takes the error has this command.
+pub(super) const GIVE_UP: &str = "outbox.give_up";
 /// Takes the name of an outbox. If the member's program declares `otherwise` for it, returns the names of that setting.
 pub(super) const DECLARES: &str = "outbox.otherwise";
 /// Takes a [`LinkId`], and returns a receipt.
@@ -29,6 +31,11 @@ pub(super) const READ: &str = "outbox.read";
 
 /// The kind of the setting that brings an `otherwise`.
 pub(super) const OTHERWISE: &str = "otherwise";
+/// The kind of the setting from which an `otherwise` gets the last error.
+pub(super) const LAST_ERROR: &str = "last_error";
+
+/// The most bytes of an error's text that `otherwise` gets.
+const MAX_ERROR: usize = 1024;
 
 /// The receiver that the queries name for an outbox with lanes. That entry has the holds, and the lanes have entries of their own.
 pub(super) const TO_KEYS: &str = "(keys)";
@@ -121,6 +128,25 @@ pub(super) enum Failure {
     },
 }
 
+/// Messages that are given up, with the error of the last call for them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename = "OutboxLastError")]
+pub(super) struct LastError {
+    pub(super) outbox: String,
+    pub(super) messages: Vec<(Position, GivenUp)>,
+    pub(super) error: String,
+}
+
+impl LastError {
+    pub(super) fn new(outbox: &str, messages: &[(Position, GivenUp)], error: &str) -> Self {
+        Self {
+            outbox: outbox.into(),
+            messages: messages.into(),
+            error: error[..error.floor_char_boundary(MAX_ERROR)].into(),
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename = "OutboxHolding")]
 pub(super) enum Holding {
@@ -161,13 +187,18 @@ pub(super) type Page = Option<(Head, Vec<(Mark, String)>)>;
 /// A message and the encoded output of its effect.
 pub(super) type Done = (Position, Vec<u8>);
 
-/// The error completes a sentence about the effect.
+/// The error of a call that was cancelled at its timeout.
+pub(super) fn timed_out(timeout: Duration) -> String {
+    format!("it has not finished within {timeout:?}")
+}
+
+/// Pairs the messages of a call with its outputs. The error counts as the error of that call.
 pub(super) fn pair_outputs(job: Vec<Position>, outputs: Vec<Vec<u8>>) -> Result<Vec<Done>, String> {
     let count = job.len();
     match outputs.len() {
         got if got == count => Ok(job.into_iter().zip(outputs).collect()),
         got => Err(format!(
-            "has returned {got} output(s) for {count} message(s)"
+            "it has returned {got} output(s) for {count} message(s)"
         )),
     }
 }

@@ -89,7 +89,7 @@ pub use state::{
     lanes::KeyedOutbox,
     position::{EffectKey, OutboxMark},
     queue::Outbox,
-    retries::{GivenUp, Try},
+    retries::{GivenUp, NextTry, Try},
     seen::{Compared, Seen},
 };
 

@@ -3,6 +3,7 @@
 use std::{
     any::{Any, TypeId},
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use futures::FutureExt as _;
@@ -11,7 +12,10 @@ use super::{
     declare::{Value, output_schema},
     fields::{Address, Effect, OutboxField, Receiver, Target},
     hooks::Hooks,
-    message::{Change, Done, FAILURE, Failure, ORDER, Order, pair_outputs, then_arguments},
+    message::{
+        Change, Done, FAILURE, Failure, GIVE_UP, LastError, ORDER, Order, pair_outputs,
+        then_arguments, timed_out,
+    },
     state::{
         inbox::Envelope,
         lanes::{lane_name, split_lane},
@@ -19,7 +23,7 @@ use super::{
         legacy::failures::Failures,
         position::Position,
         queue::{Outbox, Queue},
-        retries::Try,
+        retries::{FailedCall, NextTry, Try},
     },
 };
 use crate::{
@@ -40,11 +44,27 @@ const TAKEN: &str = "another call has removed the message";
 pub(crate) type Job = Vec<Mark>;
 
 /// The outputs of one call of an effect, or its error.
-pub(crate) type Call = Result<Vec<Done>, String>;
+pub(crate) type Call = Result<Vec<Done>, FailedCall>;
 
-/// The failures of effects without a limit, by the stamps of their messages. On a node, only the leader knows them.
+/// What only the leader would know on a node, by the stamps of the messages.
 #[derive(Default)]
-pub(crate) struct Uncommitted(Mutex<VecMap<u128, Failures>>);
+pub(crate) struct Uncommitted {
+    /// The failures of effects without a limit.
+    failures: Mutex<VecMap<u128, Failures>>,
+    /// The delay that the last failed call has named.
+    delays: Mutex<VecMap<u128, Option<Duration>>>,
+}
+
+impl Uncommitted {
+    /// Lets the declared back-offs apply again, as on a new leader.
+    pub(crate) fn forget_delays(&self) {
+        lock(&self.delays).clear();
+    }
+
+    fn delay(&self, mark: &Mark) -> Option<Duration> {
+        *lock(&self.delays).get(&mark.position.stamp)?
+    }
+}
 
 /// An outbox of a solo group, or one of its lanes.
 pub(crate) struct SoloOutbox {
@@ -172,7 +192,8 @@ impl SoloOutbox {
     }
 
     pub(crate) fn check_resources(&self, resources: &Resources) -> Result<(), String> {
-        let is_missing = |id: TypeId| id != TypeId::of::<Try>() && !resources.has(id);
+        let provided = [TypeId::of::<Try>(), TypeId::of::<NextTry>()];
+        let is_missing = |id: TypeId| !provided.contains(&id) && !resources.has(id);
         match self.effect()?.needs.iter().find(|(id, _)| is_missing(*id)) {
             Some((_, name)) => Err(format!(
                 "its effect needs a `{name}`: call `resource`, or skip the effect with `complete`"
@@ -181,7 +202,7 @@ impl SoloOutbox {
         }
     }
 
-    /// Calls the effect once for a job, unless a declared back-off lasts at the time `now`.
+    /// Calls the effect once for a job, unless a declared back-off or a named delay lasts at the time `now`.
     pub(crate) async fn run_effect(
         &self,
         job: &[Mark],
@@ -191,40 +212,54 @@ impl SoloOutbox {
     ) -> Result<Call, String> {
         let retries = self.effect()?.retries;
         let failures = |mark: &Mark| self.failures(mark, uncommitted);
-        let rests = job
-            .iter()
-            .map(|mark| retries.rest_of_pause(mark.sent, failures(mark), now));
+        let rests = job.iter().filter_map(|mark| {
+            let retries = retries.with_delay(uncommitted.delay(mark));
+            let rest = retries.rest_of_pause(mark.sent, failures(mark), now);
+            retries.has_backoff().then_some(rest)
+        });
         let rest = rests.max().unwrap_or_default();
-        if retries.has_backoff() && !rest.is_zero() {
+        if !rest.is_zero() {
             return Err(format!(
                 "its effect is in a back-off for {rest:?} more: call `advance`"
             ));
         }
         let failed = job.iter().map(|mark| failures(mark).count).max();
         resources.insert(Try(failed.unwrap_or(0).saturating_add(1)));
-        Ok(self.attempt(job, &resources).await)
+        let next = NextTry::default();
+        resources.insert(next.clone());
+        let outputs = self.attempt(job, &resources).await;
+        Ok(outputs.map_err(|error| FailedCall {
+            error,
+            delay: next.delay(),
+        }))
     }
 
     /// Counts a failed call.
     pub(crate) fn count_failure(
         &self,
         job: &[Mark],
+        call: &FailedCall,
         uncommitted: &Uncommitted,
         now: u64,
     ) -> Result<(), String> {
+        lock(&uncommitted.delays).extend(job.iter().map(|mark| (mark.position.stamp, call.delay)));
         let next = |mark: &Mark| self.failures(mark, uncommitted).count.saturating_add(1);
         let counts = Vec::from_iter(job.iter().map(|mark| (mark.position, next(mark))));
         if self.effect()?.retries.has_limit() {
             return self.report(&Failure::Counted(counts));
         }
         for (position, count) in counts {
-            lock(&uncommitted.0).insert(position.stamp, Failures { count, last: now });
+            lock(&uncommitted.failures).insert(position.stamp, Failures { count, last: now });
         }
         Ok(())
     }
 
     /// Passes the messages of a job that have reached a limit to `otherwise`, and takes them out of the job.
-    pub(crate) fn give_up(&self, job: &mut Vec<Mark>) -> Result<(), String> {
+    pub(crate) fn give_up(
+        &self,
+        job: &mut Vec<Mark>,
+        last_error: Option<&str>,
+    ) -> Result<(), String> {
         let retries = self.effect()?.retries;
         let mut ended = Vec::new();
         job.retain(|mark| {
@@ -233,9 +268,17 @@ impl SoloOutbox {
             ended.extend(verdict.map(|why| (mark.position, why)));
             verdict.is_none()
         });
-        match ended.is_empty() {
-            true => Ok(()),
-            false => self.report(&Failure::GivenUp(ended)),
+        if ended.is_empty() {
+            return Ok(());
+        }
+        let otherwise = self.field.otherwise.as_ref();
+        let takes_error = otherwise.is_some_and(|method| method.last_error.is_some());
+        match last_error.filter(|_| takes_error) {
+            Some(error) => {
+                let arguments = LastError::new(&self.stored_name(), &ended, error);
+                applied(self.sender.group.call(number(GIVE_UP), &arguments))
+            }
+            None => self.report(&Failure::GivenUp(ended)),
         }
     }
 
@@ -248,7 +291,9 @@ impl SoloOutbox {
     }
 
     fn failures(&self, mark: &Mark, uncommitted: &Uncommitted) -> Failures {
-        let known = lock(&uncommitted.0).get(&mark.position.stamp).copied();
+        let known = lock(&uncommitted.failures)
+            .get(&mark.position.stamp)
+            .copied();
         known.unwrap_or_else(|| self.read(|queue| queue.ledger().failures(mark.position)))
     }
 
@@ -257,7 +302,7 @@ impl SoloOutbox {
         applied(self.sender.group.call(number(FAILURE), &arguments))
     }
 
-    async fn attempt(&self, job: &[Mark], resources: &Resources) -> Call {
+    async fn attempt(&self, job: &[Mark], resources: &Resources) -> Result<Vec<Done>, String> {
         let effect = self.effect()?;
         let (positions, running) = self.read(|queue| {
             let found = job
@@ -273,11 +318,10 @@ impl SoloOutbox {
         let outputs = match tokio::runtime::Handle::try_current() {
             Ok(_) => rt::timeout(effect.timeout, running)
                 .await
-                .map_err(|_| format!("its effect has not finished within {:?}", effect.timeout))?,
+                .map_err(|_| timed_out(effect.timeout))?,
             Err(_) => running.await,
         };
-        let outputs = outputs.map_err(|why| format!("its effect fails: {why}"))?;
-        pair_outputs(positions, outputs).map_err(|why| format!("its effect {why}"))
+        pair_outputs(positions, outputs?)
     }
 
     /// Finishes the oldest message as if its effect had returned `output`.

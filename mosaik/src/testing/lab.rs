@@ -237,9 +237,12 @@ impl Lab {
 
     /// Encodes each group and store as a snapshot, and continues with the decoded copy, as a restarted node does.
     ///
+    /// Like such a node, the lab forgets the delays that effects have [named](crate::outbox::NextTry).
+    ///
     /// # Errors
     /// Fails if a state cannot be encoded or decoded.
     pub fn restart(&self) -> Result<(), LabError> {
+        self.failures.forget_delays();
         self.groups.all().iter().try_for_each(|opened| {
             opened.solo().restart().map_err(|why| LabError::Snapshot {
                 group: opened.group.name().into(),

@@ -80,8 +80,9 @@ impl Lab {
     ///
     /// # Errors
     /// If an effect fails or lacks a resource, or its `then` panics, the message stays. The next call repeats the effect with the
-    /// same key, but a declared back-off must first pass on the [lab's clock](Self::advance). With a `concurrency` above 1, the
-    /// later messages continue after a failed effect. The other outboxes continue too, within the limits of [`deliver`](Self::deliver).
+    /// same key, but a declared back-off, or a delay that the effect has [named](crate::outbox::NextTry), must first pass on the
+    /// [lab's clock](Self::advance). With a `concurrency` above 1, the later messages continue after a failed effect. The other
+    /// outboxes continue too, within the limits of [`deliver`](Self::deliver).
     ///
     /// # Panics
     /// In a tokio runtime without timers. Inside a runtime, each effect is limited to its `timeout`.
@@ -167,13 +168,13 @@ impl Lab {
     /// Gives a job one try. Returns why its messages stay, or fails if a method of the state panics.
     async fn try_job(&self, outbox: &SoloOutbox, mut job: Job) -> Result<Option<String>, String> {
         // An earlier `otherwise` may have panicked.
-        self.as_leader(|| outbox.give_up(&mut job))?;
+        self.as_leader(|| outbox.give_up(&mut job, None))?;
         if job.is_empty() {
             return Ok(None);
         }
         let resources = lock(&self.resources).clone();
         let now = self.groups.inputs().now;
-        let why = match outbox
+        let call = match outbox
             .run_effect(&job, resources, &self.failures, now)
             .await
         {
@@ -183,14 +184,14 @@ impl Lab {
                 }
                 return Ok(None);
             }
-            Ok(Err(why)) => why,
+            Ok(Err(call)) => call,
             Err(back_off) => return Ok(Some(back_off)),
         };
         self.as_leader(|| {
-            outbox.count_failure(&job, &self.failures, now)?;
-            outbox.give_up(&mut job)
+            outbox.count_failure(&job, &call, &self.failures, now)?;
+            outbox.give_up(&mut job, Some(&call.error))
         })?;
-        Ok((!job.is_empty()).then_some(why))
+        Ok((!job.is_empty()).then(|| format!("its effect fails: {}", call.error)))
     }
 
     fn deliver_oldest(&self, outbox: &SoloOutbox) -> Result<(), String> {

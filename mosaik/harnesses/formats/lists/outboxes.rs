@@ -5,7 +5,7 @@
 use super::{
     Compared, EffectKey, Envelope, Inbox, Inquiry, KeyRecord, KeyedOutbox, Outbox, OutboxMark,
     Positions, Receipt, Seen, Undelivered,
-    message::{Failure, Listing, Order, Page, Read},
+    message::{Failure, LastError, Listing, Order, Page, Read},
     state::{final_ends::FinalEnds, legacy::failures::Failures, position::Position},
 };
 use crate::fuzz::formats::{fingerprint, pin_layouts, pin_types};
@@ -23,6 +23,7 @@ pin_types! {
     "outboxes/outputs of effects": (String, Vec<(Position, u32)>),
     "outboxes/order": Order,
     "outboxes/failure": (String, Failure),
+    "outboxes/last error": LastError,
     "outboxes/listing": Listing,
     "outboxes/request for messages": Read,
     "outboxes/page of messages": Page,
@@ -39,4 +40,5 @@ pin_layouts! {
     "outboxes/fingerprint of the fields":
         fingerprint::<(Outbox<u32>, KeyedOutbox<String, u32>, Inbox, OnceTable)>,
     "outboxes/fingerprint of the failure": fingerprint::<(String, Failure)>,
+    "outboxes/fingerprint of the last error": fingerprint::<(LastError,)>,
 }

@@ -15,6 +15,7 @@ mod hosted;
 pub(crate) mod layer_task;
 pub(crate) mod lead;
 pub(crate) mod listing;
+pub(super) mod outage;
 mod read;
 pub(crate) mod solo;
 pub(super) mod transfer;

@@ -79,6 +79,8 @@ pub(crate) struct GroupInner {
     /// The number of open steps of all leader tasks.
     pub(crate) leader_steps: watch::Sender<usize>,
     pub(crate) outside_calls: OutsideCalls,
+    /// Changes whenever a leader, on this node or another, has seen the end of an outage.
+    pub(crate) outage_ends: watch::Sender<()>,
     /// Whether the leader tasks must outlast the jobs of a node that stops. It is set before the first task starts.
     pub(crate) serves_jobs: AtomicBool,
     pub(crate) alarm: Arc<AlarmState>,
@@ -210,6 +212,7 @@ impl GroupInner {
             task_records: Mutex::default(),
             leader_steps: watch::Sender::default(),
             outside_calls: OutsideCalls::default(),
+            outage_ends: watch::Sender::default(),
             serves_jobs: AtomicBool::new(false),
             alarm: Arc::default(),
             reporters: Mutex::default(),

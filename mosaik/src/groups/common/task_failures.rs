@@ -18,6 +18,8 @@ pub(crate) struct TaskRecords {
     pub(crate) failing: VecMap<u64, TaskFailures>,
     /// The ids of the tasks that run, but have lately failed at all their work on this node.
     pub(crate) unfit: BTreeSet<u64>,
+    /// When this member has last ended the marks of the others, without having had a mark itself.
+    pub(crate) presumed_outage: Option<Instant>,
     pub(crate) turns: u64,
     pub(crate) failures: u64,
     /// The number of tasks whose futures exist.

@@ -269,6 +269,9 @@ pub(crate) enum Control {
     },
     /// Follows `Sick` if the sender is a writer with values on its disk. Needs [`Protocol::V4`].
     HasValues { group: GroupId },
+    /// The sender leads, and its task works again after failures that the receiver has probably shared.
+    /// Needs [`Protocol::V5`].
+    OutageEnded { group: GroupId },
 }
 
 impl Control {
@@ -315,6 +318,7 @@ impl Control {
             | Self::Build { group, .. }
             | Self::Declared { group, .. }
             | Self::HasValues { group }
+            | Self::OutageEnded { group }
             | Self::Verdict { group, .. } => Some(*group),
         }
     }

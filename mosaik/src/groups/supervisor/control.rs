@@ -41,8 +41,8 @@ struct Run {
     /// The number of open steps of all tasks that a shutdown cancels together.
     joint_steps: watch::Sender<usize>,
     is_excused: AtomicBool,
-    /// See [`TaskControl::set_unfit`]. `None` until the task has judged its node.
-    is_unfit: watch::Sender<Option<bool>>,
+    /// See [`TaskControl::set_unfit`].
+    is_unfit: watch::Sender<bool>,
     /// The longest limit of any watchdog.
     patience: Mutex<Duration>,
     /// The limit of a watchdog that has expired.
@@ -124,7 +124,7 @@ impl TaskControl {
             steps: watch::Sender::new(0),
             joint_steps,
             is_excused: AtomicBool::new(false),
-            is_unfit: watch::Sender::new(None),
+            is_unfit: watch::Sender::new(false),
             patience: Mutex::default(),
             hung: watch::Sender::new(None),
         }))
@@ -142,8 +142,12 @@ impl TaskControl {
 
     /// Says whether the task keeps failing at its work, although it runs. The lead then moves to a voter without such a mark.
     pub(crate) fn set_unfit(&self, is_unfit: bool) {
-        let replace = |known: &mut Option<bool>| known.replace(is_unfit) != Some(is_unfit);
-        self.0.is_unfit.send_if_modified(replace);
+        self.0.is_unfit.send_if_changed(is_unfit);
+    }
+
+    /// Whether the task has such a mark, from this turn or an earlier one.
+    pub(crate) fn is_unfit(&self) -> bool {
+        *self.0.is_unfit.borrow()
     }
 
     /// Calls `note` with each new value of [`set_unfit`](Self::set_unfit), until it is cancelled.
@@ -151,9 +155,7 @@ impl TaskControl {
         let mut changes = self.0.is_unfit.subscribe();
         loop {
             let is_unfit = *changes.borrow_and_update();
-            if let Some(is_unfit) = is_unfit {
-                note(is_unfit);
-            }
+            note(is_unfit);
             // `self` owns the sender, so the channel stays open.
             let _ = changes.changed().await;
         }

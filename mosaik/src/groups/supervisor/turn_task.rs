@@ -47,7 +47,8 @@ const STEADY: Duration = Duration::from_secs(3 * 60);
 const PROOF: Duration = Duration::from_secs(3);
 /// If no run begins this long after a back-off, another node has the turn.
 const NEXT_RUN: Duration = Duration::from_secs(3);
-/// How long a node without a turn remembers its failures. Only a turn can show that the cause is gone.
+/// How long a node without a turn remembers its failures. Only a turn can show that the cause is gone,
+/// unless the leader announces the end of an outage.
 const MEMORY: Backoff = Backoff::new(Duration::from_secs(600), Duration::from_secs(24 * 3600));
 /// How long a cancelled future gets to end, and then its lock to be released.
 const RELEASE: Duration = Duration::from_millis(500);
@@ -108,6 +109,7 @@ impl TurnTask {
             set,
             restart: RESTART,
             memory: MEMORY,
+            outage_ends: joined.shared.outage_ends.subscribe(),
             failures: 0,
             blamed: 0,
             longest_retry: Duration::ZERO,
@@ -134,6 +136,8 @@ struct Supervisor {
     set: TaskSet,
     restart: Backoff,
     memory: Backoff,
+    /// Has changed if a leader has seen the end of an outage since this node's last turn.
+    outage_ends: watch::Receiver<()>,
     /// The number of failures in a row.
     failures: u32,
     /// The number of those failures that count against this node's lead.
@@ -274,10 +278,14 @@ impl Supervisor {
         let mut next = (self.task.next_turn)();
         let mut memory = self.memory;
         if self.failures > 0 || self.is_marked() {
-            if let Ok(turn) = rt::timeout(memory.step(), &mut next).await {
-                return turn;
+            let is_marked = self.is_marked();
+            tokio::select! {
+                biased;
+                turn = &mut next => return turn,
+                // The failures were not this node's fault, so it need not remember the next ones for longer.
+                Ok(()) = self.outage_ends.changed(), if is_marked => {}
+                () = rt::sleep(memory.step()) => self.memory = memory,
             }
-            self.memory = memory;
             self.forget_failures();
             mark(&self.shared, self.id, false);
         }
@@ -303,6 +311,8 @@ impl Supervisor {
             false => watch::Sender::default(),
         };
         let control = TaskControl::new(self.node.tasks.clone(), grant.ended.clone(), joint_steps);
+        // A mark lasts until the task has worked.
+        control.set_unfit(self.is_marked());
         let hold = Hold {
             grant,
             control: control.clone(),
@@ -449,6 +459,8 @@ impl Supervisor {
 
     /// Releases the turn, and waits until the next may begin. `back_off` is set after a failure.
     async fn end_turn(&mut self, back_off: Option<Duration>) {
+        // An outage that has ended before now says nothing about the failures of this turn.
+        self.outage_ends.mark_unchanged();
         self.settle().await;
         self.release().await;
         rt::sleep(back_off.unwrap_or(RESTART.first)).await;

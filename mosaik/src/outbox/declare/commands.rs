@@ -79,20 +79,69 @@ impl<M, T, O, F: Fn(&mut M, &Ctx, T, O) + Send + Sync + 'static> Then<M, T, O, C
     }
 }
 
-/// A method that `otherwise` can name.
+/// A method that the `otherwise` of an effect can name.
 #[diagnostic::on_unimplemented(
     message = "this method cannot be the `otherwise` of this outbox",
     label = "wrong signature",
-    note = "it takes `&mut self`, optionally `&Ctx`, the message and a `mosaik::outbox::GivenUp`, and returns nothing"
+    note = "it takes `&mut self`, optionally `&Ctx`, the message and a `mosaik::outbox::GivenUp`, and returns nothing",
+    note = "to get the effect's last error, add a last argument of type `Option<String>`"
 )]
 pub trait OtherwiseMethod<M, T, Form>: Send + Sync + 'static {
+    /// Whether the method has an argument for the last error.
+    fn takes_error(&self) -> bool {
+        true
+    }
+
     /// Calls the method.
-    fn give_up(&self, state: &mut M, ctx: &Ctx, message: T, why: GivenUp);
+    fn give_up(&self, state: &mut M, ctx: &Ctx, message: T, why: GivenUp, error: Option<&str>);
 }
 
 #[diagnostic::do_not_recommend]
-impl<M, T, Form, F: Then<M, T, GivenUp, Form>> OtherwiseMethod<M, T, Form> for F {
-    fn give_up(&self, state: &mut M, ctx: &Ctx, message: T, why: GivenUp) {
+impl<M, T, Form, F: Then<M, T, GivenUp, Form>> OtherwiseMethod<M, T, (Form,)> for F {
+    fn takes_error(&self) -> bool {
+        false
+    }
+
+    fn give_up(&self, state: &mut M, ctx: &Ctx, message: T, why: GivenUp, _: Option<&str>) {
+        self.call(state, ctx, message, why);
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<M, T, F> OtherwiseMethod<M, T, ((), String)> for F
+where
+    F: Fn(&mut M, T, GivenUp, Option<String>) + Send + Sync + 'static,
+{
+    fn give_up(&self, state: &mut M, _: &Ctx, message: T, why: GivenUp, error: Option<&str>) {
+        self(state, message, why, error.map(String::from));
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<M, T, F> OtherwiseMethod<M, T, (Ctx, String)> for F
+where
+    F: Fn(&mut M, &Ctx, T, GivenUp, Option<String>) + Send + Sync + 'static,
+{
+    fn give_up(&self, state: &mut M, ctx: &Ctx, message: T, why: GivenUp, error: Option<&str>) {
+        self(state, ctx, message, why, error.map(String::from));
+    }
+}
+
+/// A method that the `otherwise` of a [`KeyedOutbox`](crate::outbox::KeyedOutbox) can name.
+#[diagnostic::on_unimplemented(
+    message = "this method cannot be the `otherwise` of this outbox",
+    label = "wrong signature",
+    note = "it takes `&mut self`, optionally `&Ctx`, the message and a `mosaik::outbox::GivenUp`, and returns nothing",
+    note = "a `KeyedOutbox` runs no effect, so there is no argument for a last error"
+)]
+pub trait ReturnMethod<M, T, Form>: Send + Sync + 'static {
+    /// Calls the method.
+    fn take_back(&self, state: &mut M, ctx: &Ctx, message: T, why: GivenUp);
+}
+
+#[diagnostic::do_not_recommend]
+impl<M, T, Form, F: Then<M, T, GivenUp, Form>> ReturnMethod<M, T, Form> for F {
+    fn take_back(&self, state: &mut M, ctx: &Ctx, message: T, why: GivenUp) {
         self.call(state, ctx, message, why);
     }
 }

@@ -11,8 +11,8 @@ use futures::{FutureExt as _, TryFutureExt as _};
 
 use super::{
     commands::{
-        Deliver, Finish, HasInbox, OtherwiseMethod, Receives, Remembers, Then, Value, cast,
-        cast_mut,
+        Deliver, Finish, HasInbox, OtherwiseMethod, Receives, Remembers, ReturnMethod, Then, Value,
+        cast, cast_mut,
     },
     destination::locate,
     effect::{Pace, Run},
@@ -27,18 +27,19 @@ use crate::{
     },
     key::KeyedGroup,
     outbox::{
-        failure::FailureCommand,
+        failure::{FailureCommand, GiveUpCommand},
         fields::{
             Address, Delivery, DeliveryError, Field, Fields, Otherwise, OutboxField, Receiver,
             Target,
         },
         hooks::{Command, Hooks, Orders},
-        message::{FAILURE, ORDER, OTHERWISE},
+        message::{FAILURE, GIVE_UP, LAST_ERROR, ORDER, OTHERWISE},
         state::{
             binding::Label,
             inbox::Inbox,
             lanes::{KeyedOutbox, Lanes},
             queue::{Outbox, Queue},
+            retries::GivenUp,
             seen::{Compared, Seen, Table},
         },
     },
@@ -364,23 +365,38 @@ impl<M, T> fmt::Debug for Added<'_, M, T> {
 }
 
 impl<M: 'static, T: Value> Added<'_, M, T> {
-    /// Adds `otherwise = …`.
+    /// Adds `otherwise = …` to a [`KeyedOutbox`].
+    pub fn returned<Form>(self, method: impl ReturnMethod<M, T, Form>) {
+        self.otherwise::<(Ctx,)>(move |state: &mut M, ctx: &Ctx, message: T, why: GivenUp| {
+            method.take_back(state, ctx, message, why);
+        });
+    }
+
+    /// Adds `otherwise = …` to an effect.
     pub fn otherwise<Form>(self, method: impl OtherwiseMethod<M, T, Form>) {
         let Self { all, take } = self;
         all.add(FAILURE, FailureCommand);
+        if method.takes_error() {
+            all.add(GIVE_UP, GiveUpCommand);
+        }
         let outbox = all.fields.outboxes.last_mut();
         let outbox = outbox.expect("an outbox has just been added");
         let setting = Setting {
             kind: OTHERWISE.into(),
             ..outbox.field.setting.clone()
         };
+        let last_error = method.takes_error().then(|| Setting {
+            kind: LAST_ERROR.into(),
+            ..setting.clone()
+        });
         outbox.otherwise = Some(Otherwise {
             id: setting.id(),
             setting,
-            call: Box::new(move |state, ctx, key, at, why| {
+            last_error,
+            call: Box::new(move |state, ctx, key, at, why, error| {
                 let state = cast_mut::<M>(state);
                 if let Some(message) = take(state, key, at) {
-                    method.give_up(state, ctx, message, why);
+                    method.give_up(state, ctx, message, why, error);
                 }
             }),
         });

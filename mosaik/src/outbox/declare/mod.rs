@@ -9,7 +9,7 @@ mod effect;
 mod once;
 
 pub use super::state::retries::Retries;
-pub use commands::{HasInbox, OtherwiseMethod, Receives, Remembers, Then};
+pub use commands::{HasInbox, OtherwiseMethod, Receives, Remembers, ReturnMethod, Then};
 pub use declaration::{Access, Added, Declaration};
 pub use effect::{Effect, Pace, Run};
 pub(super) use {commands::Value, effect::schema as output_schema};

@@ -1,14 +1,20 @@
 //! Decides when a failed effect is tried again, and when its message is given up.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
 use super::legacy::failures::Failures;
+use crate::rt::lock;
 
 /// The pause after the first failure, and the longest pause, in milliseconds, unless the outbox declares them.
 const DEFAULT_BACKOFF: u64 = 50;
 const DEFAULT_MAX_BACKOFF: u64 = 5_000;
+/// The longest delay that an effect can name, in milliseconds: a day. Such delays often come from another system.
+const MAX_NAMED_DELAY: u64 = 24 * 3_600_000;
 
 /// The number of an effect's call. An effect takes it like a resource, as `&Try`.
 ///
@@ -23,6 +29,62 @@ impl Try {
     pub fn number(self) -> u32 {
         self.0
     }
+}
+
+/// Lets an effect choose the delay before its next call. An effect takes it like a resource, as `&NextTry`.
+///
+/// Use it when the outside system says how long to wait, as HTTP does with `Retry-After`. Each call gets a new `NextTry`.
+/// To test an effect as a plain function, pass it `&NextTry::default()`, and then read [`delay`](Self::delay).
+///
+/// # Examples
+///
+/// ```
+/// use mosaik::outbox::{EffectKey, NextTry};
+/// # struct Mailer;
+/// # enum Response { Sent, RetryAfter(std::time::Duration) }
+/// # impl Mailer { async fn post(&self, _: EffectKey, _: &str) -> anyhow::Result<Response> { todo!() } }
+///
+/// async fn mail(key: EffectKey, text: String, mailer: &Mailer, next: &NextTry) -> anyhow::Result<()> {
+///     match mailer.post(key, &text).await? {
+///         Response::Sent => Ok(()),
+///         Response::RetryAfter(delay) => {
+///             next.after(delay);
+///             anyhow::bail!("the mail server is busy")
+///         }
+///     }
+/// }
+/// ```
+#[derive(Clone, Debug, Default)]
+#[doc(alias = "Retry-After", alias = "retry_after")]
+pub struct NextTry(Arc<Mutex<Option<Duration>>>);
+
+impl NextTry {
+    /// If the current call fails, waits for `delay` instead of the outbox's back-off. The last delay that a call names counts.
+    ///
+    /// The delay may exceed `max_backoff`, but is at least 50 milliseconds and at most a day. It ends early for a last
+    /// call at `give_up_after`, and the failure counts towards `tries` like any other. The delay applies to all
+    /// messages of this call. With a `concurrency` above 1, other messages don't wait for it.
+    ///
+    /// Only the leader's memory holds the delay, so a new leader uses the declared back-off instead. For that reason,
+    /// such a failure never moves the leadership. Name no delay for an error that may be this machine's fault, such as
+    /// a failure to connect.
+    pub fn after(&self, delay: Duration) {
+        *lock(&self.0) = Some(delay);
+    }
+
+    /// The delay that was last passed to [`after`](Self::after), if any.
+    pub fn delay(&self) -> Option<Duration> {
+        *lock(&self.0)
+    }
+}
+
+/// What a leader remembers of a failed call, beyond the count that the group stores.
+#[derive(Debug)]
+pub(crate) struct FailedCall {
+    /// The text for the log and for `otherwise`.
+    pub(crate) error: String,
+    /// The delay that the effect has [named](NextTry::after).
+    pub(crate) delay: Option<Duration>,
 }
 
 /// Tells the `otherwise` method of an outbox why it gets a message.
@@ -73,6 +135,20 @@ impl Retries {
 
     pub(crate) fn has_backoff(&self) -> bool {
         self.backoff.is_some() || self.max_backoff.is_some()
+    }
+
+    /// Replaces the back-off with the delay that an effect has named, if it has named one.
+    pub(crate) fn with_delay(self, delay: Option<Duration>) -> Self {
+        let Some(delay) = delay else {
+            return self;
+        };
+        let millis = u64::try_from(delay.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+        let pause = Some(millis.clamp(DEFAULT_BACKOFF, MAX_NAMED_DELAY));
+        Self {
+            backoff: pause,
+            max_backoff: pause,
+            ..self
+        }
     }
 
     /// Why a message that was sent at the time `sent` gets no further call. Each message gets one call, however old it is.
@@ -152,6 +228,7 @@ mod tests {
             max_backoff,
         };
         let slow = limited(Some(10_000), Some(60_000), Some(100_000));
+        let named = |retries: Retries, delay| retries.with_delay(Some(delay));
         for (retries, count, age, expected) in [
             (Retries::default(), 0, 0, 0),
             (Retries::default(), 3, 0, 200),
@@ -162,6 +239,11 @@ mod tests {
             (slow, 9, 0, 60_000),
             (slow, 9, 95_000, 5_000),
             (slow, 9, 99_999, 50),
+            (named(slow, Duration::from_secs(1)), 9, 0, 1_000),
+            (named(slow, Duration::from_secs(70)), 1, 0, 70_000),
+            (named(slow, Duration::from_secs(70)), 1, 95_000, 5_000),
+            (named(slow, Duration::ZERO), 1, 0, 50),
+            (named(Retries::default(), Duration::MAX), 3, 0, 86_400_000),
         ] {
             let pause = retries.pause(SENT, failures(count, age));
             assert_eq!(pause.as_millis(), expected, "{retries:?} {count} {age}");

@@ -16,17 +16,20 @@ use super::{
 use crate::{
     groups::{
         GroupError, Groups, number,
-        turns::{caught, to_next_voter},
+        turns::{HAND_OVER, Outage, announce_end, caught, to_next_voter},
     },
     outbox::{
         fields::{Effect, Then},
-        message::{Change, Done, FAILURE, Failure, culprit, pair_outputs, then_arguments},
+        message::{
+            Change, Done, FAILURE, Failure, GIVE_UP, LastError, culprit, pair_outputs,
+            then_arguments, timed_out,
+        },
         state::{
             ledger::{Kept, Ledger, Mark},
             legacy::failures::Failures,
             position::{Block, Position},
             queue::Queue,
-            retries::{GivenUp, Try},
+            retries::{FailedCall, GivenUp, NextTry, Try},
         },
     },
     rt::{self, lock, watch},
@@ -36,8 +39,6 @@ use crate::{
 const MAX_RESTING: usize = 1024;
 /// The interval at which a long back-off checks whether an operator has skipped its messages.
 const SKIP_CHECK: Duration = Duration::from_secs(1);
-/// How long no call begins while the lead may move.
-const HAND_OVER: Duration = Duration::from_secs(1);
 const OVERSIZED: &str = "deploy an effect with a smaller output, which then runs again";
 
 pub(super) struct Effects<'a> {
@@ -47,6 +48,8 @@ pub(super) struct Effects<'a> {
     setbacks: Mutex<Setbacks>,
     /// Whether the failures since the last success may be this node's fault.
     is_suspect: watch::Sender<bool>,
+    /// An outage that has ended, until its end is announced to the other voters.
+    ended_outage: watch::Sender<Option<Outage>>,
 }
 
 impl<'a> Effects<'a> {
@@ -55,13 +58,19 @@ impl<'a> Effects<'a> {
             outbox,
             effect,
             slots: Semaphore::new(effect.concurrency.min(Semaphore::MAX_PERMITS)),
-            setbacks: Mutex::default(),
+            setbacks: Mutex::new(Setbacks::new(outbox.turn.control.is_unfit())),
             is_suspect: watch::Sender::new(false),
+            ended_outage: watch::Sender::new(None),
         }
     }
 
     pub(super) async fn run(&self) {
-        futures::join!(self.run_jobs(), self.yield_lead());
+        futures::join!(
+            self.run_jobs(),
+            self.yield_lead(),
+            self.announce_recoveries(),
+            self.follow_recoveries()
+        );
     }
 
     /// Lets another voter lead whenever this node becomes suspect.
@@ -72,25 +81,57 @@ impl<'a> Effects<'a> {
             // `self` owns the sender, so the channel stays open.
             drop(changes.wait_for(|is_suspect| *is_suspect).await);
             let hand_over = async {
-                // A call that was still running may have succeeded.
-                if *self.is_suspect.borrow() {
-                    warn!(
-                        group = turn.group.name(),
-                        outbox = self.outbox.name,
-                        "all effects of an outbox fail on this node, which therefore avoids the lead"
-                    );
-                    turn.control.set_unfit(true);
-                    rt::sleep(HAND_OVER).await;
-                    // The other voters avoid the lead too. If this node has worked since they failed, their cause has gone.
-                    if lock(&self.setbacks).has_succeeded() {
-                        to_next_voter(turn.group.joined().shared.clone()).await;
-                    }
+                warn!(
+                    group = turn.group.name(),
+                    outbox = self.outbox.name,
+                    "all effects of an outbox fail on this node, which therefore avoids the lead"
+                );
+                turn.control.set_unfit(true);
+                rt::sleep(HAND_OVER).await;
+                // The other voters avoid the lead too. If this node has worked since they failed, their cause has gone.
+                if lock(&self.setbacks).has_succeeded() {
+                    to_next_voter(turn.group.joined().shared.clone()).await;
                 }
             };
             let calls = &turn.group.joined().shared.outside_calls;
-            calls.pause_for(turn.group.name(), hand_over).await;
+            tokio::select! {
+                biased;
+                // A call that was still running has succeeded, so nothing needs to pause any longer.
+                () = changes.wait_for(|is_suspect| !*is_suspect).map(drop) => continue,
+                () = calls.pause_in_stages(turn.group.name(), Some(self.outbox.at), hand_over) => {}
+            }
             drop(changes.wait_for(|is_suspect| !*is_suspect).await);
         }
+    }
+
+    /// Lets the other voters lead again after each outage.
+    async fn announce_recoveries(&self) {
+        let mut changes = self.ended_outage.subscribe();
+        while changes.wait_for(Option::is_some).await.is_ok() {
+            if let Some(outage) = self.ended_outage.send_replace(None) {
+                announce_end(&self.outbox.turn.group, outage).await;
+            }
+        }
+    }
+
+    /// Ends this outbox's mark together with the outage of another outbox, if this outbox is empty.
+    ///
+    /// It may have given up all its messages, and then has no success of its own for a long time.
+    async fn follow_recoveries(&self) {
+        let shared = &self.outbox.turn.group.joined().shared;
+        let mut ends = shared.outage_ends.subscribe();
+        while ends.changed().await.is_ok() {
+            let is_empty = |queue: &dyn Queue| queue.ledger().marks.is_empty();
+            if self.outbox.read(is_empty).await {
+                lock(&self.setbacks).acquit();
+                self.set_fit();
+            }
+        }
+    }
+
+    fn set_fit(&self) {
+        self.is_suspect.send_if_changed(false);
+        self.outbox.turn.control.set_unfit(false);
     }
 
     async fn run_jobs(&self) {
@@ -165,6 +206,8 @@ impl<'a> Effects<'a> {
         // The failed calls of this turn. Without a limit, the group stores none.
         let mut failed = 0;
         let mut first_failure = None;
+        let mut last_error = None;
+        let mut named_delay = None;
         loop {
             let left = self
                 .outbox
@@ -173,10 +216,10 @@ impl<'a> Effects<'a> {
             if left.is_empty() {
                 return job;
             }
-            if self.give_up(first, &left).await {
+            if self.give_up(first, &left, last_error.as_deref()).await {
                 continue;
             }
-            let pause = self.pause(&left, failed);
+            let pause = self.pause(&left, failed, named_delay);
             if !pause.is_zero() {
                 if failed == 0 {
                     let why =
@@ -187,10 +230,17 @@ impl<'a> Effects<'a> {
             }
             let stored = left.iter().map(|(_, failures)| failures.count).max();
             let number = Try(stored.unwrap_or(0).max(failed).saturating_add(1));
-            if self.call(&job, number, &left).await {
+            let Err(call) = self.call(&job, number, &left).await else {
                 return job;
-            }
+            };
             failed = number.0;
+            last_error = Some(call.error);
+            named_delay = call.delay;
+            if named_delay.is_some() {
+                // The outside system has answered, so this node reaches it. Another leader would also ignore the delay.
+                lock(&self.setbacks).acquit();
+                continue;
+            }
             let since = *first_failure.get_or_insert_with(rt::now);
             let is_suspect = lock(&self.setbacks).on_failure(since);
             if is_suspect && self.has_other_voters() {
@@ -205,8 +255,8 @@ impl<'a> Effects<'a> {
     }
 
     /// The pause before the next call for these messages.
-    fn pause(&self, messages: &[Standing], failed: u32) -> Duration {
-        let retries = &self.effect.retries;
+    fn pause(&self, messages: &[Standing], failed: u32, named_delay: Option<Duration>) -> Duration {
+        let retries = self.effect.retries.with_delay(named_delay);
         let group = &self.outbox.turn.group;
         let now = || {
             let time = Groups::of_member(group).and_then(|groups| groups.time_of(group.id()));
@@ -218,7 +268,7 @@ impl<'a> Effects<'a> {
             count => retries.pause(mark.sent, Failures { count, ..stored }),
         });
         let pause = pauses.max().unwrap_or_default();
-        if pause.is_zero() {
+        if pause.is_zero() || named_delay.is_some() {
             return pause;
         }
         // The jobs that have failed together must not all return together.
@@ -250,30 +300,38 @@ impl<'a> Effects<'a> {
         }
     }
 
-    /// Calls the effect once, and commits the result. Returns whether the job is done.
-    async fn call(&self, job: &[Position], number: Try, messages: &[Standing]) -> bool {
+    /// Calls the effect once, and commits the result. `Ok` means that the job is done.
+    async fn call(
+        &self,
+        job: &[Position],
+        number: Try,
+        messages: &[Standing],
+    ) -> Result<(), FailedCall> {
         let turn = self.outbox.turn;
         let first = job[0].number;
         // An orderly hand-over and a shutdown wait for these guards, so neither repeats an effect.
-        let _outside = turn.group.joined().shared.outside_calls.begin().await;
+        let calls = &turn.group.joined().shared.outside_calls;
+        let _outside = calls.begin(self.outbox.at).await;
         let Some(_step) = turn.control.step() else {
             return std::future::pending().await;
         };
         let timeout = self.effect.timeout;
-        let (what, error) = match rt::timeout(timeout, self.attempt(job, number)).await {
+        let next = NextTry::default();
+        let (what, error) = match rt::timeout(timeout, self.attempt(job, number, &next)).await {
             Ok(Ok(done)) => {
                 if !done.is_empty() {
-                    lock(&self.setbacks).on_success();
-                    self.is_suspect.send_if_changed(false);
-                    turn.control.set_unfit(false);
+                    self.set_fit();
+                    if let Some(outage) = lock(&self.setbacks).on_success(first) {
+                        self.ended_outage.send_replace(Some(outage));
+                    }
                 }
                 self.commit(first, done).await;
-                return true;
+                return Ok(());
             }
             Ok(Err(error)) => ("fails".into(), error),
-            Err(elapsed) => (
+            Err(_) => (
                 format!("exceeds its `timeout` of {timeout:?}"),
-                elapsed.to_string(),
+                timed_out(timeout),
             ),
         };
         let trouble = Trouble::Down(format!("the effect of message {first} {what}"));
@@ -282,13 +340,17 @@ impl<'a> Effects<'a> {
             let counts = messages
                 .iter()
                 .map(|(mark, stored)| (mark.position, stored.count.saturating_add(1)));
-            self.report(first, Failure::Counted(counts.collect())).await;
+            self.report(first, Failure::Counted(counts.collect()), None)
+                .await;
         }
-        false
+        Err(FailedCall {
+            error,
+            delay: next.delay(),
+        })
     }
 
     /// Passes the messages that have reached a limit to `otherwise`. Returns whether there were any.
-    async fn give_up(&self, first: u64, messages: &[Standing]) -> bool {
+    async fn give_up(&self, first: u64, messages: &[Standing], last_error: Option<&str>) -> bool {
         let verdict = |&(mark, stored): &Standing| -> Option<(Position, GivenUp)> {
             Some((
                 mark.position,
@@ -299,7 +361,9 @@ impl<'a> Effects<'a> {
         if ended.is_empty() || !self.has_limit() {
             return false;
         }
-        self.report(first, Failure::GivenUp(ended)).await;
+        let last_error = last_error.filter(|_| self.outbox.takes_error());
+        self.report(first, Failure::GivenUp(ended), last_error)
+            .await;
         true
     }
 
@@ -309,12 +373,10 @@ impl<'a> Effects<'a> {
     }
 
     /// Retries until the group has applied a failure. A panic in `otherwise` blocks the outbox.
-    async fn report(&self, first: u64, mut failure: Failure) {
+    async fn report(&self, first: u64, mut failure: Failure, last_error: Option<&str>) {
         let mut retry = RETRY;
         for failures in 1_u64.. {
-            let arguments = (&self.outbox.name, &failure);
-            let group = &self.outbox.turn.group;
-            let Err(error) = group.call::<_, ()>(number(FAILURE), &arguments).await else {
+            let Err(error) = self.send_failure(&failure, last_error).await else {
                 return;
             };
             if let Failure::GivenUp(messages) = &failure
@@ -331,14 +393,36 @@ impl<'a> Effects<'a> {
         }
     }
 
+    async fn send_failure(
+        &self,
+        failure: &Failure,
+        last_error: Option<&str>,
+    ) -> Result<(), GroupError> {
+        let name = &self.outbox.name;
+        let group = &self.outbox.turn.group;
+        match (failure, last_error) {
+            (Failure::GivenUp(messages), Some(error)) => {
+                let arguments = LastError::new(name, messages, error);
+                group.call(number(GIVE_UP), &arguments).await
+            }
+            _ => group.call(number(FAILURE), &(name, failure)).await,
+        }
+    }
+
     /// Returns the outputs for the messages of a job that no operator has skipped.
-    async fn attempt(&self, job: &[Position], number: Try) -> Result<Vec<Done>, String> {
+    async fn attempt(
+        &self,
+        job: &[Position],
+        number: Try,
+        next: &NextTry,
+    ) -> Result<Vec<Done>, String> {
         let turn = self.outbox.turn;
         let _running = turn
             .attempts
             .begin((self.outbox.at, job[0].number), self.effect.timeout);
         let mut resources = turn.resources.clone();
         resources.insert(number);
+        resources.insert(next.clone());
         let start = |queue: &dyn Queue| {
             let ledger = queue.ledger();
             let left = job.iter().filter(|_| ledger.head.block.is_none());
@@ -364,7 +448,7 @@ impl<'a> Effects<'a> {
         let outputs = caught(outputs.map(Ok))
             .await
             .map_err(|panic| panic.to_string())??;
-        pair_outputs(positions, outputs).map_err(|why| format!("it {why}"))
+        pair_outputs(positions, outputs)
     }
 
     /// Retries until the group has all outputs. The effect does not run again meanwhile.

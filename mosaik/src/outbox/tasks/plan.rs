@@ -16,7 +16,7 @@ use crate::{
     groups::{layer::LayerTask, turns::Hold},
     outbox::{
         fields::{Fields, Target},
-        state::retries::Try,
+        state::retries::{NextTry, Try},
     },
 };
 
@@ -33,7 +33,11 @@ pub(in crate::outbox) fn plan(fields: &'static Fields) -> Vec<LayerTask> {
             needs: match outbox.map(|outbox| &outbox.target) {
                 Some(Target::Effect(effect)) => {
                     let needs = effect.needs.iter().copied();
-                    let provided = [TypeId::of::<Hold>(), TypeId::of::<Try>()];
+                    let provided = [
+                        TypeId::of::<Hold>(),
+                        TypeId::of::<Try>(),
+                        TypeId::of::<NextTry>(),
+                    ];
                     needs.filter(|(id, _)| !provided.contains(id)).collect()
                 }
                 _ => Vec::new(),

@@ -7,6 +7,7 @@ use tracing::warn;
 use super::turn::{OwnOutbox, Trouble};
 use crate::{
     compact::VecMap,
+    groups::turns::Outage,
     rt::{self, Instant},
 };
 
@@ -27,16 +28,35 @@ pub(super) struct Setbacks {
     succeeded: Option<Instant>,
     /// The number of failed calls since the last success, and the time of the first.
     streak: Option<(u32, Instant)>,
+    /// Set while the failures may have the same cause as those of the earlier leaders.
+    outage: Option<Outage>,
     logged: Option<Instant>,
 }
 
 impl Setbacks {
+    /// `is_marked` says whether this node is still unfit from an earlier turn.
+    pub(super) fn new(is_marked: bool) -> Self {
+        Self {
+            outage: is_marked.then_some(Outage::Shared),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn has_succeeded(&self) -> bool {
         self.succeeded.is_some()
     }
 
-    pub(super) fn on_success(&mut self) {
+    /// Records a successful call for a job. Returns the outage that has thereby ended.
+    pub(super) fn on_success(&mut self, job: u64) -> Option<Outage> {
         self.succeeded = Some(rt::now());
+        self.acquit();
+        // A new message that passes a hopeless one shows nothing. That one would fail on each voter again.
+        let is_over = self.troubles.contains_key(&job) || self.troubles.is_empty();
+        self.outage.take_if(|_| is_over)
+    }
+
+    /// Stops counting the failures so far against this node.
+    pub(super) fn acquit(&mut self) {
         self.streak = None;
     }
 
@@ -51,7 +71,13 @@ impl Setbacks {
         }
         let (count, since) = self.streak.get_or_insert((0, rt::now()));
         *count = count.saturating_add(1);
-        *count >= TOLERATED && since.elapsed() >= TOLERATED_FOR
+        let is_suspect = *count >= TOLERATED && since.elapsed() >= TOLERATED_FOR;
+        if is_suspect {
+            self.outage = Some(Outage::Shared);
+        } else if !self.has_succeeded() {
+            self.outage.get_or_insert(Outage::Presumed);
+        }
+        is_suspect
     }
 
     /// The error can hold the application's data, so only the log has it.

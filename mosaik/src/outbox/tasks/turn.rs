@@ -203,6 +203,12 @@ impl OwnOutbox<'_> {
         field.otherwise(selection.settings.as_deref()).is_some()
     }
 
+    /// Whether `otherwise` takes the last error, and the group has switched to that.
+    pub(super) fn takes_error(&self) -> bool {
+        let selection = self.turn.group.joined().shared.program().schemas().get();
+        self.turn.fields.outboxes[self.at].takes_error(selection.settings.as_deref())
+    }
+
     /// The running charter of the sender.
     pub(super) fn charter(&self) -> Result<[u8; 16], GroupError> {
         let charter = self.turn.group.caller().charter().ok_or(NO_MEMBER)?;

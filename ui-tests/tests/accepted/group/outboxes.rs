@@ -10,7 +10,8 @@ use std::{
 use mosaik::{
     Ctx, Network, NetworkId,
     collections::Hold,
-    outbox::{EffectKey, Inbox, Outbox, Seen},
+    outbox::{EffectKey, GivenUp, Inbox, NextTry, Outbox, Seen},
+    testing::{Lab, Now as _},
 };
 
 /// Private, although the states are public.
@@ -153,6 +154,67 @@ async fn each_form_of_outbox_delivers() -> anyhow::Result<()> {
         ["1 returned", "2 returned", "3 weighs 43213", "4 weighs 40"]
     );
     assert_eq!(*rows.lock().unwrap(), [5].into());
+    Ok(())
+}
+
+#[mosaik::group(name = "outboxes.mailer", strict)]
+#[derive(Default)]
+pub struct Mailer {
+    log: Vec<(u8, Option<String>)>,
+    #[outbox(run = refuse, then = Self::sent, otherwise = Self::bare, tries = 1)]
+    first: Outbox<u8>,
+    #[outbox(run = refuse, then = Self::sent, otherwise = Self::with_ctx, tries = 1)]
+    second: Outbox<u8>,
+    #[outbox(run = refuse, then = Self::sent, otherwise = Self::with_error, tries = 1)]
+    third: Outbox<u8>,
+    #[outbox(run = refuse, then = Self::sent, otherwise = Self::with_both, tries = 1)]
+    fourth: Outbox<u8>,
+}
+
+#[mosaik::group]
+impl Mailer {
+    #[command]
+    fn start(&mut self, ctx: &Ctx) {
+        self.first.send(ctx, 1);
+        self.second.send(ctx, 2);
+        self.third.send(ctx, 3);
+        self.fourth.send(ctx, 4);
+    }
+
+    fn sent(&mut self, _: u8, (): ()) {}
+
+    fn bare(&mut self, mail: u8, _: GivenUp) {
+        self.log.push((mail, None));
+    }
+
+    fn with_ctx(&mut self, _: &Ctx, mail: u8, _: GivenUp) {
+        self.log.push((mail, None));
+    }
+
+    fn with_error(&mut self, mail: u8, _: GivenUp, error: Option<String>) {
+        self.log.push((mail, error));
+    }
+
+    #[command]
+    fn with_both(&mut self, _ctx: &Ctx, mail: u8, _why: GivenUp, error: Option<String>) {
+        self.log.push((mail, error));
+    }
+}
+
+async fn refuse(_: EffectKey, mail: u8, next: &NextTry) -> Result<(), String> {
+    next.after(Duration::from_secs(1));
+    Err(format!("no {mail}"))
+}
+
+#[test]
+fn each_form_of_otherwise_gets_its_message() -> anyhow::Result<()> {
+    let lab = Lab::new();
+    let mailer = lab.group::<Mailer>();
+    mailer.start().now()?;
+    lab.run_effects().now()?;
+    let log = mailer.read(|mailer| mailer.log.clone()).now()?;
+    let refused = |mail| (mail, Some(format!("no {mail}")));
+    assert_eq!(log, [(1, None), (2, None), refused(3), refused(4)]);
     Ok(())
 }
 

@@ -45,6 +45,12 @@ impl LocalMember {
                 conn.admissions.record_key_refusal(self.group());
                 self.lost(&conn.connection);
             }
+            Control::OutageEnded { .. } => {
+                let is_admitted = self.core().roster.member_on(&conn.connection).is_some();
+                if is_admitted {
+                    self.shared().outage_ends.send_replace(());
+                }
+            }
             _ => {}
         }
         let has_news = self.core().handle(conn, message, self.run.build);
@@ -157,6 +163,8 @@ impl MemberState {
             }
             // These messages go to the handshake, which runs outside the lock.
             Control::Present(_) | Control::Declared { .. } => return false,
+            // Only the supervisors of the leader tasks act on this message.
+            Control::OutageEnded { .. } => return false,
             // These messages do not belong to a group.
             Control::Beat | Control::Echo { .. } | Control::Echoed { .. } | Control::Clock(_) => {
                 return false;

@@ -5,6 +5,7 @@ use crate::{
     groups::{
         member::peers::PeerConnection,
         message::peer::{Control, Presence, Standing},
+        proto::membership::Preference,
     },
     id::PeerId,
     wire::Protocol,
@@ -27,6 +28,25 @@ impl LocalMember {
         match *peer == core.me.peer {
             true => Some(core.standing.clone()),
             false => core.roster.standing(peer).cloned(),
+        }
+    }
+
+    /// The highest preference among the connected members whose tasks keep failing.
+    pub(crate) fn best_failing_preference(&self) -> Option<Preference> {
+        let core = self.core();
+        let peers = core.roster.sessions().map(|session| session.member.peer);
+        let standings = peers.filter_map(|peer| core.roster.standing(&peer));
+        let failing = standings.filter(|standing| standing.is_failing);
+        failing.map(|standing| standing.preference).max()
+    }
+
+    /// Lets the connected members forget that their tasks were unfit. A member that is not told forgets it later.
+    pub(crate) fn send_end_of_outage(&self) {
+        let group = self.group();
+        for session in self.peer_sessions() {
+            if session.conn.protocol() >= Protocol::V5 {
+                session.conn.send(Control::OutageEnded { group });
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use std::{
 
 use mosaik::{
     Ctx,
-    outbox::{Compared, EffectKey, GivenUp, Outbox, Seen, Try},
+    outbox::{Compared, EffectKey, GivenUp, NextTry, Outbox, Seen, Try},
     testing::{Lab, Now},
 };
 
@@ -153,5 +153,62 @@ fn known_key_refuses_another_call() {
     }
     pass_minutes(&lab, 61);
     assert_eq!(wallet.withdraw(0, 100).now().unwrap(), Some(0));
+    lab.verify().unwrap();
+}
+
+#[mosaik::group(name = "lab mailer")]
+#[derive(Default)]
+struct Mailer {
+    #[outbox(run = post, then = Self::sent, otherwise = Self::unsent, tries = 4)]
+    mails: Outbox<()>,
+    errors: Vec<Option<String>>,
+}
+
+#[mosaik::group]
+impl Mailer {
+    #[command]
+    fn add(&mut self, ctx: &Ctx) {
+        self.mails.send(ctx, ());
+    }
+
+    fn sent(&mut self, (): (), (): ()) {}
+
+    fn unsent(&mut self, _: &Ctx, (): (), _: GivenUp, error: Option<String>) {
+        self.errors.push(error);
+    }
+
+    #[query]
+    fn errors(&self) -> Vec<Option<String>> {
+        self.errors.clone()
+    }
+}
+
+/// The first two tries name a delay of ten minutes.
+async fn post(_: EffectKey, (): (), this: &Try, next: &NextTry) -> Result<(), String> {
+    if this.number() <= 2 {
+        next.after(Duration::from_secs(600));
+    }
+    Err(format!("busy at try {}", this.number()))
+}
+
+#[test]
+fn named_delay_lasts_until_a_restart_and_otherwise_gets_the_last_error() {
+    let lab = Lab::new();
+    let mailer = lab.group::<Mailer>();
+    mailer.add().now().unwrap();
+    check_stuck(&lab, "busy at try 1");
+    pass_minutes(&lab, 9);
+    check_stuck(&lab, "back-off for 60s");
+    pass_minutes(&lab, 1);
+    check_stuck(&lab, "busy at try 2");
+    check_stuck(&lab, "back-off for 600s");
+    lab.restart().unwrap();
+    check_stuck(&lab, "busy at try 3");
+    assert_eq!(lab.run_effects().now().unwrap(), 1);
+
+    mailer.add().now().unwrap();
+    lab.skip(&mailer, "mails").unwrap();
+    let errors = [Some("busy at try 4".into()), None];
+    assert_eq!(mailer.errors().now().unwrap(), errors);
     lab.verify().unwrap();
 }
