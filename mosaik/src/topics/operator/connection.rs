@@ -55,7 +55,9 @@ impl Connection {
         self.ask_any(&Request::Summary).await
     }
 
-    pub(super) async fn summary_with_annex(&self) -> Result<(Summary, AnnexSummary), OperatorError> {
+    pub(super) async fn summary_with_annex(
+        &self,
+    ) -> Result<(Summary, AnnexSummary), OperatorError> {
         self.first_answer(|peer| async move {
             match self.ask(peer, &Request::SummaryWithAnnex).await {
                 // An earlier version answers only below format level 5, where the annex is empty.
