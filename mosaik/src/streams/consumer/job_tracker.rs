@@ -164,10 +164,10 @@ impl JobTracker {
         if let Some(earlier) = earlier.and_then(|at| state.ended.remove(at)) {
             earlier.hand_over(&receipts);
         }
-        receipts.renew();
         if let Some(limit) = self.key_limit {
-            receipts.add(Receipt::LimitKeys(limit));
+            receipts.add(Receipt::RunsHandlers(limit));
         }
+        receipts.renew();
         if state.has_asked && state.pause.is_none() {
             receipts.add(Receipt::Ready);
         }

@@ -32,7 +32,7 @@ pub(crate) enum Dialect {
     Legacy,
     /// Version 0.1.2 knows no leases.
     Unleased,
-    /// Versions 0.1.3 and 0.1.4 know no snoozes, texts of errors or limits for keys.
+    /// Versions 0.1.3 and 0.1.4 know no snoozes, texts of errors or handlers.
     Leased,
     Current,
 }
@@ -140,7 +140,7 @@ impl Receipts {
     fn push(&self, state: &mut State, receipt: Receipt) {
         let receipt = match receipt {
             _ if self.dialect == Dialect::Current => receipt,
-            Receipt::LimitKeys(_) => return,
+            Receipt::RunsHandlers(_) => return,
             Receipt::Unfinished(seq, Outcome::Snoozed(delay)) => {
                 return self.push(state, Receipt::Unfinished(seq, Outcome::RetryAfter(delay)));
             }

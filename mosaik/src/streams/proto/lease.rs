@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 
 /// The length of a lease. A silent connection lasts longer, so the jobs of a dead worker rarely wait for a lease.
 const TERM: Duration = Duration::from_secs(3);
+/// The length of a lease whose end cancels handlers. It outlasts a short pause of the producer, or a burst of
+/// jobs on a slow link. In return, the jobs of a dead worker wait up to two seconds longer.
+const HANDLER_TERM: Duration = Duration::from_secs(6);
 /// The longest lease on a slow link.
 const MAX_TERM: Duration = Duration::from_secs(60);
 /// A worker gives up one part of this many, because its clock may be slower.
@@ -38,6 +41,7 @@ pub(crate) struct Grant {
 /// The producer's side, on the producer's clock.
 #[derive(Debug)]
 pub(crate) struct Promise {
+    term: Duration,
     stamp: Duration,
     stamp_arrived: Duration,
     pub(crate) until: Duration,
@@ -48,6 +52,7 @@ impl Promise {
     /// The request for the subscription has the stamp zero.
     pub(crate) fn new(now: Duration) -> Self {
         Self {
+            term: TERM,
             stamp: Duration::ZERO,
             stamp_arrived: now,
             until: now,
@@ -55,8 +60,16 @@ impl Promise {
         }
     }
 
+    /// Lengthens the further leases, because the worker cancels its handlers when a lease ends.
+    pub(crate) fn cover_handlers(&mut self) {
+        self.term = HANDLER_TERM;
+    }
+
     pub(crate) fn renew(&mut self, Renewal { stamp, lag }: Renewal, now: Duration) {
-        let term = TERM.saturating_add(lag.saturating_mul(2)).min(MAX_TERM);
+        let term = self
+            .term
+            .saturating_add(lag.saturating_mul(2))
+            .min(MAX_TERM);
         self.stamp = stamp;
         self.stamp_arrived = now;
         self.until = self.until.max(now + term);
@@ -65,8 +78,8 @@ impl Promise {
 
     /// Lets an idle worker start a job without a round trip.
     pub(crate) fn offer(&mut self, now: Duration) {
-        if self.until < now + TERM * 2 / 3 {
-            self.until = now + TERM;
+        if self.until < now + self.term * 2 / 3 {
+            self.until = now + self.term;
             self.owes_grant = true;
         }
     }

@@ -53,8 +53,8 @@ pub(crate) enum Receipt {
     Leaving,
     /// The worker has received `Control::Checkpoint`.
     Checkpoint,
-    /// The worker runs the jobs of each key one after another. Needs protocol 5.
-    LimitKeys(KeyLimit),
+    /// The worker runs the jobs of each key one after another, and cancels them when its lease ends. Needs protocol 5.
+    RunsHandlers(KeyLimit),
 }
 
 /// Keeps the jobs that wait for their keys from filling a worker's prefetch or window while some of its handlers are idle.

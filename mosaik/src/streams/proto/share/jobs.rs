@@ -366,7 +366,10 @@ impl<M: Copy + Ord> Share<M> {
                 member.promise = None;
                 member.is_barred = true;
             }
-            Receipt::LimitKeys(limit) => {
+            Receipt::RunsHandlers(limit) => {
+                if let Some(promise) = &mut member.promise {
+                    promise.cover_handlers();
+                }
                 member.key_limit = Some(limit);
                 // The jobs that were delivered before this receipt may exceed the limit.
                 let held = member.held.iter().copied();

@@ -298,7 +298,7 @@ fn handler_is_cancelled_before_its_key_moves() {
 #[test]
 fn handler_after_idle_time_is_not_cancelled() {
     // The lease that comes with a job is shorter the longer the worker was idle, because clocks drift.
-    for idle_secs in [280, 284] {
+    for idle_secs in [576, 580, 584] {
         simulate(1, 2, async |fleet| {
             let producer = bookings(&fleet.nodes[0]).produce();
             let log = Log::default();
@@ -333,6 +333,24 @@ fn slow_link_cancels_no_handler() {
         producer.send_all(jobs).await.unwrap();
         producer.flush().await.unwrap();
         assert_eq!(log.read().started.len(), 50);
+    });
+}
+
+#[test]
+fn short_pause_of_producer_cancels_no_handler() {
+    simulate(2, 2, async |fleet| {
+        let producer = bookings(&fleet.nodes[0]).produce();
+        let log = Log::default();
+        log.spawn(&fleet, 1, clerk(&fleet.nodes[1]), 4, |_, _| {
+            (10 * SECOND, Ok(()))
+        });
+        producer.send(booking(0, 7)).await.unwrap();
+        fleet.world.sleep(2 * SECOND).await;
+        fleet.hosts[0].pause();
+        fleet.world.sleep(SECOND * 5 / 2).await;
+        fleet.hosts[0].resume();
+        producer.flush().await.unwrap();
+        assert_eq!(log.read().started, [(7, 0)]);
     });
 }
 
