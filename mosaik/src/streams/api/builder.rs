@@ -366,7 +366,10 @@ impl<T: DeserializeOwned + Send + 'static> WorkerBuilder<T> {
         }
         let mut worker = self.for_handlers(concurrency).build();
         run_handlers(&mut worker, concurrency, handler).await;
-        match worker.consumer.closed() {
+        let end = worker.consumer.closed();
+        // The program may exit after this call, so the last acknowledgements must be sent.
+        worker.drain().await;
+        match end {
             RecvError::Closed => Ok(()),
             refused => Err(refused),
         }

@@ -10,6 +10,7 @@ use std::{
     pin::pin,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use futures::{Stream, StreamExt as _, future::BoxFuture};
@@ -21,6 +22,11 @@ use crate::{
     rt::{self, Tasks},
     streams::proto::receipt::Outcome,
 };
+
+/// A handler has blocked its thread if one poll takes this long.
+const BLOCKING: Duration = Duration::from_secs(1);
+const BLOCKED: &str =
+    "the handler has blocked its thread until its try ended; use `spawn_blocking` for such work";
 
 /// Returns once `jobs` has ended and all handlers have returned. Dropping the future cancels the handlers, and gives their
 /// jobs back.
@@ -82,10 +88,14 @@ impl Handlers {
     }
 
     fn spawn(&self, attempt: Attempt, work: BoxFuture<'static, ()>, slot: OwnedSemaphorePermit) {
-        let mut running = Running { work, attempt };
+        let mut running = Running {
+            work,
+            attempt,
+            has_blocked: false,
+        };
         self.tasks.spawn(async move {
-            let has_returned = poll_fn(|cx| running.poll(cx)).await;
-            running.finish(has_returned);
+            let has_result = poll_fn(|cx| running.poll(cx)).await;
+            running.finish(has_result);
             drop(slot);
         });
     }
@@ -101,16 +111,26 @@ impl Drop for Handlers {
 struct Running {
     work: BoxFuture<'static, ()>,
     attempt: Attempt,
+    /// Whether the handler's last poll has blocked its thread.
+    has_blocked: bool,
 }
 
 impl Running {
-    /// Is ready with `true` if the handler has returned or panicked, and with `false` if its try has ended first.
+    /// Is ready with `true` if the handler has returned, panicked or blocked beyond the end of its try, and with `false`
+    /// if its try has ended for another reason.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         // This check precedes each step of the handler. After a pause of the process, another worker may have the key.
         if self.attempt.claim.control.poll_ended(cx).is_ready() {
-            return Poll::Ready(false);
+            // Such a handler would lose its lease in each try, so it must use its tries up.
+            if self.has_blocked {
+                self.attempt.control().fail(BLOCKED);
+            }
+            return Poll::Ready(self.has_blocked);
         }
-        match rt::caught(|| self.work.as_mut().poll(cx)) {
+        let began = rt::now();
+        let polled = rt::caught(|| self.work.as_mut().poll(cx));
+        self.has_blocked = began.elapsed() >= BLOCKING;
+        match polled {
             Ok(poll) => poll.map(|()| true),
             Err(panic) => {
                 self.attempt.control().fail(describe(&*panic));
@@ -119,9 +139,9 @@ impl Running {
         }
     }
 
-    fn finish(self, has_returned: bool) {
+    fn finish(self, has_result: bool) {
         drop(self.work);
-        if has_returned {
+        if has_result {
             self.attempt.conclude();
         } else {
             warn!("a handler is cancelled, because its try or its lease has ended");

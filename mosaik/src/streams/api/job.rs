@@ -333,3 +333,17 @@ impl Drop for Claim {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::panic::{RefUnwindSafe, UnwindSafe};
+
+    use super::{Job, JobControl};
+
+    #[test]
+    fn jobs_can_cross_catch_unwind() {
+        fn is_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
+        is_unwind_safe::<Job<u64>>();
+        is_unwind_safe::<JobControl>();
+    }
+}

@@ -13,12 +13,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     pin::pin,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard},
     task::{Context, Poll, Waker},
     time::Duration,
 };
 
-use futures::task::AtomicWaker;
 use tokio::sync::{Notify, OwnedMutexGuard};
 use tracing::warn;
 
@@ -53,8 +52,6 @@ pub(crate) struct JobTracker {
     /// Set if the jobs of each key run one after another.
     key_limit: Option<KeyLimit>,
     state: Mutex<State>,
-    /// The task that asks for jobs. The end of a job may free the key of another.
-    asker: AtomicWaker,
     /// Notified when a job arrives or is taken.
     arrival: Notify,
     /// Notified when a job or a subscription ends during a drain.
@@ -70,6 +67,10 @@ struct State {
     running: BTreeMap<u64, RunningJob>,
     /// The keys of those jobs, if each key runs one job at a time.
     busy_keys: BTreeSet<u64>,
+    /// The task that asks for jobs, and may wait for one of those keys.
+    asker: Option<Waker>,
+    /// Whether a key has become free, so that [`unlock`] must wake the asker.
+    has_freed_key: bool,
     /// The number of jobs that the application has taken so far.
     taken: u64,
     /// The pause of all subscriptions.
@@ -145,7 +146,6 @@ impl JobTracker {
             terms,
             key_limit,
             state: Mutex::default(),
-            asker: AtomicWaker::new(),
             arrival: Notify::new(),
             ending: Notify::new(),
         }
@@ -199,8 +199,10 @@ impl JobTracker {
 
     /// Records that the application asks for a job. Returns `false` if the worker drains.
     pub(crate) fn ask(&self, cx: &Context<'_>) -> bool {
-        self.asker.register(cx.waker());
         let mut state = lock(&self.state);
+        if self.key_limit.is_some() {
+            state.asker = Some(cx.waker().clone());
+        }
         if state.pause == Some(Pause::Draining) {
             return false;
         }
@@ -335,7 +337,7 @@ impl JobTracker {
         let Some(job) = state.running.remove(&number) else {
             return false;
         };
-        self.end(&mut state, &job, outcome);
+        state.end(&job, outcome);
         let took = job.taken_at.elapsed();
         let average = |usual: Duration| (usual * (AVERAGE_OVER - 1) + took) / AVERAGE_OVER;
         state.usual = Some(state.usual.map_or(took, average));
@@ -350,25 +352,8 @@ impl JobTracker {
         if state.pause == Some(Pause::Draining) {
             self.ending.notify_waiters();
         }
+        unlock(state);
         true
-    }
-
-    /// Answers a job that was removed from the running jobs, and frees its key.
-    fn end(&self, state: &mut State, job: &RunningJob, outcome: Option<Outcome>) {
-        match outcome {
-            Some(outcome) => {
-                job.wake_handler();
-                job.ticket.give_back(outcome);
-            }
-            None => job.ticket.acknowledge(),
-        }
-        if job
-            .ticket
-            .key()
-            .is_some_and(|key| state.busy_keys.remove(&key))
-        {
-            self.asker.wake();
-        }
     }
 
     /// Completes when there may be a job to watch.
@@ -385,7 +370,7 @@ impl JobTracker {
         let late = Vec::from_iter(state.running.extract_if(.., is_late));
         let jobs = late.len();
         for (_, job) in late {
-            self.end(&mut state, &job, Some(Outcome::TimedOut));
+            state.end(&job, Some(Outcome::TimedOut));
         }
         if jobs > 0 {
             warn!(
@@ -405,11 +390,13 @@ impl JobTracker {
                 subscription.receipts.renew();
             }
         }
-        has_unseen
+        let is_at_work = has_unseen
             || !state.running.is_empty()
             || state.pause == Some(Pause::Busy)
             || state.trial.is_some()
-            || state.is_deferring()
+            || state.is_deferring();
+        unlock(state);
+        is_at_work
     }
 
     /// The producers that take their unseen jobs back, because the worker has paused. A legacy producer cannot.
@@ -441,7 +428,7 @@ impl JobTracker {
         let mut state = lock(&self.state);
         let jobs = state.running.len();
         for job in std::mem::take(&mut state.running).into_values() {
-            self.end(&mut state, &job, Some(Outcome::Unseen));
+            state.end(&job, Some(Outcome::Unseen));
         }
         if jobs > 0 {
             warn!(
@@ -450,6 +437,7 @@ impl JobTracker {
             );
             self.ending.notify_waiters();
         }
+        unlock(state);
     }
 
     /// Waits for the running jobs, and then ends the subscriptions in `sessions`.
@@ -471,7 +459,31 @@ impl JobTracker {
     }
 }
 
+/// Releases the lock, and then wakes the asker if a key has become free.
+fn unlock(mut state: MutexGuard<'_, State>) {
+    let has_freed_key = std::mem::take(&mut state.has_freed_key);
+    let asker = state.asker.take_if(|_| has_freed_key);
+    drop(state);
+    if let Some(asker) = asker {
+        asker.wake();
+    }
+}
+
 impl State {
+    /// Answers a job that was removed from the running jobs, and frees its key. The caller must then call [`unlock`].
+    fn end(&mut self, job: &RunningJob, outcome: Option<Outcome>) {
+        match outcome {
+            Some(outcome) => {
+                job.wake_handler();
+                job.ticket.give_back(outcome);
+            }
+            None => job.ticket.acknowledge(),
+        }
+        if let Some(key) = job.ticket.key() {
+            self.has_freed_key |= self.busy_keys.remove(&key);
+        }
+    }
+
     fn subscription_of(&mut self, ticket: &Ticket) -> Option<&mut Subscription> {
         self.subscriptions
             .values_mut()

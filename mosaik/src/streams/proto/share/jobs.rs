@@ -150,7 +150,7 @@ pub(super) struct Job<M> {
     pub(super) record: Bytes,
     pub(super) place: Place<M>,
     pub(super) failures: u32,
-    /// Set once a member has died while it held the job.
+    /// Set once a member has died while it held the job, until another member survives a try.
     pub(super) suspicion: Option<Suspicion>,
     /// The earliest time of the next try.
     pub(super) due: Duration,
@@ -448,6 +448,13 @@ impl<M: Copy + Ord> Share<M> {
         {
             member.standing.count_failure(now);
         }
+        // The worker has survived the job. A job that has timed out may still be running.
+        if matches!(
+            outcome,
+            Outcome::Dropped | Outcome::Error(_) | Outcome::RetryAfter(_) | Outcome::Snoozed(_)
+        ) {
+            job.suspicion = None;
+        }
         match outcome {
             Outcome::Unseen => self.retry(seq),
             Outcome::Unreadable => {
@@ -724,6 +731,7 @@ impl<M: Copy + Ord> Share<M> {
                 if let Some(member) = self.members.get_mut(&id) {
                     member.queue.remove(&seq);
                 }
+                self.timers.remove(&(job.patient_until, seq));
             }
             Place::Parked(until) => {
                 self.parked.remove(&seq);

@@ -106,6 +106,8 @@ pub(super) struct Eligibility {
     pub(super) is_open: bool,
     /// Whether the member fails most jobs.
     pub(super) is_sick: bool,
+    /// Whether the member is sick, but may try one failed job, because it has rested and no member can relieve it.
+    pub(super) may_probe: bool,
     pub(super) has_asked: bool,
 }
 
@@ -196,6 +198,7 @@ impl Member {
                 && (!is_sick || !has_relief || is_rested)
                 && (!self.holds_suspect || self.held.is_empty()),
             is_sick,
+            may_probe: is_sick && is_rested && !has_relief && self.pause.is_none(),
             has_asked: self.has_asked,
         }
     }

@@ -127,9 +127,13 @@ impl Reserve {
                 Some(_) => account.first.map(|(entry, _)| (entry, len)),
                 None => Some((seq, len)),
             };
+            // The first failure after a snooze is a new one.
+            let earlier = account
+                .failure
+                .filter(|earlier| earlier.cause != Cause::Snoozed || cause == Cause::Snoozed);
             account.failure = Some(Failure {
-                since: account.failure.map_or(now, |failure| failure.since),
-                is_repeated: account.failure.is_some(),
+                since: earlier.map_or(now, |earlier| earlier.since),
+                is_repeated: earlier.is_some(),
                 is_retried: false,
                 cause,
             });
@@ -287,4 +291,23 @@ fn plus(one: Size, other: Size) -> Size {
 
 fn minus(one: Size, other: Size) -> Size {
     (one.0.saturating_sub(other.0), one.1.saturating_sub(other.1))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{iter::once, time::Duration};
+
+    use super::{Cause, Owner, REPORT_AFTER, Reserve};
+
+    #[test]
+    fn first_failure_after_snooze_is_not_lasting() {
+        let mut reserve = Reserve::default();
+        let owner = Owner::Job(0);
+        let woken = Duration::from_secs(60);
+        reserve.fail(owner, (0, 1), Cause::Snoozed, Duration::ZERO, once(1));
+        reserve.fail(owner, (0, 1), Cause::Dropped, woken, once(1));
+        assert!(!reserve.keeps_failing(owner));
+        assert_eq!(reserve.failing(woken, usize::MAX).keys, 0);
+        assert_eq!(reserve.failing(woken + REPORT_AFTER, usize::MAX).keys, 1);
+    }
 }

@@ -106,6 +106,10 @@ impl<M: Copy + Ord> Share<M> {
                 if let Some(member) = self.members.get_mut(&id) {
                     member.queue.insert(seq);
                 }
+                // The member may be stuck in long jobs, so a failed job is routed again when its patience ends.
+                if !job.failed_by.is_empty() && job.patient_until > now {
+                    self.timers.insert((job.patient_until, seq));
+                }
             }
             Place::Parked(until) => {
                 // A change among the members helps only a job that is already due.
@@ -166,11 +170,22 @@ impl<M: Copy + Ord> Share<M> {
                 // A member's death counts against a suspect, so the member must be known to read.
                 && (member.eligibility.has_asked || !job.needs_trial())
         });
-        // A sick member would use up the retries, so a failed job waits for a sound member however busy that is.
+        // A sick member would use up the retries, so a failed job waits for a sound member, even a busy one.
         let avoids_sick = !job.failed_by.is_empty()
             && present
                 .clone()
                 .any(|(_, member)| !member.eligibility.is_sick);
+        // But a sick member recovers only by succeeding. So in the end it gets any try except the last.
+        let may_probe = |member: &Member| {
+            member.eligibility.may_probe && job.failures + 1 < member.profile.terms.tries
+        };
+        if avoids_sick
+            && job.patient_until <= now
+            && job.lost_reports.is_none()
+            && let Some((id, _)) = present.clone().find(|(_, member)| may_probe(member))
+        {
+            return Some(*id);
+        }
         // The job also waits for a busy member that has not failed it, but only for a while.
         let able = present.filter(|(_, member)| {
             !(avoids_sick && member.eligibility.is_sick)

@@ -243,6 +243,46 @@ fn sick_member_gets_few_jobs_until_it_recovers() {
 }
 
 #[test]
+fn repaired_member_recovers_beside_long_jobs() {
+    for is_paused in [false, true] {
+        let mut bench = Bench::new(0..1, 0..4, |_| None);
+        assert_eq!(bench.jobs(0).len(), 4);
+        if is_paused {
+            bench.send(0, Receipt::Paused(Pause::Busy));
+        }
+        bench.join(1);
+        (4..8).for_each(|seq| bench.share.push(seq, None, Bytes::new()));
+        for seq in bench.jobs(1) {
+            bench.send(1, Receipt::Failed(seq));
+        }
+        bench.now += Duration::from_secs(2);
+        assert!(bench.jobs(1).is_empty());
+        assert_eq!(bench.share.member_counts(), (2, 1));
+        bench.wait();
+        for seq in 4..8 {
+            assert_eq!(bench.jobs(1), [seq]);
+            bench.send(1, Receipt::Done(seq));
+        }
+        bench.wait();
+        assert_eq!(bench.share.member_counts(), (2, 0));
+    }
+}
+
+#[test]
+fn suspect_that_snoozes_gets_no_further_trial() {
+    let mut bench = Bench::new(0..1, 0..1, |_| None);
+    for member in 0..2 {
+        assert_eq!(bench.jobs(member), [0]);
+        bench.share.leave(member, bench.now);
+        bench.join(member + 1);
+    }
+    assert_eq!(bench.jobs(2), [0]);
+    bench.send(2, Receipt::Unfinished(0, Outcome::Snoozed(Duration::ZERO)));
+    bench.share.push(1, None, Bytes::new());
+    assert_eq!(bench.jobs(2), [0, 1]);
+}
+
+#[test]
 fn unreadable_job_spends_no_try_and_waits_for_a_reader() {
     for has_reader in [true, false] {
         let mut bench = Bench::new(0..1, 0..1, |_| None);

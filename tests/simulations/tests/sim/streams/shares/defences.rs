@@ -117,7 +117,7 @@ fn failing_jobs_beside_long_job_slow_no_free_worker() {
 }
 
 #[test]
-fn broken_worker_beside_long_job_uses_up_no_retry() {
+fn broken_worker_beside_long_job_uses_up_no_last_try() {
     // The sound worker reports itself as busy only if the long job is unusual.
     for usual_secs in [100, 0] {
         simulate(1, 3, async |fleet| {
@@ -137,9 +137,7 @@ fn broken_worker_beside_long_job_uses_up_no_retry() {
                 assert_eq!(producer.shares()[0].abandoned, 0);
                 long.ack();
                 for _ in 2..22 {
-                    let job = sound.recv().await.unwrap();
-                    assert!(job.failures() <= 1);
-                    job.ack();
+                    sound.recv().await.unwrap().ack();
                 }
                 producer.flush().await.unwrap();
             };
