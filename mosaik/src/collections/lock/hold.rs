@@ -54,6 +54,7 @@ impl LockWriter {
         let lock = self.clone();
         let task = TurnTask {
             name: format!("the lock task at {}", Location::caller()),
+            declared: None,
             pass_lead: None,
             next_turn: Box::new(move || lock.clone().next_turn(lease).boxed()),
             body,

@@ -175,15 +175,22 @@ impl<M: Leadable> Group<M> {
         supervise(
             self.joined(),
             name,
+            None,
             Arc::new(move |hold| task(Lead::new(&group, hold))),
         )
     }
 }
 
-fn supervise(joined: &JoinedGroup, name: &str, body: Arc<Body>) -> Supervised {
+fn supervise(
+    joined: &JoinedGroup,
+    name: &str,
+    declared: Option<&'static str>,
+    body: Arc<Body>,
+) -> Supervised {
     let shared = joined.shared.clone();
     let task = TurnTask {
         name: format!("the leader task {name}"),
+        declared,
         pass_lead: Some(|shared| transfer::to_next_voter(shared).boxed()),
         next_turn: Box::new(move || Turn::of_leader(shared.clone()).map(Ok).boxed()),
         body,
@@ -252,7 +259,13 @@ impl LeadTask {
         let own = joined.clone();
         let resources = resources.clone();
         let body = move |hold| (self.body)(&own, hold, resources.clone());
-        supervise(joined, &format!("`{}`", self.name), Arc::new(body)).detach();
+        supervise(
+            joined,
+            &format!("`{}`", self.name),
+            Some(self.name),
+            Arc::new(body),
+        )
+        .detach();
     }
 }
 

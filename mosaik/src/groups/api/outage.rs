@@ -25,10 +25,12 @@ pub(crate) enum Outage {
     Shared,
 }
 
-/// Ends the marks of the other members, once this leader has no mark left.
-pub(crate) async fn announce_end(group: &Group<()>, outage: Outage) {
+/// Ends the other members' marks for the task with this declared name, once this leader has no mark left.
+pub(crate) async fn announce_end(group: &Group<()>, task: &'static str, outage: Outage) {
     let shared = &group.joined().shared;
-    shared.outage_ends.send_replace(());
+    shared
+        .outage_ends
+        .send_modify(|tasks| _ = tasks.insert(task.to_owned()));
     // While another task fails here, the others would probably fail at it too, and the lead would go round again.
     let mut wishes = shared.wishes().subscribe();
     // `shared` owns the sender, so the channel stays open.
@@ -44,22 +46,23 @@ pub(crate) async fn announce_end(group: &Group<()>, outage: Outage) {
     };
     if outage == Outage::Presumed {
         // Some tasks often fail at first. They must not keep returning the lead to a preferred voter that is really broken.
-        let last = &mut lock(&shared.task_records).presumed_outage;
+        let mut records = lock(&shared.task_records);
+        let last = records.presumed_outages.get(task);
         if last.is_some_and(|at| at.elapsed() < PRESUMPTION_PAUSE) {
             return;
         }
-        *last = Some(rt::now());
+        records.presumed_outages.insert(task, rt::now());
     }
     info!(
         group = shared.name(),
-        "an outage is over, so the voters that have failed may lead again"
+        task, "an outage is over, so the voters that have failed may lead again"
     );
     if best_marked <= member.standing().preference {
-        return member.send_end_of_outage();
+        return member.send_end_of_outage(task);
     }
     // The lead will now move to a preferred voter, which would repeat the calls that are running.
     let hand_over = async {
-        member.send_end_of_outage();
+        member.send_end_of_outage(task);
         rt::sleep(HAND_OVER).await;
     };
     let calls = &shared.outside_calls;

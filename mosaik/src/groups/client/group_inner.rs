@@ -1,6 +1,7 @@
 //! The state that a group's handles share with its driver.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     sync::{
         Arc, Mutex, OnceLock, Weak,
@@ -79,8 +80,8 @@ pub(crate) struct GroupInner {
     /// The number of open steps of all leader tasks.
     pub(crate) leader_steps: watch::Sender<usize>,
     pub(crate) outside_calls: OutsideCalls,
-    /// Changes whenever a leader, on this node or another, has seen the end of an outage.
-    pub(crate) outage_ends: watch::Sender<()>,
+    /// The tasks for which a leader, on this node or another, has seen the end of an outage since their last turn here.
+    pub(crate) outage_ends: watch::Sender<BTreeSet<String>>,
     /// Whether the leader tasks must outlast the jobs of a node that stops. It is set before the first task starts.
     pub(crate) serves_jobs: AtomicBool,
     pub(crate) alarm: Arc<AlarmState>,

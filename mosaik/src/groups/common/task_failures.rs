@@ -1,6 +1,9 @@
 //! The turns and the recent failures of a member's leader tasks and lock tasks.
 
-use std::{collections::BTreeSet, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use crate::{
     compact::VecMap,
@@ -18,8 +21,8 @@ pub(crate) struct TaskRecords {
     pub(crate) failing: VecMap<u64, TaskFailures>,
     /// The ids of the tasks that run, but have lately failed at all their work on this node.
     pub(crate) unfit: BTreeSet<u64>,
-    /// When this member has last ended the marks of the others, without having had a mark itself.
-    pub(crate) presumed_outage: Option<Instant>,
+    /// When this member has last ended the others' marks for each task, without having had a mark itself.
+    pub(crate) presumed_outages: BTreeMap<&'static str, Instant>,
     pub(crate) turns: u64,
     pub(crate) failures: u64,
     /// The number of tasks whose futures exist.

@@ -271,7 +271,11 @@ pub(crate) enum Control {
     HasValues { group: GroupId },
     /// The sender leads, and its task works again after failures that the receiver has probably shared.
     /// Needs [`Protocol::V5`].
-    OutageEnded { group: GroupId },
+    OutageEnded {
+        group: GroupId,
+        /// The declared name of the task.
+        task: String,
+    },
 }
 
 impl Control {
@@ -318,7 +322,7 @@ impl Control {
             | Self::Build { group, .. }
             | Self::Declared { group, .. }
             | Self::HasValues { group }
-            | Self::OutageEnded { group }
+            | Self::OutageEnded { group, .. }
             | Self::Verdict { group, .. } => Some(*group),
         }
     }

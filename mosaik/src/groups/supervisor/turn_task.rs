@@ -82,6 +82,8 @@ pub(crate) type Body = dyn Fn(Hold) -> BoxFuture<'static, anyhow::Result<()>> + 
 pub(crate) struct TurnTask {
     /// The kind and the name, as the subject of a sentence.
     pub(crate) name: String,
+    /// The name under which the group's state declares the task. It is the same on all nodes.
+    pub(crate) declared: Option<&'static str>,
     /// Moves the lead to another voter. `None` if the turns are those of a lock.
     pub(crate) pass_lead: Option<PassLead>,
     /// Waits for a turn. The future must be cancel-safe.
@@ -109,7 +111,6 @@ impl TurnTask {
             set,
             restart: RESTART,
             memory: MEMORY,
-            outage_ends: joined.shared.outage_ends.subscribe(),
             failures: 0,
             blamed: 0,
             longest_retry: Duration::ZERO,
@@ -136,8 +137,6 @@ struct Supervisor {
     set: TaskSet,
     restart: Backoff,
     memory: Backoff,
-    /// Has changed if a leader has seen the end of an outage since this node's last turn.
-    outage_ends: watch::Receiver<()>,
     /// The number of failures in a row.
     failures: u32,
     /// The number of those failures that count against this node's lead.
@@ -279,11 +278,17 @@ impl Supervisor {
         let mut memory = self.memory;
         if self.failures > 0 || self.is_marked() {
             let is_marked = self.is_marked();
+            let declared = self.task.declared;
+            let mut ends = self.shared.outage_ends.subscribe();
+            // `shared` owns the sender, so the channel stays open.
+            let outage_ended = ends
+                .wait_for(|tasks| declared.is_some_and(|name| tasks.contains(name)))
+                .map(drop);
             tokio::select! {
                 biased;
                 turn = &mut next => return turn,
                 // The failures were not this node's fault, so it need not remember the next ones for longer.
-                Ok(()) = self.outage_ends.changed(), if is_marked => {}
+                () = outage_ended, if is_marked => {}
                 () = rt::sleep(memory.step()) => self.memory = memory,
             }
             self.forget_failures();
@@ -460,7 +465,13 @@ impl Supervisor {
     /// Releases the turn, and waits until the next may begin. `back_off` is set after a failure.
     async fn end_turn(&mut self, back_off: Option<Duration>) {
         // An outage that has ended before now says nothing about the failures of this turn.
-        self.outage_ends.mark_unchanged();
+        if let Some(name) = self.task.declared {
+            self.shared.outage_ends.send_if_modified(|tasks| {
+                tasks.remove(name);
+                // The other outboxes would take a notification for the end of an outage.
+                false
+            });
+        }
         self.settle().await;
         self.release().await;
         rt::sleep(back_off.unwrap_or(RESTART.first)).await;

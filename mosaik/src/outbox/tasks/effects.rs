@@ -106,10 +106,12 @@ impl<'a> Effects<'a> {
 
     /// Lets the other voters lead again after each outage.
     async fn announce_recoveries(&self) {
+        let turn = self.outbox.turn;
+        let task = turn.fields.outboxes[self.outbox.at].field.label.name;
         let mut changes = self.ended_outage.subscribe();
         while changes.wait_for(Option::is_some).await.is_ok() {
             if let Some(outage) = self.ended_outage.send_replace(None) {
-                announce_end(&self.outbox.turn.group, outage).await;
+                announce_end(&turn.group, task, outage).await;
             }
         }
     }
@@ -123,8 +125,11 @@ impl<'a> Effects<'a> {
         while ends.changed().await.is_ok() {
             let is_empty = |queue: &dyn Queue| queue.ledger().marks.is_empty();
             if self.outbox.read(is_empty).await {
-                lock(&self.setbacks).acquit();
                 self.set_fit();
+                // If the outbox has worked here all along, the other voters' failures were their own.
+                if let Some(outage) = lock(&self.setbacks).end_outage() {
+                    self.ended_outage.send_replace(Some(outage));
+                }
             }
         }
     }

@@ -60,6 +60,12 @@ impl Setbacks {
         self.streak = None;
     }
 
+    /// Like `acquit`, and returns the outage to which the failures belonged.
+    pub(super) fn end_outage(&mut self) -> Option<Outage> {
+        self.acquit();
+        self.outage.take()
+    }
+
     /// Records a failure of a job that has first failed at the time `first`. Returns whether the node may be the cause.
     pub(super) fn on_failure(&mut self, first: Instant) -> bool {
         // If other messages have lately passed this job, its own message is the cause.

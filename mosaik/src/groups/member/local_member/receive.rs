@@ -45,10 +45,12 @@ impl LocalMember {
                 conn.admissions.record_key_refusal(self.group());
                 self.lost(&conn.connection);
             }
-            Control::OutageEnded { .. } => {
+            Control::OutageEnded { task, .. } => {
                 let is_admitted = self.core().roster.member_on(&conn.connection).is_some();
                 if is_admitted {
-                    self.shared().outage_ends.send_replace(());
+                    self.shared()
+                        .outage_ends
+                        .send_modify(|tasks| _ = tasks.insert(task.clone()));
                 }
             }
             _ => {}

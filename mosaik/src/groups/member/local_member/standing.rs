@@ -40,12 +40,15 @@ impl LocalMember {
         failing.map(|standing| standing.preference).max()
     }
 
-    /// Lets the connected members forget that their tasks were unfit. A member that is not told forgets it later.
-    pub(crate) fn send_end_of_outage(&self) {
+    /// Lets the connected members forget that this task was unfit. A member that is not told forgets it later.
+    pub(crate) fn send_end_of_outage(&self, task: &str) {
         let group = self.group();
         for session in self.peer_sessions() {
             if session.conn.protocol() >= Protocol::V5 {
-                session.conn.send(Control::OutageEnded { group });
+                session.conn.send(Control::OutageEnded {
+                    group,
+                    task: task.to_owned(),
+                });
             }
         }
     }

@@ -299,6 +299,23 @@ fn broken_preferred_voter_stays_out_of_the_lead() {
 
 #[test]
 #[ignore = "long"]
+fn recovery_of_one_outbox_keeps_the_marks_of_another() {
+    check(async |shop, outside| {
+        let broken = shop.prefer_follower().await.host.peer();
+        outside.cut_off.lock().unwrap().insert(broken);
+        shop.queue("reports", 1).await;
+        shop.until_mailed(outside, 1).await;
+        let term = shop.term().await;
+        outside.set(Server::RefusesFirstTries);
+        shop.queue("mails", 2).await;
+        shop.until_mailed(outside, 2).await;
+        shop.pass(30).await;
+        assert_eq!(shop.term().await, term);
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn mail_that_passes_a_hopeless_one_ends_no_outage() {
     check(async |shop, outside| {
         shop.prefer_follower().await;
