@@ -60,6 +60,8 @@ mod book {
     mod share_reference {}
     #[doc = include_str!("../../book/src/topic-reference.md")]
     mod topic_reference {}
+    #[doc = include_str!("../../book/src/queue-reference.md")]
+    mod queue_reference {}
     #[doc = include_str!("../../book/src/service-reference.md")]
     mod service_reference {}
     #[doc = include_str!("../../book/src/group-reference.md")]

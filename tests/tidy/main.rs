@@ -368,12 +368,14 @@ fn handle_method_names_are_reserved() {
 }
 
 /// The dispatcher of queues decides on the replicated state, and shares the plain types of jobs. None of these does I/O.
-const QUEUE_PROTO_PATHS: [&str; 7] = [
+const QUEUE_PROTO_PATHS: [&str; 9] = [
     "topics::state",
     "groups::Ctx",
     "streams::AbandonReason",
     "streams::Key",
     "streams::Outcome",
+    "streams::Standing",
+    "streams::Suspicion",
     "streams::Terms",
     "streams::retry_delay",
 ];

@@ -4,18 +4,22 @@
 //! and fill the topic with finished jobs. The leader therefore reads such a job, and stores a copy in the state. The queue
 //! then no longer needs the segment, and runs the job from its copy.
 //!
+//! A queue that is merely behind gets no copies, which would send its whole backlog through the log again. So the leader
+//! copies only while the oldest open job stays the same, and only if no job of the segment just waits for a worker.
+//!
 //! Copies may take half the room of the queue's dead letters. Beyond that, the topic fills up.
 
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    rt,
+    rt::{self, Instant},
     topics::{
         member::queues::{Queue, READ_TIME},
+        proto::orders::JobState,
         state::{
             append::BATCH_BYTES,
             limits::Capacity,
-            log::Log,
+            log::{Log, Segment},
             share::{Share, StoredJob},
         },
     },
@@ -23,9 +27,34 @@ use crate::{
 
 /// The pause after an attempt that has copied nothing.
 pub(super) const PAUSE: Duration = Duration::from_secs(1);
+/// How long a share's oldest open job must have stayed the same.
+const STANDSTILL: Duration = Duration::from_secs(1);
+
+/// Watches the oldest open job of a share, which may be a copy.
+pub(super) struct Standstill {
+    oldest: u64,
+    since: Instant,
+}
+
+impl Standstill {
+    pub(super) fn new() -> Self {
+        Self {
+            oldest: 0,
+            since: rt::now(),
+        }
+    }
+
+    pub(super) fn is_long(&mut self, share: &Share) -> bool {
+        let oldest = share.open_jobs(1, u64::MAX).next().unwrap_or(0);
+        if std::mem::replace(&mut self.oldest, oldest) != oldest {
+            self.since = rt::now();
+        }
+        self.since.elapsed() >= STANDSTILL
+    }
+}
 
 /// The last offset of the oldest messages that the share needs, if retention wants to drop them, and if the share has
-/// already finished a later job. A share that is merely behind gets no copies, because it needs all later segments too.
+/// already finished a later job.
 pub(super) fn pinned_through(log: &Log, share: &Share) -> Option<u64> {
     let position = share.finished_from(0);
     let passed = share.last_finished();
@@ -40,25 +69,27 @@ pub(super) fn pinned_through(log: &Log, share: &Share) -> Option<u64> {
     };
     // Begin at half the limit, so that the copies are stored before the topic is full.
     let mut needed = 0;
-    let is_pressing = log.segments_after(position).any(|segment| {
+    let is_pressing = |segment: &Segment| {
         needed += segment.bytes;
         needed > log.limits.retain_bytes / 2
-    });
+    };
     let end = oldest.id.end.offset;
-    (passed >= end && (is_pressing || expired > position)).then_some(end)
+    let is_pinned =
+        passed >= end && (expired > position || log.segments_after(position).any(is_pressing));
+    is_pinned.then_some(end)
 }
 
-/// The open jobs through an offset, if their number fits into `room`.
-pub(super) fn choose(share: &Share, through: u64, room: Capacity) -> Vec<u64> {
+/// The open jobs through an offset, if their number fits into `room`, and if none of them is about to run.
+pub(super) fn choose(queue: &Queue, share: &Share, through: u64, room: Capacity) -> Vec<u64> {
     let free = room.count.saturating_sub(share.queued.len() as u64) as usize;
-    let offsets = share.unfinished(1, through).take(free + 1);
-    let offsets = Vec::from_iter(offsets);
+    let first = share.finished_from(0) + 1;
+    let jobs =
+        queue.change(|dispatcher| dispatcher.describe(share, first, through, None, free + 1));
     // Copies of only some jobs would free no segment.
-    if offsets.len() > free {
-        Vec::new()
-    } else {
-        offsets
+    if jobs.len() > free || jobs.iter().any(|job| job.state == JobState::Waiting) {
+        return Vec::new();
     }
+    jobs.iter().map(|job| job.offset).collect()
 }
 
 /// Reads the first of these jobs, as far as they fit into one command and, beside the `used` room, into `room`.

@@ -2,11 +2,13 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tracing::{debug, warn};
 
-use super::{copier, relay::Relay};
+use super::{
+    copier::{self, Standstill},
+    relay::Relay,
+};
 use crate::{
     groups::Lead,
     rt,
@@ -122,7 +124,14 @@ impl Feeder<'_> {
             let (notes, delays) = Notes::read(share, now);
             let options = &replica.queue_options;
             let is_paused = log.annex.paused.contains(&self.name);
-            let dispatcher = Dispatcher::new(share, &notes.workers(), &delays, options, is_paused);
+            let dispatcher = Dispatcher::new(
+                share,
+                &notes.workers(),
+                &delays,
+                options.bury_unreadable_after,
+                options.letters,
+                is_paused,
+            );
             Some((dispatcher, notes))
         };
         let (mut dispatcher, mut notes) = replica.until(begin).await;
@@ -208,11 +217,21 @@ impl Feeder<'_> {
 
     async fn keep_copying(&self, queue: &Queue) -> Infallible {
         let room = self.replica.queue_options.copies();
+        let mut standstill = Standstill::new();
         loop {
-            let pinned = |log: &Log| copier::pinned_through(log, self.share(log)?);
+            let pinned = |log: &Log| {
+                let share = self.share(log)?;
+                standstill
+                    .is_long(share)
+                    .then(|| copier::pinned_through(log, share))?
+            };
             let through = self.replica.until(pinned).await;
-            let choose =
-                |share: &Share| (copier::choose(share, through, room), share.queued_size());
+            let choose = |share: &Share| {
+                (
+                    copier::choose(queue, share, through, room),
+                    share.queued_size(),
+                )
+            };
             let (offsets, used) = self.look(choose).await;
             let mut jobs = Vec::new();
             // A copy is no reason to end the way back to an earlier version, so it waits until the level has risen.
@@ -282,7 +301,7 @@ impl Feeder<'_> {
         Ok(())
     }
 
-    /// Commits the results whenever they grow too large. A job that cannot be buried now waits again.
+    /// Commits the letters whenever they grow too large. A job that cannot be buried now waits again.
     async fn add_letters(
         &self,
         queue: &Queue,
@@ -292,24 +311,25 @@ impl Feeder<'_> {
         let mut deadline = rt::now() + READ_TIME;
         let mut page = Arc::default();
         let mut bytes = 0;
-        for burial in std::mem::take(&mut batch.dead) {
+        for mut burial in std::mem::take(&mut batch.dead) {
             let max_letters = self.replica.queue_options.letters;
             // A job that was purged while it ran has ended already.
             let may_bury = |share: &Share| {
                 share.is_open(burial.offset)
                     && !(burial.can_wait && share.has_too_many_letters(max_letters))
             };
-            let job = if self.look(may_bury).await {
-                queue.load(burial.offset, &mut page, deadline).await
-            } else {
-                None
+            let job = match burial.job.take() {
+                _ if !self.look(may_bury).await => None,
+                Some(job) => Some(job),
+                None => queue
+                    .load(burial.offset, &mut page, deadline)
+                    .await
+                    .map(|job| job.detached()),
             };
-            let Some(mut job) = job else {
+            let Some(job) = job else {
                 batch.returned.push(burial.offset);
                 continue;
             };
-            // A slice would keep its whole page in memory.
-            job.payload = Bytes::copy_from_slice(&job.payload);
             bytes += job.payload.len() + LETTER_COST;
             results.dead.push(Letter {
                 job,
@@ -319,7 +339,13 @@ impl Feeder<'_> {
             });
             batch.dead.push(burial);
             if bytes >= MAX_DATUM {
-                self.commit(std::mem::take(results)).await?;
+                // The other results come last, because they void the delays of cancelled jobs that have no letter yet.
+                let dead = std::mem::take(&mut results.dead);
+                self.commit(Results {
+                    dead,
+                    ..Results::default()
+                })
+                .await?;
                 bytes = 0;
                 deadline = rt::now() + READ_TIME;
             }

@@ -10,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use tracing::warn;
 
 use crate::{
@@ -151,9 +150,7 @@ impl Payloads {
                 continue;
             }
             bytes += size(job);
-            // A slice would keep its whole page in memory.
-            let payload = Bytes::copy_from_slice(&job.payload);
-            retries.insert(job.offset, (StoredJob { payload, ..*job }, now));
+            retries.insert(job.offset, (job.detached(), now));
         }
     }
 

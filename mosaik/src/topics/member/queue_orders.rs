@@ -9,7 +9,6 @@ use crate::{
         message::JobQuery,
         proto::{
             dispatcher::Dispatcher,
-            exchange::Try,
             orders::{QueueOrder, QueueOutcome},
         },
         state::share::Share,
@@ -96,35 +95,27 @@ impl Queue {
     }
 
     async fn cancel(&self, offsets: &[u64], discards: bool) -> Result<u64, Setback> {
-        // The dispatcher may not have read these jobs yet, and needs their keys.
+        // All jobs are read first, so that an unreadable one leaves the others as they are.
         let mut page = Arc::default();
         let mut jobs = Vec::new();
         for &offset in offsets {
-            let failures = |share: &Share| {
-                let failures = share.failures.get(&offset).copied().unwrap_or(0);
-                share.is_open(offset).then_some(failures)
-            };
-            let Some(failures) = self.look(failures).ok_or(Setback::Gone)? else {
+            let stored = self.load(offset, &mut page, rt::now() + READ_TIME).await;
+            if !self
+                .look(|share| share.is_open(offset))
+                .ok_or(Setback::Gone)?
+            {
                 return Err(Setback::Refused(format!("job {offset} is no longer open")));
-            };
-            let Some(stored) = self.load(offset, &mut page, rt::now() + READ_TIME).await else {
+            }
+            let Some(stored) = stored else {
                 return Err(Setback::Refused(format!(
                     "the leader cannot read job {offset}"
                 )));
             };
-            jobs.push(Try::of(&stored, failures));
+            jobs.push(stored.detached());
         }
-        self.commit(|dispatcher, share| dispatcher.cancel(share, &jobs, discards))
+        self.commit(|dispatcher, share| dispatcher.cancel(share, jobs, discards))
             .await?;
-        // A job stays open if the leader could not read it again for its dead letter.
-        let open = |share: &Share| offsets.iter().filter(|job| share.is_open(**job)).count();
-        match self.look(open).ok_or(Setback::Gone)? {
-            0 => Ok(offsets.len() as u64),
-            open => Err(Setback::Refused(format!(
-                "{open} of {} jobs could not be read, and are still open; the others are cancelled",
-                offsets.len()
-            ))),
-        }
+        Ok(offsets.len() as u64)
     }
 
     /// Changes the dispatcher, and waits until the batch with that change is stored.

@@ -203,8 +203,11 @@ async fn carry_out(
     share: &str,
     order: QueueOrder,
 ) -> Result<Result<Open<QueueOutcome>, String>, Failure> {
-    let Some(queue) = led_queue(replica, share).await? else {
-        return Ok(Err(unknown("share", share)));
+    let queue = match led_queue(replica, share).await {
+        Ok(Some(queue)) => queue,
+        Ok(None) => return Ok(Err(unknown("share", share))),
+        // A failure would leave the operator in doubt.
+        Err(why) => return Ok(Err(format!("nothing has changed, so try again: {why}"))),
     };
     if matches!(order, QueueOrder::Pause)
         && let Err(why) = replica.require_level().await

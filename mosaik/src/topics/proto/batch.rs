@@ -6,7 +6,7 @@ use crate::{
     compact::Order as _,
     topics::state::{
         legacy::{self, Notes},
-        share::Share,
+        share::{Share, StoredJob},
         upkeep::Results,
     },
 };
@@ -41,6 +41,8 @@ pub(crate) struct Burial {
     pub(crate) reason: String,
     /// Whether the job has not run, and so can wait while the dead letters are at their limit.
     pub(crate) can_wait: bool,
+    /// The datum, if it has been read already.
+    pub(crate) job: Option<StoredJob>,
 }
 
 impl Batch {

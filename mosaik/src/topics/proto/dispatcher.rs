@@ -22,12 +22,9 @@ use super::{
 use crate::{
     compact::VecMap,
     streams::{AbandonReason, Suspicion},
-    topics::{
-        queue_options::QueueOptions,
-        state::{
-            limits::Capacity,
-            share::{Share, StoredJob},
-        },
+    topics::state::{
+        limits::Capacity,
+        share::{Share, StoredJob},
     },
     wire,
 };
@@ -90,6 +87,8 @@ pub(crate) struct QueueReport {
 pub(crate) struct Dispatcher {
     now: Millis,
     backlog: Backlog,
+    /// The last offset that [`add`](Self::add) has taken.
+    read_through: u64,
     workers: VecMap<u64, WorkerView>,
     /// The time until which a worker that is not registered may have a lease.
     strays_until: Millis,
@@ -139,7 +138,8 @@ impl Dispatcher {
         share: &Share,
         workers: &[u64],
         delays: &[(u64, Duration)],
-        options: &QueueOptions,
+        bury_unreadable_after: Option<Duration>,
+        max_letters: Capacity,
         is_paused: bool,
     ) -> Self {
         let mut dispatcher = Self {
@@ -147,8 +147,8 @@ impl Dispatcher {
                 .iter()
                 .map(|id| (*id, WorkerView::default()))
                 .collect(),
-            bury_unreadable_after: options.bury_unreadable_after.map(millis),
-            max_letters: options.letters,
+            bury_unreadable_after: bury_unreadable_after.map(millis),
+            max_letters,
             is_paused,
             takeovers: share.takeovers,
             tries: share.tries,
@@ -193,10 +193,25 @@ impl Dispatcher {
     pub(crate) fn add(&mut self, share: &Share, jobs: &[StoredJob]) -> Option<u64> {
         let room = MAX_JOBS.saturating_sub(self.backlog.jobs.len());
         let jobs = &jobs[..room.min(jobs.len())];
+        let last = jobs.last()?.offset;
+        // The caller skips the jobs that were copied before it came to them. No later job of their keys may overtake them.
+        self.list_letters(share, self.read_through.saturating_add(1), last);
         for job in jobs.iter().filter(|job| !share.is_finished(job.offset)) {
             self.list(share, job, Origin::Log);
         }
-        jobs.last().map(|job| job.offset)
+        self.read_through = last;
+        Some(last)
+    }
+
+    /// Lists the requeued letters and the copies with offsets from `first` to `last`.
+    fn list_letters(&mut self, share: &Share, first: u64, last: u64) {
+        let queued = share
+            .queued
+            .range(first..)
+            .take_while(|offset| **offset <= last);
+        for letter in queued.filter_map(|offset| share.letters.get(offset)) {
+            self.list(share, &letter.job, Origin::Letter);
+        }
     }
 
     fn list(&mut self, share: &Share, stored: &StoredJob, origin: Origin) {
@@ -267,6 +282,7 @@ impl Dispatcher {
                     let stored = share.failures.get(&job.offset).copied().unwrap_or(0);
                     if failures >= stored && failures >= self.backlog.know(job).failures {
                         self.record_failure(job.offset, failures, delay);
+                        self.record_error(job.offset, end);
                     }
                 }
                 End::DoneLate => self.finish_late(job.offset),
@@ -334,6 +350,7 @@ impl Dispatcher {
                     failures,
                     reason,
                     can_wait: false,
+                    job: None,
                 });
             }
             End::Done | End::Dead { .. } => self.batch().done.push(offset),
@@ -670,7 +687,7 @@ impl Dispatcher {
         let Some(job) = self.backlog.ready(offset, now) else {
             return;
         };
-        // Too many dead letters pause a queue. Requeued letters and copies still run, because they need no further room.
+        // Too many dead letters pause a queue. Requeued letters still run, because they need no further room.
         if self.has_too_many_letters && job.origin != Origin::Letter {
             return;
         }
@@ -773,12 +790,15 @@ impl Dispatcher {
         throttles: bool,
     ) -> Option<u64> {
         let is_patient = job.failures > 0 && self.now < job.due.saturating_add(PATIENCE);
-        // A sick worker may be broken, so it must not use up the retries while a sound worker exists, however busy.
-        let throttles =
-            throttles || (job.failures > 0 && self.workers.values().any(WorkerView::is_sound));
         let workers = self.workers.iter();
         let able = workers
             .filter(|(_, worker)| worker.is_present() && !worker.unreadable.contains(&offset));
+        // A sick worker may be broken. While a sound worker exists, however busy, the sick one gets few retries, which let
+        // it heal, and never a job's last try.
+        let spares_sick = job.failures > 0 && able.clone().any(|(_, worker)| !worker.is_sick());
+        let throttles = throttles || spares_sick;
+        let is_last_try = job.failures.saturating_add(1) >= self.tries;
+        let able = able.filter(|(_, worker)| !(spares_sick && is_last_try && worker.is_sick()));
         let best = able.max_by_key(|(id, worker)| {
             let is_promising =
                 job.failures == 0 || !(worker.is_sick() || worker.failed.contains(&offset));
@@ -884,6 +904,7 @@ impl Dispatcher {
                 failures: self.backlog.jobs[&offset].failures,
                 reason: reason.into(),
                 can_wait: true,
+                job: None,
             };
             self.batch().dead.push(burial);
         }
@@ -994,13 +1015,7 @@ impl Dispatcher {
 
     /// Takes over the changes that operators and retention have made.
     fn follow(&mut self, share: &Share) {
-        for letter in share
-            .queued
-            .iter()
-            .filter_map(|offset| share.letters.get(offset))
-        {
-            self.list(share, &letter.job, Origin::Letter);
-        }
+        self.list_letters(share, 0, u64::MAX);
         let had_too_many = self.has_too_many_letters;
         self.has_too_many_letters = share.has_too_many_letters(self.max_letters);
         let has_resumed = had_too_many && !self.has_too_many_letters;
@@ -1160,6 +1175,14 @@ impl Dispatcher {
 
     /// Leaves `read_error` and the failing keys to the caller.
     pub(crate) fn report(&self) -> QueueReport {
+        // A suspect may wait for days behind a snoozed job of its key, and slows no worker meanwhile.
+        let is_searched = |(offset, suspicion): &(&u64, &Suspicion)| {
+            let is_due = self
+                .backlog
+                .next_in_lane(**offset)
+                .is_some_and(|job| job.due <= self.now);
+            **suspicion != Suspicion::Noted && (is_due || self.has_holder(**offset))
+        };
         let mut report = QueueReport {
             workers: self.relayed_workers,
             is_deserted: self.now >= self.last_had_workers + DESERTED,
@@ -1170,11 +1193,7 @@ impl Dispatcher {
             is_full: self.backlog.jobs.len() >= MAX_JOBS
                 && self.workers.values().any(WorkerView::is_idle),
             is_singly: self.is_singly() && self.first_delivery.is_some(),
-            suspects: self
-                .suspicions
-                .values()
-                .filter(|known| **known != Suspicion::Noted)
-                .count() as u64,
+            suspects: self.suspicions.iter().filter(is_searched).count() as u64,
             ..QueueReport::default()
         };
         for (id, worker) in self.workers.iter() {

@@ -11,9 +11,9 @@ use super::{
 use crate::{
     groups::Ctx,
     streams::{Key, Outcome, Terms},
-    topics::queue_options::QueueOptions,
     topics::state::{
         legacy::Notes,
+        limits::Capacity,
         log::{Command as _, Log},
         queue_upkeep::{QueueChange, QueueUpkeep},
         share::{Share, StoredJob},
@@ -23,7 +23,11 @@ use crate::{
 
 const SHARE: &str = "mail";
 const SECOND: Duration = Duration::from_secs(1);
-const BURY_AFTER_MILLIS: u64 = 10_000;
+const BURY_AFTER: Duration = Duration::from_secs(10);
+const MAX_LETTERS: Capacity = Capacity {
+    count: 100,
+    bytes: 1 << 20,
+};
 
 struct Scene {
     log: Log,
@@ -61,8 +65,15 @@ impl Scene {
     fn change_leader(&mut self) {
         let share = &self.log.shares[SHARE];
         let (notes, delays) = Notes::read(share, self.now.as_millis() as u64);
-        let options = QueueOptions::declared(&[], Some(BURY_AFTER_MILLIS), [None; 4]);
-        self.dispatcher = Dispatcher::new(share, &notes.workers(), &delays, &options, false);
+        let workers = notes.workers();
+        self.dispatcher = Dispatcher::new(
+            share,
+            &workers,
+            &delays,
+            Some(BURY_AFTER),
+            MAX_LETTERS,
+            false,
+        );
         self.dispatcher.add(share, &self.jobs);
         self.notes = notes;
         self.turn_began = self.now;
@@ -501,4 +512,17 @@ fn compaction_keeps_only_pending_delays() {
         matches!(delays[..], [(100, delay)] if delay >= YEARS),
         "{delays:?}"
     );
+}
+
+#[test]
+fn unread_copy_is_not_overtaken() {
+    let mut scene = Scene::new("");
+    let mut worker = scene.join(1, 8);
+    scene.jobs = Scene::new("aa").jobs;
+    scene.log.end.offset = 2;
+    scene.upkeep(QueueChange::Copy(scene.jobs[..1].into()));
+    scene
+        .dispatcher
+        .add(&scene.log.shares[SHARE], &scene.jobs[1..]);
+    assert_eq!(scene.start(&mut worker), [1, 2]);
 }

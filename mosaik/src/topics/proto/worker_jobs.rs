@@ -211,10 +211,7 @@ impl WorkerJobs {
             Outcome::Unreadable => End::Unreadable,
             Outcome::Rejected(why) => dead(job.failures, AbandonReason::Rejected(why)),
             Outcome::Snoozed(delay) => End::Snoozed(delay),
-            Outcome::Error(text) if is_last => End::Dead {
-                failures,
-                reason: format!("{}: {text}", AbandonReason::Failed),
-            },
+            Outcome::Error(text) if is_last => dead(failures, AbandonReason::Error(text)),
             Outcome::Error(text) => End::Errored(retry_delay(self.first_delay, failures), text),
             Outcome::TimedOut if is_last => dead(failures, AbandonReason::TimedOut),
             _ if is_last => dead(failures, AbandonReason::Failed),

@@ -23,6 +23,9 @@ use super::{
 };
 use crate::{groups::Ctx, streams::Key};
 
+/// The most blocks that one [`AppendDue`] appends.
+const MAX_BLOCKS: usize = 256;
+
 /// Names a delayed message while it waits, so that an [operator](crate::topics::operator::Operator::cancel_delayed) can cancel it.
 ///
 /// Store it with serde, or as its text of 32 hexadecimal digits.
@@ -205,7 +208,7 @@ impl Command for Delay {
     }
 }
 
-/// Appends one block of the messages that are due. Only the leader sends this command.
+/// Appends the first of the messages that are due. Only the leader sends this command.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct AppendDue;
 
@@ -215,35 +218,56 @@ impl Command for AppendDue {
     type Output = Result<u64, Declined>;
 
     fn apply(self, log: &mut Log, ctx: &Ctx) -> Self::Output {
-        let room = BATCH_BYTES.min(log.limits.segment_bytes() as usize);
-        let mut batch = Append::default();
-        let mut records = Vec::new();
-        let mut ids = Vec::new();
-        for message in log.annex.delayed.due_by(ctx.now_millis()) {
-            let fits =
-                message.layout == batch.layout && records.len() + message.payload.len() <= room;
-            if !fits && !ids.is_empty() {
+        let mut appended = 0;
+        let mut bytes = 0;
+        // A block has one layout, and during a deployment the layouts of two releases alternate.
+        for _ in 0..MAX_BLOCKS {
+            let (batch, ids) = next_block(log, ctx.now_millis());
+            if ids.is_empty() || bytes >= BATCH_BYTES {
                 break;
             }
-            batch.layout = message.layout;
-            if message.is_once {
-                batch.once.insert(ids.len() as u32, message.id.0);
+            bytes += batch.records.len();
+            if let Err(declined) = batch.apply(log, ctx) {
+                return if appended > 0 {
+                    Ok(appended)
+                } else {
+                    Err(declined)
+                };
             }
-            let record = Record {
-                key: message.key,
-                payload: &message.payload,
-            };
-            record.write(&mut records);
-            ids.push(message.id);
+            // The same command has put these messages into the log, so each is in exactly one place.
+            for id in ids {
+                log.annex.delayed.remove(id);
+                appended += 1;
+            }
         }
-        batch.records = records.into();
-        batch.apply(log, ctx)?;
-        // The same command has put these messages into the log, so each is in exactly one place.
-        for id in &ids {
-            log.annex.delayed.remove(*id);
-        }
-        Ok(ids.len() as u64)
+        Ok(appended)
     }
+}
+
+/// The first due messages that fit into one block, and their ids.
+fn next_block(log: &Log, now: u64) -> (Append, Vec<DelayedId>) {
+    let room = BATCH_BYTES.min(log.limits.segment_bytes() as usize);
+    let mut batch = Append::default();
+    let mut records = Vec::new();
+    let mut ids = Vec::new();
+    for message in log.annex.delayed.due_by(now) {
+        let fits = message.layout == batch.layout && records.len() + message.payload.len() <= room;
+        if !fits && !ids.is_empty() {
+            break;
+        }
+        batch.layout = message.layout;
+        if message.is_once {
+            batch.once.insert(ids.len() as u32, message.id.0);
+        }
+        let record = Record {
+            key: message.key,
+            payload: &message.payload,
+        };
+        record.write(&mut records);
+        ids.push(message.id);
+    }
+    batch.records = records.into();
+    (batch, ids)
 }
 
 /// An operator's order for one waiting message.

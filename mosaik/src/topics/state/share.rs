@@ -44,6 +44,16 @@ pub(crate) struct StoredJob {
     pub(crate) payload: Bytes,
 }
 
+impl StoredJob {
+    /// Copies the payload, which would otherwise keep its whole page in memory.
+    pub(crate) fn detached(&self) -> Self {
+        Self {
+            payload: Bytes::copy_from_slice(&self.payload),
+            ..*self
+        }
+    }
+}
+
 /// A job that workers have given up. It has a copy of the datum, so it does not hold back retention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Letter {
@@ -102,7 +112,7 @@ impl Share {
     }
 
     /// The offsets from `first` to `last` whose datums the share still needs.
-    pub(crate) fn unfinished(&self, first: u64, last: u64) -> impl Iterator<Item = u64> {
+    fn unfinished(&self, first: u64, last: u64) -> impl Iterator<Item = u64> {
         let after = |offset: u64| self.finished_from(offset).checked_add(1);
         let all =
             std::iter::successors(after(first.saturating_sub(1)), move |offset| after(*offset));

@@ -14,7 +14,7 @@ use crate::topics::{
         exchange::Try,
         orders::{JobFacts, JobState},
     },
-    state::share::Share,
+    state::share::{Share, StoredJob},
 };
 
 const CANCELLED: &str = "an operator has cancelled the job";
@@ -84,15 +84,16 @@ impl Dispatcher {
     pub(crate) fn cancel(
         &mut self,
         share: &Share,
-        jobs: &[Try],
+        jobs: Vec<StoredJob>,
         discards: bool,
     ) -> Result<(), String> {
-        for job in jobs {
+        for job in &jobs {
             self.check_waiting(share, job.offset)?;
         }
         for job in jobs {
             let offset = job.offset;
-            let known = self.backlog.know(*job);
+            let stored_failures = share.failures.get(&offset).copied().unwrap_or(0);
+            let known = self.backlog.know(Try::of(&job, stored_failures));
             // No worker gets a job in this place.
             known.place = Place::Closing;
             let failures = known.failures;
@@ -112,6 +113,7 @@ impl Dispatcher {
                 failures,
                 reason,
                 can_wait: false,
+                job: Some(job),
             });
         }
         Ok(())
@@ -148,7 +150,8 @@ impl Dispatcher {
 
     /// Ends all jobs through this offset. Workers keep the jobs that they have received, and with them the keys.
     pub(crate) fn purge(&mut self, through: u64) {
-        self.batch().purged = Some(through);
+        let batch = self.batch();
+        batch.purged = batch.purged.max(Some(through));
     }
 
     /// The number of jobs that workers have.

@@ -36,9 +36,11 @@ fn two_kills_of_a_busy_worker_cost_one_round() {
             .send_jobs((1..=1000).map(|number| job(number, number)))
             .await;
         let mut starts = Starts::default();
+        let mut nodes = Vec::new();
         for round in 0..3 {
             let (host, node) = topic.other_node(&format!("worker{round}")).await;
             let builder = Item::consumer_builder(&node).share(SHARE);
+            nodes.push(node);
             starts = topic.work_on(&host, builder, 100, |_, _| async {
                 sleep(3 * SECOND).await;
                 Ok(())
@@ -69,9 +71,11 @@ fn search_buries_only_the_fatal_job() {
             .send_jobs((1..=16).map(|number| job(number, number)))
             .await;
         let mut deaths = 0;
+        let mut nodes = Vec::new();
         while dead(&topic.desk).await.is_empty() {
             let (host, node) = topic.other_node(&format!("worker{deaths}")).await;
             let builder = Item::consumer_builder(&node).share(SHARE).tries(2);
+            nodes.push(node);
             let starts = topic.work_on(&host, builder, 16, |_, job| async move {
                 assert!(job.failures() == 0 || job.offset() == Some(FATAL));
                 sleep(SECOND).await;
