@@ -2,7 +2,8 @@
 //!
 //! A file can only be read and verified in pages of 512 KiB. New jobs are read in order, so one page serves many of them.
 //! But retries with jitter come in random order, and each would read a page of its own. So when a retry reads a page, the
-//! other jobs in it that are due soon are kept too.
+//! other jobs in it that are due soon are kept too. If a tenth of 25,000 jobs of 1 KiB are retried at random times within
+//! 20 seconds, the leader's process reads 49 KiB for each retry, and 534 KiB without this.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -132,12 +132,26 @@ impl Scene {
     /// Lets time pass, in which only this worker reports.
     fn pass(&mut self, seconds: u32, worker: &mut WorkerJobs) {
         for _ in 0..seconds {
-            self.now += SECOND;
-            self.dispatcher.set_time(self.now - self.turn_began);
-            self.dispatcher.tick(&self.log.shares[SHARE]);
-            self.commit();
+            self.tick();
             assert!(self.exchange(worker, false));
         }
+    }
+
+    fn tick(&mut self) {
+        self.now += SECOND;
+        self.dispatcher.set_time(self.now - self.turn_began);
+        self.dispatcher.tick(&self.log.shares[SHARE]);
+        self.commit();
+    }
+
+    /// Lets the leases of all workers end, and then starts a new worker.
+    fn replace_workers(&mut self, id: u64) -> WorkerJobs {
+        for _ in 0..9 {
+            self.tick();
+        }
+        let mut worker = self.join(id, 8);
+        self.pass(1, &mut worker);
+        worker
     }
 
     fn upkeep(&mut self, change: QueueChange) {
@@ -376,8 +390,7 @@ fn each_death_halves_the_suspects() {
         assert_eq!(scene.start(&mut worker), Vec::from_iter(1..=jobs));
         // Only the trial stores a failure, in advance.
         assert_eq!(scene.log.shares[SHARE].failures.contains_key(&1), jobs == 1);
-        worker = scene.join(id, 8);
-        scene.pass(9, &mut worker);
+        worker = scene.replace_workers(id);
     }
 }
 
@@ -387,8 +400,7 @@ fn death_in_company_blames_no_suspect() {
     let mut worker = scene.join(1, 8);
     for id in 2..=3 {
         assert_eq!(scene.start(&mut worker), [1]);
-        worker = scene.join(id, 8);
-        scene.pass(9, &mut worker);
+        worker = scene.replace_workers(id);
     }
     assert_eq!(scene.start(&mut worker), [1]);
 
@@ -399,8 +411,7 @@ fn death_in_company_blames_no_suspect() {
     scene.pass(6, &mut worker);
     assert_eq!(scene.start(&mut worker), [2]);
     for (id, failures) in [(4, 0), (5, 1)] {
-        worker = scene.join(id, 8);
-        scene.pass(9, &mut worker);
+        worker = scene.replace_workers(id);
         assert_eq!(scene.start(&mut worker), [1]);
         let facts = scene
             .dispatcher
