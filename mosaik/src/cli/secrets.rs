@@ -39,13 +39,21 @@ pub(super) struct GroupKey {
     )]
     key: Option<String>,
     /// File that holds the key of the group
-    #[arg(long, value_name = "FILE", env = "MOSAIK_GROUP_KEY_FILE", hide_env_values = true, value_parser = Credential(read_secret), conflicts_with = "key")]
+    #[arg(long, value_name = "FILE", env = "MOSAIK_GROUP_KEY_FILE", hide_env_values = true, value_parser = Credential(read_group_key), conflicts_with = "key")]
     key_file: Option<String>,
 }
 
 impl GroupKey {
     pub(super) fn get(&self) -> Option<&str> {
         self.key.as_deref().or(self.key_file.as_deref())
+    }
+}
+
+/// Reads a group secret as the gateway does, which also ignores empty lines at the end of the file.
+pub(super) fn read_group_key(path: &str) -> Result<String, String> {
+    match read_secret(path)?.trim_end_matches(['\r', '\n']) {
+        "" => Err("the file is empty".into()),
+        key => Ok(key.into()),
     }
 }
 
@@ -87,5 +95,24 @@ impl std::fmt::Debug for SharedSecret {
 impl std::fmt::Debug for GroupKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("GroupKey").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn group_key_file_may_end_with_empty_lines() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, key) in [
+            ("k \n\n", Some("k ")),
+            ("k\r\n\r\n", Some("k")),
+            ("\n\n", None),
+        ] {
+            std::fs::write(file.path(), text).unwrap();
+            let read = read_group_key(file.path().to_str().unwrap());
+            assert_eq!(read.ok().as_deref(), key, "{text:?}");
+        }
     }
 }

@@ -12,13 +12,13 @@ use crate::{
     cli::{
         node,
         output::note,
-        secrets::GroupKey,
+        secrets::{GroupKey, read_group_key},
         variables::{Credential, doubts, without_blanks},
     },
     discovery::Catalog,
     dynamic::Client,
     id::GroupId,
-    network::{Network, values::read_secret},
+    network::Network,
     topics::{backup::is_topic, operator::GROUP_PREFIX},
 };
 
@@ -34,7 +34,7 @@ pub(super) struct TopicAccess {
     #[arg(long, value_name = "KEY")]
     group_key: Option<String>,
     /// File that holds the key of the topic's group
-    #[arg(long, value_name = "FILE", value_parser = Credential(read_secret), conflicts_with = "group_key")]
+    #[arg(long, value_name = "FILE", value_parser = Credential(read_group_key), conflicts_with = "group_key")]
     group_key_file: Option<String>,
 }
 
