@@ -257,6 +257,17 @@ impl Network {
         self.insight().metrics()
     }
 
+    /// Appends metrics of your own to `/metrics`, so that one scrape gets them together with those of the node.
+    ///
+    /// `render` runs for each scrape, and must return whole lines in the text format of Prometheus. The node
+    /// keeps the function, so it should not own a clone of this `Network`.
+    ///
+    /// **Requires the `http` feature.**
+    #[cfg(feature = "http")]
+    pub fn add_metrics(&self, render: impl Fn() -> String + Send + Sync + 'static) {
+        self.insight().add_metrics(Arc::new(render));
+    }
+
     /// The address of the server that [`Builder::http`] has started.
     ///
     /// **Requires the `http` feature.**
