@@ -8,8 +8,9 @@ use std::{any::Any, sync::Arc};
 use super::state::{
     State,
     changes::{AnyChanges, Changes},
-    rows::{Found, Rows, Written},
-    stamp::Stamps,
+    pager::{PageError, Pager},
+    rows::{Found, Row, Rows, Written},
+    stamp::{Stamp, Stamps},
     ttl::Expiry,
 };
 use crate::wire::Rules;
@@ -47,6 +48,10 @@ pub trait AnyState: Any + Send + Sync {
     fn rows<'a>(&'a self, rules: &'a Rules) -> Rows<'a>;
     /// See [`State::row`].
     fn row(&self, key: &[u8], rules: &Rules) -> Found;
+    /// See [`State::page`].
+    fn page(&self, pager: &mut Pager<'_>) -> Result<(), PageError>;
+    /// See [`State::stamped_row`].
+    fn stamped_row(&self, key: &[u8], rules: &Rules) -> Result<Option<(Row, Stamp)>, PageError>;
     /// Returns a clone of a change.
     fn copy_change(&self, change: &dyn Any) -> Box<dyn Any + Send>;
     /// See [`State::change_row`].
@@ -106,6 +111,14 @@ impl<S: State> AnyState for S {
 
     fn row(&self, key: &[u8], rules: &Rules) -> Found {
         State::row(self, key, rules)
+    }
+
+    fn page(&self, pager: &mut Pager<'_>) -> Result<(), PageError> {
+        State::page(self, pager)
+    }
+
+    fn stamped_row(&self, key: &[u8], rules: &Rules) -> Result<Option<(Row, Stamp)>, PageError> {
+        State::stamped_row(self, key, rules)
     }
 
     fn copy_change(&self, change: &dyn Any) -> Box<dyn Any + Send> {

@@ -209,10 +209,15 @@ impl Feed {
         last.at = at;
     }
 
+    /// Returns the published state.
+    pub(super) fn state(&self) -> SharedState {
+        lock(&self.0.last).state.clone()
+    }
+
     /// Yields the published state and, if the reader `watches`, the later changes.
     pub(super) fn source(&self, watches: bool) -> Source {
         if !watches {
-            let mut state = Some(lock(&self.0.last).state.clone());
+            let mut state = Some(self.state());
             return Box::new(move |_| Some(Step::Reset(state.take()?)));
         }
         let watcher = Watcher::new(self);

@@ -65,6 +65,7 @@ mod lock;
 mod map;
 mod once;
 pub(crate) mod outline;
+pub(crate) mod paging;
 mod published;
 mod queue;
 pub(crate) mod reading;

@@ -5,14 +5,21 @@
 
 use std::fmt;
 
+use bytes::Bytes;
+
 use super::{
-    cell::state::CellWrote, map::state::MapWrote, queue::state::QueueWrote, set::state::SetWrote,
+    cell::state::{CellWrite, CellWrote},
+    map::state::{MapWrite, MapWrote},
+    queue::state::QueueWrote,
+    set::state::SetWrote,
+    state::stamp::Mark,
     vec::state::VecWrote,
 };
 use crate::{
+    declare::EncodedDatum,
     groups::GroupSchema,
     schema::Schema,
-    wire::{self, DecodeError},
+    wire::{self, DecodeError, EncodeError},
 };
 
 /// One collection of a store whose types this program lacks.
@@ -120,6 +127,41 @@ impl Kind {
                 matches!(wrote, QueueWrote::Removed(Some(_)))
             }
             Self::Once | Self::Counter | Self::Lock => false,
+        })
+    }
+
+    /// Encodes the `CompareExchange` of a cell, or else of a map, from its encoded key and value.
+    pub(crate) fn encode_exchange(
+        self,
+        key: Bytes,
+        current: Option<Mark>,
+        new: Option<Bytes>,
+    ) -> Result<Vec<u8>, EncodeError> {
+        let verbatim = |payload| EncodedDatum { key: None, payload };
+        let key = verbatim(key);
+        let new = new.map(verbatim);
+        match self {
+            Self::Cell => wire::encode(&CellWrite::CompareExchange { current, new }),
+            _ => wire::encode(&MapWrite::CompareExchange { key, current, new }),
+        }
+    }
+
+    /// Decodes the result of that exchange, which has the actual mark if it has failed. Returns `None` for any
+    /// other bytes. As in [`has_removed`](Self::has_removed), the value stays unread.
+    pub(crate) fn decode_exchange(self, result: &[u8]) -> Option<Result<(), Option<Mark>>> {
+        let exchanged = match self {
+            Self::Cell => match wire::decode_first::<CellWrote<()>>(result).ok()? {
+                (CellWrote::Exchanged(exchanged), _) => exchanged,
+                _ => return None,
+            },
+            _ => match wire::decode_first::<MapWrote<()>>(result).ok()? {
+                (MapWrote::Exchanged(exchanged), _) => exchanged,
+                _ => return None,
+            },
+        };
+        Some(match exchanged {
+            Ok(_) => Ok(()),
+            Err(actual) => Err(actual.map(|(mark, ())| mark)),
         })
     }
 

@@ -8,6 +8,7 @@ use std::{fmt, marker::PhantomData, sync::Arc};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{
+    paging::{self, PAGE, PageError},
     published::Published,
     reading::{READ, Request, Response, RowTypes},
     slots::{Contents, Slots, Transaction},
@@ -144,6 +145,9 @@ fn ask(
         (READ, request) => {
             Ok(reply.put(&read(look, program, Unknown::all_arguments(request)?)?)?)
         }
+        (PAGE, request) => {
+            Ok(reply.put(&page(look, program, &Unknown::all_arguments(request)?)?)?)
+        }
         (number, _) => Err(Unknown::method(number).into()),
     }
 }
@@ -158,8 +162,7 @@ fn read(look: Look<'_>, program: ProgramOf, request: Request) -> Result<Response
         Request::Open(opening) => Some(opening),
         Request::Describe => None,
     };
-    let trace = || program().map(|(program, _)| RowTypes::of(&program));
-    let types = match published.readings.types(program as usize, trace) {
+    let types = match row_types(&published, program) {
         Ok(types) => types,
         Err(error) => return Ok(Response::Failed(error)),
     };
@@ -178,6 +181,35 @@ fn read(look: Look<'_>, program: ProgramOf, request: Request) -> Result<Response
         Some(source) => published.readings.open(opening, source, types.rules),
         None => Response::Lost,
     })
+}
+
+/// Answers a request for a page, or for an item with its version.
+fn page(
+    look: Look<'_>,
+    program: ProgramOf,
+    request: &paging::Request,
+) -> Result<paging::Response, AskError> {
+    let mut seen = None;
+    // Nothing is published during a look, so the origin is that of the state's stamps.
+    look(&mut |slots| {
+        let published = slots.published.clone();
+        let state = published.feeds.get(request.index).map(|feed| feed.state());
+        let origin = published.load().origin;
+        seen = Some((published, state, origin));
+    })?;
+    let (published, state, origin) = seen.ok_or(AskError::Restoring)?;
+    Ok(match (row_types(&published, program), state) {
+        (Err(why), _) => paging::Response::Error(PageError::Failed(why)),
+        (Ok(types), Some(state)) if types.id == request.schema => {
+            request.wanted.answer(&*state, origin, &types.rules)
+        }
+        (Ok(_), _) => paging::Response::OtherTypes,
+    })
+}
+
+fn row_types(published: &Published, program: ProgramOf) -> Result<RowTypes, String> {
+    let trace = || program().map(|(program, _)| RowTypes::of(&program));
+    published.readings.types(program as usize, trace)
 }
 
 /// The type that represents the transaction command in the schema. The command holds the origin of

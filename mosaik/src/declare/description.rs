@@ -2,7 +2,7 @@
 //!
 //! A node makes a description when a peer asks. It travels as JSON, and enters no fingerprint and no log.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -45,6 +45,8 @@ pub(crate) struct Description {
     pub(crate) key_field: Option<String>,
     /// The commands and queries of a group.
     pub(crate) methods: VecMap<String, Arguments>,
+    /// The methods of a service that have a `timeout` of their own.
+    pub(crate) timeouts: VecMap<String, Duration>,
     forms: Vec<(Place, Arc<Forms>)>,
     /// The encoded schema of a topic's type, with the names of aliases.
     datum: Option<Vec<u8>>,
@@ -161,6 +163,7 @@ pub(crate) struct Unchecked {
 pub(crate) struct Draft {
     pub(crate) key_field: Option<String>,
     pub(crate) methods: VecMap<String, Arguments>,
+    pub(crate) timeouts: VecMap<String, Duration>,
     pub(crate) types: Vec<(Place, Schema)>,
     pub(crate) json_results: Vec<String>,
 }
@@ -189,6 +192,7 @@ impl Draft {
         let mut description = Description {
             key_field: self.key_field,
             methods: self.methods,
+            timeouts: self.timeouts,
             json_results: self.json_results,
             ..Description::default()
         };

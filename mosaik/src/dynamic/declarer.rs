@@ -50,7 +50,21 @@ impl<'a> Declarer<'a> {
         batch
     }
 
+    /// Encodes the arguments of a method, and has their JSON leaves checked.
     pub(super) async fn arguments(
+        &self,
+        takes: &Schema,
+        encode: Encode<'_>,
+    ) -> Result<Bytes, Error> {
+        let bytes = self.unchecked_arguments(takes, encode).await?;
+        if takes.has_json() {
+            self.check(takes, bytes.clone()).await?;
+        }
+        Ok(bytes)
+    }
+
+    /// Like [`arguments`](Self::arguments), for a receiver that checks the JSON leaves itself.
+    pub(super) async fn unchecked_arguments(
         &self,
         takes: &Schema,
         encode: Encode<'_>,
@@ -61,9 +75,6 @@ impl<'a> Declarer<'a> {
             .is_some_and(|lasting| encode(&lasting).is_err())
         {
             bytes = encode(&self.renewed(takes).await?)?;
-        }
-        if takes.has_json() {
-            self.check(takes, bytes.clone()).await?;
         }
         Ok(bytes)
     }

@@ -194,6 +194,9 @@ impl DurableTopic {
 }
 
 impl DurablePublisher {
+    /// The most messages of one [`send_batch`](Self::send_batch).
+    pub const MAX_BATCH: usize = 4096;
+
     /// The type of the messages.
     pub fn datum_type(&self) -> Type {
         Type::of(&self.schema)
@@ -223,6 +226,39 @@ impl DurablePublisher {
     /// See [`send`](Self::send). A repetition is safe.
     pub async fn send_once(&self, id: &str, datum: &Input) -> Result<TopicPosition, Error> {
         self.store(datum, Some(id)).await
+    }
+
+    /// Stores all messages in their order, or none of them, and returns their positions once a majority has synced them.
+    ///
+    /// With an `id`, a repetition of the same batch stores nothing while the topic remembers that id, and returns
+    /// the first positions.
+    ///
+    /// # Errors
+    /// Fails as [`send`](Self::send) does, and names the index of a message that does not fit. Also fails for
+    /// more than [`MAX_BATCH`](Self::MAX_BATCH) messages, or more than 4 MiB.
+    pub async fn send_batch(
+        &self,
+        id: Option<&str>,
+        datums: &[Input],
+    ) -> Result<Vec<TopicPosition>, Error> {
+        if datums.is_empty() {
+            return Ok(Vec::new());
+        }
+        if datums.len() > Self::MAX_BATCH {
+            let why = format!("a batch may have {} messages", Self::MAX_BATCH);
+            return Err(ErrorKind::Invalid.because(why));
+        }
+        let batch = self.prepare(datums).await;
+        if let Some(failure) = batch.failure {
+            return Err(match failure.kind() {
+                ErrorKind::Invalid | ErrorKind::Rejected => {
+                    failure.context(format!("at index {} of the batch", batch.datums.len()))
+                }
+                _ => failure,
+            });
+        }
+        let stored = self.producer.append_together(&batch.datums, id).await;
+        stored.map_err(Error::of_append)
     }
 
     async fn store(&self, datum: &Input, once: Option<&str>) -> Result<TopicPosition, Error> {

@@ -37,7 +37,7 @@ pub struct Group {
     pub(super) untyped: DynamicClient,
     /// Connects at the first call of a method.
     typed: OnceLock<Result<DynamicClient, Error>>,
-    hosts: Hosts,
+    pub(super) hosts: Hosts,
 }
 
 /// A query or a command, from [`Group::list_methods`].

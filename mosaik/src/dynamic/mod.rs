@@ -37,12 +37,14 @@ mod follow;
 mod formats;
 mod group;
 mod hosts;
+mod paging;
 mod reading;
 mod service;
 mod shape;
 mod store;
 mod types;
 mod value;
+mod version;
 mod volatile;
 mod writing;
 
@@ -51,12 +53,14 @@ pub use durable::{DurablePublisher, DurableSubscriber, DurableTopic, StoredDatum
 pub use error::{Error, ErrorKind};
 pub use follow::{Followed, Follower};
 pub use group::{Group, GroupMethod};
+pub use paging::{Page, PageOptions};
 pub use reading::Reading;
 pub use service::{Answers, Method};
 pub use store::{Collection, Store};
 pub use types::{JsonSchemas, Type};
 pub use value::{Answer, Input};
-pub use volatile::{Publisher, Subscriber};
+pub use version::Version;
+pub use volatile::{Publisher, Subscriber, VolatileTopic};
 
 pub use crate::collections::outline::Kind as CollectionKind;
 

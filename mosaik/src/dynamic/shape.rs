@@ -86,6 +86,15 @@ impl Shape {
         key.encode(schema, name)
     }
 
+    /// Fails unless the key, or its absence, selects a value that has a version.
+    pub(super) fn check_versioned(&self, key: Option<&Input>) -> Result<(), Error> {
+        match (self.kind, key) {
+            (Kind::Map | Kind::SortedMap, Some(_)) | (Kind::Cell, None) => Ok(()),
+            _ => Err(ErrorKind::Invalid
+                .because("only the items of a map and the value of a `Cell` have versions")),
+        }
+    }
+
     /// The line for an item. If the caller has given the key, the line leaves it out.
     pub(super) fn item(&self, row: &Row, is_keyed: bool) -> Result<Value, Error> {
         let mut parts = self.parts(row)?;

@@ -1,6 +1,6 @@
 //! Publishes to a volatile topic, and subscribes to it.
 
-use std::{slice, time::Duration};
+use std::{slice, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -15,6 +15,7 @@ use super::{
     value::{Batch, Input, describe_topic},
 };
 use crate::{
+    compact::VecMap,
     declare::{Described, Description, EncodedDatum, Place, Verdict},
     id::{PeerId, TopicId},
     operator::Patience,
@@ -45,11 +46,22 @@ pub struct Publisher {
     description: Description,
 }
 
+/// Opens any number of subscribers of a volatile topic, which share the schemas of its producers. From
+/// [`Client::volatile_topic`].
+#[derive(Debug)]
+pub struct VolatileTopic {
+    client: Client,
+    topic: String,
+    formats: Arc<Formats>,
+}
+
 /// Reads each message by the schema of its producer, from [`Client::subscriber`].
 #[derive(Debug)]
 pub struct Subscriber {
     consumer: Consumer<Bytes>,
-    formats: Formats,
+    formats: Arc<Formats>,
+    /// The connected producers, each with whether its history has ended.
+    producers: VecMap<PeerId, bool>,
     /// An event that waits for the schema of its producer.
     held: Option<Event<Bytes>>,
 }
@@ -67,19 +79,15 @@ impl Client {
     /// Creates a [passive](crate::ConsumerBuilder::passive) consumer of a volatile topic, which slows no producer.
     /// Without `keys`, it receives all messages.
     pub fn subscriber(&self, topic: &str, keys: &[String]) -> Subscriber {
-        let mut builder = self
-            .network
-            .streams()
-            .topic::<Bytes>(topic)
-            .raw_builder()
-            .passive();
-        if !keys.is_empty() {
-            builder = builder.keys(keys);
-        }
-        Subscriber {
-            formats: Formats::follow(self, topic),
-            consumer: builder.build_raw(),
-            held: None,
+        self.volatile_topic(topic).open(keys, false)
+    }
+
+    /// Follows the schemas of a volatile topic's producers, for many subscribers.
+    pub fn volatile_topic(&self, topic: &str) -> VolatileTopic {
+        VolatileTopic {
+            client: self.clone(),
+            topic: topic.into(),
+            formats: Arc::new(Formats::follow(self, topic)),
         }
     }
 
@@ -220,7 +228,49 @@ impl Publisher {
     }
 }
 
+impl VolatileTopic {
+    /// Like [`Client::subscriber`], but the subscriber also gets an [`Event::HistoryEnd`] from each producer.
+    pub fn subscriber(&self, keys: &[String]) -> Subscriber {
+        self.open(keys, true)
+    }
+
+    fn open(&self, keys: &[String], marks_history_end: bool) -> Subscriber {
+        let topic = self.client.network.streams().topic::<Bytes>(&self.topic);
+        let mut builder = topic.raw_builder().passive();
+        if !keys.is_empty() {
+            builder = builder.keys(keys);
+        }
+        if marks_history_end {
+            builder = builder.mark_history_end();
+        }
+        Subscriber {
+            consumer: builder.build_raw(),
+            formats: self.formats.clone(),
+            producers: VecMap::new(),
+            held: None,
+        }
+    }
+}
+
 impl Subscriber {
+    /// Names the place after the last returned event. If two subscribers with the same keys are at the same place,
+    /// the same messages follow for both. So a program that serves many readers can give each a subscriber for
+    /// the history, and then let them share one subscriber.
+    ///
+    /// Returns `None` without a producer, and until each producer's history has ended. Only the subscribers of a
+    /// [`VolatileTopic`] learn of that end.
+    pub fn live_place(&self) -> Option<String> {
+        if self.producers.is_empty() || self.producers.values().any(|is_live| !is_live) {
+            return None;
+        }
+        let position = self.consumer.position();
+        let place_at = |producer: &PeerId| {
+            let (epoch, next) = position.at(producer)?;
+            Some(format!("{producer}-{epoch}-{next};"))
+        };
+        self.producers.keys().map(place_at).collect()
+    }
+
     /// Builds conditions, such as a number of connected producers.
     pub fn when(&self) -> When {
         self.consumer.when()
@@ -245,6 +295,18 @@ impl Subscriber {
                 error @ RecvError::Refused(_) => ErrorKind::Refused.because(error),
                 error => ErrorKind::Failed.because(error),
             })?;
+        match &event {
+            Event::Joined(peer) => {
+                self.producers.insert(*peer, false);
+            }
+            Event::Left(peer) => {
+                self.producers.remove(peer);
+            }
+            Event::HistoryEnd(peer) if let Some(is_live) = self.producers.get_mut(peer) => {
+                *is_live = true;
+            }
+            _ => {}
+        }
         let decode = |datum: &[u8]| {
             let format = format.ok_or_else(|| Error::unreadable("a datum without a producer"))?;
             format.to_json(datum).map_err(Error::unreadable)

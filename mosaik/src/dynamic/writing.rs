@@ -11,6 +11,7 @@ use super::{
     shape::{Part, Shape},
     store::Store,
     value::{Answer, Input},
+    version::Version,
 };
 use crate::{collections::outline::Kind, groups::Method, schema::Schema, services::Outcome};
 
@@ -55,8 +56,66 @@ impl Store {
             .map_err(|error| Error::unreadable(error).with_outcome(Outcome::Ran))
     }
 
+    /// Sets or removes the value of a map's key, or without a key the value of a `Cell`, but only if that value
+    /// has the version `current`. The comparison and the write are one atomic step.
+    ///
+    /// A `current` of `None` expects that there is no value, and a `new` of `None` removes the value. If the
+    /// version differs, nothing is written, and the inner `Err` has the actual version.
+    ///
+    /// # Errors
+    /// Fails as a [command](super::Group::command) does, and for other collections.
+    pub async fn compare_exchange(
+        &self,
+        field: Option<&str>,
+        key: Option<&Input>,
+        current: Option<Version>,
+        new: Option<&Input>,
+    ) -> Result<Result<(), Option<Version>>, Error> {
+        let shape = self.shape(field).await?;
+        shape.check_versioned(key)?;
+
+        // JSON cannot spell this write, because `null` would mean both a removal and a value of `None`. So the
+        // key and the value are cut from the plain writes. A removal is its variant's byte and the key, and a
+        // `put` has the value after those.
+        let (method, removal) = self.encode(&shape, Write::remove(shape.kind, key)?).await?;
+        let encoded_key = removal.slice(1..);
+        let mut encoded_value = None;
+        if let Some(new) = new {
+            let parts = Vec::from_iter(key.into_iter().chain([new]).cloned());
+            let (_, put) = self.encode(&shape, Write::put(shape.kind, &parts)?).await?;
+            if !put[1..].starts_with(&encoded_key) {
+                let why = "the key has a default that changes, so give all its fields";
+                return Err(ErrorKind::Invalid.because(why));
+            }
+            encoded_value = Some(put.slice(removal.len()..));
+        }
+
+        let current = current.map(|version| version.0);
+        let command = shape
+            .kind
+            .encode_exchange(encoded_key, current, encoded_value)
+            .map_err(|why| ErrorKind::Invalid.because(why))?;
+        let result = self.group.send(method, &command).await?;
+        let exchanged = shape.kind.decode_exchange(&result).ok_or_else(|| {
+            Error::unreadable("the result of the exchange is malformed")
+                .with_outcome(Outcome::MayHaveRun)
+        })?;
+        Ok(exchanged.map_err(|actual| actual.map(Version)))
+    }
+
     /// Encodes a write, sends it to the store's group, and waits for the result.
     async fn apply(&self, shape: &Shape, write: Write<'_>) -> Result<Applied<'_>, Error> {
+        let (method, command) = self.encode(shape, write).await?;
+        let result = self.group.send(method, &command).await?;
+        Ok(Applied {
+            method,
+            command,
+            result,
+        })
+    }
+
+    /// Returns the collection's command, and the write as its checked argument.
+    async fn encode(&self, shape: &Shape, write: Write<'_>) -> Result<(Method<'_>, Bytes), Error> {
         let method = self.group.find(&shape.schema.collections[shape.index])?;
 
         // Each input is first checked alone, so that an error speaks of the `key` or the `value`.
@@ -74,12 +133,7 @@ impl Store {
         };
         let declarer = self.group.declarer(method.name);
         let command = declarer.arguments(method.takes, &encode).await?;
-        let result = self.group.send(method, &command).await?;
-        Ok(Applied {
-            method,
-            command,
-            result,
-        })
+        Ok((method, command))
     }
 }
 

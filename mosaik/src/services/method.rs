@@ -192,6 +192,15 @@ pub(super) struct Reading {
     plan: Option<Arc<Plan>>,
     denies_unknown: bool,
     is_json: bool,
+    /// Set for the requests of a client that lacks their type.
+    check: Option<Arc<Check>>,
+}
+
+/// The two schemas with which a server finds out whether its type keeps a request's JSON exactly.
+#[derive(Debug)]
+struct Check {
+    declared: Schema,
+    written: Schema,
 }
 
 impl Declaration {
@@ -299,19 +308,39 @@ impl Declaration {
             (Place::Takes(name.into()), self.types.read),
             (Place::Returns(name.into()), self.types.written),
         ] {
-            let schema = tracer.schema(name, self.options.stated, self.options.codec)?;
+            let schema = self.declared(tracer)?;
             let is_result = (tracer.origin)().is_result();
             if schema.is_json() && is_result && matches!(place, Place::Returns(_)) {
                 draft.json_results.push(name.into());
             }
-            draft.types.push((
-                place,
-                schema
-                    .with_origin((tracer.origin)())
-                    .with_rewrite(tracer.rewrite),
-            ));
+            draft.types.push((place, schema));
+        }
+        if let Some(timeout) = self.options.timeout {
+            draft.timeouts.insert(name.into(), timeout);
         }
         Ok(())
+    }
+
+    /// The schema of one of the method's types, with all that the check of a value needs.
+    fn declared(&self, tracer: Tracer) -> Result<Schema, SchemaError> {
+        let options = &self.options;
+        let schema = tracer.schema(options.name, options.stated, options.codec)?;
+        Ok(schema
+            .with_origin((tracer.origin)())
+            .with_rewrite(tracer.rewrite))
+    }
+
+    /// Like [`reading`](Self::reading), for a client that lacks the types. See [`Schema::rejection`].
+    pub(super) fn checked_reading(&self, other: &Signature) -> Result<Reading, String> {
+        let declared = self.declared(self.types.read);
+        let check = Check {
+            declared: declared.map_err(|error| error.to_string())?,
+            written: Self::written(other)?,
+        };
+        Ok(Reading {
+            check: Some(Arc::new(check)),
+            ..self.reading(other)?
+        })
     }
 
     /// Decodes the schema in a peer's signature.
@@ -344,8 +373,8 @@ impl Declaration {
             Some(difference) if self.reads.is_stated() || written.is_stated() => Err(difference),
             Some(_) => (self.types.resolve)(&self.reads, &written).map(|plan| Reading {
                 plan: Some(plan.into()),
-                denies_unknown: false,
                 is_json,
+                ..Reading::default()
             }),
         }
     }
@@ -417,6 +446,13 @@ impl Reading {
         bytes: Bytes,
         outcome: Outcome,
     ) -> Result<Incoming, Failure> {
+        if let Some(check) = self.check.clone() {
+            let bytes = bytes.clone();
+            let judge = move || check.declared.rejection(&check.written, &bytes);
+            if let Ok(Some(why)) | Err(why) = rt::compute(judge).boxed().await {
+                return Err(undecodable(&why, outcome));
+            }
+        }
         let by_name = types.decode_by_name;
         let by_position = types.decode_by_position;
         let is_large = bytes.len() > LARGE;

@@ -77,10 +77,13 @@ fn garbage_from_client_ends_only_its_session() {
             let (pipe, _) = a
                 .services()
                 .node()
-                .open_local(&Hello {
-                    service: "test".into(),
-                    methods,
-                })
+                .open_local(
+                    &Hello {
+                        service: "test".into(),
+                        methods,
+                    },
+                    false,
+                )
                 .unwrap();
             attack(&pipe);
             assert_eq!(

@@ -8,6 +8,7 @@ use crate::{
         changes::{Changes, Edit},
         codec::Newest,
         exchange::{self, Exchanged},
+        pager::PageError,
         rows::{self, Row, Rows, Verb, Written},
         shared::Stamped,
         stamp::{Mark, Stamp},
@@ -152,6 +153,14 @@ impl<T: Value> State for CellState<T> {
                 .iter()
                 .map(|value| Row::new(Verb::Set, &(), value, rules)),
         )
+    }
+
+    fn stamped_row(&self, _: &[u8], rules: &Rules) -> Result<Option<(Row, Stamp)>, PageError> {
+        let Some(value) = self.get() else {
+            return Ok(None);
+        };
+        let row = Row::new(Verb::Set, &(), value, rules).map_err(PageError::Failed)?;
+        Ok(Some((row, value.stamp())))
     }
 
     fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {

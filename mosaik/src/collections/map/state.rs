@@ -11,6 +11,7 @@ use crate::{
         codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
         exchange::{self, Exchanged},
         journal::Journaled,
+        pager::{PageError, Pager},
         read_set::Seen,
         rows::{self, Found, Row, Rows, Verb, Written},
         shared::Stamped,
@@ -18,7 +19,7 @@ use crate::{
         table::{self, HashTrie, Sorted, Span, Table},
         ttl::{Deadlines, Expiry},
     },
-    wire::{Rules, Window},
+    wire::{self, Rules, Window},
 };
 
 /// The replicated state of a map, in a hashed or sorted [table](Table).
@@ -365,6 +366,21 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
         rows::look_up(key, rules, |key| {
             Some(Row::new(Verb::Set, key, self.get(key)?, rules))
         })
+    }
+
+    fn page(&self, pager: &mut Pager<'_>) -> Result<(), PageError> {
+        let rules = pager.rules();
+        let row = |key: &K, value: &Stamped<V>| Row::new(Verb::Set, key, value, rules);
+        self.entries.page(pager, &row)
+    }
+
+    fn stamped_row(&self, key: &[u8], rules: &Rules) -> Result<Option<(Row, Stamp)>, PageError> {
+        let key = wire::decode(key).map_err(|error| PageError::invalid("the key", &error))?;
+        let Some(value) = self.get(&key) else {
+            return Ok(None);
+        };
+        let row = Row::new(Verb::Set, &key, value, rules).map_err(PageError::Failed)?;
+        Ok(Some((row, value.stamp())))
     }
 
     fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {

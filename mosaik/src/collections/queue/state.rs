@@ -15,6 +15,7 @@ use crate::{
         changes::Edit,
         codec,
         journal::{JournaledHashTrie, JournaledSorted},
+        pager::{PageError, Pager},
         read_set::Seen,
         rows::{self, Found, Row, Rows, Verb, Written},
         shared::Stamped,
@@ -436,6 +437,19 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
 
     fn row(&self, key: &[u8], rules: &Rules) -> Found {
         rows::look_up(key, rules, |key| Some(self.get(key)?.row(rules)))
+    }
+
+    fn page(&self, pager: &mut Pager<'_>) -> Result<(), PageError> {
+        pager.reject_bounds()?;
+        let after = pager.after::<(P, Stamp)>()?;
+        let after = after.map(|(priority, order)| QueuePosition { priority, order });
+        let start = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+        for (place, item) in table::range(&self.by_position, (start, Bound::Unbounded)) {
+            if !pager.add(&(&place.priority, place.order), item.row(pager.rules()))? {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {

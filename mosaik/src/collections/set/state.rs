@@ -10,6 +10,7 @@ use crate::{
         changes::Edit,
         codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot},
         journal::JournaledHashTrie,
+        pager::{PageError, Pager},
         read_set::Seen,
         rows::{self, Found, Row, Rows, Verb, Written},
         stamp::Stamp,
@@ -215,6 +216,12 @@ impl<T: Key> State for SetState<T> {
             self.contains(key)
                 .then(|| Row::new(Verb::Set, key, &(), rules))
         })
+    }
+
+    fn page(&self, pager: &mut Pager<'_>) -> Result<(), PageError> {
+        let rules = pager.rules();
+        let row = |element: &T, (): &()| Row::new(Verb::Set, element, &(), rules);
+        self.elements.page(pager, &row)
     }
 
     fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {

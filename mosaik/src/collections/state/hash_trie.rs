@@ -18,14 +18,16 @@
 use std::{
     array, fmt,
     hash::{BuildHasher, Hash},
-    hint, mem, slice,
+    hint, iter, mem, slice,
     sync::Arc,
 };
 
 use foldhash::fast::FixedState;
 
+use crate::compact::Order as _;
+
 /// The seed is arbitrary, but fixed so that all replicas do the same work. Peers trust each other,
-/// and nothing depends on the resulting order.
+/// and no replicated state depends on the resulting order.
 const HASHING: FixedState = FixedState::with_seed(0x6d6f_7361_696b);
 
 /// Number of hash bits that select a child of a branch.
@@ -141,6 +143,46 @@ impl<K: Hash + Ord, T> HashTrie<K, T> {
     pub(crate) fn contains_key(&self, key: &K) -> bool {
         self.get(key).is_some()
     }
+
+    /// The place of a key in [`ordered_after`](Self::ordered_after).
+    pub(crate) fn place_of(key: &K) -> (u64, &K) {
+        (Path::to(key).hash, key)
+    }
+
+    /// The entries after a place, ordered by their hashes, and then by their keys. Unlike the order of
+    /// [`iter`](Self::iter), this order does not depend on the table's other keys or on its history.
+    pub(crate) fn ordered_after<'a>(
+        &'a self,
+        after: Option<(u64, &'a K)>,
+    ) -> impl Iterator<Item = ((u64, &'a K), &'a T)> {
+        // The nodes that are still to be listed, with the next one last.
+        let mut pending = vec![&self.root];
+        if let Some((hash, _)) = after {
+            // Branches consume a hash from its highest bits, so the children before the path hold only lower hashes.
+            let mut path = Path { hash, depth: 0 };
+            while let Some(Node::Branch(branch)) = pending.last().copied() {
+                let (child, next) = path.step();
+                pending.pop();
+                pending.extend(branch.children[child..].iter().rev());
+                path = next;
+            }
+        }
+        let leaves = iter::from_fn(move || {
+            loop {
+                match pending.pop()? {
+                    Node::Branch(branch) => pending.extend(branch.children.iter().rev()),
+                    leaf => return Some(leaf),
+                }
+            }
+        });
+        let entries = leaves.flat_map(|leaf| {
+            let placed = Iter::below(leaf).map(|(key, item)| (Self::place_of(key), item));
+            let mut placed = Vec::from_iter(placed);
+            placed.order_by(|(one, _), (other, _)| one.cmp(other));
+            placed
+        });
+        entries.skip_while(move |(place, _)| after.is_some_and(|after| *place <= after))
+    }
 }
 
 impl<K: Hash, T> HashTrie<K, T> {
@@ -186,12 +228,7 @@ impl<K, T> HashTrie<K, T> {
 
     /// All entries, in arbitrary order.
     pub(crate) fn iter(&self) -> Iter<'_, K, T> {
-        Iter {
-            branches: vec![slice::from_ref(&self.root).iter()],
-            leaf: [].iter(),
-            collisions: [].iter(),
-            left: self.len,
-        }
+        Iter::below(&self.root)
     }
 }
 
@@ -214,6 +251,18 @@ impl<K: Hash + Ord + Clone, T: Clone> HashTrie<K, T> {
 }
 
 impl<K, T> Node<K, T> {
+    /// The number of entries below this node.
+    fn len(&self) -> usize {
+        match self {
+            Self::Small(leaf) => leaf.len,
+            Self::Middle(leaf) => leaf.len,
+            Self::Large(leaf) => leaf.len,
+            Self::Branch(branch) => branch.len,
+            Self::Collisions(collisions) => collisions.len(),
+            Self::Empty => 0,
+        }
+    }
+
     /// Touches the memory that a write on `path` will read. The return value is meaningless.
     fn read(&self, path: Path) -> usize {
         match self {
@@ -484,6 +533,17 @@ pub(crate) struct Iter<'a, K, T> {
     leaf: slice::Iter<'a, Option<(K, T)>>,
     collisions: slice::Iter<'a, (K, T)>,
     left: usize,
+}
+
+impl<'a, K, T> Iter<'a, K, T> {
+    fn below(node: &'a Node<K, T>) -> Self {
+        Self {
+            branches: vec![slice::from_ref(node).iter()],
+            leaf: [].iter(),
+            collisions: [].iter(),
+            left: node.len(),
+        }
+    }
 }
 
 impl<'a, K, T> Iterator for Iter<'a, K, T> {

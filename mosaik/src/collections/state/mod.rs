@@ -18,7 +18,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::wire::{Rules, Window};
 use changes::Edit;
-use rows::{Found, Rows, Written};
+use pager::{PageError, Pager};
+use rows::{Found, Row, Rows, Written};
 use stamp::{Stamp, Stamps};
 use ttl::Expiry;
 
@@ -27,6 +28,7 @@ pub(crate) mod codec;
 pub(crate) mod exchange;
 mod hash_trie;
 pub(crate) mod journal;
+pub(crate) mod pager;
 pub(crate) mod read_set;
 pub(crate) mod rows;
 pub(crate) mod shared;
@@ -121,6 +123,17 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     /// Finds the item with an encoded key.
     fn row(&self, _key: &[u8], _rules: &Rules) -> Found {
         Err("the collection has no keys".into())
+    }
+
+    /// Offers the pager the items of its range, in the order of their places.
+    fn page(&self, _pager: &mut Pager<'_>) -> Result<(), PageError> {
+        let why = "the collection holds a single value, so it has no pages";
+        Err(PageError::Invalid(why.into()))
+    }
+
+    /// Finds the item with an encoded key, and the stamp that a `CompareExchange` of that item expects.
+    fn stamped_row(&self, _key: &[u8], _rules: &Rules) -> Result<Option<(Row, Stamp)>, PageError> {
+        Err(PageError::Invalid("the collection has no versions".into()))
     }
 
     /// Describes a change, unless it leaves all rows as they are.

@@ -103,7 +103,7 @@ pub(crate) fn boxed<'a>(mut rows: impl Iterator<Item = Written> + Send + 'a) -> 
 
 pub(crate) type Found = Result<(Bytes, Option<Row>), String>;
 
-fn encode(value: &dyn Encodable, rules: &Rules) -> Result<Bytes, String> {
+pub(super) fn encode(value: &dyn Encodable, rules: &Rules) -> Result<Bytes, String> {
     let mut bytes = Vec::new();
     wire::write_erased(value, rules, &mut bytes).map_err(|error| error.to_string())?;
     Ok(bytes.into())

@@ -89,6 +89,14 @@ pub struct Mark {
     pub(crate) stamp: Stamp,
 }
 
+impl Mark {
+    /// A mark that no value has.
+    pub(crate) const NEVER: Self = Self {
+        origin: Origin::of([0; 16]),
+        stamp: Stamp::NEVER,
+    };
+}
+
 /// The time of a command on both clocks of its group, in milliseconds.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Moment {

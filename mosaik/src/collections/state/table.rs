@@ -9,6 +9,10 @@ use imbl::{GenericOrdMap, shared_ptr::ArcK};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub(crate) use super::hash_trie::{AHEAD, HashTrie};
+use super::{
+    pager::{PageError, Pager},
+    rows::Written,
+};
 
 pub(crate) type Sorted<K, T> = GenericOrdMap<K, T, ArcK>;
 
@@ -52,6 +56,10 @@ pub trait Table<K, T>: Clone + Default + Send + Sync + 'static {
     fn keys_in(&self, span: &Span<K>) -> Vec<K>;
     /// Copies of the keys outside a range, ascending.
     fn keys_outside(&self, span: &Span<K>) -> Vec<K>;
+    /// Offers the pager the `row` of each entry in its range.
+    fn page(&self, pager: &mut Pager<'_>, row: &dyn Fn(&K, &T) -> Written) -> Result<(), PageError>
+    where
+        K: Serialize + DeserializeOwned;
 }
 
 impl<K, T> Table<K, T> for HashTrie<K, T>
@@ -111,6 +119,27 @@ where
     fn keys_outside(&self, span: &Span<K>) -> Vec<K> {
         sorted_keys(self, &|key| !span.contains(key))
     }
+
+    /// Lists the entries by their hashes, because each page by key would have to scan the whole table.
+    fn page(&self, pager: &mut Pager<'_>, row: &dyn Fn(&K, &T) -> Written) -> Result<(), PageError>
+    where
+        K: Serialize + DeserializeOwned,
+    {
+        pager.reject_bounds()?;
+        let after = pager.after::<(u64, K)>()?;
+        let after = after.as_ref().map(|(hash, key)| (*hash, key));
+        // A program for another platform may hash differently, and would then skip some keys and repeat others.
+        if after.is_some_and(|place| Self::place_of(place.1) != place) {
+            let why = "the cursor is from another collection, or from a build with another order of keys; start again";
+            return Err(PageError::Invalid(why.into()));
+        }
+        for (place, item) in self.ordered_after(after) {
+            if !pager.add(&place, row(place.1, item))? {
+                break;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl<K, T> Table<K, T> for Sorted<K, T>
@@ -164,6 +193,26 @@ where
     fn keys_outside(&self, span: &Span<K>) -> Vec<K> {
         let outside = Sorted::keys(self).filter(|key| !span.contains(*key));
         outside.cloned().collect()
+    }
+
+    fn page(&self, pager: &mut Pager<'_>, row: &dyn Fn(&K, &T) -> Written) -> Result<(), PageError>
+    where
+        K: Serialize + DeserializeOwned,
+    {
+        let [from, to] = pager.bounds::<K>()?;
+        let after = pager.after::<K>()?;
+        let start = match (&from, &after) {
+            (_, Some(last)) if after >= from => Bound::Excluded(last),
+            (Some(from), _) => Bound::Included(from),
+            (None, _) => Bound::Unbounded,
+        };
+        let end = to.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+        for (key, item) in range(self, (start, end)) {
+            if !pager.add(key, row(key, item))? {
+                break;
+            }
+        }
+        Ok(())
     }
 }
 

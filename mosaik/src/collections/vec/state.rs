@@ -10,6 +10,7 @@ use crate::{
         State, Value,
         changes::Edit,
         codec::{self, Each, Gather, Gathered, InvalidSnapshot, Newest},
+        pager::{PageError, Pager},
         read_set::Seen,
         rows::{self, Found, Row, Rows, Verb, Written},
         shared::Stamped,
@@ -363,6 +364,20 @@ impl<T: Value> State for VecState<T> {
         rows::look_up(key, rules, |index: &u64| {
             Some(Row::new(Verb::Set, index, self.get(*index)?, rules))
         })
+    }
+
+    fn page(&self, pager: &mut Pager<'_>) -> Result<(), PageError> {
+        let [from, to] = pager.bounds::<u64>()?;
+        let following = pager.after::<u64>()?.map(|last| last.saturating_add(1));
+        for index in from.max(following).unwrap_or(0)..to.unwrap_or(u64::MAX) {
+            let Some(value) = self.get(index) else {
+                break;
+            };
+            if !pager.add(&index, Row::new(Verb::Set, &index, value, pager.rules()))? {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn change_row(change: &Self::Change, rules: &Rules) -> Option<Written> {

@@ -23,7 +23,7 @@ use crate::{
         unknown::Unknown,
     },
     transport::{Connection, Link, LinkError, within},
-    wire::MAX_FRAME,
+    wire::{MAX_FRAME, Protocol},
 };
 
 /// The delay before the next session with a server, unless its entry changes first.
@@ -153,7 +153,10 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
     };
     let opened = match peer == routes.node.mesh.me {
         true => {
-            let (pipe, methods) = routes.node.open_local(&hello).map_err(Route::Unavailable)?;
+            let (pipe, methods) = routes
+                .node
+                .open_local(&hello, routes.config.is_checked)
+                .map_err(Route::Unavailable)?;
             Opened {
                 pipe,
                 methods,
@@ -230,12 +233,20 @@ async fn open_remote(routes: &Routes, peer: PeerId, hello: Hello) -> Result<Open
     })?;
     let admission = routes.config.requirements.admit(mesh, &connection).await;
     let admission = admission.map_err(Route::Excluded)?;
+    let opening = match routes.config.is_checked {
+        false => Opening::Session(hello),
+        true if connection.protocol() >= Protocol::V5 => Opening::CheckedSession(hello),
+        true => {
+            let why = "the server's version cannot check the JSON of a call";
+            return Err(Route::Unavailable(why.into()));
+        }
+    };
     let failed =
         |error: LinkError| Route::Unavailable(format!("the session was not opened: {error}"));
     let request =
         async |opening| Link::<Opening, Welcome>::request(&connection, MAX_FRAME, &opening).await;
     let greeted = within(OPEN_TIMEOUT, async {
-        let mut main = request(Opening::Session(hello)).await?;
+        let mut main = request(opening).await?;
         Ok((main.rx.answer().await?, main))
     });
     let (session, methods, main) = match greeted.await.map_err(failed)? {

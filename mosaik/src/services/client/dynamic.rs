@@ -41,6 +41,8 @@ pub(crate) struct DynamicMethod {
     pub(crate) signature: Signature,
     pub(crate) takes: Schema,
     pub(crate) returns: Schema,
+    /// Whether the servers check the JSON in each request. Older servers then get no call. Set it before `balance`.
+    pub(crate) is_checked: bool,
     /// The sessions with all servers, if the calls are balanced.
     balanced: Option<Arc<Lease>>,
 }
@@ -64,6 +66,7 @@ impl DynamicMethod {
                 takes: Declaration::written(&signature)?,
                 returns: Declaration::written(&answer)?,
                 signature,
+                is_checked: false,
                 balanced: None,
             })
         };
@@ -82,6 +85,7 @@ impl DynamicMethod {
             methods: declaration.map(|method| vec![method]),
             timeout,
             fail_fast: false,
+            is_checked: self.is_checked,
             requirements: Requirements::NONE,
             hooks: Hooks::default(),
         };

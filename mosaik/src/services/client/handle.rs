@@ -156,6 +156,7 @@ impl Client {
             name: settings.name,
             methods,
             timeout: settings.timeout,
+            is_checked: false,
             fail_fast: settings.fail_fast,
             requirements: settings.requirements,
             hooks: settings.hooks,

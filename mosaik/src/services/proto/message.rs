@@ -43,6 +43,9 @@ pub(crate) enum Opening {
         session: u64,
         revision: Revision,
     },
+    /// A `Session` of a client that has only JSON. The server rejects each request whose JSON its type
+    /// would not keep exactly. Needs protocol 5.
+    CheckedSession(Hello),
 }
 
 impl Opening {

@@ -60,13 +60,17 @@ struct Binding {
 }
 
 impl Bindings {
-    pub(crate) fn new(server: &Server, hello: &Hello) -> Self {
+    /// `is_checked` says whether the client has opened a `CheckedSession`.
+    pub(crate) fn new(server: &Server, hello: &Hello, is_checked: bool) -> Self {
         let bind = |wanted: &Signature| {
             let mut handlers = server.config.handlers.iter();
             let handler =
                 handlers.find(|handler| handler.declaration.signature.name == wanted.name);
             let handler = handler.ok_or("the server lacks this method")?.clone();
-            let reading = handler.declaration.reading(wanted);
+            let reading = match is_checked {
+                true => handler.declaration.checked_reading(wanted),
+                false => handler.declaration.reading(wanted),
+            };
             let reading =
                 reading.map_err(|why| format!("the server cannot read the request: {why}"))?;
             if let Some(plan) = reading.skipping_plan() {

@@ -22,4 +22,10 @@ impl Position {
     pub fn forget_fence(&mut self) {
         self.fence = 0;
     }
+
+    /// The epoch of a producer, and the sequence number of its next message.
+    pub(crate) fn at(&self, producer: &PeerId) -> Option<(u64, u64)> {
+        let (_, position) = self.producers.iter().find(|(peer, _)| peer == producer)?;
+        Some((position.epoch, position.next))
+    }
 }

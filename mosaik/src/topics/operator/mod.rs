@@ -17,6 +17,7 @@
 //! # Ok(()) }
 //! ```
 
+mod checks;
 mod connection;
 mod files;
 mod handle;

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 
-use super::{connection::Connection, view::OperatorError};
+use super::{checks::Checks, connection::Connection, view::OperatorError};
 use crate::{
     declare::{EncodedDatum, Verdict},
     rt,
@@ -19,7 +19,11 @@ use crate::{
         },
         error::AppendError,
         message::Request,
-        state::block::{Layout, Record},
+        state::{
+            append::Append,
+            block::{Layout, MAX_DATUM, Record},
+            position::{TopicPosition, shortened},
+        },
     },
 };
 
@@ -27,7 +31,7 @@ use crate::{
 const NEWER_MEMBER: Duration = Duration::from_secs(2);
 
 pub(crate) struct RawProducer {
-    topic: Connection,
+    checks: Checks,
     batcher: Arc<Batcher>,
     pub(crate) schema: Schema,
     /// Whether a member can check datums, which mosaik 0.1.3 cannot.
@@ -64,9 +68,10 @@ impl RawProducer {
             ));
         };
         let schema = layout.decode().map_err(OperatorError::Refused)?.schema;
+        let checks = Checks::start(&topic, layout.clone());
         let writer = Writer::new(topic.0.caller.clone(), Codec::untyped(layout, declared));
         Ok(Self {
-            topic,
+            checks,
             batcher: Batcher::new(writer, summary.limits),
             schema,
             is_checked,
@@ -78,8 +83,7 @@ impl RawProducer {
     }
 
     pub(crate) async fn check(&self, payloads: Vec<Bytes>) -> Result<Verdict, OperatorError> {
-        let layout = self.batcher.writer.codec.layout.clone();
-        self.topic.ask_any(&Request::Check(layout, payloads)).await
+        self.checks.check(payloads).await
     }
 
     /// See [`Batcher::push`].
@@ -89,16 +93,56 @@ impl RawProducer {
         once: Option<&str>,
         follows: Option<&Queued>,
     ) -> Result<Queued, AppendError> {
+        self.batcher.push(self.record(datum)?, once, follows)
+    }
+
+    /// Stores all messages with one command, or none of them. With `once`, each message has an idempotency key
+    /// that is made of `once` and the message's index.
+    pub(crate) async fn append_together(
+        &self,
+        datums: &[EncodedDatum],
+        once: Option<&str>,
+    ) -> Result<Vec<TopicPosition>, AppendError> {
+        let mut records = Vec::new();
+        for datum in datums {
+            self.record(datum)?.write(&mut records);
+        }
+        if records.len() > MAX_DATUM {
+            return Err(AppendError::Encode(format!(
+                "the batch has {} bytes, and the limit is {MAX_DATUM}: send it in parts",
+                records.len()
+            )));
+        }
+        let indices = 0..datums.len() as u32;
+        let key_of = |index| {
+            let key = format!("{}\n{index}", once?);
+            Some((index, shortened(blake3::hash(key.as_bytes()))))
+        };
+        let batch = Append {
+            records: records.into(),
+            once: indices.clone().filter_map(key_of).collect(),
+            ..Append::default()
+        };
+
+        // The writer waits for as long as a command is in flight. It reports a busy topic after one timeout.
+        let writer = &self.batcher.writer;
+        let limit = writer.caller.timeout.saturating_mul(2);
+        let appended = rt::timeout(limit, Box::pin(writer.append(batch))).await;
+        let late = |_| AppendError::InDoubt(format!("no answer came within {limit:?}"));
+        let appended = appended.map_err(late)??;
+        Ok(indices.map(|index| appended.position(index)).collect())
+    }
+
+    fn record<'a>(&self, datum: &'a EncodedDatum) -> Result<Record<'a>, AppendError> {
         let key = datum.key.as_deref().filter(|_| self.has_key());
         if self.has_key() && key.is_none() {
             let why = "the topic's datums have keys, but the storing node's type has no `#[key]`";
             return Err(AppendError::Refused(why.into()));
         }
-        let record = Record {
+        Ok(Record {
             key: key.map(Key::of),
             payload: &datum.payload,
-        };
-        self.batcher.push(record, once, follows)
+        })
     }
 }
 

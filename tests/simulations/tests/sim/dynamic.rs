@@ -8,16 +8,17 @@ use std::{
     time::Duration,
 };
 
+use futures::future::join_all;
 use mosaik::{
     Ctx, Topic as _,
     collections::Map,
-    dynamic::{Client, Error, ErrorKind, Input},
+    dynamic::{Client, Error, ErrorKind, Input, PageOptions},
     json::Json,
     services::{Metadata, Outcome},
     streams::Event,
     topics::operator::Place,
 };
-use mosaik_tests::{simulate, within};
+use mosaik_tests::{Fleet, Simulation, simulate, within};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -207,6 +208,99 @@ fn rejected_item_enters_no_store() {
     });
 }
 
+#[test]
+fn exchange_tells_a_value_of_none_from_a_removal() {
+    simulate(1, 2, async |fleet| {
+        let node = fleet.nodes[0].clone();
+        let starting = async move { Racks::builder(&node).writer() };
+        let racks = fleet.hosts[0].run(starting).await.unwrap();
+        within(racks.when().online()).await;
+        let client = Client::new(&fleet.nodes[1]);
+        let store = found(|| client.store("racks")).await;
+        let [key, none, zero] = ["1", "null", "0"].map(Input::json);
+        let exchange = |current, new| store.compare_exchange(None, Some(&key), current, new);
+
+        fails(ErrorKind::Rejected, exchange(None, Some(&zero))).await;
+        assert_eq!(ok(exchange(None, Some(&none))).await, Ok(()));
+        let (value, version) = ok(store.versioned(None, Some(&key))).await.unwrap();
+        assert_eq!(value, Value::Null);
+        assert_eq!(ok(exchange(None, None)).await, Err(Some(version)));
+        assert_eq!(ok(exchange(Some(version), None)).await, Ok(()));
+        assert_eq!(ok(exchange(Some(version), None)).await, Err(None));
+        assert!(ok(store.versioned(None, Some(&key))).await.is_none());
+    });
+}
+
+#[test]
+fn older_node_checks_json_but_serves_no_pages() {
+    Simulation::lasting(900).run_each(0..1, async |world| {
+        let mut fleet = Fleet::new(world, 2, |host, hosts| host.builder("fleet", hosts));
+        fleet.hosts[0].__limit_protocol(4);
+        fleet.start_all().await;
+        let node = fleet.nodes[0].clone();
+        let starting = async move { (Racks::builder(&node).writer(), DocketDesk.serve(&node)) };
+        let (racks, _desk) = fleet.hosts[0].run(starting).await.unwrap();
+        within(racks.when().online()).await;
+        let client = Client::new(&fleet.nodes[1]);
+
+        let store = found(|| client.store("racks")).await;
+        let one = Input::json("1");
+        let options = PageOptions::default();
+        fails(ErrorKind::Outdated, store.page(None, &options)).await;
+        fails(ErrorKind::Outdated, store.versioned(None, Some(&one))).await;
+        for is_new in [true, false] {
+            let created = ok(store.compare_exchange(None, Some(&one), None, Some(&one))).await;
+            assert_eq!(created.is_ok(), is_new);
+        }
+
+        let method = found(|| client.method("docket desk", "time_of", None)).await;
+        let method = method.balanced();
+        let docket = |size: u8| [json!({ "id": 1, "time": 1, "size": size }).into()];
+        ok(method.call(&docket(1), Metadata::new())).await;
+        fails(
+            ErrorKind::Rejected,
+            method.call(&docket(0), Metadata::new()),
+        )
+        .await;
+    });
+}
+
+#[test]
+fn concurrent_messages_get_their_own_verdicts_and_keys() {
+    simulate(1, 2, async |fleet| {
+        let node = fleet.nodes[0].clone();
+        let joining = async move { Probe::topic_builder(&node).join() };
+        let member = fleet.hosts[0].run(joining).await.unwrap();
+        within(member.when().online()).await;
+        let client = Client::new(&fleet.nodes[1]).readable(true);
+        let publisher = found(|| client.durable_publisher("probes")).await;
+
+        // Each third message has a size of zero, which its type rejects.
+        let inputs = Vec::from_iter((0..20).map(|host| probe(host, (host % 3).into()).into()));
+        let sent = within(join_all(inputs.iter().map(|input| publisher.send(input)))).await;
+        for (host, result) in sent.into_iter().enumerate() {
+            let result = result.map_err(|error| error.kind());
+            if host % 3 == 0 {
+                assert_eq!(result, Err(ErrorKind::Rejected));
+                continue;
+            }
+            let keys = [format!("10.0.0.{host}")];
+            let mut own = ok(client.durable_subscriber("probes", Place::Oldest, &keys, None)).await;
+            assert_eq!(result, Ok(ok(own.recv()).await.position));
+        }
+
+        let mut later = ok(client.durable_subscriber("probes", Place::Latest, &[], None)).await;
+        assert_eq!(ok(later.recv_stored()).await, None);
+        fails(
+            ErrorKind::Rejected,
+            publisher.send_batch(None, &inputs[1..4]),
+        )
+        .await;
+        let positions = ok(publisher.send_batch(None, &inputs[4..6])).await;
+        assert_eq!(ok(later.recv()).await.position, positions[0]);
+    });
+}
+
 #[mosaik::stream(name = "tagged probes", retain = "1h", founders = 1, join = tag("probes"))]
 #[serde(tag = "kind")]
 enum TaggedProbe {
@@ -385,6 +479,9 @@ fn json_arrives_exactly_or_is_refused() {
         let named = found(|| client.publisher("named tolls")).await;
         let store = found(|| client.store("toll files")).await;
         let method = found(|| client.method("toll desk", "pay", None)).await;
+        // The server checks the calls of a balanced method as it receives them.
+        let balanced = found(|| client.method("toll desk", "pay", None)).await;
+        let balanced = balanced.balanced();
         for (text, refusal) in [
             (r#"{"price":[0.1,1.50,1e3,0.10000000000000001]}"#, None),
             (
@@ -411,6 +508,9 @@ fn json_arrives_exactly_or_is_refused() {
                 within(volatile.send(&item[1])).await.err(),
                 within(store.put(None, &item)).await.err(),
                 within(method.call(&item[1..], Metadata::new())).await.err(),
+                within(balanced.call(&item[1..], Metadata::new()))
+                    .await
+                    .err(),
             ];
             for error in errors {
                 match refusal {

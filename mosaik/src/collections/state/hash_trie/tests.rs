@@ -123,6 +123,7 @@ fn check_model<const N: u16>(steps: &[Step]) {
         }
     }
     check_table(&table, &model);
+    check_order(&table);
     // Prefetching accepts any number of keys, present or absent.
     for few in [0, 1, AHEAD, 300] {
         table.read_ahead(&(0..few as u16).map(OneOf).collect::<Vec<_>>());
@@ -134,6 +135,21 @@ fn check_model<const N: u16>(steps: &[Step]) {
     }
     for (copy, model) in &copies {
         check_table(copy, model);
+    }
+}
+
+/// Checks that a listing continues correctly after any key, present or absent.
+fn check_order<const N: u16>(table: &Table<N>) {
+    let mut places = Vec::from_iter(table.keys().map(Table::place_of));
+    places.sort();
+    let keys = Vec::from_iter(places.iter().map(|place| place.1.0));
+    let all = table.ordered_after(None).map(|(place, _)| place.1.0);
+    assert_eq!(Vec::from_iter(all), keys);
+    for key in &[0, 1, 7, 59, 120, 299].map(OneOf) {
+        let after = Table::place_of(key);
+        let later = table.ordered_after(Some(after)).map(|(place, _)| place.1.0);
+        let passed = places.partition_point(|place| *place <= after);
+        assert_eq!(Vec::from_iter(later), keys[passed..]);
     }
 }
 

@@ -1,0 +1,65 @@
+//! Serves a page of a collection, or an item with its version, to a client that lacks the store's types.
+//!
+//! Unlike a [reading](super::reading), these requests leave nothing behind on the member. Each one is a
+//! linearizable query of its own, so any member can serve the next page, at any later time.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use super::state::{
+    pager::{PageError, Range},
+    stamp::Mark,
+};
+use super::{
+    any_state::AnyState,
+    state::{pager::Pager, rows::Row, stamp::Origin},
+};
+use crate::{groups::number, wire::Rules};
+
+/// The number of the query. No method can have this name. mosaik 0.1.4 lacks this query.
+pub(crate) const PAGE: u64 = number("mosaik::page");
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Request {
+    /// The id of the schema that the client has.
+    pub(crate) schema: [u8; 16],
+    /// The position of the collection in its store.
+    pub(crate) index: usize,
+    pub(crate) wanted: Wanted,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Wanted {
+    Page(Range),
+    /// The item of a map with this encoded key. A cell ignores the key.
+    Item(Bytes),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Response {
+    /// The rows, and the place after which the next page begins.
+    Page(Vec<Row>, Option<Bytes>),
+    Item(Option<(Row, Mark)>),
+    /// This member has other types than the client expects.
+    OtherTypes,
+    Error(PageError),
+}
+
+impl Wanted {
+    /// `origin` is that of the version stamps in `state`.
+    pub(super) fn answer(&self, state: &dyn AnyState, origin: Origin, rules: &Rules) -> Response {
+        let answered = match self {
+            Self::Page(range) => {
+                let mut pager = Pager::new(range, rules);
+                state.page(&mut pager).map(|()| {
+                    let (rows, next) = pager.finish();
+                    Response::Page(rows, next)
+                })
+            }
+            Self::Item(key) => state.stamped_row(key, rules).map(|found| {
+                Response::Item(found.map(|(row, stamp)| (row, Mark { origin, stamp })))
+            }),
+        };
+        answered.unwrap_or_else(Response::Error)
+    }
+}
