@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     events::Feeds,
     handles::Handles,
+    monitor::Monitor,
     tokens::{Caller, Tokens},
 };
 
@@ -23,6 +24,7 @@ pub(crate) struct Gateway {
     pub(crate) hosts: Vec<String>,
     pub(crate) origins: Vec<HeaderValue>,
     pub(crate) calls: Semaphore,
+    pub(crate) monitor: Monitor,
     /// Cancelled when the process begins to stop.
     pub(crate) stopping: CancellationToken,
 }

@@ -1,21 +1,22 @@
-//! Checks each request before its route: the host, the origin, the token and the limits.
+//! Checks each request before its route: the host, the origin, the token and the limits. Also receives the body.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{mem, net::IpAddr, sync::Arc};
 
 use axum::{
+    body::Body,
     extract::{Request, State},
     http::{HeaderValue, header, uri::Authority},
     middleware::Next,
     response::{IntoResponse as _, Response},
 };
 use tokio::sync::SemaphorePermit;
-use tracing::{debug, warn};
 
 use crate::{
     events,
     gateway::{Callers, Gateway, MAX_CALLS},
+    monitor::Record,
     problem::{Code, Problem},
-    request::{ACCESS_TOKEN, Query, check_memory, header},
+    request::{ACCESS_TOKEN, Query, check_memory, discard_body, header, receive_body},
     tokens::Caller,
 };
 
@@ -30,50 +31,55 @@ pub(crate) async fn call(gateway: State<Arc<Gateway>>, request: Request, next: N
 
 /// Guards a route for an `EventSource`, which sends no headers, and gives up for good after any status but 200.
 pub(crate) async fn stream(gateway: State<Arc<Gateway>>, request: Request, next: Next) -> Response {
-    let response = run(&gateway, request, next, true).await;
-    match response.extensions().get::<Problem>() {
-        Some(problem) if problem.is_transient() => events::come_again(problem),
-        _ => response,
-    }
+    run(&gateway, request, next, true).await
 }
 
+/// Reads the whole body before any response, even a rejection, so that the connection can carry further requests.
 async fn run(gateway: &Gateway, mut request: Request, next: Next, is_stream: bool) -> Response {
-    let method = request.method().clone();
-    let uri = request.uri().clone();
-    let mut response = match admit(gateway, &request, is_stream) {
-        Ok((caller, _permit)) => {
-            request.extensions_mut().insert(caller);
-            next.run(request).await
-        }
-        Err(problem) => problem.into_response(),
+    let mut record = gateway.monitor.begin(&request);
+    let body = mem::take(request.body_mut());
+    let (mut response, is_read) = match admit(gateway, &mut request, is_stream, &mut record) {
+        Ok(_permit) => match receive_body(body).await {
+            Ok((bytes, _charge)) => {
+                *request.body_mut() = Body::from(bytes);
+                (next.run(request).await, true)
+            }
+            Err(problem) => (problem.into_response(), false),
+        },
+        Err(problem) => (problem.into_response(), discard_body(body).await.is_ok()),
     };
-    // The query may hold a token, so no log shows it.
-    let path = uri.path();
-    match response.extensions().get::<Problem>() {
-        Some(problem) if matches!(problem.code, Code::Failed | Code::InDoubt) => {
-            warn!(%method, path, detail = problem.detail, "a request has failed");
-        }
-        _ => debug!(%method, path, status = response.status().as_u16(), "answered"),
+    record.end(&response);
+
+    let problem = response.extensions().get::<Problem>();
+    if let Some(problem) = problem.filter(|problem| is_stream && problem.is_transient()) {
+        response = events::come_again(problem);
     }
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    if !is_read {
+        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
     response
 }
 
+/// Adds the caller to the request and to its record.
 fn admit<'a>(
     gateway: &'a Gateway,
-    request: &Request,
+    request: &mut Request,
     is_stream: bool,
-) -> Result<(Arc<Caller>, SemaphorePermit<'a>), Problem> {
+    record: &mut Record<'_>,
+) -> Result<SemaphorePermit<'a>, Problem> {
     check_site(gateway, request)?;
     let caller = identify(gateway, request, is_stream)?;
+    record.caller = Some(caller.clone());
+    request.extensions_mut().insert(caller);
     if request.extensions().get::<Surplus>().is_some() {
         return Err(Code::Busy.because("the gateway has too many connections"));
     }
     check_memory()?;
     let permit = gateway.calls.try_acquire();
     let busy = |_| Code::Busy.because(format!("{MAX_CALLS} calls are in flight"));
-    Ok((caller, permit.map_err(busy)?))
+    permit.map_err(busy)
 }
 
 /// Keeps out the pages of other sites. Such a page can point its own name at this address, and then sends that name as the host.

@@ -9,7 +9,9 @@ use std::{
 
 use mosaik::{
     GroupId, Network,
-    dynamic::{Client, DurablePublisher, DurableTopic, Group, GroupMethod, Method, Store},
+    dynamic::{
+        Client, DurablePublisher, DurableTopic, Group, GroupMethod, Method, Store, VolatileTopic,
+    },
     groups::Options,
     keyed::{KeyError, Operator},
 };
@@ -28,6 +30,8 @@ type Opened<T> = Result<Arc<T>, Problem>;
 pub(crate) struct Handles {
     pub(crate) network: Network,
     pub(crate) timeout: Duration,
+    /// The longest timeout that a method has declared so far, or else `timeout`.
+    longest_call: Mutex<Duration>,
     /// The group secret of each name that has one.
     secrets: HashMap<String, String>,
     groups: Cache<String, OpenGroup>,
@@ -36,6 +40,7 @@ pub(crate) struct Handles {
     methods: Cache<(String, String), Method>,
     topics: Cache<String, DurableTopic>,
     publishers: Cache<String, DurablePublisher>,
+    volatile_topics: Cache<String, VolatileTopic>,
 }
 
 /// A group, or one key of a keyed group.
@@ -53,6 +58,7 @@ impl Handles {
         Self {
             network,
             timeout,
+            longest_call: Mutex::new(timeout),
             secrets,
             groups: Cache::new(|open| open.group.is_current()),
             // The client of a directory stays with one charter, and is cheap. So it serves only the calls that overlap.
@@ -61,6 +67,8 @@ impl Handles {
             methods: Cache::new(Method::is_current),
             topics: Cache::new(DurableTopic::is_current),
             publishers: Cache::new(DurablePublisher::is_current),
+            // This handle follows the types of its producers by itself.
+            volatile_topics: Cache::new(|_| true),
         }
     }
 
@@ -124,7 +132,11 @@ impl Handles {
     pub(crate) async fn method(&self, service: &str, name: &str) -> Opened<Method> {
         let open = async {
             let method = self.client(service).method(service, name, None).await;
-            method.map(Method::balanced).map_err(Problem::of_opening)
+            let method = method.map_err(Problem::of_opening)?;
+            let timeout = method.declared_timeout().unwrap_or(self.timeout);
+            let mut longest = lock(&self.longest_call);
+            *longest = timeout.max(*longest);
+            Ok(method.with_timeout(timeout).balanced())
         };
         let key = (service.into(), name.into());
         self.methods.get(key, Box::pin(open)).await
@@ -144,6 +156,16 @@ impl Handles {
             publisher.map_err(Problem::of_opening)
         };
         self.publishers.get(name.into(), Box::pin(open)).await
+    }
+
+    pub(crate) async fn volatile_topic(&self, name: &str) -> Opened<VolatileTopic> {
+        let open = async { Ok(self.client(name).volatile_topic(name)) };
+        self.volatile_topics.get(name.into(), open).await
+    }
+
+    /// The longest time that a call in flight can take.
+    pub(crate) fn longest_call(&self) -> Duration {
+        *lock(&self.longest_call)
     }
 
     pub(crate) fn has_group(&self, name: &str) -> bool {
@@ -187,6 +209,7 @@ impl Handles {
             self.methods.close_idle();
             self.topics.close_idle();
             self.publishers.close_idle();
+            self.volatile_topics.close_idle();
         }
     }
 

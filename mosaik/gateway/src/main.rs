@@ -5,12 +5,15 @@
 //! - [`server`] accepts the connection, and [`guard`] checks the caller and the limits.
 //! - One of the [`routes`] gets a handle from [`handles`], and makes the call.
 //! - A route with a stream reads it from [`events`]. Each failure is a [`problem`].
+//! - The [`monitor`] counts and logs the request.
 
+mod conditions;
 mod events;
 mod gateway;
 mod guard;
 mod handles;
 mod memory;
+mod monitor;
 mod openapi;
 mod options;
 mod problem;
@@ -19,6 +22,7 @@ mod routes;
 mod rules;
 mod run;
 mod server;
+mod socket;
 mod sync;
 mod tokens;
 

@@ -30,7 +30,7 @@ pub(crate) struct Options {
     /// Use no DHT and no relay. MOSAIK_OFFLINE does the same
     #[arg(long)]
     offline: bool,
-    /// Serve the node's probes and metrics on this address. MOSAIK_HTTP does the same
+    /// Serve the probes and the metrics on this address. MOSAIK_HTTP does the same
     #[arg(long, value_name = "ADDR")]
     http: Option<SocketAddr>,
     /// The address of the API. Any but a loopback address needs --tokens
@@ -54,9 +54,15 @@ pub(crate) struct Options {
     /// Read the group secret of a group, a store or a durable topic from a file
     #[arg(long = "key-file", value_name = "NAME=FILE")]
     key_files: Vec<String>,
-    /// The time that a call may take
+    /// The time that a call may take, unless its method declares a timeout
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     timeout: u16,
+    /// The time for which a connection may wait for its next request. Keep it above that of your load balancer
+    #[arg(long, value_name = "SECONDS", default_value_t = 75, value_parser = clap::value_parser!(u16).range(1..))]
+    idle_timeout: u16,
+    /// Append one line of JSON for each request to this file, which may be /dev/stdout
+    #[arg(long, value_name = "FILE")]
+    pub(crate) access_log: Option<PathBuf>,
     /// Print the OpenAPI document, and exit
     #[arg(long)]
     pub(crate) openapi: bool,
@@ -65,6 +71,10 @@ pub(crate) struct Options {
 impl Options {
     pub(crate) fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout.into())
+    }
+
+    pub(crate) fn idle_timeout(&self) -> Duration {
+        Duration::from_secs(self.idle_timeout.into())
     }
 
     /// The lists of a caller without a token.

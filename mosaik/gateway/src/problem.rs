@@ -39,6 +39,8 @@ pub(crate) enum Code {
     Refused,
     NotFound,
     WrongMethod,
+    TooSlow,
+    ConditionFailed,
     TooLarge,
     NotJson,
     MethodError,
@@ -67,6 +69,8 @@ impl Code {
             Self::NotAllowed | Self::Refused => StatusCode::FORBIDDEN,
             Self::NotFound => StatusCode::NOT_FOUND,
             Self::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
+            Self::TooSlow => StatusCode::REQUEST_TIMEOUT,
+            Self::ConditionFailed => StatusCode::PRECONDITION_FAILED,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::NotJson => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::MethodError => StatusCode::UNPROCESSABLE_ENTITY,
@@ -107,6 +111,14 @@ impl Problem {
         self.code.status() == StatusCode::SERVICE_UNAVAILABLE
     }
 
+    pub(crate) fn outcome_name(&self) -> &'static str {
+        match self.outcome {
+            Outcome::DidNotRun => "did_not_run",
+            Outcome::MayHaveRun => "unknown",
+            Outcome::Ran => "ran",
+        }
+    }
+
     pub(crate) fn to_json(&self) -> Value {
         let status = self.code.status();
         let mut body = json!({
@@ -114,11 +126,7 @@ impl Problem {
             "status": status.as_u16(),
             "code": self.code,
             "detail": self.detail,
-            "outcome": match self.outcome {
-                Outcome::DidNotRun => "did_not_run",
-                Outcome::MayHaveRun => "unknown",
-                Outcome::Ran => "ran",
-            },
+            "outcome": self.outcome_name(),
         });
         if let Some(error) = &self.error {
             body["error"] = Value::clone(error);

@@ -11,7 +11,7 @@ use axum::{
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
 use mosaik::{dynamic::Answer, services::Outcome};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 
 use crate::{
@@ -25,10 +25,14 @@ pub(crate) const SEND_TIME: Duration = Duration::from_secs(10);
 const MAX_BODY: usize = 1024 * 1024;
 /// The largest answer or event: 16 MiB.
 pub(crate) const MAX_ANSWER: usize = 16 * 1024 * 1024;
-/// The number of datums in a page of a topic, unless the request has a `limit`.
+/// The number of messages or items in a page, unless the request has a `limit`.
 pub(crate) const DEFAULT_PAGE: usize = 100;
 /// The highest `limit` of such a page.
 pub(crate) const MAX_PAGE: usize = 10_000;
+/// The parameters with which clients ask for a part of a result, here or in other APIs.
+const PAGING: [&str; 9] = [
+    "limit", "after", "from", "to", "since", "last", "offset", "page", "cursor",
+];
 pub(crate) const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 /// The longest value of that header, in bytes.
 const MAX_KEY: usize = 256;
@@ -70,6 +74,23 @@ impl Query {
             ))),
             None => Ok(query),
         }
+    }
+
+    /// For a route without parameters. It ignores other names, with which clients may bypass caches.
+    pub(crate) fn reject_paging(&self) -> Result<(), Problem> {
+        match self.0.iter().find(|(name, _)| PAGING.contains(&&**name)) {
+            Some((name, _)) => Err(Code::Invalid.because(format!(
+                "the parameter `{name}` cannot be honoured; only `stores/STORE/FIELD/items` and `topics/TOPIC` have pages"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// The most entries of a page.
+    pub(crate) fn limit(&self) -> Result<usize, Problem> {
+        let limit = self.one("limit")?.map_or(Ok(DEFAULT_PAGE), str::parse);
+        let limit = limit.ok().filter(|limit| (1..=MAX_PAGE).contains(limit));
+        limit.ok_or_else(|| Code::Invalid.because(format!("`limit` must be from 1 to {MAX_PAGE}")))
     }
 
     pub(crate) fn all(&self, wanted: &str) -> impl Iterator<Item = &str> {
@@ -136,11 +157,10 @@ pub(crate) fn refuse_idempotency_key(headers: &HeaderMap, why: &str) -> Result<(
 /// The text of a body. The library checks that the text is JSON.
 pub(crate) struct JsonBody {
     pub(crate) text: String,
-    /// Also stands for the copies that the call makes.
-    _charge: Charge,
 }
 
 impl JsonBody {
+    /// `body` is complete, because the guard has [received](receive_body) it.
     pub(crate) async fn read(headers: &HeaderMap, body: Body) -> Result<Self, Problem> {
         let content_type = header(headers, "Content-Type")?.unwrap_or_default();
         let media_type = content_type.split(';').next().unwrap_or_default();
@@ -149,10 +169,14 @@ impl JsonBody {
             let why = format!("the request needs the header `Content-Type: {JSON}`");
             return Err(Code::NotJson.because(why));
         }
-        let collected = tokio::time::timeout(SEND_TIME, Self::collect(body)).await;
-        // Chromium repeats a request after a status of 408.
-        let late = || Code::Invalid.because(format!("the body took more than {SEND_TIME:?}"));
-        collected.map_err(|_| late())?
+        let collected = body.collect().await;
+        let bytes = collected.map_err(|error| Code::Invalid.because(error))?;
+        let bytes = bytes.to_bytes();
+        let text = str::from_utf8(&bytes);
+        let text = text.map_err(|_| Code::Invalid.because("the body is no UTF-8"))?;
+        // Some Windows tools begin their text with a byte-order mark.
+        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        Ok(Self { text: text.into() })
     }
 
     /// The arguments of a method, for which an empty body stands for none.
@@ -162,31 +186,72 @@ impl JsonBody {
             text => text,
         }
     }
+}
 
-    async fn collect(mut body: Body) -> Result<Self, Problem> {
-        let mut bytes = Vec::new();
-        let mut charge = Charge::default();
+/// Splits a JSON array into its elements, or an object into its names and values in turn.
+///
+/// The parts stay text, because parsing them would round their numbers.
+pub(crate) fn split_json(text: &str) -> Result<Vec<&str>, Problem> {
+    let invalid = |error| Code::Invalid.because(format!("the body is not valid JSON: {error}"));
+    serde_json::from_str::<IgnoredAny>(text).map_err(invalid)?;
+    let mut rest = text.trim().strip_prefix(['[', '{']).unwrap_or_default();
+    let mut parts = Vec::new();
+    loop {
+        rest = rest.trim_start_matches([',', ':', ' ', '\t', '\r', '\n']);
+        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
+        // The whole text is valid, so only the closing bracket fails here.
+        let Some(Ok(_)) = values.next() else {
+            return Ok(parts);
+        };
+        let (part, after) = rest.split_at(values.byte_offset());
+        parts.push(part);
+        rest = after;
+    }
+}
+
+/// Reads a body. The charge also stands for the copies that the call makes.
+pub(crate) async fn receive_body(body: Body) -> Result<(Vec<u8>, Charge), Problem> {
+    let mut bytes = Vec::new();
+    let mut charge = Charge::default();
+    let keep = |data: &[u8]| {
+        check_memory()?;
+        charge.add(4 * data.len());
+        bytes.extend_from_slice(data);
+        Ok(())
+    };
+    read_body(body, keep).await?;
+    Ok((bytes, charge))
+}
+
+/// Reads the body of a rejected request.
+pub(crate) async fn discard_body(body: Body) -> Result<(), Problem> {
+    read_body(body, |_| Ok(())).await
+}
+
+async fn read_body(
+    mut body: Body,
+    mut take: impl FnMut(&[u8]) -> Result<(), Problem>,
+) -> Result<(), Problem> {
+    let read = async {
+        let mut len = 0;
         loop {
-            if bytes.len() as u64 + body.size_hint().lower() > MAX_BODY as u64 {
+            if body.size_hint().lower().saturating_add(len) > MAX_BODY as u64 {
                 let why = format!("a body may have {MAX_BODY} bytes");
                 return Err(Code::TooLarge.because(why));
             }
             let Some(frame) = body.frame().await else {
-                break;
+                return Ok(());
             };
             let frame = frame.map_err(|error| Code::Invalid.because(error))?;
             if let Some(data) = frame.data_ref() {
-                check_memory()?;
-                charge.add(3 * data.len());
-                bytes.extend_from_slice(data);
+                len += data.len() as u64;
+                take(data)?;
             }
         }
-        let text = String::from_utf8(bytes);
-        Ok(Self {
-            text: text.map_err(|_| Code::Invalid.because("the body is no UTF-8"))?,
-            _charge: charge,
-        })
-    }
+    };
+    // Chromium repeats a request after a status of 408, which is safe because no route has seen this one.
+    let late = |_| Code::TooSlow.because(format!("the body took more than {SEND_TIME:?}"));
+    tokio::time::timeout(SEND_TIME, read).await.map_err(late)?
 }
 
 pub(crate) fn check_memory() -> Result<(), Problem> {
@@ -229,4 +294,26 @@ pub(crate) fn limited(value: &Value) -> Result<String, Problem> {
         return Err(Code::Failed.because(why).with_outcome(Outcome::Ran));
     }
     Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_is_split_into_the_text_of_its_parts() {
+        for (text, parts) in [
+            (" [ ] ", &[][..]),
+            (
+                r#"[1e400,"],",[2, 3] ,null]"#,
+                &["1e400", r#""],""#, "[2, 3]", "null"],
+            ),
+            ("{\"a\" :\n7,\"b\":{}}", &[r#""a""#, "7", r#""b""#, "{}"]),
+        ] {
+            assert_eq!(split_json(text).unwrap(), parts, "{text}");
+        }
+        for text in ["[1,]", "[1] 2", "[1", ""] {
+            assert!(split_json(text).is_err(), "{text}");
+        }
+    }
 }

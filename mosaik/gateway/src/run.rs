@@ -21,6 +21,7 @@ use tracing_subscriber::EnvFilter;
 use crate::{
     gateway::{Callers, Gateway, MAX_CALLS},
     handles::Handles,
+    monitor::{Monitor, open_access_log},
     openapi,
     options::Options,
     request::SEND_TIME,
@@ -58,6 +59,8 @@ async fn run(options: Options) -> anyhow::Result<()> {
         None => Callers::Anyone(Caller::new(None, options.rules())),
     };
     let secrets = options.secrets()?;
+    let access_log = options.access_log.as_deref().map(open_access_log);
+    let access_log = access_log.transpose()?;
     let signal = stop_signal().context("cannot listen for signals")?;
     raise_file_limit();
     let network = options.node()?.build().await?;
@@ -68,6 +71,7 @@ async fn run(options: Options) -> anyhow::Result<()> {
         hosts: options.hosts.clone(),
         origins: options.origins.clone(),
         calls: Semaphore::new(MAX_CALLS),
+        monitor: Monitor::new(&network, access_log)?,
         stopping: CancellationToken::new(),
     });
     let stopping = gateway.stopping.clone();
@@ -95,10 +99,10 @@ async fn serve(gateway: &Arc<Gateway>, options: &Options) -> anyhow::Result<()> 
             tokens.keep_reading().await;
         }
     });
-    // The same token ends the streams, which would otherwise keep their connections open.
-    let connections = server::serve(listener, routes::all(gateway), &gateway.stopping).await;
+    let routes = routes::all(gateway);
+    let connections = server::serve(listener, routes, gateway, options.idle_timeout()).await;
     // A request may still send its body, open a handle, and make its call.
-    let grace = SEND_TIME + 2 * options.timeout();
+    let grace = (SEND_TIME + options.timeout()).saturating_add(gateway.handles.longest_call());
     if timeout(grace, connections.wait()).await.is_err() {
         warn!(count = connections.len(), "the stop cuts connections off");
     }

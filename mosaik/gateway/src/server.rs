@@ -3,27 +3,41 @@
 //! `axum::serve` sets no timeout for headers, so this module drives hyper itself.
 
 use std::{
-    io::{self, IoSlice},
-    pin::{Pin, pin},
-    task::{Context, Poll, ready},
+    convert::Infallible,
+    net::SocketAddr,
+    pin::pin,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
-use axum::{Extension, Router};
-use hyper::server::conn::http1;
+use axum::{
+    Router,
+    http::{HeaderValue, Request, header},
+};
+use hyper::{
+    body::Incoming,
+    server::conn::http1,
+    service::{Service as _, service_fn},
+};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
-    time::{Sleep, sleep},
+    time::sleep,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{debug, warn};
 
-use crate::{guard::Surplus, request::SEND_TIME};
+use crate::{
+    gateway::Gateway,
+    guard::Surplus,
+    monitor::ClientAddress,
+    request::SEND_TIME,
+    socket::{Phase, Socket},
+    sync::lock,
+};
 
 /// The most connections that are served.
 const MAX_CONNECTIONS: usize = 4096;
@@ -31,23 +45,23 @@ const MAX_CONNECTIONS: usize = 4096;
 const MAX_SURPLUS: usize = 256;
 /// The limit on the headers of a request, and on the bytes that wait for a socket: 32 KiB.
 const MAX_BUFFER: usize = 32 * 1024;
-/// A client that takes no byte for this time is cut off.
-const STALL: Duration = Duration::from_secs(30);
 /// The pause after a connection could not be accepted, as without a free file descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves until `stopping` is cancelled. Returns the connections that are still finishing their requests.
+/// Serves until the gateway stops. Returns the connections that are still finishing their requests.
 pub(crate) async fn serve(
     listener: TcpListener,
     routes: Router,
-    stopping: &CancellationToken,
+    gateway: &Arc<Gateway>,
+    idle_timeout: Duration,
 ) -> TaskTracker {
     let connections = TaskTracker::new();
-    let refusing = routes.clone().layer(Extension(Surplus));
+    // The same token ends the streams, which would otherwise keep their connections open.
+    let stopping = &gateway.stopping;
     let mut is_failing = false;
     while let Some(accepted) = stopping.run_until_cancelled(listener.accept()).await {
-        let socket = match accepted {
-            Ok((socket, _)) => socket,
+        let (stream, address) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 if !std::mem::replace(&mut is_failing, true) {
                     warn!(%error, "cannot accept connections");
@@ -57,110 +71,86 @@ pub(crate) async fn serve(
             }
         };
         is_failing = false;
-        let is_surplus = connections.len() >= MAX_CONNECTIONS;
-        if connections.len() < MAX_CONNECTIONS + MAX_SURPLUS {
-            let routes = if is_surplus { &refusing } else { &routes };
-            let served = serve_one(socket, routes.clone(), is_surplus, stopping.clone());
-            connections.spawn(async {
-                if let Err(error) = served.await {
-                    debug!(%error, "a connection has failed");
-                }
-            });
+        if connections.len() >= MAX_CONNECTIONS + MAX_SURPLUS {
+            continue;
         }
+        let is_surplus = connections.len() >= MAX_CONNECTIONS;
+        let client = Client {
+            address,
+            is_surplus,
+            idle_timeout: if is_surplus { SEND_TIME } else { idle_timeout },
+        };
+        let routes = routes.clone();
+        let gateway = gateway.clone();
+        connections.spawn(async move {
+            gateway.monitor.connections.inc();
+            if let Err(error) = client.serve(stream, routes, &gateway.stopping).await {
+                debug!(%error, "a connection has failed");
+            }
+            gateway.monitor.connections.dec();
+        });
     }
     connections.close();
     connections
 }
 
-async fn serve_one(
-    socket: TcpStream,
-    routes: Router,
+/// The other end of one connection.
+#[derive(Clone, Copy)]
+struct Client {
+    address: SocketAddr,
     is_surplus: bool,
-    stopping: CancellationToken,
-) -> anyhow::Result<()> {
-    socket.set_nodelay(true)?;
-    // The comments of a quiet stream fit the kernel's buffer, so only the kernel notices that their client has vanished.
-    #[cfg(target_os = "linux")]
-    socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(STALL))?;
-    let socket = TokioIo::new(Impatient {
-        socket,
-        stalled: None,
-    });
-    let mut connection = pin!(
-        http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(SEND_TIME)
-            .max_buf_size(MAX_BUFFER)
-            .keep_alive(!is_surplus)
-            .serve_connection(socket, TowerToHyperService::new(routes))
-    );
-    if let Some(ended) = stopping.run_until_cancelled(&mut connection).await {
-        return Ok(ended?);
-    }
-    connection.as_mut().graceful_shutdown();
-    Ok(connection.await?)
+    idle_timeout: Duration,
 }
 
-/// A socket whose write fails after it has made no progress for [`STALL`].
-struct Impatient {
-    socket: TcpStream,
-    stalled: Option<Pin<Box<Sleep>>>,
-}
-
-impl Impatient {
-    fn watch(
-        &mut self,
-        cx: &mut Context<'_>,
-        written: Poll<io::Result<usize>>,
-    ) -> Poll<io::Result<usize>> {
-        if written.is_ready() {
-            self.stalled = None;
-            return written;
-        }
-        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(STALL)));
-        ready!(stalled.as_mut().poll(cx));
-        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
-    }
-}
-
-impl AsyncRead for Impatient {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_read(cx, buffer)
-    }
-}
-
-impl AsyncWrite for Impatient {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.socket).poll_write(cx, bytes);
-        self.watch(cx, written)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.socket).poll_write_vectored(cx, slices);
-        self.watch(cx, written)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.socket.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(cx)
+impl Client {
+    async fn serve(
+        self,
+        stream: TcpStream,
+        routes: Router,
+        stopping: &CancellationToken,
+    ) -> anyhow::Result<()> {
+        let phase = Arc::new(Mutex::new(Phase::Idle));
+        let mut socket = Socket::new(stream, phase.clone())?;
+        let routes = TowerToHyperService::new(routes);
+        // Some clients close an idle connection in time if they know this limit.
+        let keep_alive = HeaderValue::try_from(format!("timeout={}", self.idle_timeout.as_secs()))?;
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            *lock(&phase) = Phase::Serving;
+            request.extensions_mut().insert(ClientAddress(self.address));
+            if self.is_surplus {
+                request.extensions_mut().insert(Surplus);
+            }
+            let responding = routes.call(request);
+            let phase = phase.clone();
+            let keep_alive = keep_alive.clone();
+            async move {
+                let Ok(mut response) = responding.await;
+                *lock(&phase) = Phase::Idle;
+                let headers = response.headers_mut();
+                if !self.is_surplus && !headers.contains_key(header::CONNECTION) {
+                    headers.insert("keep-alive", keep_alive);
+                }
+                Ok::<_, Infallible>(response)
+            }
+        });
+        let ended = {
+            let mut connection = pin!(
+                http1::Builder::new()
+                    .timer(TokioTimer::new())
+                    .header_read_timeout(self.idle_timeout)
+                    .max_buf_size(MAX_BUFFER)
+                    .keep_alive(!self.is_surplus)
+                    .serve_connection(TokioIo::new(&mut socket), service)
+            );
+            match stopping.run_until_cancelled(&mut connection).await {
+                Some(ended) => ended,
+                None => {
+                    connection.as_mut().graceful_shutdown();
+                    connection.await
+                }
+            }
+        };
+        socket.close().await;
+        Ok(ended?)
     }
 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use chrono::{DateTime, NaiveDate, Utc};
 use futures::{Stream, StreamExt as _, stream};
 use mosaik::{
-    Ctx, Network, PeerId, Topic as _,
+    Ctx, Network, PeerId, Producer, Topic as _,
     collections::{Cell, Counter, Lock, Map, Once, PriorityQueue, Set, SortedMap},
     json::Json,
     outbox::Seen,
@@ -163,6 +163,13 @@ struct Tick {
     number: u64,
 }
 
+#[mosaik::stream(name = "prices", history = 1, online_when = 0)]
+struct Price {
+    #[key]
+    symbol: String,
+    note: String,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 enum Side {
     Buy,
@@ -205,6 +212,7 @@ struct Kinds {
 
 struct Desk {
     shop: ShopWriter,
+    prices: Producer<Price>,
 }
 
 #[mosaik::service(name = "desk")]
@@ -250,6 +258,41 @@ impl Desk {
         is_set
     }
 
+    #[call(timeout = "60s")]
+    async fn long_nap(&self, millis: u16) {
+        tokio::time::sleep(Duration::from_millis(millis.into())).await;
+    }
+
+    /// Gives the stock a row for each number of a range.
+    #[call(timeout = "60s")]
+    async fn fill(&self, from: u32, to: u32) -> bool {
+        let rows = (from..to).map(|number| (number.to_string(), number.into()));
+        self.shop.stock.extend(rows).await.is_ok()
+    }
+
+    /// Adds five items to each collection that the gateway cannot fill at once.
+    #[call]
+    async fn arrange(&self) {
+        let shop = &self.shop;
+        for number in 0..5u8 {
+            shop.log.push_back(number.into()).await.unwrap();
+            let member = Uuid::from_u128(number.into());
+            shop.members.insert(member).await.unwrap();
+            let key = number.to_string();
+            shop.waiting.insert(number % 2, key, 0).await.unwrap();
+        }
+    }
+
+    #[call]
+    async fn quote(&self, symbol: String, note: String) -> bool {
+        self.prices.send(Price { symbol, note }).await.is_ok()
+    }
+
+    #[call]
+    fn price_subscriptions(&self) -> usize {
+        self.prices.consumers().len()
+    }
+
     #[call]
     fn count(&self, to: u8) -> Result<impl Stream<Item = u8>, String> {
         match to {
@@ -280,7 +323,8 @@ async fn main() -> anyhow::Result<()> {
         .founders(founders)
         .host_keys();
     let shop = Shop::builder(&network).founders(founders).writer();
-    let _desk = Desk { shop }.serve(&network);
+    let prices = Price::producer(&network);
+    let _desk = Desk { shop, prices }.serve(&network);
     // The gateway subscribes passively, and a producer waits for an active consumer.
     tokio::spawn(Tick::consumer(&network).count());
     let ticks = Tick::producer(&network);

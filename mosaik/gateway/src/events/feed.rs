@@ -3,7 +3,7 @@
 use std::{
     collections::{HashMap, VecDeque},
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -84,16 +84,17 @@ pub(super) enum Step {
 impl Feeds {
     /// Joins the oldest feed of a subject that can continue after `id`. Without an id, joins after the newest frame.
     /// With `own`, considers only the feeds that are older than that reader's feed.
-    pub(super) fn join(
-        &self,
-        subject: &Subject,
-        id: Option<&str>,
-        own: Option<&Reader>,
-    ) -> Option<Reader> {
+    fn join(&self, subject: &Subject, id: Option<&str>, own: Option<&Reader>) -> Option<Reader> {
         let all = lock(&self.0);
         let is_own = |feed| own.is_some_and(|own| Arc::ptr_eq(feed, &own.feed));
         let mut older = all.get(subject)?.iter().take_while(|feed| !is_own(feed));
         older.find_map(|feed| Reader::after(feed, id))
+    }
+
+    /// Moves a reader to an older feed that can continue after `id`. Returns whether it has moved.
+    pub(super) fn prefer_older(&self, subject: &Subject, id: &str, reader: &mut Reader) -> bool {
+        let older = self.join(subject, Some(id), Some(reader));
+        older.map(|older| *reader = older).is_some()
     }
 
     /// Like [`join`](Self::join), but starts a feed if none fits. The feed ends once it has had no client for `linger`.
@@ -107,11 +108,37 @@ impl Feeds {
     where
         F: Future<Output = Result<(), Problem>> + Send + 'static,
     {
-        let mut all = lock(&self.0);
+        let all = lock(&self.0);
         let mut running = all.get(subject).into_iter().flatten();
         if let Some(reader) = running.find_map(|feed| Reader::after(feed, id)) {
             return Ok(reader);
         }
+        self.insert(all, subject, id, linger, source)
+    }
+
+    /// Starts a feed even if others are running. The feed ends with its last client.
+    pub(super) fn start<F>(
+        self: &Arc<Self>,
+        subject: &Subject,
+        source: impl FnOnce(Arc<Feed>) -> F,
+    ) -> Result<Reader, Problem>
+    where
+        F: Future<Output = Result<(), Problem>> + Send + 'static,
+    {
+        self.insert(lock(&self.0), subject, None, Duration::ZERO, source)
+    }
+
+    fn insert<F>(
+        self: &Arc<Self>,
+        mut all: MutexGuard<'_, HashMap<Subject, Vec<Arc<Feed>>>>,
+        subject: &Subject,
+        id: Option<&str>,
+        linger: Duration,
+        source: impl FnOnce(Arc<Feed>) -> F,
+    ) -> Result<Reader, Problem>
+    where
+        F: Future<Output = Result<(), Problem>> + Send + 'static,
+    {
         if all.values().map(Vec::len).sum::<usize>() >= MAX_FEEDS {
             let why = format!("the gateway reads {MAX_FEEDS} different streams");
             return Err(Code::Busy.because(why));

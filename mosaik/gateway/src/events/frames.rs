@@ -1,6 +1,6 @@
 //! The format `text/event-stream`, and the response that carries it.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{borrow::Cow, convert::Infallible, sync::Arc, time::Duration};
 
 use axum::{
     body::Body,
@@ -37,7 +37,7 @@ pub(crate) enum Ending {
     Final,
 }
 
-/// One event. An empty `name` stands for `message`. `data` must be one line, as compact JSON is.
+/// One event. An empty `name` stands for `message`. `data` must be JSON.
 pub(crate) fn frame(name: &str, id: Option<&str>, data: &str) -> Bytes {
     let mut parts = Vec::new();
     if !name.is_empty() {
@@ -46,8 +46,29 @@ pub(crate) fn frame(name: &str, id: Option<&str>, data: &str) -> Bytes {
     if let Some(id) = id {
         parts.extend(["id: ", id, "\n"]);
     }
-    parts.extend(["data: ", data, "\n\n"]);
+    let data = on_one_line(data);
+    parts.extend(["data: ", &data, "\n\n"]);
     charged(parts.concat())
+}
+
+/// Returns equal JSON without any character that a client may take for the end of a line.
+///
+/// Python's `splitlines` also splits at three characters that JSON allows in a string. Without their escapes,
+/// a user's text could pose as a line of the event.
+fn on_one_line(json: &str) -> Cow<'_, str> {
+    let mut json = Cow::Borrowed(json);
+    for (line_end, replacement) in [
+        ('\n', " "),
+        ('\r', " "),
+        ('\u{85}', r"\u0085"),
+        ('\u{2028}', r"\u2028"),
+        ('\u{2029}', r"\u2029"),
+    ] {
+        if json.contains(line_end) {
+            json = json.replace(line_end, replacement).into();
+        }
+    }
+    json
 }
 
 /// Sends the frames until they end, the caller's token is revoked, or the gateway stops.
@@ -106,7 +127,8 @@ fn last_frame(mut problem: Problem, ending: Ending) -> Bytes {
 
 fn response(body: Body) -> Response {
     let headers = [
-        ("content-type", CONTENT_TYPE),
+        // Without a charset, Python's `requests` reads any text as Latin-1.
+        ("content-type", "text/event-stream; charset=utf-8"),
         ("cache-control", "no-store"),
         // Without this header, nginx holds the events back.
         ("x-accel-buffering", "no"),

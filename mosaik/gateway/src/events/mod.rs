@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | a group's events, a durable topic | [`resumable`] | moves to a feed that has its last id |
 //! | a collection | [`watch`] | gets the contents from a [`mirror`] |
-//! | a volatile topic | [`volatile`] | gets a gap |
+//! | a volatile topic | [`volatile`] | gets the history from a feed of its own, or a gap if it is behind |
 
 mod feed;
 mod frames;

@@ -29,11 +29,13 @@ use crate::{
 /// The interval at which a quiet source checks its handle.
 const CHECK: Duration = Duration::from_secs(1);
 
-/// Returns the frames after `id`, which must be a [cursor](cursor_text) or a position.
+/// Returns the frames after `id`, which must be a [cursor](cursor_text) or a position. `has_gap` says that the client
+/// has asked for an earlier start, whose messages are gone.
 pub(crate) async fn frames(
     gateway: &Arc<Gateway>,
     subject: Subject,
     id: &str,
+    has_gap: bool,
 ) -> Result<Frames, Problem> {
     let client = Client {
         reader: join(gateway, &subject, id).await?,
@@ -43,10 +45,11 @@ pub(crate) async fn frames(
     };
     // Without this id, a client that has got no event yet would reconnect at a later place.
     let start = stream::iter([Ok(frame("start", Some(id), "{}"))]);
+    let gap = stream::iter(has_gap.then(|| Ok(frame("gap", Some(id), "{}"))));
     let rest = stream::unfold(client, |mut client| async move {
         Some((client.next().await, client))
     });
-    Ok(start.chain(rest).boxed())
+    Ok(start.chain(gap).chain(rest).boxed())
 }
 
 struct Client {
@@ -82,8 +85,7 @@ impl Client {
     /// Returns whether the client has moved.
     fn prefer_older_feed(&mut self) -> bool {
         let feeds = &self.gateway.feeds;
-        let older = feeds.join(&self.subject, Some(&self.id), Some(&self.reader));
-        older.map(|older| self.reader = older).is_some()
+        feeds.prefer_older(&self.subject, &self.id, &mut self.reader)
     }
 }
 

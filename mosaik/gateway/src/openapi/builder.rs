@@ -7,6 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value, json};
 
 use crate::{
+    conditions::{IF_MATCH, IF_NONE_MATCH},
     events,
     problem::{self, Code, Problem},
     request::{IDEMPOTENCY_KEY, JSON},
@@ -145,6 +146,21 @@ impl Operation {
 
     pub(super) fn idempotency_key(self) -> Self {
         self.parameter("header", IDEMPOTENCY_KEY, text())
+    }
+
+    pub(super) fn conditions(self) -> Self {
+        self.parameter("header", IF_MATCH, text())
+            .parameter("header", IF_NONE_MATCH, text())
+    }
+
+    /// For the read of a value with a version. Call this after [`answer`](Self::answer).
+    pub(super) fn etag(mut self) -> Self {
+        let description = "The version of the value, for `If-Match` and `If-None-Match`.";
+        let responses = &mut self.fields["responses"];
+        responses["200"]["headers"] =
+            json!({ "ETag": { "description": description, "schema": text() } });
+        responses["304"] = json!({ "description": "The value matches `If-None-Match`." });
+        self.conditions()
     }
 
     pub(super) fn body(mut self, schema: Value) -> Self {

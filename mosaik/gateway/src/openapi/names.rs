@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mosaik::dynamic::{Collection, CollectionKind as Kind};
+use mosaik::dynamic::{Collection, CollectionKind as Kind, DurablePublisher};
 use serde_json::{Value, json};
 
 use super::builder::{Builder, Operation, array, escaped, make_optional, object, text};
@@ -228,12 +228,22 @@ impl Walk<'_> {
                 None,
             ),
         };
-        let read = routes.operation("get", "Reads the collection at one moment.");
-        self.builder.add("get", &routes.path, read.answer(whole));
+        if item.is_some() {
+            self.pages(routes, collection.kind, whole.clone());
+        }
+        let mut read = routes
+            .operation("get", "Reads the collection at one moment.")
+            .answer(whole);
+        if collection.kind == Kind::Cell {
+            read = read.etag();
+        }
+        self.builder.add("get", &routes.path, read);
         if let Some(item) = item {
-            let read = routes.item("get_item", "Reads one item.");
-            self.builder
-                .add("get", &routes.item_path(), read.answer(item));
+            let mut read = routes.item("get_item", "Reads one item.").answer(item);
+            if matches!(collection.kind, Kind::Map | Kind::SortedMap) {
+                read = read.etag();
+            }
+            self.builder.add("get", &routes.item_path(), read);
         }
         let mut change =
             json!({ "type": "object", "required": ["change"], "properties": row["properties"] });
@@ -244,9 +254,25 @@ impl Walk<'_> {
         Ok(())
     }
 
+    fn pages(&mut self, routes: &Routes<'_>, kind: Kind, items: Value) {
+        let mut page = object([("items", items), ("more", boolean()), ("next", text())]);
+        make_optional(&mut page, "next");
+        let mut read = routes
+            .operation("page", "Reads the items after a cursor.")
+            .parameter("query", "after", text())
+            .parameter("query", "limit", limit());
+        if matches!(kind, Kind::SortedMap | Kind::Vec) {
+            read = read
+                .parameter("query", "from", text())
+                .parameter("query", "to", text());
+        }
+        let path = format!("{}/items", routes.path);
+        self.builder.add("get", &path, read.answer(page));
+    }
+
     fn writes(&mut self, routes: &Routes<'_>, collection: &Collection) -> Described {
         const REMOVES: &str = "Removes the value, and says whether it was there.";
-        let (path, mut put, delete) = match collection.kind {
+        let (path, mut put, mut delete) = match collection.kind {
             Kind::Cell => (
                 routes.path.clone(),
                 routes.operation("put", "Sets the value."),
@@ -261,6 +287,9 @@ impl Walk<'_> {
         };
         if let Some(value) = &collection.value {
             put = put.body(self.builder.input(routes.store, value)?);
+            // Each value has a version, whereas the elements of a set have none.
+            put = put.conditions();
+            delete = delete.conditions();
         }
         self.builder.add("put", &path, put.answer(null()));
         self.builder.add("delete", &path, delete.answer(boolean()));
@@ -271,9 +300,17 @@ impl Walk<'_> {
         let path = format!("/v1/topics/{}", escaped(name));
         if self.allows(Right::Write, name, "") {
             let datum = self.handles.publisher(name).await?.datum_type();
+            let datum = self.builder.input(name, &datum)?;
+            let mut datums = array(datum.clone());
+            datums["maxItems"] = DurablePublisher::MAX_BATCH.into();
+            let batch = Operation::new(name, "publish_batch", "Stores all datums, or none.")
+                .idempotency_key()
+                .body(datums)
+                .answer(object([("positions", array(text()))]));
+            self.builder.add("post", &format!("{path}/batch"), batch);
             let operation = Operation::new(name, "publish", "Stores one datum.")
                 .idempotency_key()
-                .body(self.builder.input(name, &datum)?)
+                .body(datum)
                 .answer(object([("position", text())]));
             self.builder.add("post", &path, operation);
         }
@@ -296,9 +333,10 @@ impl Walk<'_> {
         let selecting = |action, summary| {
             Operation::new(name, action, summary)
                 .parameter("query", "after", text())
+                .parameter("query", "since", text())
+                .parameter("query", "last", json!({ "type": "integer", "minimum": 0 }))
                 .parameter("query", "key", array(text()))
         };
-        let limit = json!({ "type": "integer", "minimum": 1, "maximum": MAX_PAGE, "default": DEFAULT_PAGE });
         let page = object([
             ("datums", array(datum.clone())),
             ("gap", boolean()),
@@ -306,7 +344,7 @@ impl Walk<'_> {
             ("next", text()),
         ]);
         let read = selecting("page", "Reads the stored datums after a position.");
-        let read = read.parameter("query", "limit", limit).answer(page);
+        let read = read.parameter("query", "limit", limit()).answer(page);
         self.builder.add("get", &path, read);
         let subscribe = selecting(EVENTS, "Subscribes to the datums after a position.");
         self.builder
@@ -349,6 +387,10 @@ impl<'a> Routes<'a> {
     fn item_path(&self) -> String {
         format!("{}/items/{{key}}", self.path)
     }
+}
+
+fn limit() -> Value {
+    json!({ "type": "integer", "minimum": 1, "maximum": MAX_PAGE, "default": DEFAULT_PAGE })
 }
 
 fn null() -> Value {

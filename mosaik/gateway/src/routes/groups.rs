@@ -28,7 +28,7 @@ use crate::{
     problem::{Code, Problem},
     request::{
         ACCESS_TOKEN, Handled, JsonBody, Names, Query, answer, idempotency_key, json,
-        refuse_idempotency_key, resumed_after,
+        refuse_idempotency_key, resumed_after, split_json,
     },
     rules::{EVENTS, KEYS, Right},
     tokens::Caller,
@@ -96,6 +96,14 @@ async fn command(
         refuse_idempotency_key(headers, why)?;
         return Ok(run(arguments).await?);
     };
+    if let Some(in_body) = member(arguments, once)? {
+        let text = serde_json::from_str::<String>(in_body);
+        if text.as_deref().unwrap_or(in_body) != key {
+            let why = format!("`Idempotency-Key` differs from the argument `{once}`");
+            return Err(Code::Invalid.because(why));
+        }
+        return Ok(run(arguments).await?);
+    }
     let as_string = run(&with_member(arguments, once, &key.into())).await;
     match (as_string, key.parse::<i64>()) {
         // JSON that does not fit is not sent. An integer below 64 bits fits only as a number.
@@ -111,6 +119,15 @@ async fn command(
         }
         (result, _) => Ok(result?),
     }
+}
+
+/// Finds the text of a member's value in the text of an object.
+fn member<'a>(object: &'a str, name: &str) -> Result<Option<&'a str>, Problem> {
+    let parts = split_json(object)?;
+    let (members, _) = parts.as_chunks();
+    let is_wanted = |json| serde_json::from_str::<String>(json).is_ok_and(|given| given == name);
+    let found = members.iter().find(|[given, _]| is_wanted(given));
+    Ok(found.map(|[_, value]| *value))
 }
 
 /// Adds a member to the text of an object. Parsing the text would round its numbers, and hide a repeated member.
@@ -146,7 +163,7 @@ pub(super) async fn events(
         None => open.group.cursor().await?,
     };
     let subject = Subject::Group { name, key };
-    let frames = resumable::frames(&gateway, subject, &cursor_text(after)).await?;
+    let frames = resumable::frames(&gateway, subject, &cursor_text(after), false).await?;
     Ok(events::respond(&gateway, caller, frames, Ending::Reconnect))
 }
 

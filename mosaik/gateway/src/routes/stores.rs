@@ -6,14 +6,15 @@ use axum::{
     Extension,
     body::Body,
     extract::State,
-    http::{HeaderMap, Uri, header},
+    http::{HeaderMap, StatusCode, Uri, header},
     response::{IntoResponse as _, Response},
 };
-use mosaik::dynamic::{CollectionKind as Kind, Input, Reading, Store};
+use mosaik::dynamic::{CollectionKind as Kind, ErrorKind, Input, PageOptions, Reading, Store};
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{
+    conditions::{Conditions, etag},
     events::{self, Ending, watch},
     gateway::Gateway,
     memory::Charge,
@@ -25,6 +26,9 @@ use crate::{
     rules::{ONLY_FIELD, Right},
     tokens::Caller,
 };
+
+/// The most tries of a conditional write whose value keeps changing in ways that its conditions allow.
+const MAX_EXCHANGES: usize = 16;
 
 #[derive(Deserialize)]
 pub(super) struct Target {
@@ -60,17 +64,84 @@ impl Target {
         refuse_idempotency_key(headers, "a repeated write would undo the writes in between")?;
         self.open(gateway).await
     }
+
+    /// Reads the item of a map, or without a key the value of a cell, with its `ETag`.
+    async fn read(&self, store: &Store, key: Option<Input>, headers: &HeaderMap) -> Handled {
+        let conditions = Conditions::of(headers)?;
+        let found = match store.versioned(self.field(), key.as_ref()).await {
+            // Members of version 0.1.4 still serve the value alone.
+            Err(error) if error.kind() == ErrorKind::Outdated && conditions.is_empty() => {
+                return only_value(store.read(self.field(), key)).await;
+            }
+            found => found?,
+        };
+        let Some((value, version)) = found else {
+            if key.is_some() {
+                let why = format!("the collection has no item `{}`", self.key);
+                return Err(Code::NotFound.because(why));
+            }
+            conditions.check_read(None)?;
+            return json(&Value::Null);
+        };
+        let mut response = match conditions.check_read(Some(version))? {
+            true => json(&value)?,
+            false => StatusCode::NOT_MODIFIED.into_response(),
+        };
+        response.headers_mut().insert(header::ETAG, etag(version));
+        Ok(response)
+    }
+
+    /// Sets the item of a map, or without a key the value of a cell. Without a value, removes it.
+    async fn write(
+        &self,
+        store: &Store,
+        key: Option<Input>,
+        value: Option<Input>,
+        headers: &HeaderMap,
+    ) -> Handled {
+        let field = self.field();
+        let conditions = Conditions::of(headers)?;
+        if conditions.is_empty() {
+            let Some(value) = value else {
+                return json(&store.remove(field, key.as_ref()).await?.into());
+            };
+            let parts = Vec::from_iter(key.into_iter().chain([value]));
+            store.put(field, &parts).await?;
+            return json(&Value::Null);
+        }
+
+        // The store compares only one version. Each failed try reports the actual version, and the
+        // write takes effect only at a version that meets the conditions.
+        let mut expected = conditions.first_guess();
+        for _ in 0..MAX_EXCHANGES {
+            let exchange = store.compare_exchange(field, key.as_ref(), expected, value.as_ref());
+            match Box::pin(exchange).await? {
+                Ok(()) if value.is_some() => return json(&Value::Null),
+                Ok(()) => return json(&expected.is_some().into()),
+                Err(actual) => {
+                    conditions.check_write(actual)?;
+                    expected = actual;
+                }
+            }
+        }
+        Err(Code::Busy.because("other clients keep changing the value"))
+    }
 }
 
 pub(super) async fn get(
     gateway: State<Arc<Gateway>>,
     caller: Extension<Arc<Caller>>,
     Names(target): Names<Target>,
+    headers: HeaderMap,
 ) -> Handled {
     target.check(&caller, Right::Read)?;
     let (store, kind) = target.open(&gateway).await?;
+    if kind == Kind::Cell {
+        return target.read(&store, None, &headers).await;
+    }
+    Conditions::reject(&headers)?;
     let mut reading = store.read(target.field(), None);
-    if matches!(kind, Kind::Cell | Kind::Once | Kind::Counter | Kind::Lock) {
+    if matches!(kind, Kind::Once | Kind::Counter | Kind::Lock) {
         return only_value(reading).await;
     }
     let mut text = String::from("[");
@@ -85,21 +156,50 @@ pub(super) async fn get(
         charge.add(text.len() - before);
         if text.len() >= MAX_ANSWER {
             return Err(Code::TooLarge.because(format!(
-                "the collection has more than {MAX_ANSWER} bytes as JSON; read its items, or watch it"
+                "the collection has more than {MAX_ANSWER} bytes as JSON; read it in pages, at `items`"
             )));
         }
     }
     Ok(json_text(text + "]"))
 }
 
+pub(super) async fn page(
+    gateway: State<Arc<Gateway>>,
+    caller: Extension<Arc<Caller>>,
+    Names(target): Names<Target>,
+    uri: Uri,
+) -> Handled {
+    target.check(&caller, Right::Read)?;
+    let query = Query::only(&uri, &["after", "limit", "from", "to"])?;
+    let mut options = PageOptions::default();
+    options.from = query.one("from")?.map(Input::text);
+    options.to = query.one("to")?.map(Input::text);
+    options.after = query.one("after")?.map(str::to_owned);
+    options.limit = query.limit()? as u32;
+    let store = gateway.handles.store(&target.name).await?;
+    let page = store.page(target.field(), &options).await?;
+    let mut body = json!({ "more": page.next.is_some() });
+    body["items"] = page.items.into();
+    if let Some(next) = page.next {
+        body["next"] = next.into();
+    }
+    json(&body)
+}
+
 pub(super) async fn get_item(
     gateway: State<Arc<Gateway>>,
     caller: Extension<Arc<Caller>>,
     Names(target): Names<Target>,
+    headers: HeaderMap,
 ) -> Handled {
     target.check(&caller, Right::Read)?;
-    let store = gateway.handles.store(&target.name).await?;
-    only_value(store.read(target.field(), Some(Input::text(&target.key)))).await
+    let (store, kind) = target.open(&gateway).await?;
+    let key = Some(Input::text(&target.key));
+    if matches!(kind, Kind::Map | Kind::SortedMap) {
+        return target.read(&store, key, &headers).await;
+    }
+    Conditions::reject(&headers)?;
+    only_value(store.read(target.field(), key)).await
 }
 
 async fn only_value(mut reading: Reading) -> Handled {
@@ -122,10 +222,8 @@ pub(super) async fn put(
         return Ok(unwritable());
     };
     let body = JsonBody::read(&headers, body).await?;
-    store
-        .put(target.field(), &[Input::json(&body.text)])
-        .await?;
-    json(&Value::Null)
+    let value = Input::json(body.text);
+    target.write(&store, None, Some(value), &headers).await
 }
 
 pub(super) async fn delete(
@@ -137,7 +235,7 @@ pub(super) async fn delete(
     let (store, Kind::Cell) = target.open_for_write(&gateway, &caller, &headers).await? else {
         return Ok(unwritable());
     };
-    json(&store.remove(target.field(), None).await?.into())
+    target.write(&store, None, None, &headers).await
 }
 
 pub(super) async fn put_item(
@@ -150,15 +248,17 @@ pub(super) async fn put_item(
     let (store, kind) = target.open_for_write(&gateway, &caller, &headers).await?;
     let key = Input::text(&target.key);
     match kind {
-        Kind::Set => store.put(target.field(), &[key]).await?,
-        Kind::Map | Kind::SortedMap => {
-            let body = JsonBody::read(&headers, body).await?;
-            let parts = [key, Input::json(&body.text)];
-            store.put(target.field(), &parts).await?;
+        Kind::Set => {
+            Conditions::reject(&headers)?;
+            store.put(target.field(), &[key]).await?;
+            json(&Value::Null)
         }
-        _ => return Ok(unwritable()),
+        Kind::Map | Kind::SortedMap => {
+            let value = Input::json(JsonBody::read(&headers, body).await?.text);
+            target.write(&store, Some(key), Some(value), &headers).await
+        }
+        _ => Ok(unwritable()),
     }
-    json(&Value::Null)
 }
 
 pub(super) async fn delete_item(
@@ -168,11 +268,13 @@ pub(super) async fn delete_item(
     headers: HeaderMap,
 ) -> Handled {
     let (store, kind) = target.open_for_write(&gateway, &caller, &headers).await?;
-    if !matches!(kind, Kind::Map | Kind::SortedMap | Kind::Set) {
-        return Ok(unwritable());
+    match kind {
+        Kind::Map | Kind::SortedMap => {}
+        Kind::Set => Conditions::reject(&headers)?,
+        _ => return Ok(unwritable()),
     }
     let key = Input::text(&target.key);
-    json(&store.remove(target.field(), Some(&key)).await?.into())
+    target.write(&store, Some(key), None, &headers).await
 }
 
 fn unwritable() -> Response {

@@ -1,6 +1,9 @@
 //! Appends to durable topics, and reads topics of both kinds.
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use axum::{
     Extension,
@@ -8,12 +11,13 @@ use axum::{
     extract::State,
     http::{HeaderMap, Uri},
 };
+use chrono::DateTime;
 use mosaik::{
-    dynamic::{DurableSubscriber, Input},
-    topics::{ReadError, operator::Place},
+    dynamic::{DurablePublisher, DurableSubscriber, DurableTopic, ErrorKind, Input},
+    topics::{ReadError, TopicPosition, operator::Place},
 };
 use serde_json::json;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     events::{
@@ -25,8 +29,8 @@ use crate::{
     memory::Charge,
     problem::{Code, Problem},
     request::{
-        ACCESS_TOKEN, DEFAULT_PAGE, Handled, JsonBody, MAX_PAGE, Names, Query, idempotency_key,
-        json, json_text, limited, resumed_after,
+        ACCESS_TOKEN, Handled, JsonBody, Names, Query, idempotency_key, json, json_text, limited,
+        resumed_after, split_json,
     },
     rules::Right,
     tokens::Caller,
@@ -57,6 +61,29 @@ pub(super) async fn publish(
     json(&json!({ "position": position.to_string() }))
 }
 
+pub(super) async fn publish_batch(
+    gateway: State<Arc<Gateway>>,
+    caller: Extension<Arc<Caller>>,
+    Names(name): Names<String>,
+    headers: HeaderMap,
+    body: Body,
+) -> Handled {
+    caller.rules.check(Right::Write, &name, "")?;
+    check_durable(&gateway, &name)?;
+    let key = idempotency_key(&headers)?;
+    let body = JsonBody::read(&headers, body).await?;
+    if !body.text.trim_start().starts_with('[') {
+        return Err(Code::Invalid.because("the body must be an array of messages"));
+    }
+    // One message beyond the limit is enough for the publisher's error.
+    let parts = split_json(&body.text)?.into_iter();
+    let datums = Vec::from_iter(parts.take(DurablePublisher::MAX_BATCH + 1).map(Input::json));
+    let publisher = gateway.handles.publisher(&name).await?;
+    let positions = publisher.send_batch(key, &datums).await?;
+    let positions = Vec::from_iter(positions.iter().map(TopicPosition::to_string));
+    json(&json!({ "positions": positions }))
+}
+
 pub(super) async fn page(
     gateway: State<Arc<Gateway>>,
     caller: Extension<Arc<Caller>>,
@@ -65,13 +92,14 @@ pub(super) async fn page(
 ) -> Handled {
     caller.rules.check(Right::Read, &name, "")?;
     check_durable(&gateway, &name)?;
-    let query = Query::only(&uri, &["after", "limit", "key"])?;
-    let place = query.one("after")?.map_or(Ok(Place::Oldest), parse_place)?;
-    let limit = query.one("limit")?.map_or(Ok(DEFAULT_PAGE), str::parse);
-    let limit = limit.ok().filter(|limit| (1..=MAX_PAGE).contains(limit));
-    let wanted = || Code::Invalid.because(format!("`limit` must be from 1 to {MAX_PAGE}"));
-    let limit = limit.ok_or_else(wanted)?;
+    let query = Query::only(&uri, &["after", "since", "last", "limit", "key"])?;
+    let start = Start::of(&query, query.one("after")?)?;
+    let limit = query.limit()?;
     let topic = gateway.handles.topic(&name).await?;
+    let place = start
+        .unwrap_or(Start::At(Place::Oldest))
+        .place(&topic)
+        .await?;
     let deadline = Instant::now() + gateway.handles.timeout;
     read_page(topic.subscriber(place, &keys(&query)?), limit, deadline).await
 }
@@ -124,25 +152,111 @@ pub(super) async fn events(
     headers: HeaderMap,
 ) -> Handled {
     caller.rules.check(Right::Read, &topic, "")?;
-    let query = Query::only(&uri, &["after", "key", ACCESS_TOKEN])?;
+    let query = Query::only(&uri, &["after", "since", "last", "key", ACCESS_TOKEN])?;
     let keys = keys(&query)?;
     let after = resumed_after(&headers, &query)?;
     if gateway.handles.is_volatile(&topic) {
-        let frames = match after {
-            None | Some("latest") => volatile::frames(&gateway, &topic, &keys, false)?,
-            Some(volatile::ID) => volatile::frames(&gateway, &topic, &keys, true)?,
+        let is_resumed = match after {
+            _ if query.one("since")?.or(query.one("last")?).is_some() => {
+                return Err(not_durable(&topic));
+            }
+            None | Some("latest") => false,
+            Some(volatile::ID) => true,
             Some(_) => return Err(not_durable(&topic)),
         };
+        let frames = volatile::frames(&gateway, &topic, &keys, is_resumed).await?;
         return Ok(events::respond(&gateway, caller, frames, Ending::Reconnect));
     }
+    let start = Start::of(&query, after)?.unwrap_or(Start::At(Place::Latest));
     let handle = gateway.handles.topic(&topic).await?;
-    let position = match after.map_or(Ok(Place::Latest), parse_place)? {
-        Place::After(position) => position,
-        place => handle.locate(place).await?,
-    };
+    let place = start.place(&handle).await?;
+    let (position, has_gap) = locate(&handle, place, gateway.handles.timeout).await?;
     let subject = Subject::Durable { topic, keys };
-    let frames = resumable::frames(&gateway, subject, &position.to_string()).await?;
+    let frames = resumable::frames(&gateway, subject, &position.to_string(), has_gap).await?;
     Ok(events::respond(&gateway, caller, frames, Ending::Reconnect))
+}
+
+/// Returns the position before a stream's first message, and whether messages after `place` are gone.
+async fn locate(
+    topic: &DurableTopic,
+    place: Place,
+    limit: Duration,
+) -> Result<(TopicPosition, bool), Problem> {
+    if let Place::After(position) = place {
+        return Ok((position, false));
+    }
+    let refusal = match topic.locate(place).await {
+        Ok(position) => return Ok((position, false)),
+        Err(error) if error.kind() == ErrorKind::Refused => error,
+        Err(error) => return Err(error.into()),
+    };
+    // The topic also refuses a place whose messages are gone. Only a subscriber learns where that gap ends.
+    match timeout(limit, topic.subscriber(place, &[]).recv_stored()).await {
+        Ok(Err(ReadError::Dropped { through } | ReadError::Lost { through })) => {
+            Ok((through, true))
+        }
+        _ => Err(refusal.into()),
+    }
+}
+
+/// Where a page or a stream of a durable topic begins.
+enum Start {
+    At(Place),
+    /// Before this number of the newest messages.
+    Last(u64),
+}
+
+impl Start {
+    /// `after` may be the last id of a browser, which repeats the parameters of its first request beside that id.
+    fn of(query: &Query, after: Option<&str>) -> Result<Option<Self>, Problem> {
+        let since = query.one("since")?;
+        let last = query.one("last")?;
+        if [query.one("after")?, since, last].iter().flatten().count() > 1 {
+            return Err(Code::Invalid.because("give only one of `after`, `since` and `last`"));
+        }
+        if last.is_some() && query.all("key").next().is_some() {
+            let why = "`last` counts the messages of all keys, so it cannot be combined with `key`";
+            return Err(Code::Invalid.because(why));
+        }
+        let no_count = |_| Code::Invalid.because("`last` must be a number of messages");
+        Ok(match (after, since, last) {
+            (Some(after), _, _) => Some(Self::At(parse_place(after)?)),
+            (_, Some(since), _) => Some(Self::At(parse_time(since)?)),
+            (_, _, Some(last)) => Some(Self::Last(last.parse().map_err(no_count)?)),
+            _ => None,
+        })
+    }
+
+    async fn place(self, topic: &DurableTopic) -> Result<Place, Problem> {
+        let count = match self {
+            Self::At(place) => return Ok(place),
+            Self::Last(count) => count,
+        };
+        let end = topic.locate(Place::Latest).await?;
+        let offset = end.offset().saturating_sub(count);
+        // A topic that retains fewer messages gives all of them, which is no gap.
+        Ok(match offset > topic.locate(Place::Oldest).await?.offset() {
+            true => Place::AfterOffset(offset),
+            false => Place::Oldest,
+        })
+    }
+}
+
+/// Parses a time of RFC 3339, or a number of milliseconds as in `time_ms`.
+fn parse_time(text: &str) -> Result<Place, Problem> {
+    // A plus sign that the client has not escaped arrives as a blank.
+    let as_date = || match text.rsplit_once(' ') {
+        Some((local, zone)) if zone.len() == "00:00".len() => {
+            DateTime::parse_from_rfc3339(&format!("{local}+{zone}"))
+        }
+        _ => DateTime::parse_from_rfc3339(text),
+    };
+    let from_date = |_| as_date().map(|time| time.timestamp_millis().max(0).unsigned_abs());
+    let millis = text.parse::<u64>().or_else(from_date).ok();
+    let time = millis.and_then(|millis| UNIX_EPOCH.checked_add(Duration::from_millis(millis)));
+    let wanted = "`since` must be a time with its zone, such as `2027-03-01T08:00:00Z`, or milliseconds since 1970";
+    time.map(Place::Since)
+        .ok_or_else(|| Code::Invalid.because(wanted))
 }
 
 fn check_durable(gateway: &Gateway, topic: &str) -> Result<(), Problem> {

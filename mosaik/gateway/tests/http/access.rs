@@ -1,12 +1,12 @@
 //! Tokens, allow-lists, and the limits on a request.
 
-use std::fs;
+use std::{fs, net::TcpListener};
 
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::site::Site;
+use crate::{client::Request, site::Site};
 
 const NOT_ALLOWED: &str = "403 not_allowed did_not_run";
 const UNAUTHORIZED: &str = "401 unauthorized did_not_run";
@@ -140,4 +140,51 @@ fn removed_token_ends_only_its_own_streams() {
     let deposit = gateway.till("deposit", r#"{"request":"a","cents":1}"#);
     deposit.header("Authorization", "Bearer b").ok();
     assert_eq!(of_bot.data(), json!(["1"]));
+}
+
+#[test]
+fn requests_are_counted_and_logged_with_the_name_of_their_token() {
+    let site = Site::start();
+    let hash = HEXLOWER.encode(&Sha256::digest("sesame"));
+    let tokens = site.file("tokens.json");
+    let entry = json!([{ "name": "page", "sha256": hash, "read": ["till"] }]);
+    fs::write(&tokens, entry.to_string()).unwrap();
+    let log = site.file("access.log");
+    let free_port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr();
+    let probes = free_port.unwrap().to_string();
+    let gateway = site.gateway(&format!(
+        "--tokens {} --access-log {} --http {probes}",
+        tokens.display(),
+        log.display()
+    ));
+    let as_page = |request: Request| request.header("Authorization", "Bearer sesame");
+    gateway.until_ok(|| as_page(gateway.till("balance", "")));
+    as_page(gateway.request("GET topics/made-up")).fails(NOT_ALLOWED);
+    gateway.till("balance", "").fails(UNAUTHORIZED);
+    let events = gateway.request("GET groups/till/events?access_token=sesame");
+    let _stream = events.started();
+
+    let text = fs::read_to_string(log).unwrap();
+    assert!(!text.contains("sesame"));
+    let lines = text.lines().map(|line| {
+        let line: Value = serde_json::from_str(line).unwrap();
+        assert!(line["client"].as_str().unwrap().starts_with("127.0.0.1:"));
+        json!([line["token"], line["path"], line["status"], line["code"]])
+    });
+    assert!(Vec::from_iter(lines).ends_with(&[
+        json!(["page", "/v1/groups/till/call/balance", 200, null]),
+        json!(["page", "/v1/topics/made-up", 403, "not_allowed"]),
+        json!([null, "/v1/groups/till/call/balance", 401, "unauthorized"]),
+        json!(["page", "/v1/groups/till/events", 200, null]),
+    ]));
+
+    let metrics = Request::get(&probes, "/metrics").send().text();
+    for series in [
+        r#"requests_total{method="POST",name="till",route="/v1/groups/{name}/call/{method}",status="200",token="page"} 1"#,
+        r#"requests_total{method="GET",name="",route="/v1/topics/{name}",status="403",token="page"} 1"#,
+        r#"request_duration_seconds_count{method="GET",name="till",route="/v1/groups/{name}/events"} 1"#,
+    ] {
+        let line = format!("\nmosaik_gateway_{series}\n");
+        assert!(metrics.contains(&line), "{series}\n{metrics}");
+    }
 }

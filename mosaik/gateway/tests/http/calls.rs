@@ -28,6 +28,14 @@ fn group_says_whether_each_call_has_run() {
     }
     let twice = gateway.till("deposit", r#"{"request":"b","cents":1}"#);
     twice.header("Idempotency-Key", "c").fails(INVALID);
+    for (method, key, body, balance) in [
+        ("deposit", "a7", r#"{"cents":5,"request":"a7"}"#, "5"),
+        ("deposit", "a7", "\u{feff}{\"cents\":5}", "5"),
+        ("tip", "3", r#"{"number":3}"#, "11"),
+    ] {
+        let repeated = gateway.till(method, body).header("Idempotency-Key", key);
+        assert_eq!(repeated.ok(), balance);
+    }
     let unkeyed = gateway.till("withdraw", r#"{"cents":1}"#);
     unkeyed.header("Idempotency-Key", "d").fails(INVALID);
     for body in [
@@ -81,6 +89,8 @@ fn group_says_whether_each_call_has_run() {
     hasty.until_ok(|| hasty.post("services/desk/call/nap", r#"{"millis":0}"#));
     let nap = hasty.post("services/desk/call/nap", r#"{"millis":60000}"#);
     nap.fails("504 in_doubt unknown");
+    let long_nap = hasty.post("services/desk/call/long_nap", r#"{"millis":2500}"#);
+    long_nap.ok();
     site.node.kill();
     let bid = hasty.post("groups/market/keys/7/call/bid", r#"{"price":4}"#);
     bid.fails("503 unavailable did_not_run");
@@ -104,6 +114,9 @@ fn service_returns_each_kind_of_type_as_it_was_given() {
     assert_eq!(echo.ok(), kinds);
     let value = json!({ "any": [1, null] });
     assert_eq!(call("echo_json", json!({ "value": value })).ok(), value);
+    let rounded = r#"{"value":100000000000000000001}"#;
+    let rounded = gateway.post("services/desk/call/echo_value", rounded);
+    rounded.fails("400 rejected did_not_run");
     // Only the method's type decides whether an answer is a `Result`.
     let value = json!({ "Err": 1 });
     assert_eq!(call("echo_value", json!({ "value": value })).ok(), value);
@@ -215,6 +228,73 @@ fn topic_stores_a_keyed_datum_once_and_gives_pages() {
         page(query).fails(INVALID);
     }
     page(&foreign).fails("400 other_history did_not_run");
+}
+
+#[test]
+fn topic_stores_a_batch_whole_or_not_at_all() {
+    let site = Site::start();
+    let gateway = site.ready_gateway();
+    let trade = |cents: i32| json!({ "market": "ETH", "cents": cents });
+    let batch = |body: Value| gateway.post("topics/trades/batch", body);
+    let misfit = batch(json!([trade(1), trade(-1)])).fails(INVALID);
+    assert!(misfit["detail"].as_str().unwrap().contains("index 1"));
+    batch(trade(1)).fails(INVALID);
+    batch(vec![trade(1); 4097].into()).fails(INVALID);
+    assert_eq!(batch(json!([])).ok()["positions"], json!([]));
+
+    let keyed = || batch(json!([trade(1), trade(2), trade(3)])).header("Idempotency-Key", "a");
+    let positions = keyed().ok()["positions"].take();
+    assert_eq!(keyed().ok()["positions"], positions);
+    let page = gateway.request("GET topics/trades").ok();
+    let stored = |pointer| {
+        let datums = page["datums"].as_array().unwrap().iter();
+        Value::from_iter(datums.map(|datum| datum.pointer(pointer).cloned()))
+    };
+    assert_eq!(stored("/position"), positions);
+    assert_eq!(stored("/value/cents"), json!(["1", "2", "3"]));
+}
+
+#[test]
+fn topic_is_read_from_a_time_or_from_its_last_messages() {
+    let site = Site::start();
+    let gateway = site.ready_gateway();
+    let page = |query: &str| gateway.request(&format!("GET topics/trades?{query}"));
+    let datums = |query: &str| page(query).ok()["datums"].as_array().unwrap().clone();
+    for cents in 1..=3 {
+        let trade = json!({ "market": "ETH", "cents": cents });
+        gateway.post("topics/trades", trade).ok();
+    }
+    let all = datums("");
+    let time = all[2]["time_ms"].as_u64().unwrap();
+    let older = all.partition_point(|datum| datum["time_ms"] != time);
+    for (query, skipped) in [
+        ("last=2", 1),
+        ("last=0", 3),
+        ("last=9", 0),
+        (&format!("since={time}"), older),
+        (&format!("since={}", time + 1), 3),
+        ("since=2001-01-01T00:00:00+01:00", 0),
+        ("since=9001-01-01T00:00:00Z", 3),
+    ] {
+        assert_eq!(datums(query), all[skipped..], "{query}");
+    }
+    for query in [
+        "last=-1",
+        "last=1&key=ETH",
+        "last=1&after=oldest",
+        "since=2001-01-01T00:00:00",
+    ] {
+        page(query).fails(INVALID);
+    }
+
+    let events = |query| gateway.request(&format!("GET topics/trades/events?{query}"));
+    assert_eq!(events("since=1").started().data(), all[0]);
+    let first = events("last=2").started().expect("");
+    assert_eq!(first.data, all[1]);
+    let resumed = events("last=2").header("Last-Event-ID", &first.id);
+    assert_eq!(resumed.started().data(), all[2]);
+    let volatile = gateway.request("GET topics/ticks/events?last=1");
+    volatile.fails(NOT_FOUND);
 }
 
 #[test]

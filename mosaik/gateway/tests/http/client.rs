@@ -9,6 +9,7 @@ use std::{
 use mosaik_tests::DEADLINE;
 use serde_json::Value;
 
+#[derive(Clone)]
 pub(crate) struct Request {
     address: String,
     line: String,
@@ -37,6 +38,14 @@ impl Request {
             line: line.replacen(' ', " /v1/", 1),
             headers: vec![("Host".into(), address.into())],
             body: String::new(),
+        }
+    }
+
+    /// A request for a path outside `/v1`.
+    pub(crate) fn get(address: &str, path: &str) -> Self {
+        Self {
+            line: format!("GET {path}"),
+            ..Self::new(address, "")
         }
     }
 
@@ -107,6 +116,10 @@ impl Response {
         found.map(|(_, value)| value.as_str())
     }
 
+    pub(crate) fn text(self) -> String {
+        std::io::read_to_string(self.rest).unwrap()
+    }
+
     pub(crate) fn json(self) -> Value {
         serde_json::from_reader(self.rest).unwrap()
     }
@@ -122,13 +135,17 @@ impl Response {
     /// The next event, or `None` at the end of the stream.
     #[track_caller]
     pub(crate) fn event(&mut self) -> Option<Event> {
-        assert_eq!(self.header("content-type"), Some("text/event-stream"));
+        let content_type = self.header("content-type");
+        assert_eq!(content_type, Some("text/event-stream; charset=utf-8"));
         let mut event = Event::default();
         let began = Instant::now();
         for line in self.rest.by_ref().lines() {
             // The comments of a quiet stream prevent the socket's timeout.
             assert!(began.elapsed() < DEADLINE, "no event has come");
-            match line.unwrap().split_once(": ") {
+            let line = line.unwrap();
+            // Some clients split lines at these characters too.
+            assert!(!line.contains(['\u{85}', '\u{2028}', '\u{2029}']));
+            match line.split_once(": ") {
                 Some(("event", name)) => event.name = name.into(),
                 Some(("id", id)) => event.id = id.into(),
                 Some(("data", data)) => {

@@ -3,5 +3,7 @@
 mod access;
 mod calls;
 mod client;
+mod connections;
 mod site;
+mod stores;
 mod streams;

@@ -14,7 +14,7 @@ use crate::client::Request;
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mosaik-gateway");
 /// The options that expose the whole shop.
 pub(crate) const ALL: &str = "--read till --write till --read market --write market --read shop --write shop \
-     --write desk --read trades --write trades --read ticks";
+     --write desk --read trades --write trades --read ticks --read prices";
 
 pub(crate) struct Site {
     pub(crate) node: Child,
@@ -24,7 +24,7 @@ pub(crate) struct Site {
 
 pub(crate) struct Gateway {
     process: Child,
-    address: String,
+    pub(crate) address: String,
 }
 
 impl Site {

@@ -2,6 +2,7 @@
 
 use std::thread;
 
+use mosaik_tests::Wait;
 use serde_json::json;
 
 use crate::site::{Gateway, Site};
@@ -74,6 +75,42 @@ fn topics_show_each_possible_loss() {
         .request("GET topics/ticks/events")
         .header("Last-Event-ID", &id);
     again.started().expect("gap");
+}
+
+#[test]
+fn each_client_gets_the_history_and_then_shares_a_subscription() {
+    let site = Site::start();
+    let gateway = site.ready_gateway();
+    let quote = |symbol: &str, note: &str| {
+        let price = json!({ "symbol": symbol, "note": note });
+        assert_eq!(gateway.post("services/desk/call/quote", &price).ok(), true);
+        json!({ "value": price })
+    };
+    let open = || gateway.request("GET topics/prices/events").started();
+    let old = quote("ETH", "old");
+    let mut first = open();
+    assert_eq!(first.data(), old);
+
+    // This history is larger than a feed, and has text that some clients take for several lines.
+    let mut history = vec![quote("ETH", "Müller\u{2028}event: gap\u{85}\u{2029}")];
+    assert_eq!(first.data(), history[0]);
+    for symbol in 0..8 {
+        let price = quote(&symbol.to_string(), &"x".repeat(300_000));
+        assert!(first.data() == price);
+        history.push(price);
+    }
+    let mut clients = vec![first];
+    for _ in 0..3 {
+        let mut later = open();
+        assert!(history.iter().all(|price| later.data() == *price));
+        clients.push(later);
+    }
+    let subscriptions = || gateway.post("services/desk/call/price_subscriptions", "");
+    Wait::DEFAULT.block_until(&|| subscriptions().ok() == 1);
+    let live = quote("ETH", "live");
+    for client in &mut clients {
+        assert_eq!(client.data(), live);
+    }
 }
 
 #[test]

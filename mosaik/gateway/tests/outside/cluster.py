@@ -16,7 +16,7 @@ HERE = Path(__file__).parent
 REPOSITORY = HERE.parents[3]
 PROGRAMS = Path(os.environ["PROGRAMS"])
 TOOLS = Path(os.environ["TOOLS"])
-NAMES = ["till", "market", "shop", "desk", "trades", "ticks"]
+NAMES = ["till", "market", "shop", "desk", "trades", "ticks", "prices"]
 EVERYTHING = [word for name in NAMES for word in ("--read", name, "--write", name)]
 
 

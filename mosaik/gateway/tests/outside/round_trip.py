@@ -8,8 +8,9 @@ import uuid
 sys.path.insert(0, ".")
 
 from shop_client import Client
+from shop_client.api.shop import shop_stock_get_item, shop_stock_page, shop_stock_put_item
 from shop_client.api.till import till_order, till_place, till_withdraw
-from shop_client.api.trades import trades_page, trades_publish
+from shop_client.api.trades import trades_page, trades_publish, trades_publish_batch
 from shop_client.models import OrderInput, TillOrderBody, TillPlaceBody, TillWithdrawBody, TradeInput
 
 client = Client(sys.argv[1])
@@ -27,4 +28,15 @@ published = trades_publish.sync_detailed(client=client, body=TradeInput(market="
 assert published.status_code == 200, published
 oldest = trades_page.sync(client=client, key=["ETH/USD"]).datums[0].value
 assert oldest.cents == MOST, oldest
+
+batch = trades_publish_batch.sync(client=client, body=[TradeInput(market="BTC", cents=cents) for cents in "12"])
+assert [datum.position for datum in trades_page.sync(client=client, last=2).datums] == batch.positions, batch
+assert trades_page.sync(client=client, since="2001-01-01T00:00:00+01:00").datums[0].value.cents == MOST
+
+key = str(given.id)
+assert shop_stock_put_item.sync_detailed(key, client=client, body="1", if_none_match="*").status_code == 200
+etag = shop_stock_get_item.sync_detailed(key, client=client).headers["ETag"]
+statuses = [shop_stock_put_item.sync_detailed(key, client=client, body=MOST, if_match=etag).status_code for _ in range(2)]
+assert statuses == [200, 412], statuses
+assert (key, MOST) in [(item.key, item.value) for item in shop_stock_page.sync(client=client).items]
 print(json.dumps([order.to_dict(), oldest.to_dict()]))

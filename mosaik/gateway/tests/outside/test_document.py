@@ -28,7 +28,7 @@ class Document(Cluster):
         ]
         self.env["SCHEMATHESIS_HOOKS"] = str(HERE / "schemathesis_hooks.py")
         # These routes panic, take long or never end on purpose.
-        endless = "/(crash|nap|forever|events)$"
+        endless = "/(crash|nap|long_nap|fill|forever|events)$"
         options = ["--checks", ",".join(checks), "--exclude-path-regex", endless, "--max-examples", "25", "--seed", "1"]
         print(self.run_tool("schemathesis", "run", "shop.json", "--url", BASE, *options).splitlines()[-1])
 

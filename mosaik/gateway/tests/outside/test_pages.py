@@ -1,0 +1,71 @@
+"""A generated client pages through a large map while it changes. `ROWS` in the environment replaces the million."""
+
+import itertools
+import os
+import random
+import sys
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
+
+import httpx
+from cluster import Cluster
+
+ROWS = int(os.environ.get("ROWS", 1_000_000))
+STEP = 10_000
+PORTS = (8701, 8702)
+API = "http://127.0.0.1:8701/v1"
+
+
+class Pages(Cluster):
+    def test_pages_of_a_changing_map_miss_no_row_that_stayed(self) -> None:
+        self.node("a", founders=1)
+        for port in PORTS:
+            self.gateway(port)
+            self.until_ready(port)
+        for start in range(0, ROWS, STEP):
+            filled = self.http.post(f"{API}/services/desk/call/fill", json={"from": start, "to": min(start + STEP, ROWS)})
+            self.assertIs(filled.json(), True)
+        options = ["--meta", "none", "--output-path", "shop_client"]
+        self.run_tool("openapi-python-client", "generate", "--url", f"{API}/openapi.json", *options)
+        sys.path.insert(0, str(self.dir))
+        from shop_client import Client
+        from shop_client.api.shop import shop_stock_page
+        from shop_client.types import UNSET
+
+        seen = Counter()
+        stop = Event()
+        with ThreadPoolExecutor() as threads:
+            changes = threads.submit(keep_changing, stop)
+            try:
+                after = UNSET
+                # Each cursor goes to the other gateway.
+                for client in itertools.cycle([Client(f"http://127.0.0.1:{port}") for port in PORTS]):
+                    page = shop_stock_page.sync(client=client, limit=5000, after=after)
+                    seen.update(item.key for item in page.items)
+                    if not page.more:
+                        break
+                    after = page.next_
+            finally:
+                stop.set()
+
+        removed = changes.result()
+        self.assertGreater(len(removed), 0, "the map has not changed")
+        stayed = {str(number) for number in range(ROWS)} - removed
+        self.assertEqual(len(stayed - seen.keys()), 0, "rows are missing")
+        self.assertEqual(max(seen.values()), 1, "a row is repeated")
+        print(len(seen), "rows,", len(removed), "removed meanwhile")
+
+
+def keep_changing(stop: Event) -> set[str]:
+    """Removes, adds and overwrites rows. Returns the keys that it has removed."""
+    removed = set()
+    choices = random.Random(1)
+    with httpx.Client(timeout=60, base_url=f"{API}/stores/shop/stock/items/") as client:
+        while not stop.is_set():
+            key = str(choices.randrange(ROWS))
+            removed.add(key)
+            client.delete(key).raise_for_status()
+            client.put(f"new-{key}", json=1).raise_for_status()
+            client.put(str(choices.randrange(ROWS)), json=2).raise_for_status()
+    return removed
