@@ -27,7 +27,7 @@ class Book(Cluster):
         for name in "abc":
             env = {"MOSAIK_TAGS": "storage", "MOSAIK_NAME": name, "MOSAIK_DATA_DIR": name}
             self.start(PROGRAMS / "examples/tutorial_release", "serve", env=env)
-        self.start(PROGRAMS / "mosaik-gateway", *command("mosaik-gateway"))
+        gateway = self.start(PROGRAMS / "mosaik-gateway", *command("mosaik-gateway"))
         until("the theatre", lambda: self.http.get("http://localhost:8700/v1/openapi.json").is_success)
 
         shutil.copy(BOOK / "seats.html", self.dir / "index.html")
@@ -42,3 +42,12 @@ class Book(Cluster):
         program = self.start(sys.executable, "-u", "-c", listings("python")[0], stdout=subprocess.PIPE, text=True)
         self.assertEqual([program.stdout.readline().strip() for _ in range(3)], ["True", "erin", "fay"])
         until("two sales", lambda: evaluate("left.textContent") == '"8"')
+
+        # The script continues at a new gateway, and repeats no buyer.
+        gateway.terminate()
+        gateway.wait()
+        self.start(PROGRAMS / "mosaik-gateway", *command("mosaik-gateway"))
+        until("the theatre", lambda: self.http.get("http://localhost:8700/v1/openapi.json").is_success)
+        sale = {"sale": {"buyer": "gus", "seats": 1}}
+        self.http.post("http://localhost:8700/v1/groups/tuesday/call/sell", json=sale).raise_for_status()
+        self.assertEqual(next(line for line in program.stdout if not line.startswith("reconnecting")), "gus\n")
