@@ -106,7 +106,7 @@ fn each_client_gets_the_history_and_then_shares_a_subscription() {
         clients.push(later);
     }
     let subscriptions = || gateway.post("services/desk/call/price_subscriptions", "");
-    Wait::DEFAULT.block_until(&|| subscriptions().ok() == 1);
+    Wait::DEFAULT.block_until(&|| subscriptions().ok() == "1");
     let live = quote("ETH", "live");
     for client in &mut clients {
         assert_eq!(client.data(), live);
