@@ -149,9 +149,13 @@ class Clients(Cluster):
             "stores/shop/stock/events": (b"listed", b'"figs"'),
             "groups/till/events": (b"start", b'["5"]'),
             "topics/trades/events": (b"start", b'"ETH"'),
+            "topics/prices/events": (b'"history"', b'"live"'),
         }
+        quote = f"{API}/services/desk/call/quote"
+        self.http.post(quote, json={"symbol": "ETH", "note": "history"}).raise_for_status()
         clients = [(self.subscribe(path, first), last) for path, (first, last) in kinds.items() for _ in range(1000)]
         self.http.put(f"{API}/stores/shop/stock/items/figs", json=1).raise_for_status()
+        self.http.post(quote, json={"symbol": "ETH", "note": "live"}).raise_for_status()
         self.http.post(f"{API}/groups/till/call/deposit", json={"request": "a", "cents": 5}).raise_for_status()
         self.http.post(f"{API}/topics/trades", json={"market": "ETH", "cents": 1}).raise_for_status()
         for client, last in clients:

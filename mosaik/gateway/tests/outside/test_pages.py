@@ -33,6 +33,7 @@ class Pages(Cluster):
         from shop_client.api.shop import shop_stock_page
         from shop_client.types import UNSET
 
+        clients = [self.enterContext(Client(f"http://127.0.0.1:{port}")) for port in PORTS]
         seen = Counter()
         stop = Event()
         with ThreadPoolExecutor() as threads:
@@ -40,7 +41,7 @@ class Pages(Cluster):
             try:
                 after = UNSET
                 # Each cursor goes to the other gateway.
-                for client in itertools.cycle([Client(f"http://127.0.0.1:{port}") for port in PORTS]):
+                for client in itertools.cycle(clients):
                     page = shop_stock_page.sync(client=client, limit=5000, after=after)
                     seen.update(item.key for item in page.items)
                     if not page.more:
