@@ -1,4 +1,4 @@
-"""A generated client pages through a large map while it changes. `ROWS` in the environment replaces the million."""
+"""The pages of a large map that changes, and of a topic that has dropped messages. The variable `ROWS` sets the map's size."""
 
 import itertools
 import os
@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
 import httpx
-from cluster import Cluster
+from cluster import Cluster, until
+from httpx_sse import connect_sse
 
 ROWS = int(os.environ.get("ROWS", 1_000_000))
 STEP = 10_000
@@ -56,6 +57,25 @@ class Pages(Cluster):
         self.assertEqual(len(stayed - seen.keys()), 0, "rows are missing")
         self.assertEqual(max(seen.values()), 1, "a row is repeated")
         print(len(seen), "rows,", len(removed), "removed meanwhile")
+
+    def test_dropped_messages_are_a_gap_since_a_time_but_not_among_the_last(self) -> None:
+        self.node("a", founders=1)
+        self.gateway(8701)
+        self.until_ready(8701)
+        trades = f"{API}/topics/trades"
+        self.http.post(trades, json={"market": "ETH", "cents": 1}).raise_for_status()
+        self.mosaik("topic", "limits", "trades", "--retain", "1s", "--yes")
+        until("the drop", lambda: not self.http.get(trades).json()["datums"])
+        self.mosaik("topic", "limits", "trades", "--retain", "1h")
+        self.http.post(trades, json={"market": "ETH", "cents": 2}).raise_for_status()
+
+        for start, has_gap in [({"since": 1}, True), ({"last": 5}, False)]:
+            page = self.http.get(trades, params=start).json()
+            self.assertEqual((page["gap"], [datum["value"]["cents"] for datum in page["datums"]]), (has_gap, ["2"]))
+            expected = ["start", "gap", "message"] if has_gap else ["start", "message"]
+            with connect_sse(self.http, "GET", f"{trades}/events", params=start) as source:
+                names = (event.event for event in source.iter_sse() if event.data)
+                self.assertEqual(list(itertools.islice(names, len(expected))), expected)
 
 
 def keep_changing(stop: Event) -> set[str]:
