@@ -99,9 +99,11 @@ fn json_leaf(bytes: &[u8]) -> Option<()> {
     let text = str::from_utf8(bytes).ok()?;
     drop(leaf::read::<Old>(text));
     drop(leaf::read::<serde_json::Value>(text));
-    let node = Node::parse(text).ok()?;
-    let sorted = node.sorted().ok()?;
-    assert_eq!(Node::parse(&sorted).unwrap().to_value(), node.to_value());
+    drop(leaf::read_datum::<Old>(&encode(&text)));
+    let printed = |text: &str| Schema::json(None).to_json(&encode(&text)).unwrap();
+    let value = printed(text);
+    let sorted = Node::parse(text).ok()?.sorted().ok()?;
+    assert_eq!(printed(&sorted), value);
     Some(())
 }
 

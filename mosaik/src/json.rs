@@ -1,8 +1,10 @@
 //! Carries types that need a self-describing format, as JSON inside postcard.
 //!
 //! Examples are `serde_json::Value`, and types with the serde attributes `flatten`, `tag` or `untagged`. A message,
-//! request or answer with such a part travels as JSON by itself. Mark the part, and the rest of the type keeps its
-//! speed and its schema. Groups and stores need the wrapper [`Json`]. Streams, durable topics and services also take
+//! request or answer with such a part travels as JSON by itself, and peers still compare its other fields. Mark the
+//! part, and the rest of the type keeps the speed of postcard.
+//!
+//! Groups and stores need the wrapper [`Json`]. Streams, durable topics and services also take
 //! `#[serde(with = "mosaik::json")]`.
 //!
 //! ```

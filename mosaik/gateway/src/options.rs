@@ -63,6 +63,9 @@ pub(crate) struct Options {
     /// Append one line of JSON for each request to this file, which may be /dev/stdout
     #[arg(long, value_name = "FILE")]
     pub(crate) access_log: Option<PathBuf>,
+    /// Return integers of 64 bits or more as strings also in types that travel as JSON, where they are otherwise numbers
+    #[arg(long)]
+    pub(crate) quote_wide_integers: bool,
     /// Print the OpenAPI document, and exit
     #[arg(long)]
     pub(crate) openapi: bool,

@@ -7,11 +7,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mosaik::{
-    dynamic::{Error, ErrorKind},
+    dynamic::{Error, ErrorKind, JsonText},
     services::Outcome,
 };
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::memory::charged;
 
@@ -24,7 +24,7 @@ pub(crate) struct Problem {
     outcome: Outcome,
     pub(crate) detail: String,
     /// The method's own `Err`.
-    error: Option<Box<Value>>,
+    error: Option<JsonText>,
 }
 
 /// The cause of a [`Problem`]. Clients decide on these names.
@@ -82,9 +82,9 @@ impl Code {
 }
 
 impl Problem {
-    pub(crate) fn of_method(error: Value) -> Self {
+    pub(crate) fn of_method(error: JsonText) -> Self {
         Self {
-            error: Some(Box::new(error)),
+            error: Some(error),
             ..Code::MethodError
                 .because("the method has returned an error")
                 .with_outcome(Outcome::Ran)
@@ -119,19 +119,26 @@ impl Problem {
         }
     }
 
-    pub(crate) fn to_json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> JsonText {
         let status = self.code.status();
-        let mut body = json!({
-            "title": status.canonical_reason(),
-            "status": status.as_u16(),
-            "code": self.code,
-            "detail": self.detail,
-            "outcome": self.outcome_name(),
-        });
-        if let Some(error) = &self.error {
-            body["error"] = Value::clone(error);
-        }
-        body
+        let outcome = match self.outcome {
+            Outcome::DidNotRun => "did_not_run",
+            Outcome::MayHaveRun => "unknown",
+            Outcome::Ran => "ran",
+        };
+        let members = [
+            ("code", Some(json!(self.code).into())),
+            ("detail", Some(json!(self.detail).into())),
+            ("error", self.error.clone()),
+            ("outcome", Some(json!(outcome).into())),
+            ("status", Some(json!(status.as_u16()).into())),
+            ("title", Some(json!(status.canonical_reason()).into())),
+        ];
+        JsonText::object(
+            members
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value?))),
+        )
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reads the parts of a request, and writes a JSON answer.
 
-use std::time::Duration;
+use std::{fmt::Display, time::Duration};
 
 use axum::{
     body::Body,
@@ -10,9 +10,11 @@ use axum::{
 };
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
-use mosaik::{dynamic::Answer, services::Outcome};
+use mosaik::{
+    dynamic::{JsonText, TextAnswer},
+    services::Outcome,
+};
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_json::Value;
 
 use crate::{
     memory::{self, Charge, MAX_BUFFERS, charged},
@@ -262,20 +264,20 @@ pub(crate) fn check_memory() -> Result<(), Problem> {
 }
 
 /// Answers with a method's value, or with its `Err`.
-pub(crate) fn answer(answer: Answer) -> Handled {
+pub(crate) fn answer(answer: TextAnswer) -> Handled {
     json(&answer.into_result().map_err(method_error)?)
 }
 
 /// The problem for a method's own `Err`.
-pub(crate) fn method_error(error: Value) -> Problem {
+pub(crate) fn method_error(error: JsonText) -> Problem {
     match limited(&error) {
         Ok(_) => Problem::of_method(error),
         Err(too_large) => too_large,
     }
 }
 
-/// Answers a request that has run.
-pub(crate) fn json(value: &Value) -> Handled {
+/// Answers a request that has run. `value` displays as JSON.
+pub(crate) fn json(value: &impl Display) -> Handled {
     Ok(json_text(limited(value)?))
 }
 
@@ -284,7 +286,7 @@ pub(crate) fn json_text(text: String) -> Response {
 }
 
 /// The text of a value that has been returned or emitted.
-pub(crate) fn limited(value: &Value) -> Result<String, Problem> {
+pub(crate) fn limited(value: &impl Display) -> Result<String, Problem> {
     let text = value.to_string();
     if text.len() > MAX_ANSWER {
         let why = format!(

@@ -210,6 +210,20 @@ struct Kinds {
     count: u32,
 }
 
+/// Travels as JSON, because of its `details`.
+#[derive(Serialize, Deserialize)]
+struct Fill {
+    id: u64,
+    day: NaiveDate,
+    details: serde_json::Value,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Bar {
+    t: u32,
+    px: u32,
+}
+
 struct Desk {
     shop: ShopWriter,
     prices: Producer<Price>,
@@ -235,6 +249,23 @@ impl Desk {
     #[call]
     fn try_value(&self, value: serde_json::Value) -> Result<serde_json::Value, String> {
         value.get("inner").cloned().ok_or("no inner value".into())
+    }
+
+    #[call]
+    fn settle(&self, fill: Fill) -> Fill {
+        fill
+    }
+
+    #[call]
+    fn asks(&self) -> (f32, BTreeMap<u32, u32>) {
+        (0.1, [(99, 1), (100, 2)].into())
+    }
+
+    /// Returns 15 MB of JSON for one symbol, which no generated request hits.
+    #[call(timeout = "60s")]
+    fn bars(&self, symbol: String) -> Vec<Bar> {
+        let count = if symbol == "all of them" { 600_000 } else { 1 };
+        (0..count).map(|t| Bar { t, px: 312_554 }).collect()
     }
 
     #[call]

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     collections::outline::Outline,
     compact::{Order as _, VecMap},
-    declare::{Described, Description},
+    declare::{Described, Description, Place},
     dynamic::{methods_of, servers_of},
     groups::{GroupReport, Upgrade, UpgradeError, layer::Level},
     id::{
@@ -26,6 +26,7 @@ use crate::{
     keyed::KeyPhase,
     network::{Network, ProgramSchemas},
     schema::Schema,
+    services::DynamicMethod,
     topics::{backup::is_topic, operator::Operator},
 };
 
@@ -162,7 +163,7 @@ async fn of_durable_topic(network: &Network, name: &str) -> Option<String> {
         None => format!("// durable topic `{name}`"),
     }];
     match description.datum() {
-        Some(datum) => lines.push(one_line(&datum)),
+        Some(datum) => lines.push(one_line(&datum.outlined())),
         None => match Operator::new(network.groups()).get(name).await {
             Ok(topic) => lines.extend(
                 topic
@@ -190,21 +191,33 @@ async fn of_service(network: &Network, name: &str) -> anyhow::Result<Vec<String>
         "// service `{name}`, as {} serves it",
         server.short()
     ));
+    let has_json = |served: &DynamicMethod| served.takes.is_json() || served.returns.is_json();
+    let description = match methods.iter().any(has_json) {
+        true => {
+            network
+                .description_for_output(Some(server), Described::Service, name)
+                .await
+        }
+        false => Description::default(),
+    };
     let methods = methods.iter().map(|served| {
         let kind = if served.signature.is_stream {
             "streaming method"
         } else {
             "method"
         };
-        method(kind, &served.signature.name, &served.takes, &served.returns)
+        let name = &served.signature.name;
+        let takes = description.apply(&Place::Takes(name.clone()), &served.takes);
+        let returns = description.apply(&Place::Returns(name.clone()), &served.returns);
+        method(kind, name, &takes, &returns)
     });
     Ok(std::iter::once(head).chain(methods).collect())
 }
 
 fn method(kind: &str, name: &str, takes: &Schema, returns: &Schema) -> String {
     let name = printable(name);
-    let takes = one_line(takes);
-    let returns = one_line(returns);
+    let takes = one_line(&takes.outlined());
+    let returns = one_line(&returns.outlined());
     format!(
         "// what the {kind} `{name}` takes\n{takes}\n\n// what the {kind} `{name}` returns\n{returns}"
     )
@@ -226,9 +239,18 @@ async fn of_topic(network: &Network, name: &str) -> Vec<String> {
         let peer = entry.peer().short().to_string();
         match network.streams().describe(entry.peer(), name).await {
             Ok(described) => {
-                let types = described
-                    .schema
-                    .map_or("// no schema".into(), |schema| schema.to_string());
+                let types = match described.schema {
+                    Some(schema) if schema.is_json() => {
+                        let asked = network.description_for_output(
+                            Some(entry.peer()),
+                            Described::Topic,
+                            name,
+                        );
+                        asked.await.apply(&Place::Datum, &schema).outlined()
+                    }
+                    Some(schema) => schema.to_string(),
+                    None => "// no schema".into(),
+                };
                 versions.entry(types).or_default().push(peer);
             }
             Err(error) => note(format_args!("{peer}: {error}")),

@@ -223,7 +223,7 @@ impl Printer {
             };
         }
         match format.to_json(datum) {
-            Ok(value) => self.out.line(value.to_string().as_bytes()).map(Ok),
+            Ok(value) => self.out.line(value.as_str().as_bytes()).map(Ok),
             Err(reason) => Ok(Err(reason)),
         }
     }

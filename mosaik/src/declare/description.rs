@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use super::topic::TopicOptions;
 use crate::{
     compact::VecMap,
-    schema::{Dialect, Dropped, Forms, FullSchema, Schema, Style, Transcoder},
+    schema::{
+        Dialect, Dropped, Forms, FullSchema, JsonText, Schema, Style, Transcoder, leaf::Outline,
+    },
     wire,
 };
 
@@ -27,7 +29,7 @@ pub(crate) enum Described {
 }
 
 /// The use of a type in a declaration. Each text is the name of a method.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Place {
     Datum,
@@ -56,8 +58,12 @@ pub(crate) struct Description {
     with_defaults: Option<Vec<u8>>,
     /// The methods of a service whose answer is a `Result` that travels as JSON.
     json_results: Vec<String>,
+    /// The encoded [`Outline`] of each type that travels as JSON.
+    outlines: Vec<(Place, Vec<u8>)>,
     #[serde(skip)]
     dialect: Dialect,
+    #[serde(skip)]
+    quotes_wide_integers: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -73,8 +79,19 @@ impl Description {
         Self { dialect, ..self }
     }
 
+    /// Chooses whether wide integers are strings even in a datum that travels as JSON.
+    pub(crate) fn quoting_wide_integers(self, quotes_wide_integers: bool) -> Self {
+        Self {
+            quotes_wide_integers,
+            ..self
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
-        self.forms.is_empty() && self.methods.is_empty() && self.datum.is_none()
+        self.forms.is_empty()
+            && self.methods.is_empty()
+            && self.datum.is_none()
+            && self.outlines.is_empty()
     }
 
     /// Returns an equal schema that converts JSON with this description. It may belong to another version of the type.
@@ -89,7 +106,11 @@ impl Description {
         let mut style = Style::new(forms, names, self.dialect);
         style.is_json_result =
             matches!(place, Place::Returns(method) if self.json_results.contains(method));
-        schema.with_style(style)
+        style.quotes_wide_integers = self.quotes_wide_integers;
+        let outline = self.outlines.iter().find(|(known, _)| known == place);
+        // Without a valid outline, the JSON passes unchanged, as it does with an older node.
+        let outline = outline.and_then(|(_, bytes)| Outline::decode(bytes).ok());
+        schema.with_style(style).with_outline(outline.map(Arc::new))
     }
 
     /// The declared type of a topic, unless the node has sent no valid schema.
@@ -140,11 +161,7 @@ impl Converter {
     }
 
     /// Returns `None` for a value that keeps its own type, such as one with a variant that the declared type lacks.
-    pub(crate) fn to_json(
-        &self,
-        conversion: &Transcoder,
-        bytes: &[u8],
-    ) -> Option<serde_json::Value> {
+    pub(crate) fn to_json(&self, conversion: &Transcoder, bytes: &[u8]) -> Option<JsonText> {
         let converted = conversion.convert(bytes, Dropped::Ignored).ok()?;
         self.described.to_large_json(&converted).ok()
     }
@@ -184,7 +201,12 @@ impl Draft {
     pub(crate) fn rejection(&self, value: &Unchecked) -> Result<Option<String>, String> {
         let found = self.types.iter().find(|(place, _)| *place == value.place);
         let (_, schema) = found.ok_or("it lacks the method")?;
-        schema.rejection(&value.written.schema, &value.bytes)
+        let arguments = match &value.place {
+            Place::Takes(method) => self.methods.get(method),
+            _ => None,
+        };
+        let names = arguments.map_or(&[][..], |arguments| &arguments.names);
+        schema.rejection(&value.written.schema, &value.bytes, names)
     }
 
     /// Traces each type again, which is too slow for an async task.
@@ -205,6 +227,9 @@ impl Draft {
             if kind == Described::TopicInput || place == Place::Event {
                 let full = schema.with_defaults();
                 description.with_defaults = full.and_then(|full| wire::encode(&full).ok());
+            }
+            if let Some(outline) = schema.outline() {
+                description.outlines.push((place.clone(), outline.encode()));
             }
             if let Some(mut forms) = schema.forms() {
                 if kind == Described::Topic {

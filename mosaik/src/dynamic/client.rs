@@ -22,6 +22,7 @@ pub struct Client {
     pub(super) key: Option<String>,
     pub(super) timeout: Duration,
     pub(super) dialect: Dialect,
+    quotes_wide_integers: bool,
 }
 
 impl Client {
@@ -32,6 +33,7 @@ impl Client {
             key: None,
             timeout: Options::default().command_timeout,
             dialect: Dialect::Plain,
+            quotes_wide_integers: false,
         }
     }
 
@@ -76,6 +78,25 @@ impl Client {
         self
     }
 
+    /// Whether a [portable](Self::portable) client returns integers of 64 bits or more as strings even in a type that travels
+    /// as [JSON](crate::json). Default: `false`, which leaves them numbers. Input may always use both forms.
+    ///
+    /// This needs nodes of version 0.1.5 or later. It doesn't reach into a part that describes itself, such as a
+    /// `serde_json::Value`, a [`Json`](crate::json::Json), or an enum with `tag` or `untagged`.
+    #[must_use]
+    pub fn quote_wide_integers(mut self, quotes: bool) -> Self {
+        self.quotes_wide_integers = quotes;
+        self
+    }
+
+    /// Makes a description convert JSON as this client's options say.
+    pub(super) fn adapt(&self, description: Description) -> Description {
+        let quotes = self.quotes_wide_integers && self.is_portable();
+        description
+            .in_dialect(self.dialect)
+            .quoting_wide_integers(quotes)
+    }
+
     pub(super) fn is_portable(&self) -> bool {
         self.dialect == Dialect::Portable
     }
@@ -95,7 +116,7 @@ impl Client {
             Some(description) if self.is_portable() && description.is_empty() => {
                 Err(self.why_undescribed(peer, kind, name))
             }
-            Some(description) => Ok(description.in_dialect(self.dialect)),
+            Some(description) => Ok(self.adapt(description)),
             None => Err(ErrorKind::Unavailable.because(format!(
                 "no node has described `{name}` in time: try again, or raise the timeout"
             ))),

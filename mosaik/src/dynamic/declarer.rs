@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{
     client::Client,
-    error::{Error, ErrorKind},
+    error::{Error, ErrorKind, REJECTED},
     value::{Batch, Input},
 };
 use crate::{
@@ -95,7 +95,26 @@ impl<'a> Declarer<'a> {
         Ok(description.apply(&self.place, schema))
     }
 
-    async fn check(&self, schema: &Schema, bytes: Bytes) -> Result<(), Error> {
+    /// Asks why a call with these arguments was rejected. The leader or the server has decoded them with postcard, which
+    /// keeps neither the field nor the reason. Returns `None` for other errors, and if no node can tell.
+    pub(super) async fn explain(
+        &self,
+        error: &Error,
+        takes: &Schema,
+        arguments: &[u8],
+    ) -> Option<Error> {
+        if error.kind() != ErrorKind::Rejected {
+            return None;
+        }
+        let asked = self
+            .rejection(takes, Bytes::copy_from_slice(arguments))
+            .await;
+        let why = asked.ok().flatten()?;
+        Some(ErrorKind::Rejected.because(format!("{REJECTED}: {why}")))
+    }
+
+    /// Why the declared type rejects a value. Fails if no node can tell.
+    async fn rejection(&self, schema: &Schema, bytes: Bytes) -> Result<Option<String>, String> {
         let value = Unchecked {
             place: self.place.clone(),
             written: FullSchema::bare(schema),
@@ -105,7 +124,11 @@ impl<'a> Declarer<'a> {
             network, timeout, ..
         } = self.client;
         let asked = network.rejection(self.peer, self.kind, self.name, &value, *timeout);
-        match Box::pin(asked).await {
+        Box::pin(asked).await
+    }
+
+    async fn check(&self, schema: &Schema, bytes: Bytes) -> Result<(), Error> {
+        match self.rejection(schema, bytes).await {
             Ok(None) => Ok(()),
             Ok(Some(why)) => Err(ErrorKind::Rejected.because(format!(
                 "the declared type rejects a value, so nothing was sent: {why}"

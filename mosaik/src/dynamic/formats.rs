@@ -15,7 +15,7 @@ use crate::{
     discovery::Catalog,
     id::{PeerId, TopicId},
     rt::{self, Tasks, watch},
-    schema::{Dialect, Fingerprint, Schema},
+    schema::{Dialect, Fingerprint, JsonText, Schema},
     wire,
 };
 
@@ -36,12 +36,14 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    pub(crate) fn to_json(&self, datum: &[u8]) -> Result<Value, String> {
+    pub(crate) fn to_json(&self, datum: &[u8]) -> Result<JsonText, String> {
         match self {
             Self::Text => wire::decode::<&str>(datum)
-                .map(Value::from)
+                .map(|text| Value::from(text).into())
                 .map_err(|error| error.to_string()),
-            Self::Schema(schema) => schema.to_json(datum).map_err(|error| error.to_string()),
+            Self::Schema(schema) => schema
+                .to_json_text(datum)
+                .map_err(|error| error.to_string()),
             Self::Unknown(reason) => Err(reason.clone()),
         }
     }
@@ -77,6 +79,8 @@ struct FormatCache {
     topic: String,
     /// The formats of `mosaik pub`, whose process may end before it can be asked.
     own: Vec<(Fingerprint, Arc<Format>)>,
+    /// The fingerprint of the types that travel as JSON.
+    json: Fingerprint,
     known: Mutex<VecMap<PeerId, ProducerFormat>>,
     changes: watch::Sender<()>,
 }
@@ -84,6 +88,8 @@ struct FormatCache {
 #[derive(Debug)]
 struct ProducerFormat {
     fingerprint: Option<Fingerprint>,
+    /// The run of the producer's node.
+    boot: u64,
     /// `None` while the request is in flight.
     format: Option<Arc<Format>>,
 }
@@ -101,6 +107,7 @@ impl Formats {
             topic: topic.to_owned(),
             // If tracing fails, the schema is requested from the producer instead.
             own: [text, bytes].into_iter().flatten().collect(),
+            json: Schema::json(None).fingerprint(),
             known: Mutex::default(),
             changes: watch::Sender::new(()),
         });
@@ -140,7 +147,7 @@ async fn follow(shared: Arc<FormatCache>, tasks: Tasks) {
                 continue;
             };
             let fingerprint = info.fingerprint.map(Fingerprint::from_bytes);
-            if shared.begin(entry.peer(), fingerprint) {
+            if shared.begin(entry.peer(), entry.boot(), fingerprint) {
                 tasks.spawn(ask(shared.clone(), entry.peer(), fingerprint));
             }
         }
@@ -167,8 +174,8 @@ async fn ask(shared: Arc<FormatCache>, peer: PeerId, fingerprint: Option<Fingerp
                     .client
                     .network
                     .description_for_output(Some(peer), Described::Topic, &shared.topic)
-                    .await
-                    .in_dialect(shared.client.dialect);
+                    .await;
+                let description = shared.client.adapt(description);
                 // The producer's own answer has numbers in place of the names of members with aliases.
                 let named = description.datum();
                 break Format::Schema(
@@ -187,16 +194,20 @@ async fn ask(shared: Arc<FormatCache>, peer: PeerId, fingerprint: Option<Fingerp
 
 impl FormatCache {
     /// Records a producer's fingerprint. Returns whether its schema must be requested.
-    fn begin(&self, peer: PeerId, fingerprint: Option<Fingerprint>) -> bool {
+    fn begin(&self, peer: PeerId, boot: u64, fingerprint: Option<Fingerprint>) -> bool {
+        // All types that travel as JSON have one fingerprint, but each has its own outline.
+        let has_own_outline = self.client.is_portable() && fingerprint == Some(self.json);
         let mut known = self.known();
-        let current = known.get(&peer);
+        let current = known
+            .get(&peer)
+            .filter(|current| !has_own_outline || current.boot == boot);
         if current.is_some_and(|current| current.fingerprint == fingerprint) {
             return false;
         }
         // Producers with the same fingerprint share a schema.
         let same = known
             .values()
-            .filter(|other| other.fingerprint == fingerprint);
+            .filter(|other| other.fingerprint == fingerprint && !has_own_outline);
         let readable = |format: &&Arc<Format>| !matches!(***format, Format::Unknown(_));
         let mut same = same.filter_map(|other| other.format.as_ref());
         let own = self.own.iter().find(|(own, _)| Some(*own) == fingerprint);
@@ -214,6 +225,7 @@ impl FormatCache {
             peer,
             ProducerFormat {
                 fingerprint,
+                boot,
                 format,
             },
         );

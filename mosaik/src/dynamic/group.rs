@@ -11,7 +11,7 @@ use super::{
     error::{Error, ErrorKind, REJECTED, listed},
     hosts::{Hosts, Subject},
     types::Type,
-    value::{Answer, Input, Signature},
+    value::{Answer, Input, Signature, TextAnswer},
 };
 use crate::{
     collections::outline::Outline,
@@ -165,7 +165,7 @@ impl Group {
     /// # Errors
     /// Fails if the method is no query, the arguments do not fit, or the group does not answer.
     pub async fn query(&self, method: &str, arguments: &[Input]) -> Result<Answer, Error> {
-        self.call(method, arguments, false).await
+        Ok(self.call(method, arguments, false).await?.into())
     }
 
     /// Like [`query`](Self::query). If the group has an [event type](Self::event_type), also returns the cursor of the state that
@@ -178,15 +178,28 @@ impl Group {
         method: &str,
         arguments: &[Input],
     ) -> Result<(Answer, Option<Cursor>), Error> {
+        let (answer, cursor) = self.query_text(method, arguments).await?;
+        Ok((answer.into(), cursor))
+    }
+
+    /// Like [`query_with_cursor`](Self::query_with_cursor), and returns the answer as text.
+    ///
+    /// # Errors
+    /// Fails as a query does.
+    pub async fn query_text(
+        &self,
+        method: &str,
+        arguments: &[Input],
+    ) -> Result<(TextAnswer, Option<Cursor>), Error> {
         if !self.description.has_events() {
-            return Ok((self.query(method, arguments).await?, None));
+            return Ok((self.call(method, arguments, false).await?, None));
         }
         let (method, arguments) = self.encode(method, arguments, false).await?;
         let asked = self.typed()?.query_with_cursor(method.number, &arguments);
-        let (result, cursor) = asked
-            .await
-            .map_err(|error| Error::of_method(error, false))?;
-        Ok((Answer::decode(method.returns, &result)?, cursor))
+        match asked.await {
+            Ok((result, cursor)) => Ok((TextAnswer::decode(method.returns, &result)?, cursor)),
+            Err(error) => Err(self.failure(method, &arguments, error).await),
+        }
     }
 
     /// Applies a command once, with arguments as for a [`query`](Self::query).
@@ -194,18 +207,30 @@ impl Group {
     /// # Errors
     /// Fails as a query does. Check [`Error::outcome`] before a repetition.
     pub async fn command(&self, method: &str, arguments: &[Input]) -> Result<Answer, Error> {
+        Ok(self.command_text(method, arguments).await?.into())
+    }
+
+    /// Like [`command`](Self::command), and returns the answer as text.
+    ///
+    /// # Errors
+    /// Fails as a command does.
+    pub async fn command_text(
+        &self,
+        method: &str,
+        arguments: &[Input],
+    ) -> Result<TextAnswer, Error> {
         self.call(method, arguments, true).await
     }
 
-    async fn call(
+    pub(crate) async fn call(
         &self,
         name: &str,
         arguments: &[Input],
         is_command: bool,
-    ) -> Result<Answer, Error> {
+    ) -> Result<TextAnswer, Error> {
         let (method, arguments) = self.encode(name, arguments, is_command).await?;
         let result = self.send(method, &arguments).await?;
-        Answer::decode(method.returns, &result)
+        TextAnswer::decode(method.returns, &result)
     }
 
     async fn encode(
@@ -257,15 +282,25 @@ impl Group {
             true => Box::pin(typed.command(method.number, arguments)).await,
             false => Box::pin(typed.query(method.number, arguments)).await,
         };
-        result.map_err(|error| match error {
-            GroupError::Refused(Refusal::Machine) if self.schema.is_store() => {
+        match result {
+            Ok(result) => Ok(result),
+            Err(error) => Err(self.failure(method, arguments, error).await),
+        }
+    }
+
+    async fn failure(&self, method: Method<'_>, arguments: &[u8], error: GroupError) -> Error {
+        let error = Error::of_method(error, method.is_command);
+        let declarer = self.declarer(method.name);
+        match Box::pin(declarer.explain(&error, method.takes, arguments)).await {
+            Some(explained) => explained,
+            None if error.kind() == ErrorKind::Rejected && self.schema.is_store() => {
                 let show = suggest("group show {}", &[&self.name]);
                 ErrorKind::Rejected.because(format!(
                     "{REJECTED}; a new collection rejects all writes until the switch, see {show}"
                 ))
             }
-            error => Error::of_method(error, method.is_command),
-        })
+            None => error,
+        }
     }
 
     pub(super) fn find(&self, wanted: &str) -> Result<Method<'_>, Error> {

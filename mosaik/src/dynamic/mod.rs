@@ -22,9 +22,15 @@
 //! # }
 //! ```
 //!
+//! # Values or text
+//! Most methods return a `serde_json::Value`. Those whose names end with `_text` return the same JSON as [`JsonText`], which
+//! keeps the order of a map's entries and takes far less memory. Prefer them if you only print values or pass them on. The pages and
+//! the versioned values of a store come only as text.
+//!
 //! # What is checked
 //! JSON that does not fit the schema is not sent. A type may reject more values than its schema does, so a node
 //! with that type decodes each value before it takes effect. That node is the leader, the server, a storing node or a consumer.
+//! If it rejects the value, the error names the field and the type's own reason.
 //! A [`Json`](crate::json::Json) accepts any JSON, and reports a misfit when it is read.
 //!
 //! Each [`Error`] has a [kind](ErrorKind), and says whether the operation [may have run](Error::outcome).
@@ -58,11 +64,11 @@ pub use reading::Reading;
 pub use service::{Answers, Method};
 pub use store::{Collection, Store};
 pub use types::{JsonSchemas, Type};
-pub use value::{Answer, Input};
+pub use value::{Answer, Input, TextAnswer};
 pub use version::Version;
 pub use volatile::{Publisher, Subscriber, VolatileTopic};
 
-pub use crate::collections::outline::Kind as CollectionKind;
+pub use crate::{collections::outline::Kind as CollectionKind, schema::JsonText};
 
 #[cfg(feature = "cli")]
 pub(crate) use {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use data_encoding::BASE64URL_NOPAD;
-use serde_json::Value;
 
 use super::{
     error::{Error, ErrorKind},
@@ -15,6 +14,7 @@ use super::{
 use crate::{
     collections::paging::{PAGE, PageError, Range, Request, Response, Wanted},
     groups::GroupError,
+    schema::JsonText,
     wire::{self, Protocol},
 };
 
@@ -51,7 +51,7 @@ impl Default for PageOptions {
 #[non_exhaustive]
 pub struct Page {
     /// The items, in the form that [`Store::read`] gives them.
-    pub items: Vec<Value>,
+    pub items: Vec<JsonText>,
     /// The cursor for [`PageOptions::after`], or `None` on the last page. It needs no escaping in a URL.
     pub next: Option<String>,
 }
@@ -104,7 +104,7 @@ impl Store {
         &self,
         field: Option<&str>,
         key: Option<&Input>,
-    ) -> Result<Option<(Value, Version)>, Error> {
+    ) -> Result<Option<(JsonText, Version)>, Error> {
         let wanted = |shape: &Shape| {
             shape.check_versioned(key)?;
             let key = key.map(|key| shape.key(key, false)).transpose()?;

@@ -16,6 +16,7 @@ use crate::{
         reading::{Opening, Request, Response},
     },
     rt,
+    schema::JsonText,
 };
 
 /// The pause after a page without changes, or after a failed request.
@@ -80,6 +81,15 @@ impl Reading {
     /// Fails if the field or the item does not exist, or if a read loses its member halfway.
     /// After [`ErrorKind::Unavailable`], a further call continues a watch.
     pub async fn page(&mut self) -> Result<Option<Vec<Value>>, Error> {
+        let page = self.page_text().await?;
+        Ok(page.map(|lines| lines.iter().map(JsonText::to_value).collect()))
+    }
+
+    /// Like [`page`](Self::page), and returns the lines as text.
+    ///
+    /// # Errors
+    /// See [`page`](Self::page).
+    pub async fn page_text(&mut self) -> Result<Option<Vec<JsonText>>, Error> {
         if self.has_ended {
             return Ok(None);
         }
@@ -157,7 +167,7 @@ impl Open {
         row: &Row,
         key: Option<&Input>,
         watches: bool,
-    ) -> Result<Option<Value>, Error> {
+    ) -> Result<Option<JsonText>, Error> {
         let value = match row.verb {
             _ if watches => Some(self.shape.change(row)?),
             Verb::Set => Some(self.shape.item(row, key.is_some())?),

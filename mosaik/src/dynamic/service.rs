@@ -11,7 +11,7 @@ use super::{
     error::{Error, ErrorKind, listed},
     hosts::{Hosts, Subject},
     types::Type,
-    value::{Answer, Input, Signature},
+    value::{Answer, Input, Signature, TextAnswer},
 };
 use crate::{
     declare::{Described, Description, Place},
@@ -125,7 +125,11 @@ impl Method {
 
     /// The arguments, as one object.
     pub fn takes(&self) -> Type {
-        Type::of_request(&self.fetched.takes, self.is_list())
+        let takes = &self.fetched.takes;
+        let is_json_list = takes
+            .outline()
+            .is_some_and(|outline| outline.name() == Some(self.name()));
+        Type::of_request(takes, self.is_list() || is_json_list)
     }
 
     /// The answer, or each item of the stream.
@@ -164,8 +168,8 @@ impl Method {
     /// Returns an object with the types that the method `takes` and `returns`, and the formats of the service's `declaration`.
     pub fn describe(&self) -> Value {
         json!({
-            "takes": self.fetched.takes.to_string(),
-            "returns": self.fetched.returns.to_string(),
+            "takes": self.fetched.takes.outlined(),
+            "returns": self.fetched.returns.outlined(),
             "declaration": self.description.to_json(),
         })
     }
@@ -209,11 +213,17 @@ impl Method {
         };
         let trace = TraceContext::parse(traceparent, tracestate);
         let timeout = self.client.timeout;
-        let called = Box::pin(self.fetched.call(request, metadata, trace, timeout)).await;
-        Ok(Answers {
-            encoded: called.map_err(Error::of_call)?,
-            schema: returns.clone(),
-        })
+        let called = Box::pin(self.fetched.call(request.clone(), metadata, trace, timeout)).await;
+        match called.map_err(Error::of_call) {
+            Ok(encoded) => Ok(Answers {
+                encoded,
+                schema: returns.clone(),
+            }),
+            Err(error) => {
+                let explained = Box::pin(declarer.explain(&error, takes, &request)).await;
+                Err(explained.unwrap_or(error))
+            }
+        }
     }
 
     /// The attribute puts the arguments into a struct with the name of the method.
@@ -228,9 +238,17 @@ impl Answers {
     /// # Errors
     /// Fails if the stream breaks, or the answer cannot be converted.
     pub async fn recv(&mut self) -> Result<Option<Answer>, Error> {
+        Ok(self.recv_text().await?.map(Answer::from))
+    }
+
+    /// Like [`recv`](Self::recv), and returns the answer as text.
+    ///
+    /// # Errors
+    /// See [`recv`](Self::recv).
+    pub async fn recv_text(&mut self) -> Result<Option<TextAnswer>, Error> {
         let answer = self.encoded.next().await.map_err(Error::of_call)?;
         answer
-            .map(|bytes| Answer::decode(&self.schema, &bytes))
+            .map(|bytes| TextAnswer::decode(&self.schema, &bytes))
             .transpose()
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::{
     error::{Error, ErrorKind},
@@ -14,9 +14,10 @@ use crate::{
         Row, Verb,
         outline::{Kind, Outline},
     },
+    compact::VecMap,
     groups::GroupSchema,
     id::PeerId,
-    schema::{Dialect, Schema, Style},
+    schema::{Dialect, JsonText, Schema, Style},
     wire,
 };
 
@@ -96,66 +97,68 @@ impl Shape {
     }
 
     /// The line for an item. If the caller has given the key, the line leaves it out.
-    pub(super) fn item(&self, row: &Row, is_keyed: bool) -> Result<Value, Error> {
+    pub(super) fn item(&self, row: &Row, is_keyed: bool) -> Result<JsonText, Error> {
         let mut parts = self.parts(row)?;
         let only = match self.kind {
-            Kind::Set if is_keyed => return Ok(true.into()),
+            Kind::Set if is_keyed => return Ok(json!(true).into()),
             Kind::Set => "key",
             Kind::Map | Kind::SortedMap if is_keyed => "value",
-            Kind::Map | Kind::SortedMap | Kind::PriorityQueue => return Ok(parts.into()),
+            Kind::Map | Kind::SortedMap | Kind::PriorityQueue => {
+                return Ok(JsonText::object(parts));
+            }
             Kind::Vec | Kind::Cell | Kind::Once | Kind::Counter | Kind::Lock => "value",
         };
-        Ok(parts.remove(only).unwrap_or_default())
+        Ok(parts.remove(only).unwrap_or_else(|| Value::Null.into()))
     }
 
     /// The line for a reading without items.
-    pub(super) fn absent(&self, key: Option<&Input>) -> Result<Option<Value>, Error> {
+    pub(super) fn absent(&self, key: Option<&Input>) -> Result<Option<JsonText>, Error> {
         match (self.kind, key) {
-            (Kind::Set, Some(_)) => Ok(Some(false.into())),
+            (Kind::Set, Some(_)) => Ok(Some(json!(false).into())),
             (_, Some(key)) => {
                 Err(ErrorKind::NotFound
                     .because(format!("the collection has no item `{}`", key.text)))
             }
-            (Kind::Cell | Kind::Once | Kind::Lock, None) => Ok(Some(Value::Null)),
+            (Kind::Cell | Kind::Once | Kind::Lock, None) => Ok(Some(Value::Null.into())),
             (_, None) => Ok(None),
         }
     }
 
-    pub(super) fn change(&self, row: &Row) -> Result<Value, Error> {
+    pub(super) fn change(&self, row: &Row) -> Result<JsonText, Error> {
         let mut parts = self.parts(row)?;
         let verb = format!("{:?}", row.verb).to_lowercase();
-        parts.insert("change".into(), verb.into());
-        Ok(parts.into())
+        parts.insert("change", json!(verb).into());
+        Ok(JsonText::object(parts))
     }
 
-    fn parts(&self, row: &Row) -> Result<Map<String, Value>, Error> {
-        let mut parts = Map::new();
+    fn parts(&self, row: &Row) -> Result<VecMap<&'static str, JsonText>, Error> {
+        let mut parts = VecMap::new();
         if matches!(row.verb, Verb::Reset | Verb::Listed | Verb::Cleared) {
             return Ok(parts);
         }
         let index = |bytes| {
             wire::decode::<u64>(bytes)
-                .map(Value::from)
+                .map(|index| JsonText::from(json!(index)))
                 .map_err(Error::unreadable)
         };
         if let Some(key) = &self.outline.key {
-            parts.insert("key".into(), decode(key, &row.key)?);
+            parts.insert("key", decode(key, &row.key)?);
         } else if self.kind == Kind::Vec {
-            parts.insert("index".into(), index(&row.key)?);
+            parts.insert("index", index(&row.key)?);
         }
         if row.verb == Verb::Swapped {
-            parts.insert("with".into(), index(&row.value)?);
+            parts.insert("with", index(&row.value)?);
         }
         if matches!(row.verb, Verb::Set | Verb::Inserted) {
-            parts.extend(self.value(&row.value)?.map(|value| ("value".into(), value)));
+            parts.extend(self.value(&row.value)?.map(|value| ("value", value)));
             if let Some(priority) = &self.outline.priority {
-                parts.insert("priority".into(), decode(priority, &row.priority)?);
+                parts.insert("priority", decode(priority, &row.priority)?);
             }
         }
         Ok(parts)
     }
 
-    fn value(&self, bytes: &[u8]) -> Result<Option<Value>, Error> {
+    fn value(&self, bytes: &[u8]) -> Result<Option<JsonText>, Error> {
         Ok(match (&self.outline.value, self.kind) {
             (Some(schema), _) => Some(decode(schema, bytes)?),
             (None, Kind::Counter) => Some(decode(self.part(Part::Value)?.0, bytes)?),
@@ -166,13 +169,13 @@ impl Shape {
                     true => json!(token.to_string()),
                     false => json!(token),
                 };
-                Some(json!({ "holder": holder.to_string(), "token": token }))
+                Some(json!({ "holder": holder.to_string(), "token": token }).into())
             }
             (None, _) => None,
         })
     }
 }
 
-fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, Error> {
+fn decode(schema: &Schema, bytes: &[u8]) -> Result<JsonText, Error> {
     schema.to_large_json(bytes).map_err(Error::unreadable)
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::error::{Error, ErrorKind};
 use crate::{
     declare::{Description, EncodedDatum, Verdict},
-    schema::{Schema, SchemaError},
+    schema::{JsonText, Schema, SchemaError},
     services::Outcome,
 };
 
@@ -108,6 +108,31 @@ impl Answer {
             _ => Ok(self.value),
         }
     }
+}
+
+/// An [`Answer`] whose value is still text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TextAnswer {
+    /// A `Result` appears as `{"Ok":…}` or `{"Err":…}`.
+    pub value: JsonText,
+    /// Whether the method returns a `Result`, and has returned `Err`.
+    pub is_err: bool,
+    is_ok: bool,
+}
+
+impl TextAnswer {
+    /// Returns the contents of `Ok` or `Err`. The answer of a method without a `Result` counts as `Ok`.
+    ///
+    /// # Errors
+    /// The method's own `Err`.
+    pub fn into_result(self) -> Result<JsonText, JsonText> {
+        match (self.is_ok, self.is_err) {
+            (true, _) if let Some(value) = self.value.get("Ok") => Ok(value),
+            (_, true) if let Some(error) = self.value.get("Err") => Err(error),
+            _ => Ok(self.value),
+        }
+    }
 
     pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Self, Error> {
         let value = schema.to_large_json(bytes).map_err(|error| {
@@ -116,15 +141,22 @@ impl Answer {
                 .with_outcome(Outcome::Ran)
         })?;
         // A schema does not see inside JSON, where only the form reveals a `Result`.
-        let is_variant = schema.may_be_json_result()
-            && value.as_object().is_some_and(|object| object.len() == 1);
-        let is_err = (is_variant || schema.name() == Some("Result")) && value.get("Err").is_some();
-        let is_ok = (is_variant || schema.is_result()) && value.get("Ok").is_some();
+        let is_json = schema.may_be_json_result();
         Ok(Self {
+            is_err: (is_json || schema.name() == Some("Result")) && value.is_variant("Err"),
+            is_ok: (is_json || schema.is_result()) && value.is_variant("Ok"),
             value,
-            is_err,
-            is_ok,
         })
+    }
+}
+
+impl From<TextAnswer> for Answer {
+    fn from(answer: TextAnswer) -> Self {
+        Self {
+            value: answer.value.to_value(),
+            is_err: answer.is_err,
+            is_ok: answer.is_ok,
+        }
     }
 }
 
@@ -156,7 +188,7 @@ impl Signature<'_> {
 }
 
 pub(super) fn describe_topic(schema: &Schema, description: &Description) -> Value {
-    json!({ "datum": schema.to_string(), "declaration": description.to_json() })
+    json!({ "datum": schema.outlined(), "declaration": description.to_json() })
 }
 
 /// The datums of some inputs, up to the first input that fails.

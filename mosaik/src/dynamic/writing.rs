@@ -10,7 +10,7 @@ use super::{
     error::{Error, ErrorKind},
     shape::{Part, Shape},
     store::Store,
-    value::{Answer, Input},
+    value::{Input, TextAnswer},
     version::Version,
 };
 use crate::{collections::outline::Kind, groups::Method, schema::Schema, services::Outcome};
@@ -200,14 +200,20 @@ impl Applied<'_> {
     }
 
     fn result_has(&self, json_pointer: &str) -> Result<bool, Error> {
-        let result = Answer::decode(self.method.returns, &self.result)?.value;
+        let result = TextAnswer::decode(self.method.returns, &self.result)?
+            .value
+            .to_value();
         Ok(result.pointer(json_pointer).is_some())
     }
 
     fn has_evicted_itself(&self) -> Result<bool, Error> {
         // The caller may have spelled the key in several ways, so compare it as the schema prints it.
-        let command = Answer::decode(self.method.takes, &self.command)?.value;
-        let result = Answer::decode(self.method.returns, &self.result)?.value;
+        let command = TextAnswer::decode(self.method.takes, &self.command)?
+            .value
+            .to_value();
+        let result = TextAnswer::decode(self.method.returns, &self.result)?
+            .value
+            .to_value();
 
         // Both items have the form `(priority, key, value)`.
         let inserted_key = command.pointer("/Insert/1");

@@ -131,6 +131,11 @@ fn of_consumer(consumer: &Consumer, found: &mut Vec<Problem>) {
         }
         None => of_channels(&topic, &consumer.channels, found),
     }
+    if let Some(reason) = &consumer.undecodable {
+        let cause = format!("the consumer cannot decode messages: {reason}");
+        let remedy = "deploy a consumer whose type reads them, or roll back their producer";
+        found.push(topic.fault(Code::DatumsUndecodable, cause, remedy));
+    }
     if consumer.lags() {
         let cause = format!(
             "the consumer lags: it has not caught up for over {} s",

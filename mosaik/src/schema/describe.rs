@@ -283,7 +283,7 @@ impl Builder<'_> {
     fn exact_json(&self, ty: Ref, bytes: &[u8]) -> Option<String> {
         let types: Vec<_> = self.plain.iter().cloned().collect();
         let schema = Schema::of_kind(Kind::Traced(Table::canonical(&types, ty)));
-        let json = schema.to_large_json(bytes).ok()?.to_string();
+        let json = String::from(schema.to_large_json(bytes).ok()?);
         (schema.encode_json("", &json).ok()? == bytes).then_some(json)
     }
 }

@@ -94,6 +94,8 @@ pub(crate) struct Style {
     pub(super) dialect: Dialect,
     /// Whether the root is a `Result` that travels as JSON, where the schema does not show that.
     pub(crate) is_json_result: bool,
+    /// Whether wide integers are strings even in a datum that travels as JSON.
+    pub(crate) quotes_wide_integers: bool,
 }
 
 impl Style {
@@ -104,6 +106,7 @@ impl Style {
             arguments,
             dialect,
             is_json_result: false,
+            quotes_wide_integers: false,
         }
     }
 

@@ -15,9 +15,9 @@ use super::{
     Kind, Schema, SchemaError, Type,
     format::Format,
     forms::{Guide, Style},
-    leaf::{Node, PARSED},
+    leaf::{self, Node, Outline, PARSED},
     lengths,
-    model::{Body, Field, OR, Ref, Table, Variant},
+    model::{Body, Field, Ref, Table, Variant, is_named},
     render,
 };
 use crate::wire;
@@ -28,6 +28,11 @@ const MAX_DEPTH: usize = 128;
 const MAX_ARGUMENTS: usize = 1024;
 /// The longest excerpt of a value in an error, in characters.
 const MAX_EXCERPT: usize = 60;
+
+/// The number of characters before a syntax error that its message quotes.
+const SYNTAX_CONTEXT: usize = 20;
+/// Many tools on Windows begin each text with this character.
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// JavaScript holds each integer up to this one exactly. A greater number may have been rounded on its way.
 pub(super) const MAX_EXACT: u64 = (1 << 53) - 1;
@@ -49,12 +54,13 @@ impl Schema {
         let quoted = serde_json::Value::from(word).to_string();
         self.encode_json(name, word).or_else(|error| {
             let is_json = checked(name, word).is_ok();
+            let is_meant_as_json = is_json || is_bracketed(word);
             // A leaf would take broken JSON for a string.
-            if self.has_json() && word.trim_start().starts_with(['{', '[', '"']) {
+            if self.has_json() && is_bracketed(word) {
                 return Err(error);
             }
             let as_text = self.encode_json(name, &quoted);
-            as_text.map_err(|other| if is_json { error } else { other })
+            as_text.map_err(|other| if is_meant_as_json { error } else { other })
         })
     }
 
@@ -157,6 +163,7 @@ impl Schema {
             guide: style.map(Style::guide).unwrap_or_default(),
             argument_names: style.and_then(|style| style.arguments.as_deref()),
             table,
+            outline: self.outline(),
             out: Vec::new(),
             depth: 0,
             is_portable: self.is_portable(),
@@ -180,6 +187,8 @@ type Written = Result<(), String>;
 /// Takes only JSON texts that are valid and trimmed.
 struct Writer<'a> {
     table: &'a Table,
+    /// The content of a datum that travels as JSON.
+    outline: Option<&'a Outline>,
     /// The forms of the current value.
     guide: Guide<'a>,
     argument_names: Option<&'a [String]>,
@@ -254,6 +263,13 @@ impl<'a> Writer<'a> {
                 .collect(),
             _ => numbered(&[Table::ROOT]),
         };
+        // A broken object that names all arguments looks like too few arguments.
+        if let [object] = given
+            && wanted.len() != 1
+            && is_bracketed(object)
+        {
+            checked("arguments", object)?;
+        }
         if let Some((name, ty)) = wanted.get(given.len()) {
             let ty = render::expression(self.table, *ty);
             return Err(format!("`{name}` is missing: give a value of type {ty}"));
@@ -277,6 +293,11 @@ impl<'a> Writer<'a> {
 
     /// Writes a value whose forms are at `guide`.
     fn guided(&mut self, guide: Guide<'a>, at: Ref, path: &str, json: &str) -> Written {
+        let is_integer =
+            self.table.get(at).is_integer() || matches!(guide.format(), Some(Format::Integer(_)));
+        let whole = is_integer.then(|| leaf::whole_number(json, MAX_EXACT));
+        let whole = whole.flatten();
+        let json = whole.as_deref().unwrap_or(json);
         if self.is_portable {
             check_portable(guide, self.table.get(at), path, json)?;
         }
@@ -367,6 +388,12 @@ impl<'a> Writer<'a> {
     fn json_leaf(&mut self, ty: &Type, path: &str, json: &str) -> Written {
         let sorted = Node::parse(json).and_then(|node| node.sorted());
         let sorted = sorted.map_err(|why| format!("`{path}` cannot be sent: {why}"))?;
+        if self.outline.is_some() {
+            let mut plain = Vec::new();
+            leaf::copy(json, self.outline, &plain_integer, &mut plain)?;
+            // In postcard, a list of bytes looks like a string.
+            return self.put(&plain);
+        }
         // Only the text of a wrapper is compared. Elsewhere the order of keys may have a meaning.
         match ty.name() {
             Some(PARSED) => self.put(&json),
@@ -539,6 +566,18 @@ impl<'a> Writer<'a> {
     }
 }
 
+/// Rewrites an integer in the only form that a type reads from JSON. The type itself rejects all other misfits.
+fn plain_integer(scalar: &str, ty: Option<&Type>) -> Option<String> {
+    let ty = ty.filter(|ty| ty.is_integer())?;
+    let Some(digits) = scalar.strip_prefix('"').filter(|_| ty.is_wide()) else {
+        return leaf::whole_number(scalar, MAX_EXACT);
+    };
+    let digits = digits.strip_suffix('"')?;
+    let signed = digits.parse::<i128>().map(|number| number.to_string());
+    let unsigned = digits.parse::<u128>().map(|number| number.to_string());
+    signed.or(unsigned).ok()
+}
+
 /// Refuses the forms that only the other dialects take, and each number that its sender may have rounded.
 fn check_portable(guide: Guide<'_>, ty: &Type, path: &str, json: &str) -> Written {
     let text = json
@@ -550,11 +589,10 @@ fn check_portable(guide: Guide<'_>, ty: &Type, path: &str, json: &str) -> Writte
         None if *ty == Type::Bytes => Some(Format::Hex),
         format => format,
     };
-    let is_wide = matches!(ty, Type::I64 | Type::I128 | Type::U64 | Type::U128);
     let is_decimal = digits.bytes().all(|byte| byte.is_ascii_digit());
     let wanted = match format {
         Some(Format::Integer(_)) if is_exact => return Ok(()),
-        None if !is_wide || (is_exact && is_decimal) => return Ok(()),
+        None if !ty.is_wide() || (is_exact && is_decimal) => return Ok(()),
         Some(Format::Integer(_)) | None => "an integer, in a string from 2^53 on".into(),
         Some(_) if text.is_some() => return Ok(()),
         Some(Format::Hex) => "\"0x…\" with two digits a byte".into(),
@@ -577,12 +615,28 @@ fn argument_fields(tuple: &Type, names: &[String]) -> Option<Vec<Field>> {
 
 /// Returns the trimmed text of one valid JSON value.
 fn checked<'a>(name: &str, json: &'a str) -> Result<&'a str, String> {
-    match serde_json::from_str::<IgnoredAny>(json) {
-        Ok(_) => Ok(json.trim()),
-        Err(error) => Err(format!(
+    let json = json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json);
+    let Err(error) = serde_json::from_str::<IgnoredAny>(json) else {
+        return Ok(json.trim());
+    };
+    if !is_bracketed(json) {
+        return Err(format!(
             "`{name}` is not JSON: {error}; a string needs double quotes, as in '\"text\"'"
-        )),
+        ));
     }
+    // A column alone is hard to find in a long line.
+    let line = json.split('\n').nth(error.line().saturating_sub(1));
+    let line = line.unwrap_or_default();
+    let before = &line[..line.ceil_char_boundary(error.column())];
+    let start = before.char_indices().rev().take(SYNTAX_CONTEXT).last();
+    let place = &before[start.map_or(0, |(index, _)| index)..];
+    Err(format!("`{name}` is not JSON: {error}, near `{place}`"))
+}
+
+/// Whether a text begins as an object, an array or a string does.
+fn is_bracketed(text: &str) -> bool {
+    let text = text.trim_start_matches(BYTE_ORDER_MARK).trim_start();
+    text.starts_with(['{', '[', '"'])
 }
 
 fn parsed<'a, T: serde::Deserialize<'a>>(
@@ -657,7 +711,7 @@ fn items<'a>(path: &str, json: &'a str) -> Result<Vec<&'a str>, String> {
     items.ok_or_else(|| misfit("an array", path, json))
 }
 
-fn entries<'a>(path: &str, json: &'a str) -> Result<Vec<(String, &'a str)>, String> {
+pub(super) fn entries<'a>(path: &str, json: &'a str) -> Result<Vec<(String, &'a str)>, String> {
     let parts = json.strip_prefix('{').map(split);
     let parts = parts.ok_or_else(|| misfit("an object", path, json))?;
     let pairs = parts.as_chunks().0.iter();
@@ -679,11 +733,6 @@ fn split(mut rest: &str) -> Vec<&str> {
         parts.push(part);
         rest = after;
     }
-}
-
-/// Whether `given` is a name of the member, or the list of all its names that a schema shows.
-fn is_named(names: &str, given: &str) -> bool {
-    names == given || names.split(OR).any(|name| name == given)
 }
 
 fn member(path: &str, name: &str) -> String {

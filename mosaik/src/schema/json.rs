@@ -1,18 +1,23 @@
 //! Converts a postcard datum to JSON using only its schema.
 //!
 //! Both the schema and the bytes may come from a faulty peer. Every value, string and key counts
-//! against a memory budget. A depth limit bounds the stack.
+//! against a memory budget, which also covers a caller that makes a tree of the text. A depth limit bounds the stack.
+//!
+//! The entries of a map keep their order. The fields of a struct are sorted by name, which scripts may rely on.
 
-use serde::Deserialize;
-use serde_json::{Map, Number, Value};
+use std::ops::Range;
+
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+use serde_json::Number;
 
 use super::{
-    SchemaError, Type,
-    format::Format,
+    JsonText, SchemaError, Type,
     forms::{Dialect, Guide, Style},
-    leaf::Node,
-    model::{Body, OR, Ref, Table},
+    leaf::{self, Outline},
+    model::{Body, Field, OR, Ref, Table},
 };
+use crate::compact::Order as _;
 
 /// Memory that one datum may take as JSON, in bytes, roughly: 64 MiB.
 const MAX_JSON: usize = 64 * 1024 * 1024;
@@ -36,9 +41,10 @@ const VALUE_COST: usize = 32;
 pub(super) fn to_json(
     table: &Table,
     style: Option<&Style>,
+    outline: Option<&Outline>,
     bytes: &[u8],
-) -> Result<Value, SchemaError> {
-    decode(table, style, bytes, MAX_JSON, false)
+) -> Result<JsonText, SchemaError> {
+    decode(table, style, outline, bytes, MAX_JSON, false)
 }
 
 /// Like `to_json`, with a budget that grows with the datum. A float that JSON lacks becomes `"NaN"`, `"inf"` or `"-inf"`.
@@ -46,27 +52,31 @@ pub(super) fn to_json(
 pub(super) fn to_large_json(
     table: &Table,
     style: Option<&Style>,
+    outline: Option<&Outline>,
     bytes: &[u8],
-) -> Result<Value, SchemaError> {
+) -> Result<JsonText, SchemaError> {
     let limit = MAX_JSON.saturating_add(bytes.len().saturating_mul(JSON_PER_BYTE));
     let most = match style.map(|style| style.dialect) {
         Some(Dialect::Portable) => MAX_PORTABLE_JSON,
         _ => MAX_LARGE_JSON,
     };
-    decode(table, style, bytes, limit.min(most), true)
+    decode(table, style, outline, bytes, limit.min(most), true)
 }
 
 fn decode(
     table: &Table,
     style: Option<&Style>,
+    outline: Option<&Outline>,
     bytes: &[u8],
     limit: usize,
     is_readable: bool,
-) -> Result<Value, SchemaError> {
+) -> Result<JsonText, SchemaError> {
     let style = style.filter(|style| style.dialect != Dialect::Plain);
     let mut reader = Reader {
         table,
         rest: bytes,
+        out: Vec::new(),
+        outline: outline.filter(|_| style.is_some_and(|style| style.quotes_wide_integers)),
         limit,
         budget: limit,
         is_readable: is_readable || style.is_some(),
@@ -75,9 +85,9 @@ fn decode(
         guide: Guide::default(),
     };
     let guide = style.map(Style::guide).unwrap_or_default();
-    let value = reader.guided(guide, Table::ROOT, 0)?;
+    reader.guided(guide, Table::ROOT, 0)?;
     match reader.rest.len() {
-        0 => Ok(value),
+        0 => Ok(JsonText(reader.take_from(0))),
         extra => Err(SchemaError::Datum(format!("{extra} bytes follow it"))),
     }
 }
@@ -102,6 +112,9 @@ pub(super) fn shown_name<'n>(
 struct Reader<'a> {
     table: &'a Table,
     rest: &'a [u8],
+    out: Vec<u8>,
+    /// The content of a datum that travels as JSON, if its wide integers become strings.
+    outline: Option<&'a Outline>,
     limit: usize,
     /// The unspent part of `limit`.
     budget: usize,
@@ -114,41 +127,30 @@ struct Reader<'a> {
     guide: Guide<'a>,
 }
 
+type Written = Result<(), SchemaError>;
+
 impl<'a> Reader<'a> {
-    fn float<F>(&mut self) -> Result<Value, SchemaError>
-    where
-        F: Deserialize<'a> + Copy + Into<f64> + Into<Value>,
-    {
-        let float: F = self.take()?;
-        let wide: f64 = float.into();
-        Ok(if wide.is_finite() {
-            float.into()
-        } else if self.is_readable {
-            wide.to_string().into()
-        } else {
-            Value::Null
-        })
-    }
-
-    /// Reads a value whose forms are at `guide`.
-    fn guided(&mut self, guide: Guide<'a>, at: Ref, depth: usize) -> Result<Value, SchemaError> {
+    /// Converts a value whose forms are at `guide`.
+    fn guided(&mut self, guide: Guide<'a>, at: Ref, depth: usize) -> Written {
+        let start = self.out.len();
         let outer = std::mem::replace(&mut self.guide, guide);
-        let plain = self.value(at, depth)?;
+        self.value(at, depth)?;
         self.guide = outer;
-        let is_hex = self.uses_formats && *self.table.get(at) == Type::Bytes;
-        let text = match guide.format() {
-            Some(format) => format.show(&plain),
-            None if is_hex => Format::Hex.show(&plain),
-            None => None,
+        let Some(format) = guide.format() else {
+            return Ok(());
         };
-        Ok(text.map_or(plain, Value::String))
+        let plain = self.take_from(start);
+        match format.show(&leaf::to_value(&plain)) {
+            Some(text) => self.put(&text),
+            None => self.put_raw(&plain),
+        }
     }
 
-    fn item(&mut self, index: usize, at: Ref, depth: usize) -> Result<Value, SchemaError> {
+    fn item(&mut self, index: usize, at: Ref, depth: usize) -> Written {
         self.guided(self.guide.item(index), at, depth + 1)
     }
 
-    fn value(&mut self, at: Ref, depth: usize) -> Result<Value, SchemaError> {
+    fn value(&mut self, at: Ref, depth: usize) -> Written {
         self.spend(VALUE_COST)?;
         if depth > MAX_DEPTH {
             return Err(SchemaError::Datum(format!(
@@ -158,16 +160,16 @@ impl<'a> Reader<'a> {
         let table = self.table;
         match table.get(at) {
             Type::Option(item) => match self.take::<u8>()? {
-                0 => Ok(Value::Null),
+                0 => self.put(&()),
                 1 => self.item(0, *item, depth),
                 _ => Err(SchemaError::Datum("an option is neither 0 nor 1".into())),
             },
             Type::Seq(item) => {
                 let len = self.take::<usize>()?;
-                self.repeat(*item, len, depth)
+                self.array((0..len).map(|_| *item), depth)
             }
-            Type::Array { item, len } => self.repeat(*item, *len as usize, depth),
-            Type::Tuple(items) => self.tuple(items, depth),
+            Type::Array { item, len } => self.array((0..*len).map(|_| *item), depth),
+            Type::Tuple(items) => self.array(items.iter().copied(), depth),
             Type::Map { key, value } => self.map(*key, *value, depth),
             ty if ty.is_json() => self.json_leaf(),
             Type::Struct { body, .. } => self.body(body, depth),
@@ -180,111 +182,156 @@ impl<'a> Reader<'a> {
                 if variant.body == Body::Unit {
                     return self.text(name);
                 }
-                let key = self.key(name)?;
+                self.out.push(b'{');
+                self.text(name)?;
+                self.out.push(b':');
                 self.guide = self.guide.member(&variant.name);
-                let value = self.body(&variant.body, depth)?;
-                Ok(Value::Object(Map::from_iter([(key, value)])))
+                self.body(&variant.body, depth)?;
+                self.put_raw("}")
             }
             leaf => self.leaf(leaf),
         }
     }
 
-    fn json_leaf(&mut self) -> Result<Value, SchemaError> {
+    fn json_leaf(&mut self) -> Written {
         let text = self.take::<&'a str>()?;
-        // One of these signs precedes each nested value, which is held twice for a moment.
+        // One of these signs precedes each nested value.
         let values = text.matches(['[', '{', ',', ':']).count();
-        self.spend(
-            values
-                .saturating_mul(4 * VALUE_COST)
-                .saturating_add(text.len()),
-        )?;
-        // A program that takes the leaf for a string can write any text.
-        Ok(Node::parse(text).map_or_else(|_| text.into(), |node| node.to_value()))
+        self.spend(values.saturating_mul(VALUE_COST).saturating_add(text.len()))?;
+        let quote = |scalar: &str, ty: Option<&Type>| {
+            let is_number = scalar.starts_with(|sign: char| sign == '-' || sign.is_ascii_digit());
+            // A number that no `Value` can hold is always a string, as it is outside a leaf.
+            let is_quoted =
+                is_number && (ty.is_some_and(Type::is_wide) || leaf::to_value(scalar).is_string());
+            is_quoted.then(|| format!("\"{scalar}\""))
+        };
+        let start = self.out.len();
+        if leaf::copy(text, self.outline, &quote, &mut self.out).is_err() {
+            // A program that takes the leaf for a string can write any text.
+            self.out.truncate(start);
+            return self.put(&text);
+        }
+        Ok(())
     }
 
-    fn leaf(&mut self, ty: &Type) -> Result<Value, SchemaError> {
-        Ok(match ty {
-            Type::I64 if self.is_portable => self.take::<i64>()?.to_string().into(),
-            Type::I128 if self.is_portable => self.take::<i128>()?.to_string().into(),
-            Type::U64 if self.is_portable => self.take::<u64>()?.to_string().into(),
-            Type::U128 if self.is_portable => self.take::<u128>()?.to_string().into(),
-            Type::Bool => Value::Bool(self.take()?),
-            Type::I8 => self.take::<i8>()?.into(),
-            Type::I16 => self.take::<i16>()?.into(),
-            Type::I32 => self.take::<i32>()?.into(),
-            Type::I64 => self.take::<i64>()?.into(),
-            Type::I128 => {
-                let value = self.take::<i128>()?;
-                Number::from_i128(value).map_or_else(|| value.to_string().into(), Value::Number)
-            }
-            Type::U8 => self.take::<u8>()?.into(),
-            Type::U16 => self.take::<u16>()?.into(),
-            Type::U32 => self.take::<u32>()?.into(),
-            Type::U64 => self.take::<u64>()?.into(),
-            Type::U128 => {
-                let value = self.take::<u128>()?;
-                Number::from_u128(value).map_or_else(|| value.to_string().into(), Value::Number)
-            }
-            Type::F32 => self.float::<f32>()?,
-            Type::F64 => self.float::<f64>()?,
-            Type::Char => self.take::<char>()?.to_string().into(),
+    fn leaf(&mut self, ty: &Type) -> Written {
+        match ty {
+            Type::Bool => self.copy::<bool>(),
+            Type::I8 => self.copy::<i8>(),
+            Type::I16 => self.copy::<i16>(),
+            Type::I32 => self.copy::<i32>(),
+            Type::I64 => self.wide::<i64>(|number| Some(number.into())),
+            Type::I128 => self.wide(Number::from_i128),
+            Type::U8 => self.copy::<u8>(),
+            Type::U16 => self.copy::<u16>(),
+            Type::U32 => self.copy::<u32>(),
+            Type::U64 => self.wide::<u64>(|number| Some(number.into())),
+            Type::U128 => self.wide(Number::from_u128),
+            Type::F32 => self.float::<f32>(),
+            Type::F64 => self.float::<f64>(),
+            Type::Char => self.copy::<char>(),
             Type::Str => {
                 let text = self.take::<&'a str>()?;
-                return self.text(text);
+                self.text(text)
             }
             Type::Bytes => {
                 let bytes = self.take::<&'a [u8]>()?;
-                self.spend(bytes.len().saturating_mul(VALUE_COST))?;
-                bytes.iter().copied().map(Value::from).collect()
-            }
-            _ => Value::Null,
-        })
-    }
-
-    fn body(&mut self, body: &Body, depth: usize) -> Result<Value, SchemaError> {
-        match body {
-            Body::Unit => Ok(Value::Null),
-            Body::NewType(item) => self.guided(self.guide, *item, depth + 1),
-            Body::Tuple(items) => self.tuple(items, depth),
-            Body::Struct(fields) => {
-                let mut object = Map::new();
-                for field in fields {
-                    let name = self.name(&field.name, fields.iter().map(|sibling| &sibling.name));
-                    let key = self.key(name)?;
-                    let guide = self.guide.member(&field.name);
-                    object.insert(key, self.guided(guide, field.ty, depth + 1)?);
+                if self.uses_formats && self.guide.format().is_none() {
+                    return self.text(&format!("0x{}", HEXLOWER.encode(bytes)));
                 }
-                Ok(Value::Object(object))
+                self.spend(bytes.len().saturating_mul(VALUE_COST))?;
+                self.put(&bytes)
             }
+            _ => self.put(&()),
         }
     }
 
-    fn tuple(&mut self, items: &[Ref], depth: usize) -> Result<Value, SchemaError> {
-        let items = items.iter().enumerate();
-        items
-            .map(|(index, at)| self.item(index, *at, depth))
-            .collect()
+    fn copy<T: Deserialize<'a> + Serialize>(&mut self) -> Written {
+        let value: T = self.take()?;
+        self.put(&value)
     }
 
-    fn repeat(&mut self, item: Ref, len: usize, depth: usize) -> Result<Value, SchemaError> {
-        let mut items = Vec::new();
-        for index in 0..len {
-            items.push(self.item(index, item, depth)?);
+    /// `as_number` returns `None` for an integer that a `Value` cannot hold.
+    fn wide<I>(&mut self, as_number: fn(I) -> Option<Number>) -> Written
+    where
+        I: Deserialize<'a> + Copy + ToString,
+    {
+        let integer: I = self.take()?;
+        match as_number(integer) {
+            Some(number) if !self.is_portable => self.put(&number),
+            _ => self.put(&integer.to_string()),
         }
-        Ok(Value::Array(items))
     }
 
-    fn map(&mut self, key: Ref, value: Ref, depth: usize) -> Result<Value, SchemaError> {
-        let mut object = Map::new();
-        for _ in 0..self.take::<usize>()? {
-            let key = match self.item(0, key, depth)? {
-                Value::String(text) => text,
-                other => other.to_string(),
-            };
-            self.spend(key.len())?;
-            object.insert(key, self.item(1, value, depth)?);
+    fn float<F>(&mut self) -> Written
+    where
+        F: Deserialize<'a> + Serialize + Copy + Into<f64>,
+    {
+        let float: F = self.take()?;
+        let wide: f64 = float.into();
+        if !wide.is_finite() && self.is_readable {
+            return self.put(&wide.to_string());
         }
-        Ok(Value::Object(object))
+        // serde_json writes `null` for a float that is not finite.
+        self.put(&float)
+    }
+
+    fn body(&mut self, body: &Body, depth: usize) -> Written {
+        match body {
+            Body::Unit => self.put(&()),
+            Body::NewType(item) => self.guided(self.guide, *item, depth + 1),
+            Body::Tuple(items) => self.array(items.iter().copied(), depth),
+            Body::Struct(fields) => self.fields(fields, depth),
+        }
+    }
+
+    fn fields(&mut self, fields: &[Field], depth: usize) -> Written {
+        self.out.push(b'{');
+        let start = self.out.len();
+        // The name of each field, and its range after `start`.
+        let mut members: Vec<(&str, Range<usize>)> = Vec::with_capacity(fields.len());
+        for field in fields {
+            let begin = self.out.len() - start;
+            let name = self.name(&field.name, fields.iter().map(|sibling| &sibling.name));
+            self.text(name)?;
+            self.out.push(b':');
+            self.guided(self.guide.member(&field.name), field.ty, depth + 1)?;
+            members.push((name, begin..self.out.len() - start));
+        }
+        members.order_by(|one, other| one.0.cmp(other.0));
+        let unsorted = self.out.split_off(start);
+        for (index, (_, range)) in members.into_iter().enumerate() {
+            self.separate(index);
+            self.out.extend_from_slice(&unsorted[range]);
+        }
+        self.put_raw("}")
+    }
+
+    fn array(&mut self, items: impl Iterator<Item = Ref>, depth: usize) -> Written {
+        self.out.push(b'[');
+        for (index, at) in items.enumerate() {
+            self.separate(index);
+            self.item(index, at, depth)?;
+        }
+        self.put_raw("]")
+    }
+
+    fn map(&mut self, key: Ref, value: Ref, depth: usize) -> Written {
+        self.out.push(b'{');
+        for index in 0..self.take::<usize>()? {
+            self.separate(index);
+            let start = self.out.len();
+            self.item(0, key, depth)?;
+            // A key that is no string is written as JSON inside a string.
+            if self.out[start] != b'"' {
+                let json = self.take_from(start);
+                self.spend(json.len())?;
+                self.put(&json)?;
+            }
+            self.out.push(b':');
+            self.item(1, value, depth)?;
+        }
+        self.put_raw("}")
     }
 
     fn name<'n>(&self, names: &'n str, siblings: impl Iterator<Item = &'n String>) -> &'n str {
@@ -294,13 +341,34 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn text(&mut self, text: &str) -> Result<Value, SchemaError> {
-        self.key(text).map(Value::String)
+    fn text(&mut self, text: &str) -> Written {
+        self.spend(VALUE_COST.saturating_add(text.len()))?;
+        self.put(&text)
     }
 
-    fn key(&mut self, text: &str) -> Result<String, SchemaError> {
-        self.spend(VALUE_COST.saturating_add(text.len()))?;
-        Ok(text.to_owned())
+    fn separate(&mut self, index: usize) {
+        if index > 0 {
+            self.out.push(b',');
+        }
+    }
+
+    fn put(&mut self, value: &impl Serialize) -> Written {
+        serde_json::to_writer(&mut self.out, value)
+            .map_err(|error| SchemaError::Datum(error.to_string()))
+    }
+
+    fn put_raw(&mut self, json: &str) -> Written {
+        self.out.extend_from_slice(json.as_bytes());
+        Ok(())
+    }
+
+    /// Removes and returns the text from `start` on.
+    fn take_from(&mut self, start: usize) -> String {
+        let text = match start {
+            0 => std::mem::take(&mut self.out),
+            _ => self.out.split_off(start),
+        };
+        String::from_utf8(text).expect("only whole strings are written")
     }
 
     fn take<T: Deserialize<'a>>(&mut self) -> Result<T, SchemaError> {

@@ -10,6 +10,7 @@ use super::{
     forms::{Guide, Style},
     from_json::{MAX_EXACT, NOT_FINITE},
     json::shown_name,
+    leaf::{Outline, Owner},
     model::{Body, Field, Ref, Table, Variant},
 };
 use crate::compact::VecMap;
@@ -65,6 +66,8 @@ impl Definitions {
         let Kind::Traced(table) = &schema.kind else {
             return Err(SchemaError::Opaque.to_string());
         };
+        let outline = schema.outline().filter(|_| schema.is_portable());
+        let table = outline.map_or(table, |outline| &outline.table);
         let guide = schema
             .style
             .as_deref()
@@ -73,22 +76,26 @@ impl Definitions {
         let mut walk = Walk {
             definitions: self,
             table,
+            outline,
+            quotes_wide_integers: (schema.style.iter()).any(|style| style.quotes_wide_integers),
             direction,
             inlined: None,
             depth: 0,
             work: 0,
         };
+        let root = (Table::ROOT, None);
         match (selection, table.get(Table::ROOT)) {
             (Selection::Arguments, _) if let Some(fields) = schema.named_arguments() => {
-                walk.fields(&fields, guide)
+                walk.fields(root, &fields, guide)
             }
             (Selection::Arguments, Type::Struct { body, .. }) => match body {
-                Body::Unit => walk.fields(&[], guide),
-                body => walk.body(body, guide),
+                Body::Unit => walk.fields(root, &[], guide),
+                body => walk.body(root, body, guide),
             },
             (Selection::Variant(index), Type::Enum { variants, .. }) => {
                 let variant = variants.get(index).ok_or("the type is no `Result`")?;
-                walk.body(&variant.body, guide.member(&variant.name))
+                let owner = (Table::ROOT, Some(index));
+                walk.body(owner, &variant.body, guide.member(&variant.name))
             }
             _ => walk.value(Table::ROOT, guide),
         }
@@ -127,6 +134,9 @@ type Described = Result<Value, String>;
 struct Walk<'a> {
     definitions: &'a mut Definitions,
     table: &'a Table,
+    /// Set if the datum travels as JSON. `table` is then the table of this outline.
+    outline: Option<&'a Outline>,
+    quotes_wide_integers: bool,
     direction: Direction,
     /// While the walk makes a signature, the named types that it has met.
     inlined: Option<Vec<(Ref, Option<usize>)>>,
@@ -201,8 +211,12 @@ impl Walk<'_> {
             Type::U8 => integer(0, u8::MAX.into()),
             Type::U16 => integer(0, u16::MAX.into()),
             Type::U32 => integer(0, u32::MAX.into()),
-            Type::I64 | Type::I128 => self.wide("^-?[0-9]+$", -MAX_EXACT.cast_signed()),
-            Type::U64 | Type::U128 => self.wide("^[0-9]+$", 0),
+            ty @ (Type::I64 | Type::I128) => {
+                self.native(ty, "^-?[0-9]+$", -MAX_EXACT.cast_signed())
+            }
+            ty @ (Type::U64 | Type::U128) => self.native(ty, "^[0-9]+$", 0),
+            // A type that travels as JSON cannot send a float that is not finite.
+            Type::F32 | Type::F64 if self.outline.is_some() => json!({ "type": "number" }),
             Type::F32 | Type::F64 => json!({ "anyOf": [{ "type": "number" }, self.not_finite()] }),
             Type::Char => json!({ "type": "string", "minLength": 1, "maxLength": 1 }),
             Type::Str => json!({ "type": "string" }),
@@ -226,17 +240,17 @@ impl Walk<'_> {
                 let values = self.value(*value, guide.item(1))?;
                 json!({ "type": "object", "additionalProperties": values })
             }
-            Type::Struct { body, .. } => self.body(body, guide)?,
-            Type::Enum { variants, .. } => self.variants(variants, guide)?,
+            Type::Struct { body, .. } => self.body((at, None), body, guide)?,
+            Type::Enum { variants, .. } => self.variants(at, variants, guide)?,
         })
     }
 
-    fn body(&mut self, body: &Body, guide: Guide<'_>) -> Described {
+    fn body(&mut self, owner: Owner, body: &Body, guide: Guide<'_>) -> Described {
         match body {
             Body::Unit => Ok(json!({ "type": "null" })),
             Body::NewType(item) => self.value(*item, guide),
             Body::Tuple(items) => self.tuple(items, guide),
-            Body::Struct(fields) => self.fields(fields, guide),
+            Body::Struct(fields) => self.fields(owner, fields, guide),
         }
     }
 
@@ -255,46 +269,59 @@ impl Walk<'_> {
         })
     }
 
-    fn fields(&mut self, fields: &[Field], guide: Guide<'_>) -> Described {
+    fn fields(&mut self, owner: Owner, fields: &[Field], guide: Guide<'_>) -> Described {
+        let members = self.outline.map(|outline| outline.members_of(owner));
         let mut properties = Map::new();
         let mut required = Vec::new();
         for (index, field) in fields.iter().enumerate() {
-            let name = shown_name(
-                guide,
-                &field.name,
-                fields.iter().map(|sibling| &sibling.name),
-            );
+            let (name, is_required) = match &members {
+                // JSON is passed on as it is, so its output may lack the same fields as its input.
+                Some(members) => {
+                    let names = members.spellings(&field.name);
+                    (
+                        names[0],
+                        names.len() == 1 && members.required.contains(&index),
+                    )
+                }
+                None => {
+                    let siblings = fields.iter().map(|sibling| &sibling.name);
+                    let has_default = matches!(self.table.get(field.ty), Type::Option(_))
+                        || guide.default_of(&field.name).is_some();
+                    let is_required = self.direction == Direction::Output || !has_default;
+                    (shown_name(guide, &field.name, siblings), is_required)
+                }
+            };
             let described = self.value(field.ty, guide.field(index, &field.name))?;
             properties.insert(name.into(), described);
-            let has_default = matches!(self.table.get(field.ty), Type::Option(_))
-                || guide.default_of(&field.name).is_some();
-            if self.direction == Direction::Output || !has_default {
+            if is_required {
                 required.push(name);
             }
         }
         let mut object =
             json!({ "type": "object", "properties": properties, "required": required });
         // The output of a later version may have more fields.
-        if self.direction == Direction::Input {
+        if self.direction == Direction::Input && !members.is_some_and(|known| known.is_partial) {
             object["additionalProperties"] = false.into();
         }
         Ok(object)
     }
 
-    fn variants(&mut self, variants: &[Variant], guide: Guide<'_>) -> Described {
+    fn variants(&mut self, at: Ref, variants: &[Variant], guide: Guide<'_>) -> Described {
+        let members = self.outline.map(|outline| outline.members_of((at, None)));
         let mut words = Vec::new();
         let mut choices = Vec::new();
-        for variant in variants {
-            let name = shown_name(
-                guide,
-                &variant.name,
-                variants.iter().map(|sibling| &sibling.name),
-            );
+        for (index, variant) in variants.iter().enumerate() {
+            let siblings = variants.iter().map(|sibling| &sibling.name);
+            let name = match &members {
+                Some(members) => members.spellings(&variant.name)[0],
+                None => shown_name(guide, &variant.name, siblings),
+            };
             if variant.body == Body::Unit {
                 words.push(name);
                 continue;
             }
-            let content = self.body(&variant.body, guide.member(&variant.name))?;
+            let owner = (at, Some(index));
+            let content = self.body(owner, &variant.body, guide.member(&variant.name))?;
             choices.push(json!({
                 "type": "object",
                 "properties": { name: content },
@@ -322,6 +349,24 @@ impl Walk<'_> {
             Format::Ip | Format::Socket | Format::Peer => {
                 json!({ "type": "string", "description": format.wanted() })
             }
+        }
+    }
+
+    /// One of Rust's own integers of 64 bits or more. In a datum that travels as JSON, it may be a number of any size.
+    fn native(&self, ty: &Type, pattern: &str, least: i64) -> Value {
+        if self.outline.is_none() {
+            return self.wide(pattern, least);
+        }
+        let text = json!({ "type": "string", "pattern": pattern });
+        let number = match least {
+            0 => json!({ "type": "integer", "minimum": 0 }),
+            _ => json!({ "type": "integer" }),
+        };
+        match (self.direction, ty) {
+            (Direction::Output, _) if self.quotes_wide_integers => text,
+            // Only a value beyond 64 bits is always a string.
+            (Direction::Output, Type::I64 | Type::U64) => number,
+            _ => json!({ "anyOf": [text, number] }),
         }
     }
 

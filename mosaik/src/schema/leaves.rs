@@ -1,10 +1,13 @@
 //! The [JSON leaves](super::leaf) of a schema, and the datums that are one such leaf.
 
+use std::sync::Arc;
+
 use super::{
     Kind, Origin, Schema, SchemaError,
-    leaf::{self, PARSED, Rewrite},
+    leaf::{self, Outline, PARSED, Rewrite},
     lengths::pairs,
     model::{Body, Ref, Table, Type},
+    render,
 };
 use crate::compact::VecSet;
 
@@ -67,11 +70,51 @@ impl Schema {
         matches!(&self.kind, Kind::Traced(table) if table.iter().any(Type::is_json))
     }
 
-    /// Names the type for [`check_exact`](Self::check_exact).
+    /// Names the type for [`check_exact`](Self::check_exact), and traces its [outline](Self::outline).
     pub(crate) fn with_rewrite(self, rewrite: Rewrite) -> Self {
+        let outline = self
+            .may_have_outline()
+            .then(|| Outline::of_written(rewrite));
         Self {
             rewrite: self.is_json().then_some(rewrite),
+            outline: outline.flatten(),
             ..self
+        }
+    }
+
+    /// Adds the outline that a peer has described.
+    pub(crate) fn with_outline(self, outline: Option<Arc<Outline>>) -> Self {
+        Self {
+            outline: outline.filter(|_| self.may_have_outline()),
+            ..self
+        }
+    }
+
+    /// The content of a datum that travels as JSON, if it is known.
+    pub(crate) fn outline(&self) -> Option<&Outline> {
+        self.outline.as_deref()
+    }
+
+    /// The outline with which the type `ty`, which may lack `Serialize`, reads datums of this schema.
+    pub(crate) fn outline_of_reader(&self, ty: &Origin) -> Option<Arc<Outline>> {
+        match &self.outline {
+            None if self.may_have_outline() => Outline::of_read(ty.readable),
+            known => known.clone(),
+        }
+    }
+
+    /// With a stated version, the author vouches for the content.
+    fn may_have_outline(&self) -> bool {
+        self.is_json() && !self.is_stated()
+    }
+
+    /// Like `Display`, but a datum that travels as JSON also shows its outline.
+    pub(crate) fn outlined(&self) -> String {
+        match self.outline() {
+            Some(outline) if outline.name() != Some(PARSED) => {
+                format!("{self} with {}", render::definitions(&outline.table))
+            }
+            _ => self.to_string(),
         }
     }
 
@@ -85,7 +128,14 @@ impl Schema {
     }
 
     /// Why this program's type, or the `T` of a `Json<T>` in it, rejects a value. Fails if the type cannot read that schema.
-    pub(crate) fn rejection(&self, written: &Self, bytes: &[u8]) -> Result<Option<String>, String> {
+    ///
+    /// The reason names the rejected field. If the value holds the arguments of a group's method, give their names.
+    pub(crate) fn rejection(
+        &self,
+        written: &Self,
+        bytes: &[u8],
+        arguments: &[String],
+    ) -> Result<Option<String>, String> {
         if let Some(rewrite) = self.rewrite
             && written.is_json()
         {
@@ -93,7 +143,15 @@ impl Schema {
         }
         let ty = self.origin.as_ref().ok_or("it lacks the type")?.readable;
         let plan = self.resolve_readable(ty, written)?;
-        Ok(leaf::strictly(&mut || plan.decode_with(bytes, ty.read)).err())
+        Ok(leaf::strictly(&mut || plan.check(bytes, ty.read, arguments)).err())
+    }
+
+    /// Replaces the `error` of a decoding by one with the field and the type's own reason, both of which postcard drops.
+    pub(crate) fn explain_rejection(&self, written: &Self, bytes: &[u8], error: String) -> String {
+        match self.rejection(written, bytes, &[]) {
+            Ok(Some(reason)) => reason,
+            Ok(None) | Err(_) => error,
+        }
     }
 
     /// A field with `#[serde(with = "mosaik::json")]`.
@@ -130,34 +188,47 @@ impl Schema {
     }
 
     fn places(&self, is_wanted: fn(&Type) -> bool) -> Vec<String> {
-        let Kind::Traced(table) = self.with_aliases().kind else {
-            return Vec::new();
-        };
-        let mut places = Vec::new();
-        let mut search = |owner: &str, body: &Body| {
-            for (index, ty) in body.types().enumerate() {
-                if holds(&table, ty, is_wanted) {
-                    places.push(match body {
-                        Body::Struct(fields) => format!("{owner}.{}", fields[index].name),
-                        _ => owner.to_owned(),
-                    });
-                }
-            }
-        };
-        search(WHOLE, &Body::NewType(Table::ROOT));
-        for ty in table.iter() {
-            match ty {
-                Type::Struct { name, body } => search(name, body),
-                Type::Enum { name, variants } => {
-                    for variant in variants {
-                        search(&format!("{name}::{}", variant.name), &variant.body);
-                    }
-                }
-                _ => {}
+        match self.with_aliases().kind {
+            Kind::Traced(table) => places(&table, is_wanted),
+            Kind::Stated { .. } => Vec::new(),
+        }
+    }
+}
+
+impl Outline {
+    /// The fields, variants and types whose content is not known, or only in part.
+    pub(crate) fn opaque_places(&self) -> Vec<String> {
+        let mut opaque = places(&self.table, Type::is_json);
+        opaque.extend(self.partial_types().map(|name| format!("{name}.*")));
+        opaque
+    }
+}
+
+fn places(table: &Table, is_wanted: fn(&Type) -> bool) -> Vec<String> {
+    let mut places = Vec::new();
+    let mut search = |owner: &str, body: &Body| {
+        for (index, ty) in body.types().enumerate() {
+            if holds(table, ty, is_wanted) {
+                places.push(match body {
+                    Body::Struct(fields) => format!("{owner}.{}", fields[index].name),
+                    _ => owner.to_owned(),
+                });
             }
         }
-        places
+    };
+    search(WHOLE, &Body::NewType(Table::ROOT));
+    for ty in table.iter() {
+        match ty {
+            Type::Struct { name, body } => search(name, body),
+            Type::Enum { name, variants } => {
+                for variant in variants {
+                    search(&format!("{name}::{}", variant.name), &variant.body);
+                }
+            }
+            _ => {}
+        }
     }
+    places
 }
 
 /// Whether a wanted type is at `start`, or inside its options, collections and tuples.

@@ -13,6 +13,7 @@ mod from_json;
 mod given;
 mod json;
 mod json_schema;
+mod json_text;
 pub(crate) mod leaf;
 mod leaves;
 mod lengths;
@@ -37,6 +38,7 @@ pub(crate) use forms::{Dialect, Forms, Style};
 pub use given::{DeclaredSamples, Sample, add_samples};
 pub(crate) use given::{sample_count, samples_setter};
 pub(crate) use json_schema::{Definitions, Direction, Selection};
+pub use json_text::JsonText;
 pub(crate) use lengths::Lengths;
 use model::Table;
 use model::Type;
@@ -76,6 +78,8 @@ pub struct Schema {
     style: Option<Arc<Style>>,
     /// The type of a datum that travels as JSON, if this program has that type.
     rewrite: Option<leaf::Rewrite>,
+    /// The content of a datum that travels as JSON, if this program has its type or a description of it.
+    outline: Option<Arc<leaf::Outline>>,
 }
 
 impl PartialEq for Schema {
@@ -194,6 +198,7 @@ impl Schema {
             origin: None,
             style: None,
             rewrite: None,
+            outline: None,
         }
     }
 
@@ -218,6 +223,7 @@ impl Schema {
             origin: self.origin.clone(),
             style: self.style.clone(),
             rewrite: self.rewrite,
+            outline: self.outline.clone(),
         }
     }
 
@@ -373,7 +379,7 @@ impl Schema {
         }
     }
 
-    /// Decodes one message to JSON, the way `serde_json::to_value` would have written it.
+    /// Decodes one message to JSON, the way `serde_json` would have written it.
     ///
     /// Bytes become arrays of numbers, as `serde_json` writes them. Integers beyond 64 bits become
     /// strings, as do map keys of other types.
@@ -382,16 +388,23 @@ impl Schema {
     /// Fails if the bytes are not exactly one message of this schema, or exceed the depth or size
     /// limit. Also fails if the schema is stated by hand.
     pub fn to_json(&self, bytes: &[u8]) -> Result<serde_json::Value, SchemaError> {
+        Ok(self.to_json_text(bytes)?.to_value())
+    }
+
+    /// Like [`Self::to_json`], without a tree of values.
+    pub(crate) fn to_json_text(&self, bytes: &[u8]) -> Result<JsonText, SchemaError> {
+        let style = self.style.as_deref();
         match &self.kind {
-            Kind::Traced(table) => json::to_json(table, self.style.as_deref(), bytes),
+            Kind::Traced(table) => json::to_json(table, style, self.outline(), bytes),
             Kind::Stated { .. } => Err(SchemaError::Opaque),
         }
     }
 
-    /// Like [`Self::to_json`], with a size limit that grows with the datum.
-    pub(crate) fn to_large_json(&self, bytes: &[u8]) -> Result<serde_json::Value, SchemaError> {
+    /// Like [`Self::to_json_text`], with a size limit that grows with the datum.
+    pub(crate) fn to_large_json(&self, bytes: &[u8]) -> Result<JsonText, SchemaError> {
+        let style = self.style.as_deref();
         match &self.kind {
-            Kind::Traced(table) => json::to_large_json(table, self.style.as_deref(), bytes),
+            Kind::Traced(table) => json::to_large_json(table, style, self.outline(), bytes),
             Kind::Stated { .. } => Err(SchemaError::Opaque),
         }
     }

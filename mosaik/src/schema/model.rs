@@ -92,6 +92,11 @@ pub(super) struct Variant {
 impl Table {
     pub(super) const ROOT: Ref = 0;
 
+    /// Takes types as they are, for a table that enters no fingerprint. The first is the root.
+    pub(super) fn new(types: Vec<Type>) -> Self {
+        Self { types }
+    }
+
     /// Builds a table of the types reachable from `root`, deduplicated and in canonical order.
     pub(super) fn canonical(types: &[Type], root: Ref) -> Self {
         let (types, classes) = merged(types);
@@ -183,6 +188,11 @@ fn merged(types: &[Type]) -> (Vec<Type>, Vec<Ref>) {
     }
 }
 
+/// Whether `given` is a name of the member, or the list of all its names that a schema shows.
+pub(super) fn is_named(names: &str, given: &str) -> bool {
+    names == given || names.split(OR).any(|name| name == given)
+}
+
 /// Checks that `name` is short and has no control characters, which would garble a terminal.
 pub(super) fn check_name(name: &str) -> Result<(), String> {
     if name.len() > MAX_NAME {
@@ -215,6 +225,16 @@ impl Type {
             name: PARSED.into(),
             body: Body::NewType(text),
         }
+    }
+
+    /// Whether this is an integer of 64 bits or more, which JavaScript would round.
+    pub(super) fn is_wide(&self) -> bool {
+        matches!(self, Self::I64 | Self::I128 | Self::U64 | Self::U128)
+    }
+
+    pub(super) fn is_integer(&self) -> bool {
+        use Type::{I8, I16, I32, U8, U16, U32};
+        self.is_wide() || matches!(self, I8 | I16 | I32 | U8 | U16 | U32)
     }
 
     /// Whether this is a JSON leaf. Versions up to 0.1.3 see a newtype around a string.

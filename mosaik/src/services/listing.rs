@@ -78,7 +78,9 @@ impl ServiceListing {
 }
 
 fn full_schema<T: Message>(options: &MethodOptions) -> Result<Arc<FullSchema>, SchemaError> {
-    let schema = Tracer::of::<T>().schema(options.name, options.stated, options.codec)?;
+    let tracer = Tracer::of::<T>();
+    let schema = tracer.schema(options.name, options.stated, options.codec)?;
+    let schema = schema.with_rewrite(tracer.rewrite);
     let (_, rules) = Schema::trace_written::<T>(schema.is_stated());
     let mut full = FullSchema::of::<T>(&schema, &rules);
     full.record_values();

@@ -15,7 +15,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use super::{
     proto::{
         frame::LARGE,
-        message::{Cause, Failure, MAX_MESSAGE, Outcome, Signature},
+        message::{Cause, Failure, MAX_MESSAGE, Outcome, Outlines, Signature},
     },
     value::{Incoming, Message, Outgoing, Tracer, Types},
 };
@@ -23,7 +23,10 @@ use crate::{
     compact::Order as _,
     declare::{self, Codec, DatumEncoder, Draft, Place},
     rt,
-    schema::{FullSchema, Lengths, Plan, Schema, SchemaError, leaf},
+    schema::{
+        FullSchema, Lengths, Plan, Schema, SchemaError,
+        leaf::{self, Outline},
+    },
     status::Verdict,
 };
 
@@ -184,6 +187,8 @@ pub(super) struct Declaration {
     encoder: Arc<DatumEncoder>,
     /// The schema of the type that this side reads.
     reads: Schema,
+    /// The schema of the type that this side writes.
+    writes: Schema,
 }
 
 /// The way in which one side reads the other side's values: by name with a plan, or else by position.
@@ -233,6 +238,7 @@ impl Declaration {
         let schema = |tracer: Tracer| {
             tracer
                 .schema(name, options.stated, options.codec)
+                .map(|schema| schema.with_rewrite(tracer.rewrite))
                 .map_err(refused)
         };
         let writes = schema(types.written)?.with_aliases();
@@ -259,6 +265,7 @@ impl Declaration {
                     error => refused(error),
                 })?,
             reads,
+            writes,
         })
     }
 
@@ -299,6 +306,28 @@ impl Declaration {
             ..self.signature.clone()
         };
         (other, self.signature.clone())
+    }
+
+    /// The outlines that a client sends to a server.
+    pub(super) fn outlines(&self) -> Outlines {
+        Outlines {
+            request: self.writes.outline().map(Outline::encode),
+            answer: self.reads.outline().map(Outline::encode),
+        }
+    }
+
+    /// Fails if this server can read no request of a client with these outlines, or that client can read no answer.
+    pub(super) fn check_outlines(&self, client: &Outlines) -> Result<(), String> {
+        if let (Some(own), Some(request)) = (self.reads.outline(), &client.request) {
+            Outline::decode(request)?
+                .check_reader(own)
+                .map_err(|why| format!("the server cannot read the request: {why}"))?;
+        }
+        if let (Some(own), Some(answer)) = (self.writes.outline(), &client.answer) {
+            own.check_reader(&Outline::decode(answer)?)
+                .map_err(|why| format!("the client cannot read the answer: {why}"))?;
+        }
+        Ok(())
     }
 
     /// Adds the types of a server's method to a description.
@@ -448,7 +477,7 @@ impl Reading {
     ) -> Result<Incoming, Failure> {
         if let Some(check) = self.check.clone() {
             let bytes = bytes.clone();
-            let judge = move || check.declared.rejection(&check.written, &bytes);
+            let judge = move || check.declared.rejection(&check.written, &bytes, &[]);
             if let Ok(Some(why)) | Err(why) = rt::compute(judge).boxed().await {
                 return Err(undecodable(&why, outcome));
             }

@@ -16,7 +16,7 @@ use super::{
     offers::Offers,
     pipe::Pipe,
     proto::{
-        message::{Description, Hello, Opening, Signature, Welcome},
+        message::{Description, Hello, JsonCheck, Opening, Signature, Welcome},
         revision::Revision,
     },
     server::{
@@ -262,10 +262,10 @@ impl Node {
     pub(super) fn open_local(
         &self,
         hello: &Hello,
-        is_checked: bool,
+        check: &JsonCheck,
     ) -> Result<(Pipe, Vec<Result<Signature, String>>), String> {
         let (server, _opening) = self.offered(hello)?;
-        let bindings = Bindings::new(&server, hello, is_checked);
+        let bindings = Bindings::new(&server, hello, check);
         let methods = bindings.signatures();
         let [near, far] = Pipe::local(&self.mesh.tasks);
         session::spawn(&server, self.mesh.me, bindings, far, None);
@@ -315,8 +315,9 @@ impl Node {
                 let opening = within(OPEN_TIMEOUT, link.rx.answer()).await;
                 drop(permit);
                 let served = match opening {
-                    Ok(Opening::Session(hello)) => node.welcome(&accepted, number, link, hello, false).await,
-                    Ok(Opening::CheckedSession(hello)) => node.welcome(&accepted, number, link, hello, true).await,
+                    Ok(Opening::Session(hello)) => node.welcome(&accepted, number, link, hello, JsonCheck::None).await,
+                    Ok(Opening::CheckedSession(hello)) => node.welcome(&accepted, number, link, hello, JsonCheck::EachRequest).await,
+                    Ok(Opening::OutlinedSession { hello, outlines }) => node.welcome(&accepted, number, link, hello, JsonCheck::Outlines(outlines)).await,
                     Ok(Opening::Bulk { session }) => accepted.join(session, link.into_halves(), Revision::FIRST),
                     Ok(Opening::ExtendedBulk { session, revision }) => accepted.join(session, link.into_halves(), revision),
                     Ok(Opening::Describe { service }) => node.describe(&accepted.connection, &service, link.into_halves()).await,
@@ -375,7 +376,7 @@ impl Node {
         session: u64,
         mut link: Link<Welcome, Opening>,
         hello: Hello,
-        is_checked: bool,
+        check: JsonCheck,
     ) -> Result<(), LinkError> {
         let connection = &accepted.connection;
         let admitted = async {
@@ -398,7 +399,7 @@ impl Node {
             Ok(admitted) => admitted,
             Err(refusal) => return within(OPEN_TIMEOUT, link.tx.reply(&refusal)).await,
         };
-        let bindings = Bindings::new(&server, &hello, is_checked);
+        let bindings = Bindings::new(&server, &hello, &check);
         let (sender, bulk) = oneshot::channel();
         lock(&accepted.halfway).insert(session, sender);
         let welcome = Welcome::Accepted {

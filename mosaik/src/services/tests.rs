@@ -10,7 +10,7 @@ use super::{
     Cause, Method, Outcome,
     method::Declaration,
     pipe::{Pipe, Recipient},
-    proto::message::{Failure, Hello, Malformed, ToClient, ToServer},
+    proto::message::{Failure, Hello, JsonCheck, Malformed, ToClient, ToServer},
     value::Types,
 };
 use crate::{
@@ -82,7 +82,7 @@ fn garbage_from_client_ends_only_its_session() {
                         service: "test".into(),
                         methods,
                     },
-                    false,
+                    &JsonCheck::None,
                 )
                 .unwrap();
             attack(&pipe);

@@ -96,6 +96,7 @@ codes! {
     TableFilling = "table_filling",
     NoCounterpart = "no_counterpart",
     ConsumerLags = "consumer_lags",
+    DatumsUndecodable = "datums_undecodable",
     NoWorker = "no_worker",
     JobsFail = "jobs_fail",
     JobsAbandoned = "jobs_abandoned",

@@ -125,6 +125,8 @@ pub(super) struct ConsumerFacts {
     pub(super) unchecked: Option<String>,
     pub(super) is_json: bool,
     pub(super) waits: Option<Missing>,
+    /// Why a recent message could not be decoded.
+    pub(super) undecodable: Option<String>,
     pub(super) is_closed: bool,
     /// The greatest known fencing token, and the number of datums that were dropped for a smaller one.
     pub(super) fenced: (u64, u64),
@@ -148,6 +150,7 @@ impl ConsumerFacts {
             unchecked: topic.unchecked.as_ref().map(ToString::to_string),
             is_json: topic.is_json(),
             waits: node.why_consumer_waits(queue),
+            undecodable: queue.undecodable.current(),
             is_closed: queue.is_closed(),
             fenced: (queue.fence(), queue.fenced()),
             datums: totals.received.datums(),

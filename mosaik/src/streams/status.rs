@@ -115,6 +115,7 @@ impl Report {
                 ..Consumer::default()
             });
         all.waits = all.waits.take().or(consumer.waits);
+        all.undecodable = all.undecodable.take().or(consumer.undecodable);
         all.channels.extend(consumer.active_channels);
     }
 

@@ -1,6 +1,6 @@
 //! A topic's name, schema and options.
 
-use std::any::TypeId;
+use std::{any::TypeId, sync::Arc};
 
 use serde::de::DeserializeOwned;
 
@@ -9,7 +9,10 @@ use crate::{
     discovery::Entry,
     discovery::MAX_LISTED,
     id::TopicId,
-    schema::{Fingerprint, Lengths, Origin, Plan, Readable, Schema, SchemaError, leaf},
+    schema::{
+        Fingerprint, Lengths, Origin, Plan, Readable, Schema, SchemaError,
+        leaf::{self, Outline},
+    },
     wire,
 };
 
@@ -263,6 +266,23 @@ impl Topic {
     pub(crate) fn compare_lengths(&self, consumers: Option<&Lengths>) -> Result<(), String> {
         let both = self.lengths().zip(consumers);
         self.refusal(both.and_then(|(mine, other)| mine.difference(other)))
+    }
+
+    /// Like `compare`, for the content of datums that travel as JSON. Fails only if the consumer can read no datum.
+    pub(crate) fn compare_outline(&self, consumers: Option<&Outline>) -> Result<(), String> {
+        let both = self
+            .schema
+            .as_ref()
+            .and_then(Schema::outline)
+            .zip(consumers);
+        self.refusal(both.and_then(|(mine, other)| mine.check_reader(other).err()))
+    }
+
+    /// The outline of a consumer's type, if its datums travel as JSON.
+    pub(crate) fn read_outline(&self) -> Option<Arc<Outline>> {
+        self.schema
+            .as_ref()?
+            .outline_of_reader(self.origin.as_ref()?)
     }
 
     pub(crate) fn lengths(&self) -> Option<&Lengths> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::{OrdMap, Vector};
+use mosaik::dynamic::JsonText;
 use serde_json::Value;
 
 use super::frames::frame;
@@ -25,14 +26,15 @@ pub(super) struct Mirror {
 
 impl Mirror {
     /// Applies one line of a watch, whose frame is `text`.
-    pub(super) fn apply(&mut self, change: &Value, text: &Bytes) -> Result<(), Problem> {
+    pub(super) fn apply(&mut self, change: &JsonText, text: &Bytes) -> Result<(), Problem> {
         if memory::used() > MAX_BUFFERS / 4 * 3 {
             let why = "the gateway's buffers have no room for the contents of the collection";
             return Err(Code::Busy.because(why));
         }
-        let verb = change["change"].as_str().unwrap_or_default();
-        let key = || change["key"].to_string();
-        let applied = match (verb, index_of(&change["index"])) {
+        let verb = part(change, "change");
+        let verb = verb.as_str().unwrap_or_default();
+        let key = || part(change, "key").to_string();
+        let applied = match (verb, index_of(&part(change, "index"))) {
             ("cleared", _) => {
                 *self = Self::default();
                 Some(())
@@ -52,17 +54,17 @@ impl Mirror {
         applied.ok_or_else(|| Code::Failed.because(why()))
     }
 
-    fn apply_at(&mut self, verb: &str, index: usize, change: &Value) -> Option<()> {
+    fn apply_at(&mut self, verb: &str, index: usize, change: &JsonText) -> Option<()> {
         let elements = &mut self.by_index;
-        let value = || charged(change["value"].to_string());
+        let value = || Some(charged(String::from(change.get("value")?)));
         let len = elements.len();
         match verb {
-            "set" if index < len => drop(elements.set(index, value())),
+            "set" if index < len => drop(elements.set(index, value()?)),
             // A listing sets each next index.
-            "set" | "inserted" if index <= len => elements.insert(index, value()),
+            "set" | "inserted" if index <= len => elements.insert(index, value()?),
             "removed" if index < len => drop(elements.remove(index)),
             "swapped" if index < len => {
-                let other = index_of(&change["with"]).filter(|other| *other < len)?;
+                let other = index_of(&part(change, "with")).filter(|other| *other < len)?;
                 elements.swap(index, other);
             }
             "truncated" => elements.truncate(index.min(len)),
@@ -83,6 +85,11 @@ impl Mirror {
     }
 }
 
+/// Parses one member of a change. An absent member is `null`.
+pub(super) fn part(change: &JsonText, name: &str) -> Value {
+    change.get(name).map_or(Value::Null, |text| text.to_value())
+}
+
 fn index_of(value: &Value) -> Option<usize> {
     value.as_u64()?.try_into().ok()
 }
@@ -98,7 +105,7 @@ mod tests {
         let mut mirror = Mirror::default();
         for change in changes.as_array().unwrap() {
             let text = frame("", None, &change.to_string());
-            mirror.apply(change, &text).ok()?;
+            mirror.apply(&change.clone().into(), &text).ok()?;
         }
         let items = mirror.into_listing().filter_map(|text| {
             let change: Value = serde_json::from_slice(text.strip_prefix(b"data: ")?).unwrap();

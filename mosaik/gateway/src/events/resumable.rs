@@ -9,11 +9,11 @@ use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
 use futures::{StreamExt as _, stream};
 use mosaik::{
-    dynamic::{DurableTopic, StoredDatum},
+    dynamic::{DurableTopic, JsonText, StoredDatum},
     groups::Cursor,
     topics::{ReadError, TopicPosition, operator::Place},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     feed::{Feed, Reader, Ring, Step, Subject},
@@ -112,13 +112,17 @@ async fn join(gateway: &Gateway, subject: &Subject, id: &str) -> Result<Reader, 
 async fn follow(feed: Arc<Feed>, open: Arc<OpenGroup>, after: Cursor) -> Result<(), Problem> {
     let mut follower = open.group.follow(after)?;
     while feed.until_wanted().await {
-        let Some(step) = while_current(follower.recv(), || open.group.is_current()).await else {
+        let Some(step) = while_current(follower.recv_text(), || open.group.is_current()).await
+        else {
             return Ok(());
         };
         let step = step?;
         let id = cursor_text(step.cursor);
         match step.events {
-            Some(events) => feed.push(frame("", Some(&id), &limited(&events.into())?), Some(&id)),
+            Some(events) => feed.push(
+                frame("", Some(&id), &limited(&JsonText::array(events))?),
+                Some(&id),
+            ),
             None => reset(&feed, &id),
         }
     }
@@ -134,7 +138,7 @@ async fn read(
 ) -> Result<(), Problem> {
     let mut subscriber = topic.subscriber(Place::After(after), &keys);
     while feed.until_wanted().await {
-        match while_current(subscriber.recv(), || topic.is_current()).await {
+        match while_current(subscriber.recv_text(), || topic.is_current()).await {
             None => return Ok(()),
             Some(Ok(datum)) => {
                 let id = datum.position.to_string();
@@ -179,14 +183,21 @@ fn reset(feed: &Feed, id: &str) {
     feed.push(frame("reset", Some(id), "{}"), Some(id));
 }
 
-pub(crate) fn datum_json(datum: StoredDatum) -> Value {
-    let mut object = match datum.is_decoded {
-        true => Value::from_iter([("value", datum.value)]),
-        false => datum.value,
+pub(crate) fn datum_json(datum: StoredDatum<JsonText>) -> JsonText {
+    let content = match datum.value {
+        value
+            if !datum.is_decoded
+                && let Some(bytes) = value.get("undecoded") =>
+        {
+            ("undecoded", bytes)
+        }
+        value => ("value", value),
     };
-    object["position"] = json!(datum.position.to_string());
-    object["time_ms"] = datum.time_ms.into();
-    object
+    JsonText::object([
+        ("position", json!(datum.position.to_string()).into()),
+        ("time_ms", json!(datum.time_ms).into()),
+        content,
+    ])
 }
 
 pub(crate) fn of_read(error: ReadError) -> Problem {

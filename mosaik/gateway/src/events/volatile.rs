@@ -9,10 +9,10 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use mosaik::{
-    dynamic::{ErrorKind, Subscriber},
+    dynamic::{ErrorKind, JsonText, Subscriber},
     streams::Event,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::timeout;
 
 use super::{
@@ -110,8 +110,8 @@ impl Client {
 
 async fn read(feed: Arc<Feed>, mut subscriber: Subscriber) -> Result<(), Problem> {
     loop {
-        let frame = match subscriber.recv().await {
-            Ok(Event::Datum(value)) => match limited(&Value::from_iter([("value", value)])) {
+        let frame = match subscriber.recv_text().await {
+            Ok(Event::Datum(value)) => match limited(&JsonText::object([("value", value)])) {
                 Ok(text) => frame("", None, &text),
                 Err(problem) => gap(&problem.detail),
             },

@@ -11,7 +11,7 @@ use mosaik::dynamic::Store;
 use super::{
     feed::{Feed, Reader, Step, Subject},
     frames::{Frames, frame},
-    mirror::{Listing, Mirror},
+    mirror::{Listing, Mirror, part},
 };
 use crate::{gateway::Gateway, problem::Problem, request::limited};
 
@@ -89,13 +89,13 @@ async fn read(feed: Arc<Feed>, store: Arc<Store>, field: Option<String>) -> Resu
     let mut reading = store.watch(field.as_deref(), None);
     // The contents between a reset and the end of its listing, which no client sees yet.
     let mut unfinished = None;
-    while let Some(changes) = reading.page().await? {
+    while let Some(changes) = reading.page_text().await? {
         if !store.is_current() {
             break;
         }
         for change in changes {
             let text = frame("", None, &limited(&change)?);
-            match (change["change"].as_str(), &mut unfinished) {
+            match (part(&change, "change").as_str(), &mut unfinished) {
                 (Some("reset"), _) => unfinished = Some(Mirror::default()),
                 (Some("listed"), _) => {
                     let contents = unfinished.take().unwrap_or_default();

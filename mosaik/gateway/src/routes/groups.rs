@@ -10,7 +10,7 @@ use axum::{
     response::IntoResponse as _,
 };
 use mosaik::{
-    dynamic::{Answer, ErrorKind, Group, GroupMethod, Input},
+    dynamic::{ErrorKind, Group, GroupMethod, Input, TextAnswer},
     groups::{GroupError, Unavailable},
     keyed::KeyError,
     services::Outcome,
@@ -73,7 +73,7 @@ pub(super) async fn call(
     }
     caller.rules.check(Right::Read, &name, &method)?;
     let arguments = [Input::json(body.arguments())];
-    let (result, cursor) = open.group.query_with_cursor(&method, &arguments).await?;
+    let (result, cursor) = open.group.query_text(&method, &arguments).await?;
     let mut response = answer(result).into_response();
     let cursor = cursor.and_then(|cursor| HeaderValue::try_from(cursor_text(cursor)).ok());
     if let Some(cursor) = cursor {
@@ -87,8 +87,12 @@ async fn command(
     method: &GroupMethod,
     headers: &HeaderMap,
     arguments: &str,
-) -> Result<Answer, Problem> {
-    let run = async |arguments: &str| group.command(&method.name, &[Input::json(arguments)]).await;
+) -> Result<TextAnswer, Problem> {
+    let run = async |arguments: &str| {
+        group
+            .command_text(&method.name, &[Input::json(arguments)])
+            .await
+    };
     let key = idempotency_key(headers)?;
     let Some((once, key)) = method.once.as_ref().zip(key) else {
         // Ignoring a key would let the client believe that a retry is safe.
@@ -175,7 +179,7 @@ pub(super) async fn list_keys(
     caller.rules.check(Right::Read, &name, KEYS)?;
     let listed = gateway.handles.directory(&name).await?.list().await;
     let existing = listed.map_err(of_key)?.into_iter().filter(|key| key.exists);
-    json(&existing.map(|info| info.key).collect())
+    json(&existing.map(|info| info.key).collect::<Value>())
 }
 
 /// A repetition changes nothing, so this route accepts an `Idempotency-Key`.

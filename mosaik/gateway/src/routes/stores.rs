@@ -9,7 +9,9 @@ use axum::{
     http::{HeaderMap, StatusCode, Uri, header},
     response::{IntoResponse as _, Response},
 };
-use mosaik::dynamic::{CollectionKind as Kind, ErrorKind, Input, PageOptions, Reading, Store};
+use mosaik::dynamic::{
+    CollectionKind as Kind, ErrorKind, Input, JsonText, PageOptions, Reading, Store,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -103,7 +105,7 @@ impl Target {
         let conditions = Conditions::of(headers)?;
         if conditions.is_empty() {
             let Some(value) = value else {
-                return json(&store.remove(field, key.as_ref()).await?.into());
+                return json(&store.remove(field, key.as_ref()).await?);
             };
             let parts = Vec::from_iter(key.into_iter().chain([value]));
             store.put(field, &parts).await?;
@@ -117,7 +119,7 @@ impl Target {
             let exchange = store.compare_exchange(field, key.as_ref(), expected, value.as_ref());
             match Box::pin(exchange).await? {
                 Ok(()) if value.is_some() => return json(&Value::Null),
-                Ok(()) => return json(&expected.is_some().into()),
+                Ok(()) => return json(&expected.is_some()),
                 Err(actual) => {
                     conditions.check_write(actual)?;
                     expected = actual;
@@ -146,12 +148,12 @@ pub(super) async fn get(
     }
     let mut text = String::from("[");
     let mut charge = Charge::default();
-    while let Some(items) = reading.page().await? {
+    while let Some(items) = reading.page_text().await? {
         check_memory()?;
         let before = text.len();
         for item in items {
             text += if text.len() > 1 { "," } else { "" };
-            text += &item.to_string();
+            text += item.as_str();
         }
         charge.add(text.len() - before);
         if text.len() >= MAX_ANSWER {
@@ -178,12 +180,12 @@ pub(super) async fn page(
     options.limit = query.limit()? as u32;
     let store = gateway.handles.store(&target.name).await?;
     let page = store.page(target.field(), &options).await?;
-    let mut body = json!({ "more": page.next.is_some() });
-    body["items"] = page.items.into();
-    if let Some(next) = page.next {
-        body["next"] = next.into();
-    }
-    json(&body)
+    let mut members = vec![
+        ("items", JsonText::array(page.items)),
+        ("more", json!(page.next.is_some()).into()),
+    ];
+    members.extend(page.next.map(|next| ("next", json!(next).into())));
+    json(&JsonText::object(members))
 }
 
 pub(super) async fn get_item(
@@ -203,7 +205,7 @@ pub(super) async fn get_item(
 }
 
 async fn only_value(mut reading: Reading) -> Handled {
-    while let Some(values) = reading.page().await? {
+    while let Some(values) = reading.page_text().await? {
         if let Some(value) = values.first() {
             return json(value);
         }

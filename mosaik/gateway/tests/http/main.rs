@@ -7,3 +7,4 @@ mod connections;
 mod site;
 mod stores;
 mod streams;
+mod values;

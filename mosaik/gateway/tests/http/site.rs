@@ -100,6 +100,13 @@ impl Gateway {
         Wait::DEFAULT.block_until(&|| request().send().status == 200);
     }
 
+    /// The most memory that the process has held so far, in bytes. Only Linux reports it.
+    pub(crate) fn peak_memory(&self) -> Option<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id())).ok()?;
+        let line = status.lines().find(|line| line.starts_with("VmHWM"))?;
+        Some(line.split_whitespace().nth(1)?.parse::<u64>().ok()? << 10)
+    }
+
     pub(crate) fn terminate(&self) {
         let id = Pid::from_raw(self.process.id().cast_signed()).unwrap();
         kill_process(id, Signal::TERM).unwrap();

@@ -12,7 +12,7 @@ use crate::{
         output::{Reader, note, printable},
         signal::{End, Interrupt},
     },
-    dynamic::{Followed, Group},
+    dynamic::{Followed, Group, JsonText},
     groups::Cursor,
     network::Network,
 };
@@ -40,12 +40,12 @@ async fn follow(network: &Network, args: &Follow) -> anyhow::Result<()> {
     let mut follower = group.follow(last)?;
     let mut left = args.count.unwrap_or(u64::MAX);
     while out.flush()? == Reader::There && left > 0 {
-        let Followed { cursor, events } = follower.recv().await?;
+        let Followed { cursor, events } = follower.recv_text().await?;
         let version = cursor.after;
         let before = std::mem::replace(&mut last, cursor).after;
         let Some(events) = events else {
             note(format_args!("events up to version {version} are missing"));
-            out.print(&json!({ "gap": { "after": before }, "version": version }))?;
+            out.print(&line("gap", json!({ "after": before }).into(), version))?;
             if args.state {
                 last = print_state(&group, &mut out).await?;
                 follower = group.follow(last)?;
@@ -53,7 +53,7 @@ async fn follow(network: &Network, args: &Follow) -> anyhow::Result<()> {
             continue;
         };
         for (event, rest) in events.into_iter().zip((0..left).rev()) {
-            out.print(&json!({ "event": event, "version": version }))?;
+            out.print(&line("event", event, version))?;
             left = rest;
         }
     }
@@ -62,7 +62,11 @@ async fn follow(network: &Network, args: &Follow) -> anyhow::Result<()> {
 
 /// Prints the state, and returns its place.
 async fn print_state(group: &Group, out: &mut Printer) -> anyhow::Result<Cursor> {
-    let (state, cursor) = group.state().await?;
-    out.print(&json!({ "state": state, "version": cursor.after }))?;
+    let (state, cursor) = group.state_text().await?;
+    out.print(&line("state", state, cursor.after))?;
     Ok(cursor)
+}
+
+fn line(name: &str, value: JsonText, version: u64) -> JsonText {
+    JsonText::object([(name, value), ("version", json!(version).into())])
 }

@@ -13,7 +13,7 @@ use crate::{
         output::{Reader, note},
         signal::{End, Interrupt},
     },
-    dynamic::{ErrorKind, Input, Reading},
+    dynamic::{ErrorKind, Input, JsonText, Reading},
     network::Network,
 };
 
@@ -44,7 +44,7 @@ async fn print(args: &Get, mut reading: Reading, label: Option<&str>) -> anyhow:
     let mut out = Printer::new(args.common.json);
     let mut is_noted = false;
     while out.flush()? == Reader::There {
-        let lines = match reading.page().await {
+        let lines = match reading.page_text().await {
             Ok(Some(lines)) => lines,
             Ok(None) => break,
             Err(error) if args.watch && error.kind() == ErrorKind::Unavailable => {
@@ -61,7 +61,7 @@ async fn print(args: &Get, mut reading: Reading, label: Option<&str>) -> anyhow:
         is_noted = false;
         for line in lines {
             out.print(&match label {
-                Some(field) => json!({ "field": field, "item": line }),
+                Some(field) => JsonText::object([("field", json!(field).into()), ("item", line)]),
                 None => line,
             })?;
         }

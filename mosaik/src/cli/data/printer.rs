@@ -1,8 +1,9 @@
 //! Prints JSON values that are safe for a terminal.
 
-use serde_json::Value;
-
-use crate::cli::output::{Output, Reader};
+use crate::{
+    cli::output::{Output, Reader},
+    dynamic::JsonText,
+};
 
 pub(in crate::cli) struct Printer {
     out: Output,
@@ -21,7 +22,7 @@ impl Printer {
         }
     }
 
-    pub(in crate::cli) fn print(&mut self, value: &Value) -> anyhow::Result<()> {
+    pub(in crate::cli) fn print(&mut self, value: &JsonText) -> anyhow::Result<()> {
         let text = match self.indents {
             true => format!("{value:#}"),
             false => value.to_string(),

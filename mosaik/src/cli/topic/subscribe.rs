@@ -16,7 +16,7 @@ use crate::{
         output::{Reader, note},
         waiting,
     },
-    dynamic::{DurableSubscriber, StoredDatum},
+    dynamic::{DurableSubscriber, JsonText, StoredDatum},
     id::TOPIC_PREFIX,
     network::Network,
     rt,
@@ -117,7 +117,11 @@ impl Reading {
                 }) = subscriber.take(end)?
             {
                 out.print(&match self.positions {
-                    true => json!({ "position": position.to_string(), "time_ms": time_ms, "value": value }),
+                    true => JsonText::object([
+                        ("position", json!(position.to_string()).into()),
+                        ("time_ms", json!(time_ms).into()),
+                        ("value", value),
+                    ]),
                     false => value,
                 })?;
                 left -= 1;

@@ -2,16 +2,19 @@
 
 use std::{fmt, sync::Arc};
 
+use serde::de::DeserializeOwned;
+
 use super::{
     edits::{Conditional, Confirmation, Verdict},
     program::ProgramSchemas,
-    saved::{self, SERVICE_PREFIX, SavedGroup, SavedService, SavedTopic},
+    saved::{self, SERVICE_PREFIX, SavedGroup, SavedOutlines, SavedService, SavedTopic},
 };
 use crate::{
     compact::VecMap,
+    declare::Place,
     groups::GroupTypes,
     id::{TOPIC_PREFIX, keyed},
-    schema::{FullSchema, Transcoder},
+    schema::{FullSchema, Schema, Transcoder},
     services::MethodTypes,
     status::suggest,
 };
@@ -71,7 +74,8 @@ impl SchemaDiff {
     /// The objection names the `leaf`, such as `Order.kind`.
     ///
     /// This also confirms a new variant in a service's request or response, such as `Side::Short`. Old nodes fail only
-    /// the calls that hold the variant, so deploy everywhere before you send it.
+    /// the calls that hold the variant, so deploy everywhere before you send it. In a type that travels as JSON, it
+    /// confirms any change that affects only some messages, such as a narrower integer.
     #[must_use]
     pub fn accepting(mut self, leaf: &str) -> Self {
         self.accepted.push(leaf.into());
@@ -173,9 +177,14 @@ impl ProgramSchemas {
                 (Ok(None), _) => add("service", service, Ok(Finding::plain("added"))),
                 (_, Ok(None)) => add("service", service, Ok(Finding::unserved(service, service))),
                 (Ok(Some(old)), Ok(Some(new))) => {
+                    let carriers = [self, next].map(|program| &*program.topics[name]);
                     for method in old.methods.keys().chain(added(&old.methods, &new.methods)) {
                         let path = format!("{service}.{method}");
-                        add("method", &path, Ok(diff_method(&old, &new, &path, method)));
+                        add(
+                            "method",
+                            &path,
+                            diff_method([&old, &new], carriers, &path, method),
+                        );
                     }
                 }
             }
@@ -259,9 +268,14 @@ impl ProgramSchemas {
                 successor: successor.cloned(),
             }));
         };
-        let mut verdict = Verdict::from(compare_datums(old, new))
-            .with_values(old.value_changes(new))
-            .with_json(new.schema.json_places());
+        let mut verdict =
+            Verdict::from(compare_datums(old, new)).with_values(old.value_changes(new));
+        let harms = [
+            "new consumers cannot read old producers",
+            "deploy the consumers first",
+        ];
+        let outlines = outlines::<SavedTopic>([old, new])?;
+        compare_json(&mut verdict, &outlines, &Place::Datum, &new.schema, harms)?;
         if let (Some(old), Some(new)) = (old_options, saved::read::<SavedTopic>(Some(new))?) {
             verdict.compare_topics(name, &old, &new);
         }
@@ -281,24 +295,94 @@ fn compare_groups(group: &str, old: &GroupTypes, new: &GroupTypes) -> Verdict {
             ),
         });
     }
-    verdict
-        .with_values(new.value_changes(old))
-        .with_json(new.json_places())
+    verdict.note_json(new.json_places());
+    verdict.with_values(new.value_changes(old))
 }
 
-fn diff_method(old: &SavedService, new: &SavedService, path: &str, method: &str) -> Finding {
-    match (old.methods.get(method), new.methods.get(method)) {
-        (None, _) => Finding::plain("added, so its calls need a new server"),
-        (_, None) => Finding::unserved(path, method),
-        (Some(old), Some(new)) => Finding::Compared(
-            compare_methods(old, new)
-                .unwrap_or_else(|why| Err(why).into())
-                .with_values(old.request.value_changes(&new.request))
-                .with_values(old.answer.value_changes(&new.answer))
-                .with_json(new.request.schema.json_places())
-                .with_json(new.answer.schema.json_places()),
+/// `carriers` are the entries of the service in the deployed and in the next program.
+fn diff_method(
+    [old, new]: [&SavedService; 2],
+    carriers: [&FullSchema; 2],
+    path: &str,
+    method: &str,
+) -> Result<Finding, String> {
+    let (old, new) = match (old.methods.get(method), new.methods.get(method)) {
+        (None, _) => return Ok(Finding::plain("added, so its calls need a new server")),
+        (_, None) => return Ok(Finding::unserved(path, method)),
+        (Some(old), Some(new)) => (old, new),
+    };
+    let mut verdict = compare_methods(old, new)
+        .unwrap_or_else(|why| Err(why).into())
+        .with_values(old.request.value_changes(&new.request))
+        .with_values(old.answer.value_changes(&new.answer));
+    let outlines = outlines::<SavedService>(carriers)?;
+    for (place, new, readers, values) in [
+        (
+            Place::Takes(method.into()),
+            &new.request,
+            "servers",
+            "requests",
         ),
+        (
+            Place::Returns(method.into()),
+            &new.answer,
+            "clients",
+            "answers",
+        ),
+    ] {
+        let harms = [
+            &*format!("new {readers} cannot read old {values}"),
+            &*format!("old {readers} cannot read new {values}"),
+        ];
+        compare_json(&mut verdict, &outlines, &place, &new.schema, harms)?;
     }
+    Ok(Finding::Compared(verdict))
+}
+
+fn outlines<T: DeserializeOwned>(
+    [old, new]: [&FullSchema; 2],
+) -> Result<[SavedOutlines; 2], String> {
+    Ok([
+        SavedOutlines::after::<T>(old)?,
+        SavedOutlines::after::<T>(new)?,
+    ])
+}
+
+/// Compares the content of a type that travels as JSON, if both programs have saved its outline, and lists the JSON that
+/// is not compared. `harms` says what happens if the next program cannot read the deployed one, and the other way round.
+fn compare_json(
+    verdict: &mut Verdict,
+    [old, new]: &[SavedOutlines; 2],
+    place: &Place,
+    schema: &Schema,
+    harms: [&str; 2],
+) -> Result<(), String> {
+    let Some((old, new)) = old.get(place)?.zip(new.get(place)?) else {
+        verdict.note_json(schema.json_places());
+        return Ok(());
+    };
+    for (misfits, harm) in [old.misfits(&new), new.misfits(&old)]
+        .into_iter()
+        .zip(harms)
+    {
+        for misfit in misfits {
+            let text = format!("{harm}: {}", misfit.text);
+            match misfit.is_certain {
+                true => verdict.objections.push(text),
+                // The programs may never send such a value.
+                false => verdict.conditional.push(Conditional {
+                    confirmation: Confirmation::Accepting,
+                    name: misfit.name,
+                    text,
+                }),
+            }
+        }
+    }
+    if old != new {
+        verdict.note_changed_json();
+    }
+    verdict.note_json(new.opaque_places());
+    Ok(())
 }
 
 fn compare_methods(old: &MethodTypes, new: &MethodTypes) -> Result<Verdict, String> {

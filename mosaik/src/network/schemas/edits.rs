@@ -58,12 +58,18 @@ impl Verdict {
         self
     }
 
-    pub(super) fn with_json(mut self, places: Vec<String>) -> Self {
+    pub(super) fn note_json(&mut self, places: Vec<String>) {
         for place in places {
             let note = format!("`{place}` is JSON, whose content is not compared");
             self.note_if(!self.notes.contains(&note), &note);
         }
-        self
+    }
+
+    /// Replaces the verdict on the schemas, which are equal for all types that travel as JSON.
+    pub(super) fn note_changed_json(&mut self) {
+        if let Some(first) = self.notes.first_mut() {
+            *first = "read by name in both directions".into();
+        }
     }
 
     /// Turns each conditional change into a note if the user has confirmed it, and otherwise into an objection.

@@ -5,15 +5,16 @@ use std::{any::TypeId, sync::Arc};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::saved::{
-    self, SERVICE_PREFIX, SavedGroup, SavedLimits, SavedMember, SavedService, SavedTopic,
+    self, SERVICE_PREFIX, SavedGroup, SavedLimits, SavedMember, SavedOutlines, SavedService,
+    SavedTopic,
 };
 use crate::{
     compact::VecMap,
-    declare::{self, Declaration, TopicDecl},
+    declare::{self, Declaration, Place, TopicDecl},
     groups::{GroupTypes, Listing},
     id::{TOPIC_PREFIX, keyed},
     network::Network,
-    schema::{FullSchema, Schema, SchemaError},
+    schema::{FullSchema, Schema, SchemaError, leaf},
     services::ServiceListing,
     wire,
 };
@@ -100,6 +101,7 @@ impl ProgramSchemas {
                 traced => Schema::or_json(traced)?,
             },
         };
+        let schema = schema.with_rewrite(leaf::rewrite::<T>);
         let (_, rules) = Schema::trace_written::<T>(schema.is_stated());
         let datum = FullSchema::of::<T>(&schema, &rules);
         self.add_topic(name, datum, declared, limits);
@@ -116,14 +118,21 @@ impl ProgramSchemas {
         let options = declared.map(|declared| declared.options.clone());
         let options = SavedTopic::of(&options.unwrap_or_default(), limits);
         datum.record_values();
-        saved::attach(&mut datum, &options);
+        let mut outlines = SavedOutlines::default();
+        outlines.add(Place::Datum, &datum.schema);
+        saved::attach(&mut datum, &(options, outlines));
         self.topics.insert(name.into(), Arc::new(datum));
     }
 
     pub(crate) fn add_service(&mut self, service: ServiceListing) -> Result<(), SchemaError> {
         let methods = service.methods?;
         let mut carrier = FullSchema::bare(&Schema::stated(service.name, "service"));
-        saved::attach(&mut carrier, &SavedService { methods });
+        let mut outlines = SavedOutlines::default();
+        for (name, types) in &methods {
+            outlines.add(Place::Takes(name.clone()), &types.request.schema);
+            outlines.add(Place::Returns(name.clone()), &types.answer.schema);
+        }
+        saved::attach(&mut carrier, &(SavedService { methods }, outlines));
         let name = format!("{SERVICE_PREFIX}{}", service.name);
         self.topics.insert(name, Arc::new(carrier));
         Ok(())

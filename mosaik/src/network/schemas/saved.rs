@@ -1,7 +1,7 @@
 //! The options in a file of schemas.
 //!
 //! They are attached to a schema, where versions up to 0.1.3 ignore them. A later version may append fields to
-//! [`SavedGroup`], [`SavedTopic`] and [`SavedService`].
+//! [`SavedGroup`], [`SavedTopic`] and [`SavedService`]. Since 0.1.5, [`SavedOutlines`] follow the last two.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     compact::VecMap,
-    declare::TopicOptions,
+    declare::{Place, TopicOptions},
     groups::{Durability, Options, check_of_key},
     network::joining::{self, Nodes},
-    schema::FullSchema,
+    schema::{FullSchema, Schema, leaf::Outline},
     services::MethodTypes,
     tickets::RequiredTickets,
     wire,
@@ -94,6 +94,35 @@ pub(super) struct SavedService {
     pub(super) methods: VecMap<String, MethodTypes>,
 }
 
+/// The encoded outlines of the types of a topic or a service that travel as JSON.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct SavedOutlines(VecMap<Place, Vec<u8>>);
+
+impl SavedOutlines {
+    pub(super) fn add(&mut self, place: Place, schema: &Schema) {
+        self.0
+            .extend(schema.outline().map(|outline| (place, outline.encode())));
+    }
+
+    /// Reads the outlines that follow options of the type `T`. There are none in a file of 0.1.4 or older.
+    pub(super) fn after<T: DeserializeOwned>(schema: &FullSchema) -> Result<Self, String> {
+        let Some(bytes) = schema.options() else {
+            return Ok(Self::default());
+        };
+        match wire::decode_first::<T>(bytes).map_err(damaged)? {
+            (_, []) => Ok(Self::default()),
+            (_, rest) => Ok(wire::decode_first(rest).map_err(damaged)?.0),
+        }
+    }
+
+    pub(super) fn get(&self, place: &Place) -> Result<Option<Outline>, String> {
+        self.0
+            .get(place)
+            .map(|bytes| Outline::decode(bytes))
+            .transpose()
+    }
+}
+
 /// The limits of a durable topic. A greater value keeps more.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SavedLimits {
@@ -173,8 +202,12 @@ pub(super) fn read<T: DeserializeOwned>(schema: Option<&FullSchema>) -> Result<O
     };
     match wire::decode_first(bytes) {
         Ok((options, _)) => Ok(Some(options)),
-        Err(error) => Err(format!("the saved options are damaged: {error}")),
+        Err(error) => Err(damaged(error)),
     }
+}
+
+fn damaged(error: wire::DecodeError) -> String {
+    format!("the saved options are damaged: {error}")
 }
 
 #[cfg(test)]
@@ -182,4 +215,39 @@ crate::fuzz::formats::pin_types! {
     "schemas/options of a group": SavedGroup,
     "schemas/options of a topic": SavedTopic,
     "schemas/options of a service": SavedService,
+    "schemas/saved outlines": SavedOutlines,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::network::ProgramSchemas;
+
+    #[derive(Serialize, Deserialize)]
+    struct Fill<Q> {
+        qty: Q,
+        price: serde_json::Value,
+    }
+
+    #[test]
+    fn file_without_outlines_fits_as_in_its_own_version() {
+        let empty = ProgramSchemas::default;
+        let mut old = empty().with_topic::<Fill<u64>>("fills").unwrap();
+        let new = empty().with_topic::<Fill<String>>("fills").unwrap();
+        assert!(!old.diff(&new).fits());
+
+        // Version 0.1.4 reads the options in this way, and saves nothing after them.
+        let datum = Arc::make_mut(old.topics.get_mut("fills").unwrap());
+        let options: SavedTopic = read(Some(datum)).unwrap().unwrap();
+        attach(datum, &options);
+        let old = ProgramSchemas::decode(&old.encode()).unwrap();
+        for diff in [old.diff(&new), new.diff(&old)] {
+            assert_eq!(
+                diff.to_string(),
+                "topic `fills` fits: unchanged; `value` is JSON, whose content is not compared\n"
+            );
+        }
+    }
 }

@@ -75,10 +75,66 @@ fn misfit_is_named() {
     refused::<Shape>(r#"{"Circle":1e39}"#, "`it.Circle` must be a number");
     refused::<Shape>(r#"{"Line":[1]}"#, "an array of 2 items");
     refused::<Shape>(r#"{"Line":[1,128]}"#, "`it.Line[1]` must be an integer");
-    refused::<u64>("1.0", "must be an integer");
+    refused::<u64>("1.5", "must be an integer");
     refused::<u8>(r#""1""#, "must be an integer");
     refused::<u8>("1 2", "is not JSON");
     refused::<BTreeMap<u8, u8>>(r#"{"1":1," 1":2}"#, "is given twice");
+}
+
+#[test]
+fn syntax_error_names_its_place() {
+    let broken = "{\n\"Text\": {\"text\": \"Müller\" \"first\": null}}";
+    let place = "expected `,` or `}` at line 2 column 28, near ` {\"text\": \"Müller\" \"`";
+    refused::<Shape>(broken, "at line 2 column 28, near `");
+    let word = Schema::trace::<Shape>().unwrap().encode_word("it", broken);
+    let arguments = Schema::trace::<(u8, u8)>()
+        .unwrap()
+        .encode_arguments(&[broken.into()]);
+    for error in [word.unwrap_err(), arguments.unwrap_err()] {
+        assert!(error.ends_with(place), "{error}");
+    }
+}
+
+#[test]
+fn text_keeps_short_floats_and_the_order_of_maps() {
+    let quote = (
+        0.1_f32,
+        BTreeMap::from([(99_u32, 1_u8), (100, 2), (1000, 3)]),
+    );
+    let schema = Schema::trace::<(f32, BTreeMap<u32, u8>)>().unwrap();
+    let text = schema
+        .to_large_json(&wire::encode(&quote).unwrap())
+        .unwrap();
+    assert_eq!(text.as_str(), serde_json::to_string(&quote).unwrap());
+    assert_eq!(
+        format!("{text:#}"),
+        serde_json::to_string_pretty(&quote).unwrap()
+    );
+    assert_eq!(text.to_value()[0], 0.1);
+}
+
+#[test]
+fn rejected_value_names_its_path() {
+    #[derive(Deserialize)]
+    #[expect(dead_code, reason = "only read")]
+    enum Leg {
+        Spot,
+        Dated {
+            size: u8,
+            expires: Option<chrono::NaiveDate>,
+        },
+    }
+    let schema = Schema::trace::<(u8, BTreeMap<u32, Vec<Leg>>)>().unwrap();
+    let json =
+        r#"[1, {"7": ["Spot"], "8": ["Spot", {"Dated": {"size": 1, "expires": "2026-13-01"}}]}]"#;
+    let bytes = schema.encode_json("it", json).unwrap();
+    let rejection = schema.rejection(&schema, &bytes, &["desk".into(), "legs".into()]);
+    assert_eq!(
+        rejection,
+        Ok(Some(
+            "`legs.8[1].Dated.expires`: input is out of range".into()
+        ))
+    );
 }
 
 #[test]
@@ -154,7 +210,7 @@ fn member_with_alias_prints_one_name() {
     };
     let schema = Schema::trace::<Order>().unwrap().with_aliases();
     let bytes = wire::encode(&order).unwrap();
-    let printed = schema.to_large_json(&bytes).unwrap();
+    let printed = schema.to_large_json(&bytes).unwrap().to_value();
     let fields = serde_json::json!({ "amount": 1, "amount or less": true, "price": 2 });
     assert_eq!(printed["Buy"], fields);
     assert_eq!(serde_json::from_value::<Order>(printed).unwrap(), order);

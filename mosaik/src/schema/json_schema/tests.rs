@@ -16,7 +16,7 @@ fn portable<T: Serialize + DeserializeOwned>() -> Schema {
 fn echo<T: Serialize + DeserializeOwned>(json: &str) -> Option<Value> {
     let schema = portable::<T>();
     let bytes = schema.encode_json("value", json).ok()?;
-    Some(schema.to_large_json(&bytes).unwrap())
+    Some(schema.to_large_json(&bytes).unwrap().to_value())
 }
 
 #[test]
@@ -29,7 +29,12 @@ fn wide_integer_is_a_string_and_never_rounded() {
         (r#""18446744073709551616""#, None),
         (r#""0x10""#, None),
         (r#""+1""#, None),
-        ("1.0", None),
+        ("1.0", Some("1")),
+        ("1e3", Some("1000")),
+        ("1.5", None),
+        ("1.0000000000000000001", None),
+        ("9007199254740992.0", None),
+        ("\u{feff}5", Some("5")),
     ] {
         assert_eq!(echo::<u64>(given), expected.map(Value::from), "{given}");
     }

@@ -3,6 +3,7 @@
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
+    log::locate,
     tree::Node,
     writer::{Text, to_text},
 };
@@ -15,6 +16,8 @@ use crate::{
 pub(crate) type Rewrite = fn(&mut dyn Source<'_>) -> Result<Text, String>;
 
 /// Reads a value through the deserializer that each declared type has already met in its trace.
+///
+/// A command may store the error of a `Json::get`, so all versions must give it the same text.
 pub(crate) fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     read_with(text, |source| Reader::read(source))
 }
@@ -30,14 +33,20 @@ fn read_with<T>(text: &str, read: Read<T>) -> Result<T, String> {
     }
 }
 
-/// Reads a datum that consists of one leaf.
+/// Reads a datum that consists of one leaf. An error names the rejected field.
 pub(crate) fn read_datum<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     read_datum_with(bytes, |source| Reader::read(source))
 }
 
 pub(crate) fn read_datum_with<T>(bytes: &[u8], read: Read<T>) -> Result<T, String> {
     match text_of(bytes) {
-        Ok(text) => read_with(text, read),
+        Ok(text) => match read_with(text, read) {
+            Ok(value) => Ok(value),
+            Err(error) => Err(locate(text, error, &|source| match read(source) {
+                Ok(_) => None,
+                Err(error) => Some(error.into_text()),
+            })),
+        },
         Err(error) => Err(error),
     }
 }

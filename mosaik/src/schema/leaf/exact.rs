@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     codec::{Rewrite, is_same, text_of},
+    log::locate,
     numbers::{digits, fits_f64, is_float, nearest_f32, nearest_f64, normal_form, rounded},
     strict::leniently,
     tree::{Content, Node},
@@ -27,7 +28,9 @@ const REMEDY: &str = "use the primary names of fields, leave out defaults, or se
 /// Fails if the type rejects the text, ignores a field, or changes a number.
 pub(crate) fn check_exact(text: &str, rewrite: Rewrite) -> Result<(), String> {
     let given = Node::parse(text)?;
-    let written = rewrite(&mut *given.source())?.json;
+    let written = rewrite(&mut *given.source())
+        .map_err(|error| locate(text, error, &|source| rewrite(source).err()))?
+        .json;
     if written == text {
         return Ok(());
     }

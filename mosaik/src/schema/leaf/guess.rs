@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use serde::de::DeserializeOwned;
 
-use super::{codec::read, tree::Node};
+use super::{codec::read, log::Outcome, tree::Node};
 use crate::{
     compact::VecMap,
     rt,
@@ -51,9 +51,23 @@ pub(crate) fn guessed(rust_name: &'static str) -> Option<String> {
     rt::lock(&FOUND).get(&rust_name).cloned()
 }
 
-fn accepted_text(ty: Readable) -> Option<String> {
+/// Searches for a text that `read` accepts, and gives up after that many attempts.
+pub(super) fn search(read: &dyn Fn(&str) -> Outcome, attempts_left: usize) -> Option<String> {
     let mut search = Search {
-        ty,
+        read,
+        attempts_left,
+    };
+    search.add_value(&Draft::default())
+}
+
+fn accepted_text(ty: Readable) -> Option<String> {
+    let read = |text: &str| {
+        let node = Node::parse(text).or(Err(None))?;
+        let result = rt::caught(|| (ty.read)(&mut *node.source())).or(Err(None))?;
+        result.map_err(|error| error.wanted())
+    };
+    let mut search = Search {
+        read: &read,
         attempts_left: MAX_ATTEMPTS,
     };
     let empty = Draft::default();
@@ -96,12 +110,12 @@ impl Draft {
     }
 }
 
-struct Search {
-    ty: Readable,
+struct Search<'a> {
+    read: &'a dyn Fn(&str) -> Outcome,
     attempts_left: usize,
 }
 
-impl Search {
+impl Search<'_> {
     /// Completes a draft that ends before a value.
     fn add_value(&mut self, draft: &Draft) -> Option<String> {
         if draft.members.len() > MAX_MEMBERS {
@@ -116,12 +130,10 @@ impl Search {
         self.attempts_left = self.attempts_left.checked_sub(1)?;
         let draft = before.with_value(value);
         let text = draft.closing(draft.open_objects).text;
-        let node = Node::parse(&text).ok()?;
-        let result = rt::caught(|| (self.ty.read)(&mut *node.source())).ok()?;
-        let Err(error) = result else {
-            return Some(text.clone());
+        let Err(wanted) = (self.read)(&text) else {
+            return Some(text);
         };
-        match error.wanted()? {
+        match wanted? {
             Wanted::Field(name) => {
                 // If the innermost object has just got that field, an outer object lacks it.
                 let first = usize::from(draft.members.last() == Some(&name));

@@ -2,13 +2,18 @@
 //!
 //! A value means what serde_json makes of it, but no user's type meets serde_json. Any datum may fall back to JSON, so
 //! each would compile that crate's parser again. Also, serde_json rounds floats, and writes a NaN as `null`.
+//!
+//! A schema does not see inside a leaf. If a whole datum is one leaf, its [`outline`] does.
 
 mod codec;
 mod exact;
 mod guess;
+mod log;
 mod numbers;
+mod outline;
 mod source;
 mod strict;
+mod text;
 mod tree;
 mod trials;
 mod wary;
@@ -19,11 +24,15 @@ pub(crate) use codec::{
 };
 pub(crate) use exact::{check_exact, check_exact_datum};
 pub(crate) use guess::{guess, guessed};
+pub(super) use numbers::whole_number;
+pub(crate) use outline::Outline;
+pub(super) use outline::Owner;
 pub(crate) use source::is_in_leaf;
 pub(crate) use strict::{is_strict, strictly};
+pub(super) use text::{copy, to_value};
 pub(crate) use tree::{Node, PARSED, WRAPPED};
 pub(crate) use wary::check_read_datum;
 pub(crate) use writer::{Text, to_text, variant_of};
 
 /// The line of `explain()` for a topic whose datums are one leaf.
-pub(crate) const EXPLAINED: &str = "the datums travel as JSON, so no schema checks their fields";
+pub(crate) const EXPLAINED: &str = "the datums travel as JSON, which is slower than postcard";

@@ -44,6 +44,19 @@ pub(super) fn is_float(text: &str, number: &str) -> bool {
         .any(|form| normal_form(form).as_ref() == Some(&wanted))
 }
 
+/// Rewrites a float without a fraction, such as `5.0` or `1e3`, as an integer. Many languages write integers so.
+///
+/// Above `most`, the sender's float may have been rounded, so such a number is not rewritten.
+pub(in crate::schema) fn whole_number(number: &str, most: u64) -> Option<String> {
+    if !number.contains(['.', 'e', 'E']) {
+        return None;
+    }
+    let whole = number.parse::<f64>().ok()? as i64;
+    let text = whole.to_string();
+    let is_exact = whole.unsigned_abs() <= most && normal_form(&text) == normal_form(number);
+    is_exact.then_some(text)
+}
+
 /// The text of a value without its quotes, in which a number may stand.
 pub(super) fn digits<'t>(node: &Node<'t>) -> &'t str {
     node.text.trim_matches('"')

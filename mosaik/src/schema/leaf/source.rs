@@ -10,12 +10,16 @@ use std::{
 use serde::de::{Error as _, Unexpected};
 
 use super::{
+    log::{Entry, Event, Log, Request},
     numbers,
     tree::{self, Content, MAX_DEPTH, Node, RAW_NUMBER, RAW_VALUE, WRAPPED},
     trials,
 };
-use crate::schema::reader::{
-    Container, Empty, Form, Identifier, Layout, Mark, Member, ReadError, RustType, Source,
+use crate::schema::{
+    model::Type,
+    reader::{
+        Container, Empty, Form, Identifier, Layout, Mark, Member, ReadError, RustType, Source,
+    },
 };
 
 /// The most containers around a value. Options and newtypes consume no text, so the text does not bound them.
@@ -37,10 +41,17 @@ pub(crate) fn is_in_leaf() -> bool {
     WALKS.get() > 0
 }
 
+/// Whether a Rust type is the buffer in which serde keeps the content of `tag`, `untagged` and `flatten`.
+pub(super) fn is_buffer(rust_name: &str) -> bool {
+    rust_name.contains("::content::Content")
+}
+
 /// The part that a source takes in the check of a given text.
 #[derive(Clone, Copy)]
 pub(super) enum Mode<'de> {
     Plain,
+    /// Like `Plain`, and records each step of the type.
+    Logging(&'de Log),
     /// Refuses what the type skips or rounds, and lists the addresses of the values that serde buffers.
     Wary(&'de RefCell<Vec<usize>>),
     /// Offers the value at this address as nested newtypes, which even a `String` and a `serde_json::Value` reject.
@@ -160,6 +171,31 @@ impl<'de> Walk<'de> {
         }
     }
 
+    fn log(&self, event: impl FnOnce() -> Event) {
+        if let Mode::Logging(log) = self.mode {
+            let address = match self.at {
+                At::Value(node) => Some(node.address()),
+                At::Key(_) | At::Nothing => None,
+            };
+            log.borrow_mut().push(Entry {
+                address,
+                depth: self.open.len(),
+                event: event(),
+            });
+        }
+    }
+
+    fn log_scalar(&self, ty: Type) {
+        self.log(|| Event::Request(Request::Scalar(ty)));
+    }
+
+    fn log_end(&self, is_member: bool, error: Option<&ReadError>) {
+        self.log(|| Event::End {
+            is_member,
+            outcome: error.map_or(Ok(()), |error| Err(error.wanted())),
+        });
+    }
+
     fn is_wary(&self) -> bool {
         matches!(self.mode, Mode::Wary(_))
     }
@@ -171,7 +207,7 @@ impl<'de> Walk<'de> {
     /// Lists the current value if the type that asks for it is serde's buffer.
     fn note_buffered(&self, rust_name: &str) {
         if let (Mode::Wary(buffered), At::Value(node)) = (self.mode, self.at)
-            && rust_name.contains("::content::Content")
+            && is_buffer(rust_name)
         {
             buffered.borrow_mut().push(node.address());
         }
@@ -217,8 +253,9 @@ fn spoiled(rust_name: &str) -> ReadError {
 }
 
 macro_rules! words {
-    ($($read:ident -> $value:ty = $parse:ident;)+) => {$(
+    ($($read:ident -> $value:ty = $parse:ident, $ty:ident;)+) => {$(
         fn $read(&mut self, rust_name: &'static str) -> Result<$value, ReadError> {
+            self.log_scalar(Type::$ty);
             self.$parse(rust_name)
         }
     )+};
@@ -226,28 +263,30 @@ macro_rules! words {
 
 impl<'de> Source<'de> for Walk<'de> {
     words! {
-        read_bool -> bool = word;
-        read_i8 -> i8 = word;
-        read_i16 -> i16 = word;
-        read_i32 -> i32 = word;
-        read_i64 -> i64 = word;
-        read_i128 -> i128 = wide;
-        read_u8 -> u8 = word;
-        read_u16 -> u16 = word;
-        read_u32 -> u32 = word;
-        read_u64 -> u64 = word;
-        read_u128 -> u128 = wide;
-        read_f32 -> f32 = float;
-        read_f64 -> f64 = float;
+        read_bool -> bool = word, Bool;
+        read_i8 -> i8 = word, I8;
+        read_i16 -> i16 = word, I16;
+        read_i32 -> i32 = word, I32;
+        read_i64 -> i64 = word, I64;
+        read_i128 -> i128 = wide, I128;
+        read_u8 -> u8 = word, U8;
+        read_u16 -> u16 = word, U16;
+        read_u32 -> u32 = word, U32;
+        read_u64 -> u64 = word, U64;
+        read_u128 -> u128 = wide, U128;
+        read_f32 -> f32 = float, F32;
+        read_f64 -> f64 = float, F64;
     }
 
     fn read_char(&mut self, rust_name: &'static str) -> Result<char, ReadError> {
+        self.log_scalar(Type::Char);
         self.read_str(rust_name)?
             .parse()
             .map_err(|_| self.misfit(rust_name))
     }
 
     fn read_str(&mut self, rust_name: &'static str) -> Result<&'de str, ReadError> {
+        self.log_scalar(Type::Str);
         if self.is_spoiled() {
             return Err(spoiled(rust_name));
         }
@@ -255,6 +294,8 @@ impl<'de> Source<'de> for Walk<'de> {
     }
 
     fn read_bytes(&mut self, rust_name: &'static str) -> Result<&'de [u8], ReadError> {
+        // Bytes may be an array or a string.
+        self.log(|| Event::Request(Request::Any));
         let Some(Content::Array(items, kept)) = self.content() else {
             return self.read_str(rust_name).map(str::as_bytes);
         };
@@ -265,6 +306,10 @@ impl<'de> Source<'de> for Walk<'de> {
     }
 
     fn read_empty(&mut self, empty: Empty, rust_name: &'static str) -> Result<(), ReadError> {
+        match empty {
+            Empty::Unit | Empty::Struct(_) => self.log_scalar(Type::Unit),
+            Empty::Ignored | Empty::Any => self.log(|| Event::Request(Request::Any)),
+        }
         if matches!(empty, Empty::Ignored) && self.is_wary() {
             return Err(ReadError::custom(trials::unknown(self.field)));
         }
@@ -279,6 +324,7 @@ impl<'de> Source<'de> for Walk<'de> {
     }
 
     fn form(&self) -> Form {
+        self.log(|| Event::Request(Request::Any));
         let text = self.text();
         match self.content() {
             _ if self.is_spoiled() => Form::Verbatim(LAYER),
@@ -299,6 +345,7 @@ impl<'de> Source<'de> for Walk<'de> {
 
     fn begin(&mut self, container: &Container, ty: &RustType) -> Result<Layout, ReadError> {
         use Container::{Enum, Map, Newtype, Struct, StructVariant};
+        self.log(|| Event::Request(Request::Container(*container, ty.name)));
         if self.open.len() == MAX_OPEN {
             return Err(ReadError::custom(tree::too_deep()));
         }
@@ -334,25 +381,34 @@ impl<'de> Source<'de> for Walk<'de> {
         let has_unread = self.next_value().is_some();
         self.open.pop();
         if has_unread && error.is_none() {
-            return Err(ReadError::custom(
-                "an array or an object has too many members",
-            ));
+            let error = ReadError::custom("an array or an object has too many members");
+            self.log_end(false, Some(&error));
+            return Err(error);
         }
+        self.log_end(false, error);
         Ok(())
     }
 
     fn begin_member(&mut self, member: Member, rust_name: &'static str) -> Result<bool, ReadError> {
         let next = match member {
-            Member::Root | Member::Content => return Ok(!matches!(self.at, At::Nothing)),
+            Member::Root | Member::Content if matches!(self.at, At::Nothing) => return Ok(false),
+            Member::Root | Member::Content => {
+                self.log(|| Event::Request(Request::Member(rust_name)));
+                return Ok(true);
+            }
             Member::Key => self.next_key().map(At::Key),
             Member::Value => self.next_value(),
         };
         self.at = next.unwrap_or(At::Nothing);
         self.note_buffered(rust_name);
+        if next.is_some() {
+            self.log(|| Event::Request(Request::Member(rust_name)));
+        }
         Ok(next.is_some())
     }
 
-    fn end_member(&mut self, _: Member, _: Option<&ReadError>) -> Result<(), ReadError> {
+    fn end_member(&mut self, _: Member, error: Option<&ReadError>) -> Result<(), ReadError> {
+        self.log_end(true, error);
         Ok(())
     }
 
@@ -382,7 +438,8 @@ impl<'de> Source<'de> for Walk<'de> {
         Ok(Identifier::Name(name))
     }
 
-    fn identified(&mut self, _: Option<Mark>) -> Result<(), ReadError> {
+    fn identified(&mut self, member: Option<Mark>) -> Result<(), ReadError> {
+        self.log(|| Event::Identified(member));
         Ok(())
     }
 

@@ -35,8 +35,7 @@ pub(super) enum Content<'t> {
 
 impl<'t> Node<'t> {
     pub(crate) fn parse(mut text: &'t str) -> Result<Self, String> {
-        // This pass checks the grammar, without recursion.
-        serde_json::from_str::<IgnoredAny>(text).map_err(|error| format!("not JSON: {error}"))?;
+        check_grammar(text)?;
         Self::take(&mut text, 0)
     }
 
@@ -69,10 +68,7 @@ impl<'t> Node<'t> {
             }
             Some(b'"') => Content::String(take_string(rest)?),
             _ => {
-                let is_in_word = |letter: char| {
-                    letter.is_ascii_alphanumeric() || matches!(letter, '+' | '-' | '.')
-                };
-                *rest = start.trim_start_matches(is_in_word);
+                take_word(rest);
                 Content::Word
             }
         };
@@ -116,20 +112,6 @@ impl<'t> Node<'t> {
                     parts.push(format!("{}:{value}", quoted(key)));
                 }
                 Ok(format!("{{{}}}", parts.join(",")))
-            }
-        }
-    }
-
-    /// A number beyond the range of a `Value` becomes a string, as it does outside a leaf.
-    pub(crate) fn to_value(&self) -> Value {
-        match &self.content {
-            Content::Array(items, _) => items.iter().map(Self::to_value).collect(),
-            Content::Object(entries) => entries
-                .iter()
-                .map(|(key, value)| (key.to_string(), value.to_value()))
-                .collect(),
-            Content::Word | Content::String(_) => {
-                serde_json::to_value(self).unwrap_or_else(|_| self.text.into())
             }
         }
     }
@@ -180,19 +162,34 @@ pub(super) fn quoted(text: &str) -> String {
     Value::from(text).to_string()
 }
 
-fn skip_separators(rest: &mut &str) {
+/// Checks a text without recursion. The functions below take only texts that have passed.
+pub(super) fn check_grammar(text: &str) -> Result<(), String> {
+    match serde_json::from_str::<IgnoredAny>(text) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(format!("not JSON: {error}")),
+    }
+}
+
+pub(super) fn skip_separators(rest: &mut &str) {
     *rest = rest.trim_start_matches([',', ':', ' ', '\t', '\r', '\n']);
 }
 
 /// Takes a closing bracket, if it comes next.
-fn take_end(rest: &mut &str) -> bool {
+pub(super) fn take_end(rest: &mut &str) -> bool {
     skip_separators(rest);
     let after = rest.strip_prefix([']', '}']);
     *rest = after.unwrap_or(*rest);
     after.is_some()
 }
 
-fn take_string<'t>(rest: &mut &'t str) -> Result<Cow<'t, str>, String> {
+/// Takes a number, a boolean or `null`.
+pub(super) fn take_word(rest: &mut &str) {
+    let is_in_word =
+        |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '+' | '-' | '.');
+    *rest = rest.trim_start_matches(is_in_word);
+}
+
+pub(super) fn take_string<'t>(rest: &mut &'t str) -> Result<Cow<'t, str>, String> {
     let bytes = rest.as_bytes();
     let mut end = 1;
     while bytes[end] != b'"' {

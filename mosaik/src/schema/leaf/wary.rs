@@ -7,6 +7,7 @@ use std::{borrow::Cow, cell::RefCell};
 
 use super::{
     codec::text_of,
+    log::locate,
     numbers::{fits_f32, fits_f64, normal_form, rounded},
     source::Mode,
     tree::{Content, Node, quoted},
@@ -14,7 +15,7 @@ use super::{
 };
 use crate::{
     compact::Order as _,
-    schema::reader::{Read, Source},
+    schema::reader::{Read, ReadError, Source},
 };
 
 const REMEDY: &str = "send less at once, or declare the consumer's type with `#[mosaik::stream]`";
@@ -30,7 +31,10 @@ pub(crate) fn check_read_datum(bytes: &[u8], read: Read<()>) -> Result<(), Strin
     let text = text_of(bytes)?;
     let given = Node::parse(text)?;
     let buffered = RefCell::default();
-    read(&mut *given.source_in(Mode::Wary(&buffered))).map_err(|error| error.into_text())?;
+    let rejection = |source: &mut dyn Source<'_>| read(source).err().map(ReadError::into_text);
+    if let Some(error) = rejection(&mut *given.source_in(Mode::Wary(&buffered))) {
+        return Err(locate(text, error, &rejection));
+    }
     let mut buffered = buffered.into_inner();
     if buffered.is_empty() {
         return Ok(());

@@ -5,6 +5,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use super::{
     input::Input,
     pairing::StepId,
+    path::path,
     plan::{Plan, Step, VariantId},
 };
 use crate::schema::{
@@ -32,6 +33,25 @@ impl Plan {
     ) -> Result<T, String> {
         read(Decoder::new(self, bytes).erased()).map_err(ReadError::into_text)
     }
+
+    /// Decodes a value and drops it. An error names the rejected field, or one of the `arguments` of a method.
+    pub(in crate::schema) fn check(
+        &self,
+        bytes: &[u8],
+        read: fn(&mut dyn Source<'_>) -> Result<(), ReadError>,
+        arguments: &[String],
+    ) -> Result<(), String> {
+        let mut decoder = Decoder::new(self, bytes);
+        let Err(reason) = read(decoder.erased()).map_err(ReadError::into_text) else {
+            return Ok(());
+        };
+        Err(
+            match &*path(&self.writer, bytes, decoder.failed, arguments) {
+                "" => reason,
+                path => format!("`{path}`: {reason}"),
+            },
+        )
+    }
 }
 
 struct Decoder<'a, 'de> {
@@ -43,6 +63,8 @@ struct Decoder<'a, 'de> {
     members: Option<Members<'a>>,
     /// The members of the other containers around the current position, outermost first.
     outer: Vec<Members<'a>>,
+    /// After an error, the index of the failed member in each container, innermost first.
+    failed: Vec<usize>,
 }
 
 /// The items, entries or fields of a container.
@@ -61,6 +83,7 @@ impl<'a, 'de> Decoder<'a, 'de> {
             step: &plan.steps[0],
             members: None,
             outer: Vec::new(),
+            failed: Vec::new(),
         }
     }
 
@@ -99,6 +122,15 @@ impl<'a, 'de> Decoder<'a, 'de> {
             self.outer.push(outer);
         }
         Ok(layout)
+    }
+
+    #[cold]
+    fn note_failure(&mut self, member: Member) {
+        match (member, &self.members) {
+            (Member::Value, Some(members)) => self.failed.push(members.next - 1),
+            // A path cannot lead into a key, so it ends at the map.
+            _ => self.failed.clear(),
+        }
     }
 
     /// The members of the innermost container, unless all of them were read.
@@ -233,7 +265,12 @@ impl<'de> Source<'de> for Decoder<'_, 'de> {
     #[inline]
     fn end_member(&mut self, member: Member, error: Option<&ReadError>) -> Result<(), ReadError> {
         match member {
-            Member::Key | Member::Value => self.input.leave(),
+            Member::Key | Member::Value => {
+                self.input.leave();
+                if error.is_some() {
+                    self.note_failure(member);
+                }
+            }
             Member::Root if error.is_none() && self.input.len() > 0 => {
                 return Err(left_over(self.input.len()));
             }

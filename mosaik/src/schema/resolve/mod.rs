@@ -13,6 +13,7 @@ mod decoder;
 mod full;
 mod input;
 mod pairing;
+mod path;
 mod plan;
 mod probe;
 #[cfg(test)]
@@ -24,13 +25,13 @@ use std::{fmt, marker::PhantomData};
 
 use serde::de::DeserializeOwned;
 
-pub(super) use self::probe::Samples;
 pub(crate) use self::{
     accepted::ValueChange,
     full::FullSchema,
     plan::Plan,
     transcode::{Conversion, Dropped, Losses, PART, Transcoder},
 };
+pub(super) use self::{pairing::widens, probe::Samples};
 use super::{Kind, Readable, Schema, SchemaError, leaf, trace};
 use crate::compact::VecSet;
 

@@ -256,7 +256,7 @@ pub(super) fn items(ty: &Type) -> Option<Vec<Ref>> {
 }
 
 /// Whether `to` is a wider integer type that holds every value of `from`.
-pub(super) fn widens(from: &Type, to: &Type) -> bool {
+pub(in crate::schema) fn widens(from: &Type, to: &Type) -> bool {
     use Type::{I8, I16, I32, I64, I128, U8, U16, U32, U64, U128};
     let signed = |ty| {
         [I8, I16, I32, I64, I128]

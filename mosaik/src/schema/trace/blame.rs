@@ -8,6 +8,7 @@ pub(super) struct FailedMember {
     pub(super) rust_name: &'static str,
     /// The Rust name of the type that has the member.
     pub(super) owner: &'static str,
+    pub(super) is_key: bool,
     /// The label of a named field.
     pub(super) label: Option<String>,
 }
@@ -22,23 +23,51 @@ pub(super) fn describe(path: &[FailedMember]) -> String {
     };
     // A user cannot edit the fields of another crate's type.
     let own_crate = path.iter().rev().find_map(|member| crate_of(member.owner));
-    let field = path.iter().find_map(|member| {
+    let field = path.iter().enumerate().find_map(|(depth, member)| {
         let label = member.label.as_ref()?;
-        (own_crate.is_some() && crate_of(member.owner) == own_crate).then_some((label, member))
+        let is_own = own_crate.is_some() && crate_of(member.owner) == own_crate;
+        is_own.then_some((label, member, &path[..depth]))
     });
     let (subject, wrapped) = match field {
         // The attribute `with` of a field would not take the wrapper.
-        Some((label, member)) if is_derived(member.rust_name) => (label.as_str(), member.owner),
-        Some((label, member)) => (label.as_str(), member.rust_name),
+        Some((label, member, _)) if is_derived(member.rust_name) => (label.as_str(), member.owner),
+        Some((label, member, inner)) => (label.as_str(), innermost(member.rust_name, inner)),
         None => {
             let outermost = named().rfind(|name| crate_of(name).is_some());
             ("it", outermost.or(named().next()).unwrap_or("T"))
         }
     };
+    let alternative = match crate_of(wrapped) {
+        Some("rust_decimal") => {
+            "put `#[serde(with = \"rust_decimal::serde::str\")]` on a field whose type is just `Decimal`"
+        }
+        _ => "wrap a type around it in that way",
+    };
     let wrapped = without_paths(wrapped);
     format!(
-        "{subject} {NEED}; write `mosaik::json::Json<{wrapped}>` in place of `{wrapped}`, or wrap a type around it in that way"
+        "{subject} {NEED}; write `mosaik::json::Json<{wrapped}>` in place of `{wrapped}`, or {alternative}"
     )
+}
+
+/// The smallest part of a field's type that can be wrapped, such as the `Decimal` of a `BTreeMap<String, Decimal>`.
+///
+/// Wrapping the whole map would make each access parse all of it. `inner` has the failed members inside the field.
+fn innermost(field: &'static str, inner: &[FailedMember]) -> &'static str {
+    let mut wrapped = field;
+    for member in inner.iter().rev() {
+        let container = member.owner.split('<').next().unwrap_or_default();
+        // A `Json` can be neither hashed nor ordered.
+        let is_key = member.is_key || container.ends_with("Set") || container.ends_with("Heap");
+        // A type that the field doesn't spell out belongs to another crate's type.
+        if is_key || member.label.is_some() || !wrapped.contains(member.rust_name) {
+            break;
+        }
+        wrapped = member.rust_name;
+    }
+    let content = wrapped.strip_prefix("core::option::Option<");
+    content
+        .and_then(|rest| rest.strip_suffix('>'))
+        .unwrap_or(wrapped)
 }
 
 /// Whether serde's derive has made the type.

@@ -56,6 +56,7 @@ use samples::{Choice, Pick};
 use search::{Position, Search};
 
 pub(super) use lessons::trace_written;
+pub(super) use samples::json_samples;
 pub(super) use tape::{Input, Span, Tape};
 pub(super) use trial::{StructId, Trial, run_trials};
 

@@ -556,7 +556,7 @@ impl Source<'static> for Round<'_> {
         Ok(true)
     }
 
-    fn end_member(&mut self, _: Member, error: Option<&ReadError>) -> Result<(), ReadError> {
+    fn end_member(&mut self, member: Member, error: Option<&ReadError>) -> Result<(), ReadError> {
         let Some(OpenMember {
             position,
             rust_name,
@@ -575,6 +575,7 @@ impl Source<'static> for Round<'_> {
             self.tracer.failed_members.push(FailedMember {
                 rust_name,
                 owner: position.owner,
+                is_key: matches!(member, Member::Key),
                 label: position.names.map(|_| position.label()),
             });
         }

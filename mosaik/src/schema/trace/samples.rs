@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use serde::Serialize;
 
-use crate::schema::given::Value;
+use crate::schema::given::{Given, Value};
 
 /// The number of odd (edge-case) values to try, one per trace.
 pub(super) const ODD: usize = 16;
@@ -153,6 +153,20 @@ pub(super) const TEXTS: Samples<&str> = Samples {
         "false", "other", "*", ".",
     ],
 };
+
+/// The strings and numbers that a trace offers, including the program's own samples, as JSON.
+pub(in crate::schema) fn json_samples() -> Vec<String> {
+    let texts = (0..TEXTS.searched_count()).map(|index| Value::Text(TEXTS.searched(index)));
+    let given = Given::default();
+    let json = |sample| match sample {
+        Value::Text(text) => Some(serde_json::Value::from(text).to_string()),
+        Value::Char(letter) => Some(serde_json::Value::from(letter.to_string()).to_string()),
+        Value::Integer(number) => Some(number.to_string()),
+        Value::Float(bits) => Some(serde_json::Value::from(f64::from_bits(bits)).to_string()),
+        Value::Bytes(_) => None,
+    };
+    texts.chain(given.values()).filter_map(json).collect()
+}
 
 /// Byte samples: empty, and the lengths of common identifiers, digests, keys and signatures.
 pub(super) const BYTES: Samples<&[u8]> = Samples {

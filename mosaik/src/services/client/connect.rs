@@ -17,7 +17,10 @@ use crate::{
         node::OPEN_TIMEOUT,
         pipe::Pipe,
         proto::{
-            message::{Cause, Description, Hello, Malformed, Opening, Signature, Welcome},
+            message::{
+                Cause, Description, Hello, JsonCheck, Malformed, Opening, Outlines, Signature,
+                Welcome,
+            },
             revision::Revision,
         },
         unknown::Unknown,
@@ -151,11 +154,20 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
             .map(|method| method.signature.clone())
             .collect(),
     };
+    let methods = routes.methods().iter();
+    let outlines: Vec<_> = methods.map(Declaration::outlines).collect();
+    let check = if routes.config.is_checked {
+        JsonCheck::EachRequest
+    } else if outlines.iter().any(|method| *method != Outlines::default()) {
+        JsonCheck::Outlines(outlines)
+    } else {
+        JsonCheck::None
+    };
     let opened = match peer == routes.node.mesh.me {
         true => {
             let (pipe, methods) = routes
                 .node
-                .open_local(&hello, routes.config.is_checked)
+                .open_local(&hello, &check)
                 .map_err(Route::Unavailable)?;
             Opened {
                 pipe,
@@ -165,7 +177,7 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
                 connection: None,
             }
         }
-        false => open_remote(routes, peer, hello).await?,
+        false => open_remote(routes, peer, hello, check).await?,
     };
     if opened.methods.len() != routes.methods().len() {
         return Err(Route::Unavailable(Malformed.to_string()));
@@ -225,7 +237,12 @@ struct Opened {
     connection: Option<Connection>,
 }
 
-async fn open_remote(routes: &Routes, peer: PeerId, hello: Hello) -> Result<Opened, Route> {
+async fn open_remote(
+    routes: &Routes,
+    peer: PeerId,
+    hello: Hello,
+    check: JsonCheck,
+) -> Result<Opened, Route> {
     let mesh = &routes.node.mesh;
     let connection = mesh.connect(&peer).await.map_err(|error| {
         mesh.sweep();
@@ -233,10 +250,12 @@ async fn open_remote(routes: &Routes, peer: PeerId, hello: Hello) -> Result<Open
     })?;
     let admission = routes.config.requirements.admit(mesh, &connection).await;
     let admission = admission.map_err(Route::Excluded)?;
-    let opening = match routes.config.is_checked {
-        false => Opening::Session(hello),
-        true if connection.protocol() >= Protocol::V5 => Opening::CheckedSession(hello),
-        true => {
+    let is_current = connection.protocol() >= Protocol::V5;
+    let opening = match check {
+        JsonCheck::Outlines(outlines) if is_current => Opening::OutlinedSession { hello, outlines },
+        JsonCheck::None | JsonCheck::Outlines(_) => Opening::Session(hello),
+        JsonCheck::EachRequest if is_current => Opening::CheckedSession(hello),
+        JsonCheck::EachRequest => {
             let why = "the server's version cannot check the JSON of a call";
             return Err(Route::Unavailable(why.into()));
         }

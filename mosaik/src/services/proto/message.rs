@@ -46,6 +46,27 @@ pub(crate) enum Opening {
     /// A `Session` of a client that has only JSON. The server rejects each request whose JSON its type
     /// would not keep exactly. Needs protocol 5.
     CheckedSession(Hello),
+    /// A `Session` of a client with types that travel as JSON. Needs protocol 5.
+    OutlinedSession {
+        hello: Hello,
+        /// One entry for each method of `hello`.
+        outlines: Vec<Outlines>,
+    },
+}
+
+/// The encoded outlines of a client's method, for the types that travel as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outlines {
+    pub(crate) request: Option<Vec<u8>>,
+    pub(crate) answer: Option<Vec<u8>>,
+}
+
+/// How a server checks the types of a session that travel as JSON. Each variant has its own [`Opening`].
+#[derive(Debug)]
+pub(crate) enum JsonCheck {
+    None,
+    EachRequest,
+    Outlines(Vec<Outlines>),
 }
 
 impl Opening {

@@ -33,7 +33,8 @@ use crate::{
             frame::LARGE,
             gate::Demand,
             message::{
-                CallHeader, Cause, Failure, Hello, Malformed, Part, Signature, ToClient, ToServer,
+                CallHeader, Cause, Failure, Hello, JsonCheck, Malformed, Part, Signature, ToClient,
+                ToServer,
             },
             transit::Transit,
         },
@@ -60,19 +61,23 @@ struct Binding {
 }
 
 impl Bindings {
-    /// `is_checked` says whether the client has opened a `CheckedSession`.
-    pub(crate) fn new(server: &Server, hello: &Hello, is_checked: bool) -> Self {
-        let bind = |wanted: &Signature| {
+    pub(crate) fn new(server: &Server, hello: &Hello, check: &JsonCheck) -> Self {
+        let bind = |(index, wanted): (usize, &Signature)| {
             let mut handlers = server.config.handlers.iter();
             let handler =
                 handlers.find(|handler| handler.declaration.signature.name == wanted.name);
             let handler = handler.ok_or("the server lacks this method")?.clone();
-            let reading = match is_checked {
-                true => handler.declaration.checked_reading(wanted),
-                false => handler.declaration.reading(wanted),
+            let reading = match check {
+                JsonCheck::EachRequest => handler.declaration.checked_reading(wanted),
+                JsonCheck::None | JsonCheck::Outlines(_) => handler.declaration.reading(wanted),
             };
             let reading =
                 reading.map_err(|why| format!("the server cannot read the request: {why}"))?;
+            if let JsonCheck::Outlines(all) = check
+                && let Some(outlines) = all.get(index)
+            {
+                handler.declaration.check_outlines(outlines)?;
+            }
             if let Some(plan) = reading.skipping_plan() {
                 handler.history.note_unknown(plan);
             }
@@ -82,7 +87,7 @@ impl Bindings {
                 has_large_answers: false.into(),
             })
         };
-        Self(hello.methods.iter().map(bind).collect())
+        Self(hello.methods.iter().enumerate().map(bind).collect())
     }
 
     /// The client's arguments that the server does not know.

@@ -52,14 +52,16 @@ pub struct Consumer<T> {
     decode: Decode<T>,
     /// The last records that yielded no message, until they are reported.
     skipped: Option<Skipped>,
+    /// Whether the last message could not be decoded.
+    has_failed: bool,
     /// Set if the last event came from a job.
     pub(crate) job: Option<Ticket>,
     /// Whether this consumer, or the worker around it, has yielded the end of its stream.
     pub(super) has_ended: bool,
 }
 
-/// Decodes a message from a range of a batch. Logs the error of an undecodable message.
-type Decode<T> = fn(&Current, Range<usize>) -> Option<T>;
+/// Decodes a message from a range of a batch. Logs the error of an undecodable message, and leaves it in the batch.
+type Decode<T> = fn(&mut Current, Range<usize>) -> Option<T>;
 
 /// Records that yield an event instead of a message.
 enum Skipped {
@@ -78,10 +80,12 @@ struct Current {
     from: Option<subscription::Position>,
     /// Byte offset of the next record.
     next: usize,
+    /// Why the last record could not be decoded.
+    error: String,
 }
 
 impl Current {
-    fn decode<T: DeserializeOwned>(&self, part: Range<usize>) -> Option<T> {
+    fn decode<T: DeserializeOwned>(&mut self, part: Range<usize>) -> Option<T> {
         let bytes = &self.records[part];
         match &self.envelope.plan {
             None => wire::decode(bytes)
@@ -95,7 +99,7 @@ impl Current {
     }
 
     /// A plan can lead only from one string to another, so none is needed.
-    fn decode_json<T: DeserializeOwned>(&self, part: Range<usize>) -> Option<T> {
+    fn decode_json<T: DeserializeOwned>(&mut self, part: Range<usize>) -> Option<T> {
         match leaf::read_datum(&self.records[part]) {
             Ok(datum) => Some(datum),
             Err(error) => {
@@ -106,7 +110,8 @@ impl Current {
     }
 
     #[cold]
-    fn log_undecodable(&self, error: &dyn fmt::Display) {
+    fn log_undecodable(&mut self, error: &dyn fmt::Display) {
+        self.error = error.to_string();
         metrics::datum_undecodable();
         if self.is_job {
             return debug!(peer = %self.peer.short(), %error, "handing back an undecodable job");
@@ -182,6 +187,7 @@ impl<T: DeserializeOwned> Consumer<T> {
             current: None,
             origin: None,
             skipped: None,
+            has_failed: false,
             job: None,
             has_ended: false,
             decode,
@@ -434,6 +440,7 @@ impl<T: DeserializeOwned> Consumer<T> {
                     is_job: self.job.is_some(),
                     from,
                     next: 0,
+                    error: String::new(),
                 });
                 None
             }
@@ -494,6 +501,12 @@ impl<T: DeserializeOwned> Consumer<T> {
             self.skipped = Some(Skipped::Undecodable {
                 producer: current.peer,
             });
+            self.has_failed = true;
+            let queue = self.subscription.receive_queue();
+            queue.undecodable.note_failure(&current.error);
+        } else if self.has_failed && is_record {
+            self.has_failed = false;
+            self.subscription.receive_queue().undecodable.note_success();
         }
         current.next = end;
         current.consumed_bytes.take(end - start);

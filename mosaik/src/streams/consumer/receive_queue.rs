@@ -21,6 +21,7 @@ use super::{
     job_tracker::{JobTracker, TICK},
     negotiation::Negotiation,
     receipts::{Receipts, Ticket},
+    undecodable::Undecodable,
 };
 use crate::{
     compact::VecMap,
@@ -76,6 +77,7 @@ pub(crate) struct ReceiveQueue {
     /// Whether a warning has said that a history lacked keys for this consumer.
     has_logged_history: AtomicBool,
     pub(in crate::streams) totals: Arc<Totals>,
+    pub(in crate::streams) undecodable: Undecodable,
     created: Instant,
     /// Locked before `state`.
     turns: Mutex<Turns>,
@@ -226,6 +228,7 @@ impl ReceiveQueue {
             fence: AtomicU64::new(0),
             has_logged_history: AtomicBool::new(false),
             totals: Arc::default(),
+            undecodable: Undecodable::default(),
             created: rt::now(),
             turns: Mutex::default(),
             state: Mutex::default(),

@@ -67,6 +67,14 @@ pub(crate) enum ConsumerMessage {
     Check {
         topic: TopicId,
     },
+    /// Like `SubscribeChecked`, or with `joinable` like `SubscribeListed`, for datums that travel as JSON. Needs protocol 5.
+    SubscribeOutlined {
+        request: Subscribe,
+        /// The encoded outline of the consumer's type.
+        outline: Vec<u8>,
+        extras: Extras,
+        joinable: Option<Vec<(u64, u64)>>,
+    },
 }
 
 /// The options of a consumer that `Subscribe` has no place for.

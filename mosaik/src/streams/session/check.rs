@@ -12,7 +12,7 @@ use crate::{
     declare::{Verdict, traced},
     id::{PeerId, TopicId},
     mesh::Denied,
-    schema::{FullSchema, Origin},
+    schema::{FullSchema, Origin, Schema},
     streams::{
         node::Node,
         proto::subscription::{ConsumerMessage, MAX_MESSAGE, ProducerMessage},
@@ -57,6 +57,7 @@ pub(crate) async fn ask(
 /// A local consumer whose schema describes its datums.
 pub(super) struct Judge {
     topic: Arc<Topic>,
+    schema: Schema,
     consumed: ConsumedType,
     decode: DecodeAny,
     origin: Origin,
@@ -98,6 +99,7 @@ impl Judge {
         };
         Some(Self {
             topic: topic.clone(),
+            schema: schema.clone().with_origin(topic.origin?),
             consumed,
             decode: topic.decode?,
             origin: topic.origin?,
@@ -116,10 +118,9 @@ impl Judge {
         let mut link = Link::<Judged, Vec<Bytes>>::resume(link.into_halves(), MAX_FRAME);
         let payloads = within(TRANSFER, link.rx.answer()).await?;
         let verdict = Verdict::of(&payloads, self.topic.options.key.as_ref(), &|bytes| {
-            if let Some(schema) = &self.topic.schema {
-                schema.check_exact(bytes, &self.origin)?;
-            }
+            self.schema.check_exact(bytes, &self.origin)?;
             (self.decode)(bytes, self.topic.is_json())
+                .map_err(|error| self.schema.explain_rejection(&self.schema, bytes, error))
         });
         within(TRANSFER, link.tx.reply(&(self.consumed, verdict))).await
     }

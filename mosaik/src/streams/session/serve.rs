@@ -19,7 +19,7 @@ use crate::{
     id::{PeerId, TopicId},
     mesh::{Admission, Denied},
     metrics, rt,
-    schema::{Lengths, Schema},
+    schema::{Lengths, Schema, leaf::Outline},
     streams::{
         info::obstacle,
         node::Node,
@@ -63,6 +63,7 @@ type ConsumerLink = Link<ProducerMessage, ConsumerMessage>;
 #[derive(Default)]
 struct Checks {
     lengths: Option<Vec<u8>>,
+    outline: Option<Vec<u8>>,
     /// `None` for a plain `Subscribe`.
     extras: Option<Extras>,
     /// Set for `SubscribeListed`.
@@ -73,6 +74,7 @@ impl Checks {
     fn new(lengths: Option<Vec<u8>>, extras: Extras, joinable: Option<Vec<(u64, u64)>>) -> Self {
         Self {
             lengths,
+            outline: None,
             extras: Some(extras),
             joinable,
         }
@@ -143,6 +145,16 @@ async fn stream(
             joinable,
         })) => {
             let checks = Checks::new(lengths, extras, Some(joinable));
+            subscribed(node, connection, link, request, checks).await
+        }
+        Ok(Some(ConsumerMessage::SubscribeOutlined {
+            request,
+            outline,
+            extras,
+            joinable,
+        })) => {
+            let mut checks = Checks::new(None, extras, joinable);
+            checks.outline = Some(outline);
             subscribed(node, connection, link, request, checks).await
         }
         Ok(Some(ConsumerMessage::List { topic, share })) => {
@@ -253,8 +265,13 @@ async fn admit(
     let topic = topic_producer.topic();
     let lengths = checks.lengths.as_deref().map(Lengths::decode).transpose();
     let lengths = lengths.map_err(|error| (CloseCode::SchemaMismatch, error.to_string()))?;
-    let compared = topic.compare(schema.as_ref());
-    let admitted = match compared.and_then(|()| topic.compare_lengths(lengths.as_ref())) {
+    let outline = checks.outline.as_deref().map(Outline::decode).transpose();
+    let outline = outline.map_err(|why| (CloseCode::Malformed, why))?;
+    let compared = topic
+        .compare(schema.as_ref())
+        .and_then(|()| topic.compare_lengths(lengths.as_ref()))
+        .and_then(|()| topic.compare_outline(outline.as_ref()));
+    let admitted = match compared {
         Ok(()) => {
             let tickets = &topic.options.tickets;
             let predicates = &topic.options.producer_requires;

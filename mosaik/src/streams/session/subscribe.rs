@@ -404,8 +404,11 @@ impl Session {
         let own = self.receive_queue.topic();
         let produced = topic_producer.topic();
         negotiation.learn(own, produced.schema.as_ref());
-        let compared = produced.compare(negotiation.written().or(schema.as_ref()));
-        if let Err(difference) = compared.and_then(|()| produced.compare_lengths(own.lengths())) {
+        let compared = produced
+            .compare(negotiation.written().or(schema.as_ref()))
+            .and_then(|()| produced.compare_lengths(own.lengths()))
+            .and_then(|()| produced.compare_outline(own.read_outline().as_deref()));
+        if let Err(difference) = compared {
             return AttemptEnd::Refused(CloseCode::SchemaMismatch, difference);
         }
         let consumer = Identity {
@@ -567,12 +570,24 @@ impl Session {
         }
     }
 
-    /// A legacy producer learns neither the fixed lengths nor the extras.
-    fn message(&self, request: Subscribe, choice: &Choice, is_legacy: bool) -> ConsumerMessage {
-        let lengths = self.receive_queue.topic().lengths().map(Lengths::encode);
+    /// Tells the producer as much about the consumer as its `protocol` allows.
+    fn message(&self, request: Subscribe, choice: &Choice, protocol: Protocol) -> ConsumerMessage {
+        let topic = self.receive_queue.topic();
+        let lengths = topic.lengths().map(Lengths::encode);
         let extras = self.receive_queue.extras();
         match choice.joinable.clone() {
-            _ if is_legacy => ConsumerMessage::Subscribe(request),
+            _ if protocol < Protocol::V2 => ConsumerMessage::Subscribe(request),
+            joinable
+                if protocol >= Protocol::V5
+                    && let Some(outline) = topic.read_outline() =>
+            {
+                ConsumerMessage::SubscribeOutlined {
+                    request,
+                    outline: outline.encode(),
+                    extras,
+                    joinable,
+                }
+            }
             Some(joinable) => ConsumerMessage::SubscribeListed {
                 request,
                 lengths,
@@ -608,7 +623,8 @@ impl Session {
         };
         let has_plan = negotiation.written().is_some();
         let is_legacy = connection.protocol() < Protocol::V2;
-        let (link, answer) = exchange(connection, self.message(request, choice, is_legacy)).await?;
+        let message = self.message(request, choice, connection.protocol());
+        let (link, answer) = exchange(connection, message).await?;
         let (accept, negotiation) = match answer {
             Some(ProducerMessage::Accept(accept)) if accept.first <= MAX_SEQUENCE => {
                 (accept, negotiation.clone())

@@ -18,7 +18,7 @@ use crate::{
     id::PeerId,
     network::{Network, SavedLimits},
     operator::Reach,
-    schema::Origin,
+    schema::{Origin, leaf},
     streams::Streams,
     topics::{
         client::{access::Access, codec::Codec},
@@ -224,14 +224,14 @@ pub(super) fn codec_of<T: DurableTopic>() -> Result<Codec, String> {
 }
 
 fn draft<T: DurableTopic>() -> Option<Draft> {
-    draft_of(&T::declaration(), Origin::of::<T>())
+    draft_of(&T::declaration(), Origin::of::<T>(), leaf::rewrite::<T>)
 }
 
 /// A type without a schema has no member, and so no description.
-fn draft_of(declaration: &TopicDecl, origin: Origin) -> Option<Draft> {
+fn draft_of(declaration: &TopicDecl, origin: Origin, rewrite: leaf::Rewrite) -> Option<Draft> {
     let schema = declaration.schema.resolve(declaration.name).ok()?;
     Some(Draft::of_topic(
-        schema.with_origin(origin),
+        schema.with_origin(origin).with_rewrite(rewrite),
         &declaration.options,
     ))
 }

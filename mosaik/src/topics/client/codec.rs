@@ -127,6 +127,22 @@ impl Codec {
         self.encoder.check_exact(payload)
     }
 
+    /// See [`Schema::explain_rejection`].
+    pub(crate) fn explain_rejection(
+        &self,
+        written: &Layout,
+        payload: &[u8],
+        error: String,
+    ) -> String {
+        match (&self.own, written.decode()) {
+            (Some((own, _)), Ok(written)) => {
+                own.schema
+                    .explain_rejection(&written.schema, payload, error)
+            }
+            _ => error,
+        }
+    }
+
     pub(crate) fn key(&self) -> Option<&KeyOf> {
         self.encoder.key_of()
     }

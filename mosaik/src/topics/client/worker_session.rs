@@ -512,6 +512,7 @@ impl Reporter for WorkerSession {
             datums: served.jobs,
             bytes: served.bytes,
             missed: 0,
+            undecodable: None,
             waits,
             channels: Vec::from_iter(channel),
         });

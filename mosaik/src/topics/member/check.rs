@@ -34,6 +34,7 @@ impl Checker {
         let decode = |payload: &[u8]| {
             codec.check_exact(payload)?;
             (self.decode)(&codec, id, payload)
+                .map_err(|error| codec.explain_rejection(layout, payload, error))
         };
         Ok(Verdict::of(payloads, codec.key(), &decode))
     }

@@ -9,7 +9,7 @@ use tracing::warn;
 use crate::{
     compact::{VecMap, VecSet},
     declare::{Converter, Description, Place},
-    schema::{Schema, Transcoder},
+    schema::{JsonText, Schema, Transcoder},
     topics::state::block::Layout,
 };
 
@@ -48,12 +48,12 @@ impl Schemas {
     }
 
     pub(crate) fn decode(&mut self, layout: u64, payload: &[u8]) -> Value {
-        self.try_decode(layout, payload)
-            .unwrap_or_else(|undecoded| undecoded)
+        let (Ok(text) | Err(text)) = self.try_decode(layout, payload);
+        text.to_value()
     }
 
     /// The error is the JSON that stands for a datum which its schema does not describe.
-    pub(crate) fn try_decode(&mut self, layout: u64, payload: &[u8]) -> Result<Value, Value> {
+    pub(crate) fn try_decode(&mut self, layout: u64, payload: &[u8]) -> Result<JsonText, JsonText> {
         if let (Some(converter), Some(conversion)) =
             (&self.converter, self.conversions.get(&layout))
             && let Some(value) = converter.to_json(conversion, payload)
@@ -71,6 +71,6 @@ impl Schemas {
         if self.warned.insert(layout) {
             warn!(why, "a datum cannot be decoded");
         }
-        Err(json!({ "undecoded": HEXLOWER.encode(payload) }))
+        Err(json!({ "undecoded": HEXLOWER.encode(payload) }).into())
     }
 }

@@ -35,6 +35,7 @@ mod timers;
 mod topic_backups;
 mod topics;
 mod usage;
+mod values;
 mod waiting;
 
 fn value(line: &str) -> serde_json::Value {

@@ -223,7 +223,7 @@ fn exchange_tells_a_value_of_none_from_a_removal() {
         fails(ErrorKind::Rejected, exchange(None, Some(&zero))).await;
         assert_eq!(ok(exchange(None, Some(&none))).await, Ok(()));
         let (value, version) = ok(store.versioned(None, Some(&key))).await.unwrap();
-        assert_eq!(value, Value::Null);
+        assert_eq!(value.as_str(), "null");
         assert_eq!(ok(exchange(None, None)).await, Err(Some(version)));
         assert_eq!(ok(exchange(Some(version), None)).await, Ok(()));
         assert_eq!(ok(exchange(Some(version), None)).await, Err(None));

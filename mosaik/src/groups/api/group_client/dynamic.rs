@@ -32,7 +32,7 @@ use crate::{
         schema::GroupSchema,
     },
     rt::{self, Instant},
-    schema::{FullSchema, Schema, Transcoder},
+    schema::{FullSchema, JsonText, Schema, Transcoder},
 };
 
 /// How long a client waits to be served by the leader itself.
@@ -199,9 +199,7 @@ pub(crate) struct DynamicFollower {
 
 impl DynamicFollower {
     /// Returns a place and its events. `None` means that the events up to that place are lost.
-    pub(crate) async fn next(
-        &mut self,
-    ) -> Result<(Cursor, Option<Vec<serde_json::Value>>), GroupError> {
+    pub(crate) async fn next(&mut self) -> Result<(Cursor, Option<Vec<JsonText>>), GroupError> {
         let Some((version, events)) = self.reading.next().await? else {
             return Ok((self.reading.from, None));
         };
@@ -213,7 +211,7 @@ impl DynamicFollower {
         Ok((cursor, Some(events)))
     }
 
-    fn decode(&mut self, events: &[u8]) -> Result<Vec<serde_json::Value>, String> {
+    fn decode(&mut self, events: &[u8]) -> Result<Vec<JsonText>, String> {
         let encoded = &self.reading.schema;
         let known = match self.schema.take().filter(|(known, ..)| known == encoded) {
             Some(known) => known,

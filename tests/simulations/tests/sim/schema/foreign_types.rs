@@ -138,7 +138,7 @@ fn decimal_refusal_names_field_and_remedy() {
     }
     let error = Schema::trace::<(Moment, Quote)>().unwrap_err().to_string();
     assert!(
-        error.contains("`Quote.price`") && error.contains("Json<Option<Decimal>>"),
+        error.contains("`Quote.price`") && error.contains("Json<Decimal>"),
         "{error}"
     );
 }

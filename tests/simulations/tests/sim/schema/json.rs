@@ -497,7 +497,7 @@ fn members_need_the_wrapper() {
             .await
             .unwrap_err();
         says(&refused, "`Held.body`");
-        says(&refused, "Json<Vec<Value>>` in place");
+        says(&refused, "Json<Value>` in place");
         let refused = Map::<u8, Marked<Value>>::writer(node, "b")
             .clear()
             .await
@@ -521,7 +521,10 @@ fn diff_lists_leaves_and_objects() {
     let same = diff::<Held<Json<Spot>>, Marked<Tagged>>();
     assert!(same.fits(), "{same}");
     says(same, "`Marked.body` is JSON");
-    says(diff::<Flat, Value>(), "fits: unchanged; `value` is JSON");
+    says(
+        diff::<Flat, Value>(),
+        "fits: read by name in both directions; `value` is JSON",
+    );
     says(
         diff::<Held<u8>, Held<Value>>(),
         "does not fit: the whole type now travels as JSON",

@@ -7,5 +7,6 @@ mod confirmations;
 mod foreign_types;
 mod hidden_changes;
 mod json;
+mod outlines;
 mod random_values;
 mod saved;

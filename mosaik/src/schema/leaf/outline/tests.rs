@@ -1,0 +1,308 @@
+//! Outlines of types with the usual serde attributes, and their comparison.
+
+use std::{collections::BTreeMap, fmt, num::NonZeroU8};
+
+use chrono::{DateTime, Utc};
+use serde::{
+    Deserialize, Deserializer, Serialize,
+    de::{self, DeserializeOwned},
+};
+use serde_json::{Value, json};
+
+use super::Outline;
+use crate::{
+    schema::{Definitions, Dialect, Direction, Schema, Selection, Style, leaf},
+    wire,
+};
+
+macro_rules! types {
+    ($($item:item)+) => {$(
+        #[derive(Serialize, Deserialize)]
+        $item
+    )+};
+}
+
+types! {
+    struct Fill { qty: u64, price: Value }
+    struct Renamed { size: u64, price: Value }
+    struct Aliased { #[serde(alias = "qty")] size: u64, price: Value }
+    struct Defaulted { #[serde(default)] size: u64, price: Value }
+    struct Optional { qty: Option<u64>, price: Value }
+    struct Narrow { price: Value, qty: NonZeroU8 }
+    struct Texted { qty: String, price: Value }
+    struct Lenient { #[serde(deserialize_with = "lenient")] qty: String }
+    #[serde(deny_unknown_fields)]
+    struct Closed { qty: u64 }
+    struct Qty { qty: u64 }
+    struct Flat { price: Value, #[serde(flatten)] rest: Qty }
+    struct Open { id: u64, #[serde(flatten)] rest: BTreeMap<String, Value> }
+    #[serde(untagged)]
+    enum Untagged { Fill(Fill), Text(String) }
+    #[serde(tag = "type")]
+    enum Tagged { Fill { qty: u64, price: Value } }
+    #[serde(tag = "t", content = "c")]
+    enum Adjacent { Size(u64), Nothing }
+    #[serde(tag = "type")]
+    struct Labelled { qty: u64 }
+    struct Typed { r#type: String }
+    struct Hidden { #[serde(rename(serialize = "size"), default)] qty: u64, price: Value }
+    struct Held<T> { body: T }
+    struct Id(u64);
+    enum Side { Buy, Sell }
+    enum MoreSides { Buy, Sell, Short }
+    enum AnySide { Buy, #[serde(other)] Other }
+    enum Spelled { #[serde(alias = "Buy")] Long, Sell }
+    enum Term { Zero, One(i64), Pair(u8, Value), Sum { terms: Vec<Term> } }
+    #[serde(try_from = "String")]
+    struct Never(String);
+    struct Blocked { first: Never, qty: u64 }
+    struct BlockedRenamed { first: Never, size: u64 }
+    struct Order {
+        id: Id,
+        at: DateTime<Utc>,
+        levels: Vec<(Value, u64)>,
+        by_id: BTreeMap<uuid::Uuid, i128>,
+        digest: [u8; 32],
+        term: Option<Term>,
+        adjacent: Adjacent,
+    }
+}
+
+impl TryFrom<String> for Never {
+    type Error = &'static str;
+
+    fn try_from(_: String) -> Result<Self, Self::Error> {
+        Err("no text will do")
+    }
+}
+
+fn lenient<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    Ok(String::deserialize(from).unwrap_or_default())
+}
+
+/// Takes `qty` under either of two names, which serde doesn't know to be aliases.
+#[derive(Serialize)]
+struct Either {
+    qty: u64,
+}
+
+impl<'de> Deserialize<'de> for Either {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct Visitor;
+        impl<'de> de::Visitor<'de> for Visitor {
+            type Value = Either;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a quantity")
+            }
+
+            fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<Either, A::Error> {
+                let mut qty = None;
+                while let Some(key) = map.next_key::<String>()? {
+                    match &*key {
+                        "size" | "qty" => qty = Some(map.next_value()?),
+                        _ => drop(map.next_value::<de::IgnoredAny>()?),
+                    }
+                }
+                let qty = qty.ok_or_else(|| de::Error::missing_field("size"))?;
+                Ok(Either { qty })
+            }
+        }
+        from.deserialize_struct("Either", &["size", "qty"], Visitor)
+    }
+}
+
+trait Message: Serialize + DeserializeOwned {}
+
+impl<T: Serialize + DeserializeOwned> Message for T {}
+
+fn schema<T: Message>() -> Schema {
+    Schema::json(None).with_rewrite(leaf::rewrite::<T>)
+}
+
+/// The outline as a peer gets it.
+fn outline<T: Message>() -> Outline {
+    Outline::decode(&schema::<T>().outline().unwrap().encode()).unwrap()
+}
+
+#[test]
+fn only_self_describing_parts_are_opaque() {
+    assert_eq!(
+        schema::<Order>().outlined(),
+        "JSON with struct Order { id: Id, at: str, levels: [(JSON, u64)], by_id: {str: i128}, digest: [u8; 32], \
+         term: Option<Term>, adjacent: JSON }; struct Id(u64); \
+         enum Term { Zero, One(i64), Pair(u8, JSON), Sum { terms: [Term] } }"
+    );
+    assert_eq!(
+        schema::<Blocked>().outlined(),
+        "JSON with struct Blocked { first: str, qty: u64 }"
+    );
+    assert_eq!(
+        schema::<Open>().outlined(),
+        "JSON with struct Open { id: u64 }"
+    );
+    assert_eq!(outline::<Open>().opaque_places(), ["Open.*"]);
+    assert_eq!(schema::<Tagged>().outlined(), "JSON");
+    assert_eq!(
+        schema::<Order>().fingerprint(),
+        Schema::json(None).fingerprint()
+    );
+    assert!(
+        Schema::json(Some("v1"))
+            .with_rewrite(leaf::rewrite::<Fill>)
+            .outline()
+            .is_none()
+    );
+}
+
+/// Checks that `R` reads `message`, which `W` writes, and that the outlines let the two connect. `misfits` are the places
+/// at which other messages may fail.
+#[track_caller]
+fn connects<W: Message, R: Message>(message: Value, misfits: &[&str]) {
+    let value: W = leaf::read(&message.to_string()).unwrap();
+    let written = leaf::verified(leaf::to_text(&value).unwrap(), leaf::rewrite::<W>).unwrap();
+    assert_eq!(leaf::read::<R>(&written).map(drop), Ok(()));
+
+    assert_eq!(outline::<W>().check_reader(&outline::<R>()), Ok(()));
+    let found = outline::<W>().misfits(&outline::<R>());
+    let found: Vec<_> = found.iter().map(|misfit| &*misfit.name).collect();
+    assert_eq!(found, misfits);
+    assert!(outline::<W>().misfits(&outline::<W>()).is_empty());
+    assert!(outline::<R>().misfits(&outline::<R>()).is_empty());
+}
+
+#[test]
+fn types_that_read_each_other_connect() {
+    let fill = || json!({ "qty": 1, "price": "2.5" });
+    connects::<Fill, Aliased>(fill(), &[]);
+    connects::<Fill, Defaulted>(fill(), &[]);
+    connects::<Fill, Optional>(fill(), &[]);
+    connects::<Fill, Qty>(fill(), &[]);
+    connects::<Fill, Lenient>(fill(), &[]);
+    connects::<Fill, Either>(fill(), &[]);
+    connects::<Fill, Flat>(fill(), &[]);
+    connects::<Flat, Fill>(fill(), &[]);
+    connects::<Fill, Untagged>(fill(), &[]);
+    connects::<Untagged, Fill>(fill(), &[]);
+    connects::<Fill, Value>(fill(), &[]);
+    connects::<Tagged, Fill>(json!({ "type": "Fill", "qty": 1, "price": 2 }), &[]);
+    connects::<Labelled, Typed>(json!({ "qty": 1 }), &[]);
+    connects::<Hidden, Renamed>(json!({ "price": 2 }), &[]);
+    connects::<Held<Id>, Held<u128>>(json!({ "body": 1 }), &[]);
+    connects::<MoreSides, AnySide>(json!("Short"), &[]);
+    connects::<Side, Spelled>(json!("Buy"), &[]);
+}
+
+#[test]
+fn types_that_read_some_messages_connect_and_list_the_rest() {
+    let fill = || json!({ "qty": 1, "price": "2.5" });
+    connects::<Fill, Narrow>(fill(), &["Narrow.qty"]);
+    connects::<Optional, Fill>(fill(), &["Fill.qty"]);
+    connects::<Open, Qty>(json!({ "id": 1, "qty": 1 }), &["Qty.qty"]);
+    connects::<Vec<Fill>, Vec<Renamed>>(json!([]), &["Renamed.size"]);
+    connects::<Option<Fill>, Option<Texted>>(json!(null), &["Texted.qty"]);
+    connects::<MoreSides, Side>(json!("Buy"), &["Side::Short"]);
+    connects::<Spelled, Side>(json!("Sell"), &["Side::Long"]);
+    connects::<Held<u128>, Held<u8>>(json!({ "body": 1 }), &["Held.body"]);
+    connects::<BTreeMap<String, u64>, Qty>(json!({ "qty": 1 }), &["value"]);
+}
+
+#[test]
+fn types_that_read_no_message_are_rejected() {
+    #[track_caller]
+    fn check<W: Message, R: Message>(expected: &str) {
+        assert_eq!(
+            outline::<W>().check_reader(&outline::<R>()),
+            Err(expected.into())
+        );
+    }
+    let lacking = |name| format!("`{name}` is not written, and the reader has no default for it");
+    check::<Fill, Renamed>(&lacking("Renamed.size"));
+    check::<Held<Fill>, Held<Option<Renamed>>>(&lacking("Renamed.size"));
+    // The alias helps only the reader that has it.
+    check::<Aliased, Fill>(&lacking("Fill.qty"));
+    check::<Fill, Open>(&lacking("Open.id"));
+    check::<Fill, Texted>("`Texted.qty` is written as u64, and read as str");
+    check::<Fill, Closed>("`Closed.price` is written, and the reader denies unknown fields");
+}
+
+#[test]
+fn field_without_a_sample_makes_a_misfit_doubtful() {
+    let misfits = outline::<Blocked>().misfits(&outline::<BlockedRenamed>());
+    let [misfit] = &misfits[..] else {
+        panic!("{misfits:?}");
+    };
+    assert_eq!(
+        (&*misfit.name, misfit.is_certain),
+        ("BlockedRenamed.size", false)
+    );
+}
+
+fn portable<T: Message>(quotes_wide_integers: bool) -> Schema {
+    let mut style = Style::new(Default::default(), None, Dialect::Portable);
+    style.quotes_wide_integers = quotes_wide_integers;
+    schema::<T>().with_style(style)
+}
+
+#[test]
+fn wide_integers_take_both_forms_and_return_as_chosen() {
+    type Row = (Option<Id>, Fill, Vec<Term>, u8);
+    let given = r#"["18446744073709551615", {"qty": 5.0, "price": {"z": 9007199254740993, "a": "7"}}, [{"One":"-3"}], 1e1]"#;
+    let plain = r#"[18446744073709551615,{"qty":5,"price":{"z":9007199254740993,"a":"7"}},[{"One":-3}],10]"#;
+    let quoted = r#"["18446744073709551615",{"qty":"5","price":{"z":9007199254740993,"a":"7"}},[{"One":"-3"}],10]"#;
+    for input in [given, plain, quoted] {
+        let bytes = portable::<Row>(false).encode_json("row", input).unwrap();
+        assert_eq!(wire::decode(&bytes), Ok(plain));
+        for (quotes, expected) in [(false, plain), (true, quoted)] {
+            let text = portable::<Row>(quotes).to_large_json(&bytes).unwrap();
+            assert_eq!(text.as_str(), expected);
+        }
+    }
+}
+
+#[test]
+fn json_schema_has_the_fields_of_the_outline() {
+    let describe = |schema: Schema, direction| {
+        let mut definitions = Definitions::new("");
+        definitions
+            .describe(&schema, Selection::Arguments, direction)
+            .unwrap()
+    };
+    let number = json!({ "type": "integer", "minimum": 0 });
+    let text = json!({ "type": "string", "pattern": "^[0-9]+$" });
+    for (quotes, size) in [(false, &number), (true, &text)] {
+        assert_eq!(
+            describe(portable::<Aliased>(quotes), Direction::Output),
+            json!({ "type": "object", "properties": { "size": size, "price": {} }, "required": ["size", "price"] })
+        );
+    }
+    let input = describe(portable::<Defaulted>(false), Direction::Input);
+    assert_eq!(
+        input["properties"]["size"],
+        json!({ "anyOf": [text, number] })
+    );
+    assert_eq!(input["required"], json!(["price"]));
+    assert_eq!(input["additionalProperties"], false);
+    let open = describe(portable::<Open>(false), Direction::Input);
+    assert_eq!(open.get("additionalProperties"), None);
+}
+
+#[test]
+fn rejected_json_names_its_field() {
+    type Rows = Held<Vec<(Value, Held<DateTime<Utc>>)>>;
+    let text =
+        r#"{"body":[[1,{"body":"2026-03-04T11:00:00Z"}],[2,{"body":"2026-03-04T11:00:00"}]]}"#;
+    let bytes = wire::encode(&text).unwrap();
+    let expected = "`body[1][1].body`: premature end of input";
+    assert_eq!(
+        leaf::read_datum::<Rows>(&bytes).map(drop),
+        Err(expected.into())
+    );
+    let rejection = schema::<Rows>().rejection(&Schema::json(None), &bytes, &[]);
+    assert_eq!(rejection, Ok(Some(expected.into())));
+    // A command may store this error, so it is the same in each version.
+    assert_eq!(
+        leaf::read::<Rows>(text).map(drop),
+        Err("premature end of input".into())
+    );
+}

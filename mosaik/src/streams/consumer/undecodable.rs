@@ -1,0 +1,47 @@
+//! Remembers that a consumer has failed to decode a message, for the node's health.
+
+use std::{sync::Mutex, time::Duration};
+
+use crate::{
+    rt::{self, Instant, lock},
+    streams::proto::subscription::reason,
+};
+
+/// How long a failure counts after later messages were decoded. A monitor thus sees it even if only some messages fail.
+const LINGER: Duration = Duration::from_secs(60);
+
+/// The last failure of one consumer.
+#[derive(Debug, Default)]
+pub(crate) struct Undecodable(Mutex<Option<Failure>>);
+
+#[derive(Debug)]
+struct Failure {
+    reason: String,
+    at: Instant,
+    /// Whether no message was decoded since. On a quiet topic, time alone doesn't show that the cause is gone.
+    is_latest: bool,
+}
+
+impl Undecodable {
+    pub(crate) fn note_failure(&self, error: &str) {
+        *lock(&self.0) = Some(Failure {
+            reason: reason(error),
+            at: rt::now(),
+            is_latest: true,
+        });
+    }
+
+    pub(crate) fn note_success(&self) {
+        if let Some(failure) = &mut *lock(&self.0) {
+            failure.is_latest = false;
+        }
+    }
+
+    /// The reason of the last failure, while it counts.
+    pub(crate) fn current(&self) -> Option<String> {
+        let failure = lock(&self.0);
+        let failure = failure.as_ref()?;
+        let counts = failure.is_latest || rt::now() < failure.at + LINGER;
+        counts.then(|| failure.reason.clone())
+    }
+}
