@@ -7,11 +7,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use mosaik::{
-    dynamic::{Error, ErrorKind},
+    dynamic::{Error, ErrorKind, JsonText},
     services::Outcome,
 };
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::memory::charged;
 
@@ -24,7 +24,7 @@ pub(crate) struct Problem {
     outcome: Outcome,
     pub(crate) detail: String,
     /// The method's own `Err`.
-    error: Option<Box<Value>>,
+    error: Option<JsonText>,
 }
 
 /// The cause of a [`Problem`]. Clients decide on these names.
@@ -39,6 +39,8 @@ pub(crate) enum Code {
     Refused,
     NotFound,
     WrongMethod,
+    TooSlow,
+    ConditionFailed,
     TooLarge,
     NotJson,
     MethodError,
@@ -67,6 +69,8 @@ impl Code {
             Self::NotAllowed | Self::Refused => StatusCode::FORBIDDEN,
             Self::NotFound => StatusCode::NOT_FOUND,
             Self::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
+            Self::TooSlow => StatusCode::REQUEST_TIMEOUT,
+            Self::ConditionFailed => StatusCode::PRECONDITION_FAILED,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::NotJson => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::MethodError => StatusCode::UNPROCESSABLE_ENTITY,
@@ -78,9 +82,9 @@ impl Code {
 }
 
 impl Problem {
-    pub(crate) fn of_method(error: Value) -> Self {
+    pub(crate) fn of_method(error: JsonText) -> Self {
         Self {
-            error: Some(Box::new(error)),
+            error: Some(error),
             ..Code::MethodError
                 .because("the method has returned an error")
                 .with_outcome(Outcome::Ran)
@@ -107,23 +111,34 @@ impl Problem {
         self.code.status() == StatusCode::SERVICE_UNAVAILABLE
     }
 
-    pub(crate) fn to_json(&self) -> Value {
-        let status = self.code.status();
-        let mut body = json!({
-            "title": status.canonical_reason(),
-            "status": status.as_u16(),
-            "code": self.code,
-            "detail": self.detail,
-            "outcome": match self.outcome {
-                Outcome::DidNotRun => "did_not_run",
-                Outcome::MayHaveRun => "unknown",
-                Outcome::Ran => "ran",
-            },
-        });
-        if let Some(error) = &self.error {
-            body["error"] = Value::clone(error);
+    pub(crate) fn outcome_name(&self) -> &'static str {
+        match self.outcome {
+            Outcome::DidNotRun => "did_not_run",
+            Outcome::MayHaveRun => "unknown",
+            Outcome::Ran => "ran",
         }
-        body
+    }
+
+    pub(crate) fn to_json(&self) -> JsonText {
+        let status = self.code.status();
+        let outcome = match self.outcome {
+            Outcome::DidNotRun => "did_not_run",
+            Outcome::MayHaveRun => "unknown",
+            Outcome::Ran => "ran",
+        };
+        let members = [
+            ("code", Some(json!(self.code).into())),
+            ("detail", Some(json!(self.detail).into())),
+            ("error", self.error.clone()),
+            ("outcome", Some(json!(outcome).into())),
+            ("status", Some(json!(status.as_u16()).into())),
+            ("title", Some(json!(status.canonical_reason()).into())),
+        ];
+        JsonText::object(
+            members
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value?))),
+        )
     }
 }
 

@@ -1,5 +1,7 @@
 //! The methods of a service.
 
+use std::time::Duration;
+
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
 
@@ -9,7 +11,7 @@ use super::{
     error::{Error, ErrorKind, listed},
     hosts::{Hosts, Subject},
     types::Type,
-    value::{Answer, Input, Signature},
+    value::{Answer, Input, Signature, TextAnswer},
 };
 use crate::{
     declare::{Described, Description, Place},
@@ -18,7 +20,7 @@ use crate::{
     schema::Schema,
     services::{DynamicAnswers, DynamicMethod, Metadata},
     status::text::escaped,
-    wire::trace_context::TraceContext,
+    wire::{Protocol, trace_context::TraceContext},
 };
 
 /// The most servers that are asked for their methods at once.
@@ -123,7 +125,11 @@ impl Method {
 
     /// The arguments, as one object.
     pub fn takes(&self) -> Type {
-        Type::of_request(&self.fetched.takes, self.is_list())
+        let takes = &self.fetched.takes;
+        let is_json_list = takes
+            .outline()
+            .is_some_and(|outline| outline.name() == Some(self.name()));
+        Type::of_request(takes, self.is_list() || is_json_list)
     }
 
     /// The answer, or each item of the stream.
@@ -134,8 +140,23 @@ impl Method {
     /// Spreads the calls over all servers and repeats them, as a typed client does. The handle keeps its sessions open.
     #[must_use]
     pub fn balanced(mut self) -> Self {
+        // Servers from version 0.1.5 on check a request as part of its call, which saves a round trip.
+        let servers_check = self.hosts.speak(&self.client.network, Protocol::V5);
+        self.fetched.is_checked = servers_check && self.fetched.takes.has_json();
         self.fetched.balance(self.client.timeout);
         self.is_balanced = true;
+        self
+    }
+
+    /// The `timeout` in the method's own attribute. Servers before version 0.1.5 do not report it.
+    pub fn declared_timeout(&self) -> Option<Duration> {
+        self.description.timeouts.get(self.name()).copied()
+    }
+
+    /// Gives each call this time, in place of the client's [timeout](Client::timeout).
+    #[must_use]
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.client.timeout = timeout;
         self
     }
 
@@ -147,8 +168,8 @@ impl Method {
     /// Returns an object with the types that the method `takes` and `returns`, and the formats of the service's `declaration`.
     pub fn describe(&self) -> Value {
         json!({
-            "takes": self.fetched.takes.to_string(),
-            "returns": self.fetched.returns.to_string(),
+            "takes": self.fetched.takes.outlined(),
+            "returns": self.fetched.returns.outlined(),
             "declaration": self.description.to_json(),
         })
     }
@@ -186,14 +207,23 @@ impl Method {
             peer: (!self.is_balanced).then_some(self.fetched.server),
         };
         let encode = |takes: &Schema| signature.encode(takes, arguments);
-        let request = declarer.arguments(takes, &encode).await?;
+        let request = match self.fetched.is_checked {
+            true => declarer.unchecked_arguments(takes, &encode).await?,
+            false => declarer.arguments(takes, &encode).await?,
+        };
         let trace = TraceContext::parse(traceparent, tracestate);
         let timeout = self.client.timeout;
-        let called = Box::pin(self.fetched.call(request, metadata, trace, timeout)).await;
-        Ok(Answers {
-            encoded: called.map_err(Error::of_call)?,
-            schema: returns.clone(),
-        })
+        let called = Box::pin(self.fetched.call(request.clone(), metadata, trace, timeout)).await;
+        match called.map_err(Error::of_call) {
+            Ok(encoded) => Ok(Answers {
+                encoded,
+                schema: returns.clone(),
+            }),
+            Err(error) => {
+                let explained = Box::pin(declarer.explain(&error, takes, &request)).await;
+                Err(explained.unwrap_or(error))
+            }
+        }
     }
 
     /// The attribute puts the arguments into a struct with the name of the method.
@@ -208,9 +238,17 @@ impl Answers {
     /// # Errors
     /// Fails if the stream breaks, or the answer cannot be converted.
     pub async fn recv(&mut self) -> Result<Option<Answer>, Error> {
+        Ok(self.recv_text().await?.map(Answer::from))
+    }
+
+    /// Like [`recv`](Self::recv), and returns the answer as text.
+    ///
+    /// # Errors
+    /// See [`recv`](Self::recv).
+    pub async fn recv_text(&mut self) -> Result<Option<TextAnswer>, Error> {
         let answer = self.encoded.next().await.map_err(Error::of_call)?;
         answer
-            .map(|bytes| Answer::decode(&self.schema, &bytes))
+            .map(|bytes| TextAnswer::decode(&self.schema, &bytes))
             .transpose()
     }
 }

@@ -15,7 +15,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use super::{
     proto::{
         frame::LARGE,
-        message::{Cause, Failure, MAX_MESSAGE, Outcome, Signature},
+        message::{Cause, Failure, MAX_MESSAGE, Outcome, Outlines, Signature},
     },
     value::{Incoming, Message, Outgoing, Tracer, Types},
 };
@@ -23,7 +23,10 @@ use crate::{
     compact::Order as _,
     declare::{self, Codec, DatumEncoder, Draft, Place},
     rt,
-    schema::{FullSchema, Lengths, Plan, Schema, SchemaError, leaf},
+    schema::{
+        FullSchema, Lengths, Plan, Schema, SchemaError,
+        leaf::{self, Outline},
+    },
     status::Verdict,
 };
 
@@ -184,6 +187,8 @@ pub(super) struct Declaration {
     encoder: Arc<DatumEncoder>,
     /// The schema of the type that this side reads.
     reads: Schema,
+    /// The schema of the type that this side writes.
+    writes: Schema,
 }
 
 /// The way in which one side reads the other side's values: by name with a plan, or else by position.
@@ -192,6 +197,15 @@ pub(super) struct Reading {
     plan: Option<Arc<Plan>>,
     denies_unknown: bool,
     is_json: bool,
+    /// Set for the requests of a client that lacks their type.
+    check: Option<Arc<Check>>,
+}
+
+/// The two schemas with which a server finds out whether its type keeps a request's JSON exactly.
+#[derive(Debug)]
+struct Check {
+    declared: Schema,
+    written: Schema,
 }
 
 impl Declaration {
@@ -224,6 +238,7 @@ impl Declaration {
         let schema = |tracer: Tracer| {
             tracer
                 .schema(name, options.stated, options.codec)
+                .map(|schema| schema.with_rewrite(tracer.rewrite))
                 .map_err(refused)
         };
         let writes = schema(types.written)?.with_aliases();
@@ -250,6 +265,7 @@ impl Declaration {
                     error => refused(error),
                 })?,
             reads,
+            writes,
         })
     }
 
@@ -292,6 +308,28 @@ impl Declaration {
         (other, self.signature.clone())
     }
 
+    /// The outlines that a client sends to a server.
+    pub(super) fn outlines(&self) -> Outlines {
+        Outlines {
+            request: self.writes.outline().map(Outline::encode),
+            answer: self.reads.outline().map(Outline::encode),
+        }
+    }
+
+    /// Fails if this server can read no request of a client with these outlines, or that client can read no answer.
+    pub(super) fn check_outlines(&self, client: &Outlines) -> Result<(), String> {
+        if let (Some(own), Some(request)) = (self.reads.outline(), &client.request) {
+            Outline::decode(request)?
+                .check_reader(own)
+                .map_err(|why| format!("the server cannot read the request: {why}"))?;
+        }
+        if let (Some(own), Some(answer)) = (self.writes.outline(), &client.answer) {
+            own.check_reader(&Outline::decode(answer)?)
+                .map_err(|why| format!("the client cannot read the answer: {why}"))?;
+        }
+        Ok(())
+    }
+
     /// Adds the types of a server's method to a description.
     pub(super) fn describe(&self, draft: &mut Draft) -> Result<(), SchemaError> {
         let name = self.options.name;
@@ -299,19 +337,39 @@ impl Declaration {
             (Place::Takes(name.into()), self.types.read),
             (Place::Returns(name.into()), self.types.written),
         ] {
-            let schema = tracer.schema(name, self.options.stated, self.options.codec)?;
+            let schema = self.declared(tracer)?;
             let is_result = (tracer.origin)().is_result();
             if schema.is_json() && is_result && matches!(place, Place::Returns(_)) {
                 draft.json_results.push(name.into());
             }
-            draft.types.push((
-                place,
-                schema
-                    .with_origin((tracer.origin)())
-                    .with_rewrite(tracer.rewrite),
-            ));
+            draft.types.push((place, schema));
+        }
+        if let Some(timeout) = self.options.timeout {
+            draft.timeouts.insert(name.into(), timeout);
         }
         Ok(())
+    }
+
+    /// The schema of one of the method's types, with all that the check of a value needs.
+    fn declared(&self, tracer: Tracer) -> Result<Schema, SchemaError> {
+        let options = &self.options;
+        let schema = tracer.schema(options.name, options.stated, options.codec)?;
+        Ok(schema
+            .with_origin((tracer.origin)())
+            .with_rewrite(tracer.rewrite))
+    }
+
+    /// Like [`reading`](Self::reading), for a client that lacks the types. See [`Schema::rejection`].
+    pub(super) fn checked_reading(&self, other: &Signature) -> Result<Reading, String> {
+        let declared = self.declared(self.types.read);
+        let check = Check {
+            declared: declared.map_err(|error| error.to_string())?,
+            written: Self::written(other)?,
+        };
+        Ok(Reading {
+            check: Some(Arc::new(check)),
+            ..self.reading(other)?
+        })
     }
 
     /// Decodes the schema in a peer's signature.
@@ -344,8 +402,8 @@ impl Declaration {
             Some(difference) if self.reads.is_stated() || written.is_stated() => Err(difference),
             Some(_) => (self.types.resolve)(&self.reads, &written).map(|plan| Reading {
                 plan: Some(plan.into()),
-                denies_unknown: false,
                 is_json,
+                ..Reading::default()
             }),
         }
     }
@@ -417,6 +475,13 @@ impl Reading {
         bytes: Bytes,
         outcome: Outcome,
     ) -> Result<Incoming, Failure> {
+        if let Some(check) = self.check.clone() {
+            let bytes = bytes.clone();
+            let judge = move || check.declared.rejection(&check.written, &bytes, &[]);
+            if let Ok(Some(why)) | Err(why) = rt::compute(judge).boxed().await {
+                return Err(undecodable(&why, outcome));
+            }
+        }
         let by_name = types.decode_by_name;
         let by_position = types.decode_by_position;
         let is_large = bytes.len() > LARGE;

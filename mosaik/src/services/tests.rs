@@ -10,7 +10,7 @@ use super::{
     Cause, Method, Outcome,
     method::Declaration,
     pipe::{Pipe, Recipient},
-    proto::message::{Failure, Hello, Malformed, ToClient, ToServer},
+    proto::message::{Failure, Hello, JsonCheck, Malformed, ToClient, ToServer},
     value::Types,
 };
 use crate::{
@@ -77,10 +77,13 @@ fn garbage_from_client_ends_only_its_session() {
             let (pipe, _) = a
                 .services()
                 .node()
-                .open_local(&Hello {
-                    service: "test".into(),
-                    methods,
-                })
+                .open_local(
+                    &Hello {
+                        service: "test".into(),
+                        methods,
+                    },
+                    &JsonCheck::None,
+                )
                 .unwrap();
             attack(&pipe);
             assert_eq!(

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
 use futures::{StreamExt as _, stream};
 use mosaik::{
-    dynamic::{DurableTopic, StoredDatum},
+    dynamic::{DurableTopic, JsonText, StoredDatum},
     groups::Cursor,
     topics::{ReadError, TopicPosition, operator::Place},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     feed::{Feed, Reader, Ring, Step, Subject},
@@ -29,11 +29,13 @@ use crate::{
 /// The interval at which a quiet source checks its handle.
 const CHECK: Duration = Duration::from_secs(1);
 
-/// Returns the frames after `id`, which must be a [cursor](cursor_text) or a position.
+/// Returns the frames after `id`, which must be a [cursor](cursor_text) or a position. `has_gap` says that the client
+/// has asked for an earlier start, whose messages are gone.
 pub(crate) async fn frames(
     gateway: &Arc<Gateway>,
     subject: Subject,
     id: &str,
+    has_gap: bool,
 ) -> Result<Frames, Problem> {
     let client = Client {
         reader: join(gateway, &subject, id).await?,
@@ -43,10 +45,11 @@ pub(crate) async fn frames(
     };
     // Without this id, a client that has got no event yet would reconnect at a later place.
     let start = stream::iter([Ok(frame("start", Some(id), "{}"))]);
+    let gap = stream::iter(has_gap.then(|| Ok(frame("gap", Some(id), "{}"))));
     let rest = stream::unfold(client, |mut client| async move {
         Some((client.next().await, client))
     });
-    Ok(start.chain(rest).boxed())
+    Ok(start.chain(gap).chain(rest).boxed())
 }
 
 struct Client {
@@ -82,8 +85,7 @@ impl Client {
     /// Returns whether the client has moved.
     fn prefer_older_feed(&mut self) -> bool {
         let feeds = &self.gateway.feeds;
-        let older = feeds.join(&self.subject, Some(&self.id), Some(&self.reader));
-        older.map(|older| self.reader = older).is_some()
+        feeds.prefer_older(&self.subject, &self.id, &mut self.reader)
     }
 }
 
@@ -110,13 +112,17 @@ async fn join(gateway: &Gateway, subject: &Subject, id: &str) -> Result<Reader, 
 async fn follow(feed: Arc<Feed>, open: Arc<OpenGroup>, after: Cursor) -> Result<(), Problem> {
     let mut follower = open.group.follow(after)?;
     while feed.until_wanted().await {
-        let Some(step) = while_current(follower.recv(), || open.group.is_current()).await else {
+        let Some(step) = while_current(follower.recv_text(), || open.group.is_current()).await
+        else {
             return Ok(());
         };
         let step = step?;
         let id = cursor_text(step.cursor);
         match step.events {
-            Some(events) => feed.push(frame("", Some(&id), &limited(&events.into())?), Some(&id)),
+            Some(events) => feed.push(
+                frame("", Some(&id), &limited(&JsonText::array(events))?),
+                Some(&id),
+            ),
             None => reset(&feed, &id),
         }
     }
@@ -132,7 +138,7 @@ async fn read(
 ) -> Result<(), Problem> {
     let mut subscriber = topic.subscriber(Place::After(after), &keys);
     while feed.until_wanted().await {
-        match while_current(subscriber.recv(), || topic.is_current()).await {
+        match while_current(subscriber.recv_text(), || topic.is_current()).await {
             None => return Ok(()),
             Some(Ok(datum)) => {
                 let id = datum.position.to_string();
@@ -177,14 +183,21 @@ fn reset(feed: &Feed, id: &str) {
     feed.push(frame("reset", Some(id), "{}"), Some(id));
 }
 
-pub(crate) fn datum_json(datum: StoredDatum) -> Value {
-    let mut object = match datum.is_decoded {
-        true => Value::from_iter([("value", datum.value)]),
-        false => datum.value,
+pub(crate) fn datum_json(datum: StoredDatum<JsonText>) -> JsonText {
+    let content = match datum.value {
+        value
+            if !datum.is_decoded
+                && let Some(bytes) = value.get("undecoded") =>
+        {
+            ("undecoded", bytes)
+        }
+        value => ("value", value),
     };
-    object["position"] = json!(datum.position.to_string());
-    object["time_ms"] = datum.time_ms.into();
-    object
+    JsonText::object([
+        ("position", json!(datum.position.to_string()).into()),
+        ("time_ms", json!(datum.time_ms).into()),
+        content,
+    ])
 }
 
 pub(crate) fn of_read(error: ReadError) -> Problem {

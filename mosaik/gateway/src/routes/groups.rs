@@ -10,7 +10,7 @@ use axum::{
     response::IntoResponse as _,
 };
 use mosaik::{
-    dynamic::{Answer, ErrorKind, Group, GroupMethod, Input},
+    dynamic::{ErrorKind, Group, GroupMethod, Input, TextAnswer},
     groups::{GroupError, Unavailable},
     keyed::KeyError,
     services::Outcome,
@@ -28,7 +28,7 @@ use crate::{
     problem::{Code, Problem},
     request::{
         ACCESS_TOKEN, Handled, JsonBody, Names, Query, answer, idempotency_key, json,
-        refuse_idempotency_key, resumed_after,
+        refuse_idempotency_key, resumed_after, split_json,
     },
     rules::{EVENTS, KEYS, Right},
     tokens::Caller,
@@ -73,7 +73,7 @@ pub(super) async fn call(
     }
     caller.rules.check(Right::Read, &name, &method)?;
     let arguments = [Input::json(body.arguments())];
-    let (result, cursor) = open.group.query_with_cursor(&method, &arguments).await?;
+    let (result, cursor) = open.group.query_text(&method, &arguments).await?;
     let mut response = answer(result).into_response();
     let cursor = cursor.and_then(|cursor| HeaderValue::try_from(cursor_text(cursor)).ok());
     if let Some(cursor) = cursor {
@@ -87,8 +87,12 @@ async fn command(
     method: &GroupMethod,
     headers: &HeaderMap,
     arguments: &str,
-) -> Result<Answer, Problem> {
-    let run = async |arguments: &str| group.command(&method.name, &[Input::json(arguments)]).await;
+) -> Result<TextAnswer, Problem> {
+    let run = async |arguments: &str| {
+        group
+            .command_text(&method.name, &[Input::json(arguments)])
+            .await
+    };
     let key = idempotency_key(headers)?;
     let Some((once, key)) = method.once.as_ref().zip(key) else {
         // Ignoring a key would let the client believe that a retry is safe.
@@ -96,6 +100,14 @@ async fn command(
         refuse_idempotency_key(headers, why)?;
         return Ok(run(arguments).await?);
     };
+    if let Some(in_body) = member(arguments, once)? {
+        let text = serde_json::from_str::<String>(in_body);
+        if text.as_deref().unwrap_or(in_body) != key {
+            let why = format!("`Idempotency-Key` differs from the argument `{once}`");
+            return Err(Code::Invalid.because(why));
+        }
+        return Ok(run(arguments).await?);
+    }
     let as_string = run(&with_member(arguments, once, &key.into())).await;
     match (as_string, key.parse::<i64>()) {
         // JSON that does not fit is not sent. An integer below 64 bits fits only as a number.
@@ -111,6 +123,15 @@ async fn command(
         }
         (result, _) => Ok(result?),
     }
+}
+
+/// Finds the text of a member's value in the text of an object.
+fn member<'a>(object: &'a str, name: &str) -> Result<Option<&'a str>, Problem> {
+    let parts = split_json(object)?;
+    let (members, _) = parts.as_chunks();
+    let is_wanted = |json| serde_json::from_str::<String>(json).is_ok_and(|given| given == name);
+    let found = members.iter().find(|[given, _]| is_wanted(given));
+    Ok(found.map(|[_, value]| *value))
 }
 
 /// Adds a member to the text of an object. Parsing the text would round its numbers, and hide a repeated member.
@@ -146,7 +167,7 @@ pub(super) async fn events(
         None => open.group.cursor().await?,
     };
     let subject = Subject::Group { name, key };
-    let frames = resumable::frames(&gateway, subject, &cursor_text(after)).await?;
+    let frames = resumable::frames(&gateway, subject, &cursor_text(after), false).await?;
     Ok(events::respond(&gateway, caller, frames, Ending::Reconnect))
 }
 
@@ -158,7 +179,7 @@ pub(super) async fn list_keys(
     caller.rules.check(Right::Read, &name, KEYS)?;
     let listed = gateway.handles.directory(&name).await?.list().await;
     let existing = listed.map_err(of_key)?.into_iter().filter(|key| key.exists);
-    json(&existing.map(|info| info.key).collect())
+    json(&existing.map(|info| info.key).collect::<Value>())
 }
 
 /// A repetition changes nothing, so this route accepts an `Idempotency-Key`.

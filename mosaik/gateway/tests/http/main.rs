@@ -3,5 +3,8 @@
 mod access;
 mod calls;
 mod client;
+mod connections;
 mod site;
+mod stores;
 mod streams;
+mod values;

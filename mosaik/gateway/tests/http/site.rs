@@ -14,7 +14,7 @@ use crate::client::Request;
 const GATEWAY: &str = env!("CARGO_BIN_EXE_mosaik-gateway");
 /// The options that expose the whole shop.
 pub(crate) const ALL: &str = "--read till --write till --read market --write market --read shop --write shop \
-     --write desk --read trades --write trades --read ticks";
+     --write desk --read trades --write trades --read ticks --read prices";
 
 pub(crate) struct Site {
     pub(crate) node: Child,
@@ -24,7 +24,7 @@ pub(crate) struct Site {
 
 pub(crate) struct Gateway {
     process: Child,
-    address: String,
+    pub(crate) address: String,
 }
 
 impl Site {
@@ -98,6 +98,13 @@ impl Gateway {
 
     pub(crate) fn until_ok(&self, request: impl Fn() -> Request) {
         Wait::DEFAULT.block_until(&|| request().send().status == 200);
+    }
+
+    /// The most memory that the process has held so far, in bytes. Only Linux reports it.
+    pub(crate) fn peak_memory(&self) -> Option<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id())).ok()?;
+        let line = status.lines().find(|line| line.starts_with("VmHWM"))?;
+        Some(line.split_whitespace().nth(1)?.parse::<u64>().ok()? << 10)
     }
 
     pub(crate) fn terminate(&self) {
