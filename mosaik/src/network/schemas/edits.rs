@@ -67,7 +67,9 @@ impl Verdict {
 
     /// Replaces the verdict on the schemas, which are equal for all types that travel as JSON.
     pub(super) fn note_changed_json(&mut self) {
-        if let Some(first) = self.notes.first_mut() {
+        if let Some(first) = self.notes.first_mut()
+            && *first == "unchanged"
+        {
             *first = "read by name in both directions".into();
         }
     }

@@ -82,6 +82,7 @@ impl Node<'_> {
             at: At::Value(self),
             open: Vec::new(),
             field: "",
+            key_depth: None,
             mode,
         })
     }
@@ -93,6 +94,8 @@ struct Walk<'de> {
     open: Vec<Unread<'de>>,
     /// The name of the last field that was read.
     field: &'de str,
+    /// The number of open containers at the last key, until the type asks for its value.
+    key_depth: Option<usize>,
     mode: Mode<'de>,
 }
 
@@ -156,6 +159,16 @@ impl<'de> Walk<'de> {
             Unread::Verbatim { name, .. } => Some(name),
             Unread::None | Unread::Items(_) => None,
         }
+    }
+
+    /// Only reading a value moves on to the next entry, so a type that skips one would get the same key forever.
+    fn take_key(&mut self) -> Result<Option<&'de str>, ReadError> {
+        let key = self.next_key();
+        let depth = self.open.len();
+        if key.is_some() && self.key_depth.replace(depth) == Some(depth) {
+            return Err(ReadError::custom("the type has skipped the value of a key"));
+        }
+        Ok(key)
     }
 
     fn next_value(&mut self) -> Option<At<'de>> {
@@ -396,8 +409,11 @@ impl<'de> Source<'de> for Walk<'de> {
                 self.log(|| Event::Request(Request::Member(rust_name)));
                 return Ok(true);
             }
-            Member::Key => self.next_key().map(At::Key),
-            Member::Value => self.next_value(),
+            Member::Key => self.take_key()?.map(At::Key),
+            Member::Value => {
+                self.key_depth = None;
+                self.next_value()
+            }
         };
         self.at = next.unwrap_or(At::Nothing);
         self.note_buffered(rust_name);
@@ -421,7 +437,7 @@ impl<'de> Source<'de> for Walk<'de> {
     }
 
     fn field(&mut self) -> Result<Option<&str>, ReadError> {
-        let key = self.next_key();
+        let key = self.take_key()?;
         self.field = key.unwrap_or_default();
         Ok(key)
     }

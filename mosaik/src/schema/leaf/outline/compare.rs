@@ -187,7 +187,9 @@ impl Comparison<'_> {
             let is_option = matches!(self.reader.table.get(field.ty), Type::Option(_));
             if reader.required.contains(&index) {
                 let what = "is not written, and the reader has no default for it";
-                self.report(&name, what, is_certain && !writer.is_partial);
+                // A struct with `flatten` doesn't list its names, so the reader may take this field under an alias.
+                let are_names_known = !writer.is_partial && !reader.is_partial;
+                self.report(&name, what, is_certain && are_names_known);
             } else if reader.may_require_more && !is_option {
                 self.report(&name, "is not written, and may lack a default", false);
             }

@@ -36,6 +36,7 @@ types! {
     struct Qty { qty: u64 }
     struct Flat { price: Value, #[serde(flatten)] rest: Qty }
     struct Open { id: u64, #[serde(flatten)] rest: BTreeMap<String, Value> }
+    struct OpenAliased { #[serde(alias = "qty")] size: u64, #[serde(flatten)] rest: BTreeMap<String, Value> }
     #[serde(untagged)]
     enum Untagged { Fill(Fill), Text(String) }
     #[serde(tag = "type")]
@@ -112,6 +113,36 @@ impl<'de> Deserialize<'de> for Either {
     }
 }
 
+/// Forgets to read the value of an unknown field, which goes unnoticed while no message has one.
+#[derive(Serialize)]
+struct Careless {
+    qty: u64,
+}
+
+impl<'de> Deserialize<'de> for Careless {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct Visitor;
+        impl<'de> de::Visitor<'de> for Visitor {
+            type Value = Careless;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a quantity")
+            }
+
+            fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<Careless, A::Error> {
+                let mut qty = 0;
+                while let Some(key) = map.next_key::<String>()? {
+                    if key == "qty" {
+                        qty = map.next_value()?;
+                    }
+                }
+                Ok(Careless { qty })
+            }
+        }
+        from.deserialize_struct("Careless", &["qty"], Visitor)
+    }
+}
+
 trait Message: Serialize + DeserializeOwned {}
 
 impl<T: Serialize + DeserializeOwned> Message for T {}
@@ -180,6 +211,7 @@ fn types_that_read_each_other_connect() {
     connects::<Fill, Qty>(fill(), &[]);
     connects::<Fill, Lenient>(fill(), &[]);
     connects::<Fill, Either>(fill(), &[]);
+    connects::<Qty, Careless>(json!({ "qty": 1 }), &[]);
     connects::<Fill, Flat>(fill(), &[]);
     connects::<Flat, Fill>(fill(), &[]);
     connects::<Fill, Untagged>(fill(), &[]);
@@ -198,6 +230,7 @@ fn types_that_read_some_messages_connect_and_list_the_rest() {
     let fill = || json!({ "qty": 1, "price": "2.5" });
     connects::<Fill, Narrow>(fill(), &["Narrow.qty"]);
     connects::<Optional, Fill>(fill(), &["Fill.qty"]);
+    connects::<Fill, OpenAliased>(fill(), &["OpenAliased.size"]);
     connects::<Open, Qty>(json!({ "id": 1, "qty": 1 }), &["Qty.qty"]);
     connects::<Vec<Fill>, Vec<Renamed>>(json!([]), &["Renamed.size"]);
     connects::<Option<Fill>, Option<Texted>>(json!(null), &["Texted.qty"]);
@@ -221,7 +254,6 @@ fn types_that_read_no_message_are_rejected() {
     check::<Held<Fill>, Held<Option<Renamed>>>(&lacking("Renamed.size"));
     // The alias helps only the reader that has it.
     check::<Aliased, Fill>(&lacking("Fill.qty"));
-    check::<Fill, Open>(&lacking("Open.id"));
     check::<Fill, Texted>("`Texted.qty` is written as u64, and read as str");
     check::<Fill, Closed>("`Closed.price` is written, and the reader denies unknown fields");
 }
