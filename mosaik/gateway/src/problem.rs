@@ -121,16 +121,11 @@ impl Problem {
 
     pub(crate) fn to_json(&self) -> JsonText {
         let status = self.code.status();
-        let outcome = match self.outcome {
-            Outcome::DidNotRun => "did_not_run",
-            Outcome::MayHaveRun => "unknown",
-            Outcome::Ran => "ran",
-        };
         let members = [
             ("code", Some(json!(self.code).into())),
             ("detail", Some(json!(self.detail).into())),
             ("error", self.error.clone()),
-            ("outcome", Some(json!(outcome).into())),
+            ("outcome", Some(json!(self.outcome_name()).into())),
             ("status", Some(json!(status.as_u16()).into())),
             ("title", Some(json!(status.canonical_reason()).into())),
         ];
