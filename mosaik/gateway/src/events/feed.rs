@@ -295,6 +295,11 @@ impl Reader {
         })
     }
 
+    /// Whether a client that joined this feed after `id` would get the same frames as this reader.
+    pub(super) fn is_after(&self, id: &str) -> bool {
+        self.ring.borrow().following.get(id) == Some(&self.next)
+    }
+
     /// Waits until [`take`](Self::take) has a step.
     pub(super) async fn ready(&mut self) {
         let next = self.next;
@@ -378,6 +383,19 @@ mod tests {
         assert!(feeds.join(&SUBJECT, Some("0"), Some(&slow)).is_none());
         slow.feed.change(Ring::forget_ids);
         assert!(join("4").is_none());
+    }
+
+    #[tokio::test]
+    async fn reader_is_not_after_an_id_that_returns_later() {
+        let feeds = Arc::default();
+        let mut reader = start(&feeds, "0");
+        assert!(reader.is_after("0"));
+        reader.feed.push(vec![0].into(), Some("0"));
+        assert!(!reader.is_after("0"));
+        assert_eq!(next_id(&mut reader).unwrap(), "0");
+        assert!(reader.is_after("0"));
+        reader.feed.change(Ring::forget_ids);
+        assert!(!reader.is_after("0"));
     }
 
     #[tokio::test]

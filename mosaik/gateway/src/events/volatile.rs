@@ -103,6 +103,11 @@ impl Client {
         let Some(place) = &self.place else {
             return false;
         };
+        // A place returns after another producer has come and gone. A client that has yet to take that
+        // producer's frames from its own feed would skip them.
+        if !self.reader.is_after(place) {
+            return false;
+        }
         self.feeds
             .prefer_older(&self.subject, place, &mut self.reader)
     }
