@@ -6,13 +6,16 @@ use data_encoding::BASE64URL_NOPAD;
 
 use super::{
     error::{Error, ErrorKind},
-    shape::Shape,
+    shape::{Part, Shape},
     store::Store,
     value::Input,
     version::Version,
 };
 use crate::{
-    collections::paging::{PAGE, PageError, Range, Request, Response, Wanted},
+    collections::{
+        outline::Kind,
+        paging::{PAGE, PageError, Range, Request, Response, Wanted},
+    },
     groups::GroupError,
     schema::JsonText,
     wire::{self, Protocol},
@@ -20,6 +23,8 @@ use crate::{
 
 /// The number of tries of a request whose member turns out to have other types, as during a deployment.
 const TRIES: usize = 3;
+/// The most bytes of an encoded version stamp.
+const MAX_STAMP: usize = 10;
 
 /// Selects the items of a [`Store::page`].
 #[derive(Clone, Debug)]
@@ -171,8 +176,8 @@ impl PageOptions {
         }
         let bound = |key: &Option<Input>| key.as_ref().map(|key| shape.key(key, false)).transpose();
         let place = |cursor: &String| match BASE64URL_NOPAD.decode(cursor.as_bytes()) {
-            Ok(place) => Ok(place.into()),
-            Err(_) => Err(ErrorKind::Invalid.because("the cursor is not the `next` of a page")),
+            Ok(place) if is_place(shape, &place) => Ok(place.into()),
+            _ => Err(ErrorKind::Invalid.because("the cursor is not the `next` of a page")),
         };
         Ok(Range {
             from: bound(&self.from)?,
@@ -180,5 +185,27 @@ impl PageOptions {
             after: self.after.as_ref().map(place).transpose()?,
             limit: self.limit,
         })
+    }
+}
+
+/// Whether the bytes of a cursor fit the collection. Any reader can make them up, and the member decodes them with
+/// the application's type, which has no limit on nesting. So a recursive key could overflow the member's stack.
+fn is_place(shape: &Shape, place: &[u8]) -> bool {
+    let fits = |part: Part, bytes: &[u8]| {
+        let found = shape.part(part);
+        found.is_ok_and(|(schema, _)| schema.to_large_json(bytes).is_ok())
+    };
+    match shape.kind {
+        Kind::SortedMap => fits(Part::Key, place),
+        // The key follows its hash.
+        Kind::Map | Kind::Set => {
+            wire::decode_first::<u64>(place).is_ok_and(|(_, key)| fits(Part::Key, key))
+        }
+        // The priority precedes a stamp, whose length varies.
+        Kind::PriorityQueue => {
+            let mut ends = place.len().saturating_sub(MAX_STAMP)..place.len();
+            ends.any(|end| fits(Part::Priority, &place[..end]))
+        }
+        Kind::Vec | Kind::Cell | Kind::Once | Kind::Counter | Kind::Lock => true,
     }
 }
