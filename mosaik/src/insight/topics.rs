@@ -289,7 +289,7 @@ fn of_lag(
     );
     let remedy = &match reader.is_share {
         true => format!(
-            "start or mend its workers, raise the limit with {limits}, or remove the share with {forget}"
+            "start or mend its workers, run or cancel the jobs that it has postponed, raise the limit with {limits}, or remove the share with {forget}"
         ),
         false => format!(
             "let it read and commit, raise the limit with {limits}, or give its datums up with {seek} or {forget}"

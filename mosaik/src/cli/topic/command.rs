@@ -6,7 +6,7 @@ use anyhow::anyhow;
 use clap::Args;
 
 use super::{
-    jobs::{ChosenJobs, DelayedFilter, JobFilter},
+    jobs::{ChosenJobs, DelayedFilter, JobFilter, parse_id},
     mend::{Chosen, Mender, NewLimits, Reader, Target},
     show,
 };
@@ -155,7 +155,8 @@ pub(in crate::cli) enum Command {
     RunDelayed {
         #[command(flatten)]
         one: One,
-        /// Id of the datum, as `delayed` prints it
+        /// Id of the datum as `delayed` prints it, or `key:` and its idempotency key
+        #[arg(value_parser = parse_id)]
         id: DelayedId,
     },
     /// Print a delayed datum, and remove it for good
@@ -163,7 +164,8 @@ pub(in crate::cli) enum Command {
     CancelDelayed {
         #[command(flatten)]
         order: Order,
-        /// Id of the datum, as `delayed` prints it
+        /// Id of the datum as `delayed` prints it, or `key:` and its idempotency key
+        #[arg(value_parser = parse_id)]
         id: DelayedId,
     },
     /// Print the dead letters of a share, the oldest first

@@ -13,7 +13,7 @@ use crate::{
     rt,
     status::suggest,
     topics::{
-        DelayedId,
+        DelayedId, ParseDelayedIdError,
         operator::{DelayedMessage, JobState, OpenJob, QueueOutcome},
     },
 };
@@ -55,8 +55,8 @@ pub(in crate::cli) struct ChosenJobs {
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct DelayedFilter {
-    /// Print only the datum with this id, and fail unless it still waits
-    #[arg(conflicts_with = "limit")]
+    /// Print only the datum with this id or `key:KEY`, and fail unless it still waits
+    #[arg(conflicts_with = "limit", value_parser = parse_id)]
     id: Option<DelayedId>,
     /// The most datums to print
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
@@ -138,9 +138,16 @@ impl Mender<'_> {
 
     pub(super) async fn resume(&self, share: &str) -> anyhow::Result<()> {
         self.operator.resume(&self.topic, share).await?;
+        let has_too_many_letters = self.share(share).await?.is_paused;
+        let mut text = format!("`{share}` is resumed");
+        if has_too_many_letters {
+            text = format!(
+                "no operator pauses `{share}` now, but it starts no new jobs until you requeue or discard dead letters"
+            );
+        }
         self.conclude(
-            &json!({ "resumed": share }),
-            &format!("`{share}` is resumed"),
+            &json!({ "resumed": share, "is_paused": has_too_many_letters }),
+            &text,
         )
     }
 
@@ -239,6 +246,14 @@ impl Mender<'_> {
             rest => format!("due in {} s", rest.div_ceil(1000)),
         };
         line(self.json, message, &format!("{id}  {value}  {time}"))
+    }
+}
+
+/// Accepts an id, or `key:` and the idempotency key with which the datum was sent.
+pub(super) fn parse_id(text: &str) -> Result<DelayedId, ParseDelayedIdError> {
+    match text.strip_prefix("key:") {
+        Some(key) => Ok(DelayedId::of_key(key)),
+        None => text.parse(),
     }
 }
 

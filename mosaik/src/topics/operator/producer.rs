@@ -97,7 +97,8 @@ impl RawProducer {
     }
 
     /// Stores all messages with one command, or none of them. With `once`, each message has an idempotency key
-    /// that is made of `once` and the message's index.
+    /// that is made of `once`, the message's index and the batch's length. Without the length, a longer batch under a known
+    /// key would be stored in part.
     pub(crate) async fn append_together(
         &self,
         datums: &[EncodedDatum],
@@ -115,7 +116,7 @@ impl RawProducer {
         }
         let indices = 0..datums.len() as u32;
         let key_of = |index| {
-            let key = format!("{}\n{index}", once?);
+            let key = format!("{}\n{index} of {}", once?, datums.len());
             Some((index, shortened(blake3::hash(key.as_bytes()))))
         };
         let batch = Append {

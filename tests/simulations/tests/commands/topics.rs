@@ -164,7 +164,7 @@ fn jobs_and_delayed_datums_can_be_steered() {
             let account = "a".into();
             ids.push(
                 producer
-                    .send_after(DAY, Trade { account, cents })
+                    .send_after_once(cents, DAY, Trade { account, cents })
                     .await
                     .unwrap(),
             );
@@ -181,8 +181,7 @@ fn jobs_and_delayed_datums_can_be_steered() {
         );
         site.fails(&format!("{cancel} --yes"), "no delayed datum waits")
             .await;
-        site.ok(&format!("topic run-delayed trades {}", ids[1]))
-            .await;
+        site.ok("topic run-delayed trades key:6").await;
         assert_eq!(
             site.ok("sub trades --after 4 --count 1").await[0]["cents"],
             6

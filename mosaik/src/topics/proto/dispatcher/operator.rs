@@ -123,7 +123,7 @@ impl Dispatcher {
         match self.backlog.place_of(offset) {
             _ if !share.is_open(offset) => Err(format!("job {offset} is no longer open")),
             Some(Place::Held) => Err(format!(
-                "a worker has job {offset}, and nothing can stop that worker; pause the share, and try again when the try has ended"
+                "a worker has job {offset} now; try again when its try has ended, and pause the share if the job comes back too soon"
             )),
             Some(Place::Closing) => Err(format!("job {offset} is just ending")),
             Some(Place::Waiting) | None => Ok(()),
