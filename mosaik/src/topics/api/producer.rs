@@ -183,7 +183,7 @@ impl<T: Serialize + 'static> DurableProducer<T> {
     /// appended once the clock of the topic's leader reaches its time, or later if the topic is full or offline. Messages with
     /// the same time keep the order in which the topic has accepted them.
     ///
-    /// With the returned id, an [operator](super::operator::Operator::cancel_delayed) can cancel the message.
+    /// With the returned id, an [operator](crate::topics::operator::Operator::cancel_delayed) can cancel the message.
     /// [`flush`](Self::flush) does not wait for this call.
     ///
     /// The first delayed message raises the topic's format level at once, after which mosaik 0.1.4 can no longer store the
@@ -191,7 +191,7 @@ impl<T: Serialize + 'static> DurableProducer<T> {
     ///
     /// # Errors
     ///
-    /// Fails with [`AppendError::Full`] beyond [`max_delayed`](super::TopicBuilder::max_delayed), by default 100,000 waiting
+    /// Fails with [`AppendError::Full`] beyond [`max_delayed`](crate::topics::TopicBuilder::max_delayed), by default 100,000 waiting
     /// messages or 64 MiB. Fails with [`AppendError::Unavailable`] while an older member or an operator's hold keeps the
     /// format level from rising.
     ///

@@ -6,10 +6,17 @@ use anyhow::ensure;
 
 use crate::{endpoint, systems::rabbitmq};
 
-const SYSTEMS: [&str; 5] = ["mosaik", "bare", "jetstream", "jetstream-sync", "rabbitmq"];
+/// In `mosaik-delayed`, the topic also holds as many delayed messages as the default limit allows.
+const SYSTEMS: [&str; 6] = [
+    "mosaik",
+    "mosaik-delayed",
+    "bare",
+    "jetstream",
+    "jetstream-sync",
+    "rabbitmq",
+];
 /// `appends` includes the written bytes. Each round measures that row, because it fills the topic.
-/// `delayed` repeats `jobs` in mosaik, while delayed messages wait.
-const ROWS: [&str; 7] = ["appends", "send", "replay", "jobs", "delayed", "neighbour", "sizes"];
+const ROWS: [&str; 6] = ["appends", "send", "replay", "jobs", "neighbour", "sizes"];
 const QUICK: &str = "--quick";
 
 pub(crate) struct Plan {

@@ -105,6 +105,14 @@ impl Round<'_> {
                 self.jobs(&mut cluster).await?;
                 stop(&mut cluster).await
             }
+            "mosaik-delayed" => {
+                let mut cluster = Mosaik::start(self.dir).await?;
+                cluster.delay(100_000).await?;
+                self.appends(&mut cluster).await?;
+                self.jobs(&mut cluster).await?;
+                cluster.shutdown().await;
+                stop(&mut cluster).await
+            }
             _ => {
                 let mut cluster = Mosaik::start(self.dir).await?;
                 let rate = self.appends(&mut cluster).await?;
@@ -113,7 +121,6 @@ impl Round<'_> {
                 self.read("replay", REPLAY, cluster.replay(self.stored))
                     .await?;
                 self.jobs(&mut cluster).await?;
-                self.jobs_beside_delayed(&cluster).await?;
                 cluster.shutdown().await;
                 stop(&mut cluster).await
             }
@@ -238,16 +245,6 @@ impl Round<'_> {
             cluster.work(self.stored),
         )
         .await
-    }
-
-    /// A second queue works off the same datums, while as many delayed datums wait as the default limit allows.
-    async fn jobs_beside_delayed(&mut self, cluster: &Mosaik) -> anyhow::Result<()> {
-        if self.plan.has("delayed") {
-            cluster.delay(100_000).await?;
-        }
-        let line = "jobs beside 100,000 delayed messages, thousands a second";
-        self.read("delayed", line, cluster.work_as("later workers", self.stored))
-            .await
     }
 
     /// Times the reading of all datums, with no file in the page cache.
