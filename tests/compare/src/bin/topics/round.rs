@@ -25,6 +25,8 @@ const PAUSE: Duration = Duration::from_millis(1);
 const BURST: u64 = 32;
 /// The other group is measured for this multiple of a load's time, so that the topic takes snapshots and purges its log meanwhile.
 const NEIGHBOUR_TIME: u32 = 4;
+/// The pause between appends and reads, in which the servers finish the snapshots that the appends have begun.
+const REST: Duration = Duration::from_secs(3);
 
 const SEND: &str = "one send after another, p50, ms";
 const REPLAY: &str = "replay from disk, thousands a second";
@@ -255,6 +257,7 @@ impl Round<'_> {
         all: impl Future<Output = anyhow::Result<()>>,
     ) -> anyhow::Result<()> {
         if self.plan.has(row) {
+            sleep(REST).await;
             machine::evict(self.dir)?;
             self.table
                 .add(line, self.stored as f64 / millis(all).await?);
