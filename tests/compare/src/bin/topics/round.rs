@@ -112,6 +112,7 @@ impl Round<'_> {
                 cluster.delay(100_000).await?;
                 self.appends(&mut cluster).await?;
                 self.jobs(&mut cluster).await?;
+                self.further_queues(&cluster).await?;
                 cluster.shutdown().await;
                 stop(&mut cluster).await
             }
@@ -123,6 +124,7 @@ impl Round<'_> {
                 self.read("replay", REPLAY, cluster.replay(self.stored))
                     .await?;
                 self.jobs(&mut cluster).await?;
+                self.further_queues(&cluster).await?;
                 cluster.shutdown().await;
                 stop(&mut cluster).await
             }
@@ -247,6 +249,23 @@ impl Round<'_> {
             cluster.work(self.stored),
         )
         .await
+    }
+
+    /// One queue is done in a second, so a single digest of a large state decides its figure. Ten queues show the average.
+    async fn further_queues(&mut self, cluster: &Mosaik) -> anyhow::Result<()> {
+        const QUEUES: u64 = 10;
+        if !self.plan.has("jobs") {
+            return Ok(());
+        }
+        // The systems have appended different numbers of datums, and each queue takes a moment to start.
+        let jobs = self.stored.min(150_000);
+        let mut time = 0.0;
+        for queue in 0..QUEUES {
+            time += millis(cluster.work_as(&format!("queue {queue}"), jobs)).await?;
+        }
+        let line = "jobs of ten queues in turn, thousands a second";
+        self.table.add(line, (QUEUES * jobs) as f64 / time);
+        Ok(())
     }
 
     /// Times the reading of all datums, with no file in the page cache.

@@ -96,6 +96,17 @@ impl Mosaik {
         Ok(())
     }
 
+    pub(crate) async fn work_as(&self, share: &str, count: u64) -> anyhow::Result<()> {
+        let share = Datum::consumer_builder(&self.network).share(share);
+        let mut worker = share.prefetch(PREFETCH.into()).build();
+        for number in 0..count {
+            let job = worker.recv().await?;
+            check(number, &job.bytes)?;
+            job.ack();
+        }
+        Ok(())
+    }
+
     /// Sends datums of 512 bytes that are due in a day.
     pub(crate) async fn delay(&self, count: u64) -> anyhow::Result<()> {
         let sends = stream::iter(0..count).map(|_| {
@@ -131,14 +142,7 @@ impl Cluster for Mosaik {
     }
 
     async fn work(&mut self, count: u64) -> anyhow::Result<()> {
-        let share = Datum::consumer_builder(&self.network).share("workers");
-        let mut worker = share.prefetch(PREFETCH.into()).build();
-        for number in 0..count {
-            let job = worker.recv().await?;
-            check(number, &job.bytes)?;
-            job.ack();
-        }
-        Ok(())
+        self.work_as("workers", count).await
     }
 }
 
