@@ -29,7 +29,7 @@ pub(crate) struct Socket {
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
-/// What a connection is waiting for. hyper has only one timeout for an idle connection and for slow headers.
+/// The phase of a connection. We track it because hyper uses one timeout for both idle connections and slow headers.
 pub(crate) enum Phase {
     /// The first byte of a request.
     Idle,

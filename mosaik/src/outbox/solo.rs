@@ -46,7 +46,7 @@ pub(crate) type Job = Vec<Mark>;
 /// The outputs of one call of an effect, or its error.
 pub(crate) type Call = Result<Vec<Done>, FailedCall>;
 
-/// What only the leader would know on a node, by the stamps of the messages.
+/// Stands in for the leader's in-memory record of failed calls. Each message is identified by its stamp.
 #[derive(Default)]
 pub(crate) struct Uncommitted {
     /// The failures of effects without a limit.

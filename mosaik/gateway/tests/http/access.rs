@@ -143,7 +143,7 @@ fn removed_token_ends_only_its_own_streams() {
 }
 
 #[test]
-fn requests_are_counted_and_logged_with_the_name_of_their_token() {
+fn request_is_counted_and_logged_with_token_name() {
     let site = Site::start();
     let hash = HEXLOWER.encode(&Sha256::digest("sesame"));
     let tokens = site.file("tokens.json");

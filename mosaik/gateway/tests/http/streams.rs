@@ -78,7 +78,7 @@ fn topics_show_each_possible_loss() {
 }
 
 #[test]
-fn each_client_gets_the_history_and_then_shares_a_subscription() {
+fn new_client_gets_history_then_shares_subscription() {
     let site = Site::start();
     let gateway = site.ready_gateway();
     let quote = |symbol: &str, note: &str| {

@@ -78,7 +78,7 @@ impl NextTry {
     }
 }
 
-/// What a leader remembers of a failed call, beyond the count that the group stores.
+/// The error and the retry delay of a failed call. Only the leader keeps them, because the group stores just the count.
 #[derive(Debug)]
 pub(crate) struct FailedCall {
     /// The text for the log and for `otherwise`.

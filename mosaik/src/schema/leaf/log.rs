@@ -48,7 +48,7 @@ pub(super) enum Request {
 /// Whether a type has accepted a value. An error may name a member that the type has asked for.
 pub(super) type Outcome = Result<(), Option<Wanted>>;
 
-/// What a type has done with one value.
+/// Records how a type's `Deserialize` implementation has handled one value.
 #[derive(Default)]
 pub(super) struct Observed {
     /// The requests for the value, outermost first.

@@ -26,7 +26,7 @@ use crate::{
 pub struct OpenJob {
     /// The offset of the message.
     pub offset: u64,
-    /// What the job is waiting for.
+    /// Whether a worker has the job, and otherwise why the job is waiting.
     pub state: JobState,
     /// The number of failed tries.
     pub failures: u32,

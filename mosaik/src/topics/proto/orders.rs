@@ -1,4 +1,4 @@
-//! What an operator can ask of a queue's leader, and what the leader says about each job. All of it needs protocol 5.
+//! The requests that an operator sends to a queue's leader, and the leader's responses. They all need protocol 5.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub struct QueueOutcome {
     pub held: u64,
 }
 
-/// What an open job is waiting for.
+/// The state of an open job: at a worker, or waiting for one of several reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]

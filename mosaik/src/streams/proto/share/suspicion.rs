@@ -8,7 +8,7 @@
 //! For example, if a worker with 100 jobs is killed twice, the next worker runs them as two groups of 50, and the search is
 //! over. If one of them is fatal, six more deaths isolate it.
 
-/// What the deaths of its workers say about one job.
+/// How strongly a job is suspected of killing its workers, which decides how many jobs may run beside it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Suspicion {
     /// One worker has died with the job, which still runs as usual.

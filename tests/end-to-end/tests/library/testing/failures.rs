@@ -192,7 +192,7 @@ async fn post(_: EffectKey, (): (), this: &Try, next: &NextTry) -> Result<(), St
 }
 
 #[test]
-fn named_delay_lasts_until_a_restart_and_otherwise_gets_the_last_error() {
+fn failed_effect_keeps_named_delay_and_last_error() {
     let lab = Lab::new();
     let mailer = lab.group::<Mailer>();
     mailer.add().now().unwrap();

@@ -1,4 +1,4 @@
-//! What a failed call leaves behind: the delay that it has named, and its error for `otherwise`.
+//! A failed effect can choose its retry delay, and its last error is passed to `otherwise`.
 
 use std::{
     future::pending,

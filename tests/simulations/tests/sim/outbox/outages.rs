@@ -1,4 +1,4 @@
-//! What the outage of one outside system does to a group's other outboxes, and to the choice of its leader.
+//! The outage of one outside system must not delay a group's other outboxes, or override leader preferences afterwards.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -215,7 +215,7 @@ fn two_hanging_effects_delay_a_third_only_briefly() {
 
 #[test]
 #[ignore = "long"]
-fn preference_applies_after_each_outage_without_repeating_an_effect() {
+fn preference_after_outage_repeats_no_effect() {
     check(async |shop, outside| {
         let preferred = shop.prefer_follower().await;
         for count in [30, 60] {
@@ -264,7 +264,7 @@ fn transfer_lasts_after_an_outage() {
 
 #[test]
 #[ignore = "long"]
-fn preference_applies_after_an_outage_that_only_two_voters_have_seen() {
+fn preference_after_short_outage_applies_again() {
     check(async |shop, outside| {
         let preferred = shop.prefer_follower().await;
         outside.set(Server::Refuses);

@@ -100,7 +100,7 @@ fn renamed_field_is_refused_and_added_field_connects() {
 }
 
 #[test]
-fn renamed_field_beside_an_older_node_connects_and_is_a_fault() {
+fn renamed_field_beside_old_node_is_a_fault() {
     Simulation::DEFAULT.run(async |world| {
         let mut fleet = Fleet::new(world, 2, |host, hosts| host.builder("outlines", hosts));
         fleet.hosts[0].__limit_protocol(4);

@@ -3,8 +3,8 @@
 //!
 //! Between restores:
 //!
-//! - Each accepted job gets one offset, and ends once: acknowledged, buried, cancelled or purged. No job starts after an operator
-//!   was told that it has ended.
+//! - Each accepted job gets one offset, and ends once: acknowledged, buried, cancelled or purged. No job starts after its
+//!   cancellation was confirmed, and after a purge only the jobs that workers already had.
 //! - No two handlers run with one key, and a job starts only after the earlier jobs of its key have ended.
 //! - No delayed job starts before its time.
 //!
