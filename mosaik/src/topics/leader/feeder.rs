@@ -238,7 +238,11 @@ impl Feeder<'_> {
             if self.replica.is_raised() {
                 jobs = copier::read(queue, &offsets, used, room).await;
             }
-            if jobs.is_empty() || !self.try_change(QueueChange::Copy(jobs)).await {
+            if jobs.is_empty() {
+                rt::sleep(copier::PAUSE).await;
+            } else if let Err(error) = self.change(QueueChange::Copy(jobs)).await {
+                // The queue works without the copies, so the turn goes on.
+                debug!(share = self.name, %error, "open jobs were not copied");
                 rt::sleep(copier::PAUSE).await;
             }
         }
@@ -249,7 +253,8 @@ impl Feeder<'_> {
         if notes.slots() <= SPARE_SLOTS || !self.replica.is_raised() {
             return Ok(());
         }
-        let read = |share: &Share| Notes::read(share, self.replica.now());
+        let now = self.replica.now();
+        let read = |share: &Share| Notes::read(share, now);
         let (_, delays) = self.look(read).await;
         if delays.len() <= notes.slots() / 2 {
             // After an error the slots may have moved or not, so the turn ends, and the next one reads them again.
@@ -360,15 +365,6 @@ impl Feeder<'_> {
             change,
         };
         Ok(insist(&self.lead.caller(), &upkeep).await?)
-    }
-
-    /// Returns whether the change is stored. The queue's jobs must go on without it.
-    async fn try_change(&self, change: QueueChange) -> bool {
-        let changed = self.change(change).await;
-        if let Err(error) = &changed {
-            debug!(share = self.name, %error, "open jobs were not copied");
-        }
-        changed.is_ok()
     }
 
     async fn commit(&self, results: Results) -> anyhow::Result<()> {

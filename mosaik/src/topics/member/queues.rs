@@ -399,7 +399,8 @@ impl Queue {
 
     /// Why the unreadable jobs among these will not be buried.
     fn obstacle_of(&self, followers: &BTreeSet<u64>) -> Option<&'static str> {
-        if self.look(|share| lock(&self.dispatcher).has_too_many_letters(share))? {
+        let max_letters = lock(&self.dispatcher).max_letters();
+        if self.look(|share| share.has_too_many_letters(max_letters))? {
             return Some("the share is paused until you discard dead letters");
         }
         let dispatcher = lock(&self.dispatcher);

@@ -872,8 +872,9 @@ impl Dispatcher {
         }
     }
 
-    pub(crate) fn has_too_many_letters(&self, share: &Share) -> bool {
-        share.has_too_many_letters(self.max_letters)
+    /// The limit of dead letters at which the queue pauses.
+    pub(crate) fn max_letters(&self) -> Capacity {
+        self.max_letters
     }
 
     /// The jobs after this one, through `last`, whose delays end within `time`. Empty unless this job had a delay too.
