@@ -231,7 +231,7 @@ pub(crate) mod layer {
         machine::layer::{
             Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, REACHED, Worth,
         },
-        machine::levels::{Levels, StoredAnnex},
+        machine::levels::Levels,
         machine::{typed, typed_mut},
         proto::fencing::epoch_of_id,
         proto::founding::charter::CharterId,

@@ -20,7 +20,7 @@ use super::{
     error::{CheckError, CommandError, QueryError, RestoreError},
     guard::{dropping, guarded},
     layer::{AnyState, Layer},
-    levels::{decode_image, encode_annex},
+    levels::{decode_image, digest_image, encode_annex},
     local::{AnyLocal, SharedState, StateSlot},
     outage::StateCopy,
     state_type::{DynImage, DynState, StateType},
@@ -29,7 +29,7 @@ use crate::{
     groups::proto::{cursor::Cursor, level::Level, timers::AnyKey},
     rt,
     schema::Transcoder,
-    wire::{self, DigestKind, Rules, Window},
+    wire::{Rules, Window},
 };
 
 /// Maximum number of commands to preallocate when decoding a batch.
@@ -279,8 +279,6 @@ impl ErasedState {
         let taken = self.image();
         let rules = self.rules.clone();
         let of = self.of;
-        let annex_of =
-            move |image: &dyn DynImage| encode_annex(of, image).map_err(|error| error.to_string());
         let digest = move |ignored: &[String], is_copied: bool| {
             let mut image = taken.as_ref().map_err(String::clone)?;
             let copy;
@@ -289,22 +287,13 @@ impl ErasedState {
                 image
                     .write(&rules, &mut bytes)
                     .map_err(|error| error.to_string())?;
-                bytes.extend(annex_of(&**image)?);
+                bytes.extend(encode_annex(of, &**image).map_err(|error| error.to_string())?);
                 let state = state_of(of, &bytes).map_err(|error| error.to_string())?;
                 drop(bytes);
                 copy = state.image();
                 image = &copy;
             }
-            let of_state = image
-                .digest(ignored, DigestKind::Replica)
-                .map_err(|error| error.to_string())?;
-            let annex = annex_of(&**image)?;
-            if annex.is_empty() {
-                // Members of version 0.1.4 compute this digest too.
-                return Ok(of_state);
-            }
-            wire::digest(&(of_state, blake3::hash(&annex).as_bytes()), &[])
-                .map_err(|error| error.to_string())
+            digest_image(of, &**image, ignored).map_err(|error| error.to_string())
         };
         Box::new(digest)
     }

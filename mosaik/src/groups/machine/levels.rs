@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     groups::proto::level::Level,
-    wire::{DecodeError, EncodeError, Window},
+    wire::{self, DecodeError, DigestKind, EncodeError, Unwritable, Window},
 };
 
 /// The parts of a state type that exist only above level 4.
@@ -35,27 +35,35 @@ pub struct Levels {
     /// The number of each command that the leader rejects below a level, with that level. The rejection is
     /// `Unsupported`, so a caller either falls back to an older command, or first asks for the level.
     pub(crate) commands: &'static [(u64, Level)],
-    /// Encodes the annex of an image in the lowest level that can hold it. Returns `None` if the annex is empty.
-    pub(crate) store_annex: fn(&dyn Any) -> Result<Option<StoredAnnex>, EncodeError>,
+    /// Encodes the lowest level that can hold the annex of an image, and then its fields. An empty annex has no bytes.
+    pub(crate) store_annex: fn(&dyn Any) -> Result<Vec<u8>, EncodeError>,
+    /// Digests the annex of an image, so that replicas can compare it. Returns `None` if the annex is empty.
+    pub(crate) digest_annex: fn(&dyn Any) -> Result<Option<u64>, Unwritable>,
     /// Fills the annex of a decoded image from its fields at the given level.
     pub(crate) load_annex: fn(&mut dyn Any, Level, &[u8]) -> Result<(), DecodeError>,
 }
 
-/// An encoded annex.
-pub(crate) struct StoredAnnex {
-    pub(crate) level: Level,
-    pub(crate) fields: Vec<u8>,
-}
-
 /// Returns the bytes that follow an encoded image. There are none unless its annex has content.
 pub(super) fn encode_annex(of: &StateType, image: &dyn DynImage) -> Result<Vec<u8>, EncodeError> {
-    let Some(levels) = &of.levels else {
-        return Ok(Vec::new());
+    match &of.levels {
+        Some(levels) => (levels.store_annex)(image.as_any()),
+        None => Ok(Vec::new()),
+    }
+}
+
+/// Returns the digest that replicas compare: that of the image without the `ignored` fields, and of its annex.
+pub(super) fn digest_image(
+    of: &StateType,
+    image: &dyn DynImage,
+    ignored: &[String],
+) -> Result<u64, Unwritable> {
+    let of_state = image.digest(ignored, DigestKind::Replica)?;
+    let of_annex = match &of.levels {
+        Some(levels) => (levels.digest_annex)(image.as_any())?,
+        None => None,
     };
-    Ok(match (levels.store_annex)(image.as_any())? {
-        Some(annex) => [&[annex.level.number()][..], &annex.fields].concat(),
-        None => Vec::new(),
-    })
+    // Without an annex, the digest must equal the one that members of version 0.1.4 compute.
+    Ok(of_annex.map_or(of_state, |of_annex| wire::mix(of_state, of_annex)))
 }
 
 /// Decodes an image with its annex, and also returns the level that a group needs to hold it.

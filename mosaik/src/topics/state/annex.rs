@@ -3,7 +3,7 @@
 //! The serde layout of [`Log`] is frozen, because members of all versions compare it. To add a field,
 //! put it into [`Annex`], and fill it only in commands that [`LEVELS`] lists. A field must equal its
 //! default whenever the topic does not use the feature, so that backups keep the format of version 0.1.4.
-//! Replicas compare the encoded annex, so it must hold no hash map.
+//! Also add the field to [`digest`], by which replicas compare their annexes.
 //!
 //! Once a level is released, its stored form is frozen too. A later field then needs the next level, and
 //! one more arm in [`store`] and in [`load`].
@@ -19,10 +19,10 @@ use super::{
 };
 use crate::{
     groups::{
-        layer::{Level, Levels, StoredAnnex, typed, typed_mut},
+        layer::{Level, Levels, typed, typed_mut},
         number,
     },
-    wire::{self, DecodeError, EncodeError},
+    wire::{self, DecodeError, EncodeError, Unwritable},
 };
 
 /// The format levels of every durable topic.
@@ -35,6 +35,7 @@ pub(crate) const LEVELS: Levels = Levels {
         (number(QueueUpkeep::NAME), Level::V5),
     ],
     store_annex: store,
+    digest_annex: digest,
     load_annex: load,
 };
 
@@ -52,15 +53,21 @@ impl Annex {
     }
 }
 
-fn store(log: &dyn Any) -> Result<Option<StoredAnnex>, EncodeError> {
+fn store(log: &dyn Any) -> Result<Vec<u8>, EncodeError> {
+    let annex = &typed::<Log>(log).annex;
+    if annex.is_empty() {
+        return Ok(Vec::new());
+    }
+    wire::encode(&(Level::V5.number(), annex))
+}
+
+fn digest(log: &dyn Any) -> Result<Option<u64>, Unwritable> {
     let annex = &typed::<Log>(log).annex;
     if annex.is_empty() {
         return Ok(None);
     }
-    Ok(Some(StoredAnnex {
-        level: Level::V5,
-        fields: wire::encode(annex)?,
-    }))
+    let Annex { delayed, paused } = annex;
+    wire::digest(&(delayed.digest(), paused), &[]).map(Some)
 }
 
 fn load(log: &mut dyn Any, level: Level, fields: &[u8]) -> Result<(), DecodeError> {

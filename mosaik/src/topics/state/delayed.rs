@@ -5,14 +5,14 @@
 //! is an ordinary message, which consumers and workers of every version can read.
 
 use std::{
-    collections::BTreeMap,
     fmt,
     ops::Bound::{Excluded, Unbounded},
     str::FromStr,
 };
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use imbl::OrdMap;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
     append::{Append, BATCH_BYTES, Declined, Registration, admit_layout, register_layout},
@@ -21,7 +21,7 @@ use super::{
     log::{Command, Log},
     position::{Hash, shortened},
 };
-use crate::{groups::Ctx, streams::Key};
+use crate::{groups::Ctx, streams::Key, wire};
 
 /// The most blocks that one [`AppendDue`] appends.
 const MAX_BLOCKS: usize = 256;
@@ -72,12 +72,18 @@ impl FromStr for DelayedId {
 pub struct ParseDelayedIdError;
 
 /// The waiting messages of a topic. Without a message it equals its default, so that the annex is not stored.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+///
+/// A busy replica clones and digests its state every few seconds, to compare it with the other replicas. Neither step
+/// visits the messages, because clones share the persistent maps, and each change updates the digest. With plain maps,
+/// 100,000 waiting messages lowered the row "jobs of ten queues in turn" of `tests/compare` by 8 %.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Delayed {
-    messages: BTreeMap<Slot, Waiting>,
-    slots: BTreeMap<DelayedId, Slot>,
+    messages: OrdMap<Slot, Waiting>,
+    slots: OrdMap<DelayedId, Slot>,
     /// The size of all payloads.
     bytes: u64,
+    /// The wrapping sum of the digests of all messages.
+    sum: u64,
     next_number: u64,
 }
 
@@ -109,7 +115,7 @@ impl Delayed {
     }
 
     pub(crate) fn next_due(&self) -> Option<u64> {
-        self.messages.keys().next().map(|slot| slot.due)
+        self.messages.get_min().map(|(slot, _)| slot.due)
     }
 
     pub(crate) fn get(&self, id: DelayedId) -> Option<(&Slot, &Waiting)> {
@@ -135,22 +141,59 @@ impl Delayed {
             .any(|message| message.layout == layout)
     }
 
+    /// Equal for two replicas that hold the same messages in the same order.
+    pub(super) fn digest(&self) -> u64 {
+        wire::mix(self.sum, self.next_number)
+    }
+
     fn insert(&mut self, due: u64, message: Waiting) {
         let number = self.next_number;
-        let slot = Slot { due, number };
         self.next_number += 1;
+        self.put(Slot { due, number }, message);
+    }
+
+    fn put(&mut self, slot: Slot, message: Waiting) {
         self.bytes += message.payload.len() as u64;
+        self.sum = self.sum.wrapping_add(digest_of(slot, &message));
         self.slots.insert(message.id, slot);
         self.messages.insert(slot, message);
     }
 
     fn remove(&mut self, id: DelayedId) -> Option<Waiting> {
-        let message = self.messages.remove(&self.slots.remove(&id)?)?;
+        let slot = self.slots.remove(&id)?;
+        let message = self.messages.remove(&slot)?;
         self.bytes -= message.payload.len() as u64;
+        self.sum = self.sum.wrapping_sub(digest_of(slot, &message));
         if self.messages.is_empty() {
             *self = Self::default();
         }
         Some(message)
+    }
+}
+
+fn digest_of(slot: Slot, message: &Waiting) -> u64 {
+    wire::digest(&(slot, message), &[]).expect("numbers and bytes always have a digest")
+}
+
+/// Only the messages and the next number are stored. The other fields follow from them.
+impl Serialize for Delayed {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let messages: Vec<_> = self.messages.iter().collect();
+        (messages, self.next_number).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Delayed {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (messages, next_number) = <(Vec<(Slot, Waiting)>, u64)>::deserialize(deserializer)?;
+        let mut delayed = Self {
+            next_number,
+            ..Self::default()
+        };
+        for (slot, message) in messages {
+            delayed.put(slot, message);
+        }
+        Ok(delayed)
     }
 }
 
@@ -307,5 +350,46 @@ impl Command for DelayedOrder {
                 delayed.get(id).is_some()
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(id: u8, payload: &'static str) -> Waiting {
+        Waiting {
+            id: DelayedId([id; 16]),
+            is_once: false,
+            layout: 1,
+            key: None,
+            payload: payload.into(),
+        }
+    }
+
+    fn waiting(messages: [(u64, &'static str); 3]) -> Delayed {
+        let mut delayed = Delayed::default();
+        for (id, (due, payload)) in (0..).zip(messages) {
+            delayed.insert(due, message(id, payload));
+        }
+        delayed
+    }
+
+    #[test]
+    fn digest_depends_on_each_payload_and_due_time() {
+        let digest = waiting([(5, "a"), (3, "b"), (5, "c")]).digest();
+        assert_eq!(waiting([(5, "a"), (3, "b"), (5, "c")]).digest(), digest);
+        assert_ne!(waiting([(5, "a"), (3, "x"), (5, "c")]).digest(), digest);
+        assert_ne!(waiting([(5, "a"), (4, "b"), (5, "c")]).digest(), digest);
+        assert_ne!(waiting([(5, "c"), (3, "b"), (5, "a")]).digest(), digest);
+    }
+
+    #[test]
+    fn decoded_copy_after_removal_equals_original() {
+        let mut delayed = waiting([(5, "a"), (3, "bb"), (5, "ccc")]);
+        assert_eq!(delayed.remove(DelayedId([1; 16])), Some(message(1, "bb")));
+        let copy: Delayed = wire::decode(&wire::encode(&delayed).unwrap()).unwrap();
+        assert_eq!(copy, delayed);
+        assert_eq!(copy.size(), Capacity { count: 2, bytes: 4 });
     }
 }

@@ -8,8 +8,7 @@ use crate::{
     groups::{
         machine::{
             Application, AskError, Here, ImportReply, Interface, Reply, Unencodable, Unknown,
-            levels::{Levels, StoredAnnex},
-            number, typed, typed_mut,
+            levels::Levels, number, typed, typed_mut,
         },
         proto::level::Level,
         storage::Storage,
@@ -39,6 +38,7 @@ impl Application for Noted {
         highest: Level::V5,
         commands: &[(NOTE, Level::V5)],
         store_annex: store_note,
+        digest_annex: |image| Ok(Some(typed::<Noted>(image).note).filter(|note| *note != 0)),
         load_annex: load_note,
     });
 
@@ -79,13 +79,11 @@ impl Application for Noted {
     }
 }
 
-fn store_note(image: &dyn Any) -> Result<Option<StoredAnnex>, EncodeError> {
-    let note = typed::<Noted>(image).note;
-    let stored = StoredAnnex {
-        level: Level::V5,
-        fields: wire::encode(&note)?,
-    };
-    Ok((note != 0).then_some(stored))
+fn store_note(image: &dyn Any) -> Result<Vec<u8>, EncodeError> {
+    match typed::<Noted>(image).note {
+        0 => Ok(Vec::new()),
+        note => wire::encode(&(Level::V5.number(), note)),
+    }
 }
 
 fn load_note(image: &mut dyn Any, _: Level, fields: &[u8]) -> Result<(), DecodeError> {
