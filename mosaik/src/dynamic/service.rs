@@ -140,9 +140,10 @@ impl Method {
     /// Spreads the calls over all servers and repeats them, as a typed client does. The handle keeps its sessions open.
     #[must_use]
     pub fn balanced(mut self) -> Self {
-        // Servers from version 0.1.5 on check a request as part of its call, which saves a round trip.
+        // Servers from version 0.1.5 on check JSON as part of its call, which saves a round trip.
+        // Each version checks the other values, by decoding them.
         let servers_check = self.hosts.speak(&self.client.network, Protocol::V5);
-        self.fetched.is_checked = servers_check && self.fetched.takes.has_json();
+        self.fetched.is_checked = servers_check || !self.fetched.takes.has_json();
         self.fetched.balance(self.client.timeout);
         self.is_balanced = true;
         self

@@ -68,7 +68,8 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    pub(super) fn of<T>(ending: &Result<T, Failure>) -> Self {
+    /// `is_checked` says that the client lacks the request's type, and leaves it to the server to check the values.
+    pub(super) fn of<T>(ending: &Result<T, Failure>, is_checked: bool) -> Self {
         let mut sample = Self::from(verdict(ending));
         sample.symptom = match ending
             .as_ref()
@@ -77,6 +78,8 @@ impl Sample {
         {
             // A request above the server's limit is the caller's mistake.
             Some((Cause::TooLarge, Outcome::DidNotRun)) => None,
+            // So is a value that fails the check. Only between typed programs does it show that their types differ.
+            Some((Cause::Undecodable, Outcome::DidNotRun)) if is_checked => None,
             Some((Cause::TooLarge | Cause::Unencodable, _)) => Some(Symptom::Unsendable),
             Some((Cause::Undecodable, _)) => Some(Symptom::Undecodable),
             Some((Cause::Unavailable, _)) => Some(Symptom::Unavailable),

@@ -197,7 +197,7 @@ pub(super) struct Reading {
     plan: Option<Arc<Plan>>,
     denies_unknown: bool,
     is_json: bool,
-    /// Set for the requests of a client that lacks their type.
+    /// Set for requests with JSON from a client that lacks their type.
     check: Option<Arc<Check>>,
 }
 
@@ -361,10 +361,15 @@ impl Declaration {
 
     /// Like [`reading`](Self::reading), for a client that lacks the types. See [`Schema::rejection`].
     pub(super) fn checked_reading(&self, other: &Signature) -> Result<Reading, String> {
+        let written = Self::written(other)?;
+        // Decoding is a sufficient check for all values but JSON.
+        if !written.has_json() {
+            return self.reading(other);
+        }
         let declared = self.declared(self.types.read);
         let check = Check {
             declared: declared.map_err(|error| error.to_string())?,
-            written: Self::written(other)?,
+            written,
         };
         Ok(Reading {
             check: Some(Arc::new(check)),

@@ -185,7 +185,7 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
     let described = opened.described.map_err(Route::Unavailable)?;
     let methods = routes.methods().iter().zip(opened.methods);
     let methods = methods
-        .map(|(own, other)| agree(own, &other?, &described))
+        .map(|(own, other)| agree(own, &other?, &described, routes.config.is_checked))
         .collect();
     let node = &routes.node;
     let options = routes.methods().iter().map(|method| method.options);
@@ -251,10 +251,14 @@ async fn open_remote(
     let admission = routes.config.requirements.admit(mesh, &connection).await;
     let admission = admission.map_err(Route::Excluded)?;
     let is_current = connection.protocol() >= Protocol::V5;
+    let lacks_json =
+        |method: &Signature| Declaration::written(method).is_ok_and(|takes| !takes.has_json());
     let opening = match check {
         JsonCheck::Outlines(outlines) if is_current => Opening::OutlinedSession { hello, outlines },
         JsonCheck::None | JsonCheck::Outlines(_) => Opening::Session(hello),
         JsonCheck::EachRequest if is_current => Opening::CheckedSession(hello),
+        // An older server checks all other values by decoding them.
+        JsonCheck::EachRequest if hello.methods.iter().all(lacks_json) => Opening::Session(hello),
         JsonCheck::EachRequest => {
             let why = "the server's version cannot check the JSON of a call";
             return Err(Route::Unavailable(why.into()));
@@ -309,6 +313,7 @@ fn agree(
     own: &Declaration,
     other: &Signature,
     described: &[(Signature, Signature)],
+    is_checked: bool,
 ) -> Result<Agreed, String> {
     let expected = described
         .iter()
@@ -320,6 +325,7 @@ fn agree(
         is_stream: other.is_stream,
         is_idempotent: own.signature.is_idempotent && other.is_idempotent,
         is_result: own.reads_result,
+        is_checked,
         unknown: Unknown::find(own, expected)?.map(Arc::new),
     })
 }

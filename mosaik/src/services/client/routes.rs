@@ -39,7 +39,7 @@ pub(super) struct Config {
     pub(super) methods: Result<Vec<Declaration>, String>,
     pub(super) timeout: Duration,
     pub(super) fail_fast: bool,
-    /// Whether the servers must check the JSON in each request, because this client lacks the types.
+    /// Whether the servers must check the values in each request, because this client lacks the types.
     pub(super) is_checked: bool,
     pub(super) requirements: Requirements,
     pub(super) hooks: Hooks,

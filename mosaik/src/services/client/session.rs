@@ -47,6 +47,8 @@ pub(super) struct Agreed {
     pub(super) is_idempotent: bool,
     /// Whether the answers are `Result`s.
     pub(super) is_result: bool,
+    /// Whether this client leaves it to the server to check the values of a request.
+    pub(super) is_checked: bool,
     pub(super) unknown: Option<Arc<Unknown>>,
 }
 
@@ -297,7 +299,11 @@ impl Session {
         change(inbox);
         if let Some(sent_at) = inbox.sent_at.take() {
             let now = self.began.elapsed();
-            let sample = inbox.ending.as_ref().map_or(Verdict::Ok.into(), Sample::of);
+            let agreed = self.methods[inbox.method].as_ref();
+            let sample = match &inbox.ending {
+                Some(ending) => Sample::of(ending, agreed.is_ok_and(|agreed| agreed.is_checked)),
+                None => Verdict::Ok.into(),
+            };
             self.record(inbox.method, sample, state.closing.is_some(), sent_at, now);
             self.rate(
                 &mut state.loads[inbox.method],
@@ -559,6 +565,7 @@ mod tests {
             is_stream: false,
             is_idempotent: false,
             is_result: false,
+            is_checked: false,
             unknown: None,
         };
         let peer = PeerId::from_bytes([1; 32]);

@@ -44,7 +44,7 @@ pub(crate) enum Opening {
         revision: Revision,
     },
     /// A `Session` of a client that has only JSON. The server rejects each request whose JSON its type
-    /// would not keep exactly. Needs protocol 5.
+    /// would not keep exactly. A rejected request does not count against its health. Needs protocol 5.
     CheckedSession(Hello),
     /// A `Session` of a client with types that travel as JSON. Needs protocol 5.
     OutlinedSession {

@@ -57,6 +57,8 @@ pub(crate) struct Bindings(Vec<Result<Binding, String>>);
 struct Binding {
     handler: Arc<Handler>,
     reading: Reading,
+    /// Whether the client lacks the request's type, and leaves it to this server to check the values.
+    is_checked: bool,
     has_large_answers: AtomicBool,
 }
 
@@ -84,6 +86,7 @@ impl Bindings {
             Ok(Binding {
                 reading: reading.of_requests(&handler.declaration.options),
                 handler,
+                is_checked: matches!(check, JsonCheck::EachRequest),
                 has_large_answers: false.into(),
             })
         };
@@ -271,6 +274,7 @@ impl Session {
             .map_or(Duration::MAX, |deadline| deadline - arrived);
         let job = Job {
             handler: binding.handler.clone(),
+            is_checked: binding.is_checked,
             demand: Demand {
                 caller: self.peer,
                 bytes: payload.len() + caller.metadata().size(),

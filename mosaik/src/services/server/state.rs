@@ -95,6 +95,8 @@ pub(crate) struct Server {
 pub(super) struct Job {
     pub(super) handler: Arc<Handler>,
     pub(super) request: Request,
+    /// See [`Sample::of`].
+    pub(super) is_checked: bool,
     pub(super) demand: Demand,
     pub(super) reply_to: Arc<dyn ReplyTo>,
     pub(super) method: usize,
@@ -195,7 +197,7 @@ impl Server {
             let ended = rt::now();
             job.handler.record(verdict, ended - job.arrived, &job.span);
             caller.enter(Stage::Ended);
-            if let Some(sample) = sample(&caller, &ending, ended) {
+            if let Some(sample) = sample(&caller, &ending, job.is_checked, ended) {
                 job.handler
                     .history
                     .record(sample, ended - job.arrived, ended);
@@ -398,14 +400,14 @@ impl Server {
 }
 
 /// The end of a call as its caller has seen it. The first item of a stream has its own sample.
-fn sample(caller: &Caller, ending: &Ending, now: Instant) -> Option<Sample> {
+fn sample(caller: &Caller, ending: &Ending, is_checked: bool, now: Instant) -> Option<Sample> {
     Some(match (verdict(ending), caller.deadline()) {
-        (Verdict::Panicked | Verdict::Failed, _) => Sample::of(ending),
+        (Verdict::Panicked | Verdict::Failed, _) => Sample::of(ending, is_checked),
         _ if ending
             .as_ref()
             .is_err_and(|failure| failure.cause == Cause::Unavailable) =>
         {
-            Sample::of(ending)
+            Sample::of(ending, is_checked)
         }
         (Verdict::TimedOut, None) => Verdict::TimedOut.into(),
         (_, None) => return None,

@@ -9,7 +9,7 @@ use mosaik::{
     ProgramSchemas, SchemaDiff,
     collections::{Map, Value},
     declare::Codec,
-    dynamic::Client,
+    dynamic::{Client, ErrorKind},
     insight::{Code, Severity},
     services::Metadata,
     streams::Event,
@@ -206,6 +206,47 @@ fn dynamic_client_converts_wide_integers_of_a_service() {
                 .unwrap();
             let answer = within(answers.recv()).await.unwrap().unwrap();
             assert_eq!(answer.value, json!({ "qty": qty, "price": "2.5" }));
+        }
+    });
+}
+
+#[test]
+fn wrong_values_of_an_untyped_caller_are_no_problem() {
+    struct Pricer;
+
+    #[mosaik::service(name = "pricer")]
+    impl Pricer {
+        #[call]
+        fn price(&self, value: Decimal) -> bool {
+            value.is_zero()
+        }
+
+        #[call]
+        fn size(&self, value: std::num::NonZeroU8) -> u8 {
+            value.get()
+        }
+    }
+
+    simulate(1, 2, async |fleet| {
+        let _serving = Pricer.serve(&fleet.nodes[0]);
+        within(Pricer::client(&fleet.nodes[1]).price(Decimal::ONE))
+            .await
+            .unwrap();
+        let client = Client::new(&fleet.nodes[1]);
+        // The first value travels as JSON, and the second as postcard.
+        for (name, wrong) in [("price", json!("cheap")), ("size", json!(0))] {
+            let method = within(client.method("pricer", name, None)).await;
+            let method = method.unwrap().balanced();
+            let request = [json!({ "value": wrong }).into()];
+            for _ in 0..40 {
+                let called = within(method.call(&request, Metadata::default())).await;
+                assert_eq!(called.err().unwrap().kind(), ErrorKind::Rejected);
+                tokio::time::sleep(Duration::from_secs(10)).await;
+            }
+            for node in &fleet.nodes {
+                let problems = node.health().problems;
+                assert!(problems.is_empty(), "{name}: {problems:?}");
+            }
         }
     });
 }
