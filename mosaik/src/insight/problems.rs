@@ -5,6 +5,7 @@ use crate::status::{
     Alert, Channel, Code, Consumer, Disk, Kind, Missing, Obstacle, Problem, Producer, Share,
     Status, Subject,
 };
+use crate::streams::Undecodable;
 
 /// A disk is nearly full if less than this part of it is free, in per cent, and also less than `AMPLE_BYTES`.
 const LOW_PERCENT: u64 = 10;
@@ -132,9 +133,7 @@ fn of_consumer(consumer: &Consumer, found: &mut Vec<Problem>) {
         None => of_channels(&topic, &consumer.channels, found),
     }
     if let Some(reason) = &consumer.undecodable {
-        let cause = format!("the consumer cannot decode messages: {reason}");
-        let remedy = "deploy a consumer whose type reads them, or roll back their producer";
-        found.push(topic.fault(Code::DatumsUndecodable, cause, remedy));
+        found.push(Undecodable::fault(&topic, reason));
     }
     if consumer.lags() {
         let cause = format!(

@@ -124,6 +124,7 @@ pub use session::describe::{DescribeError, Description};
 
 pub use crate::{declare::Lag, rt::StreamEnded};
 
+pub(crate) use consumer::undecodable::Undecodable;
 pub(crate) use explanation::StreamsExplanation;
 #[cfg(any(feature = "cli", test))]
 pub(crate) use producer::channels::ReceivedRange;

@@ -4,6 +4,7 @@ use std::{sync::Mutex, time::Duration};
 
 use crate::{
     rt::{self, Instant, lock},
+    status::{Code, Problem, Subject},
     streams::proto::subscription::reason,
 };
 
@@ -43,5 +44,12 @@ impl Undecodable {
         let failure = failure.as_ref()?;
         let counts = failure.is_latest || rt::now() < failure.at + LINGER;
         counts.then(|| failure.reason.clone())
+    }
+
+    /// The fault of a consumer of `topic` that has failed for this reason.
+    pub(crate) fn fault(topic: &Subject, reason: &str) -> Problem {
+        let cause = format!("the consumer cannot decode messages: {reason}");
+        let remedy = "deploy a consumer whose type reads them, or roll back their producer";
+        topic.fault(Code::DatumsUndecodable, cause, remedy)
     }
 }

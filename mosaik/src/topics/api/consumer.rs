@@ -6,7 +6,7 @@ use std::{
     future::poll_fn,
     marker::PhantomData,
     pin::Pin,
-    sync::Mutex,
+    sync::{Arc, Mutex},
     task::{Context, Poll, ready},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -16,9 +16,11 @@ use serde::de::DeserializeOwned;
 
 use super::{condition::TopicWhen, worker::DurableWorkerBuilder};
 use crate::{
+    groups::layer::Reporter,
     outbox::OutboxMark,
     rt::{self, lock, next_method},
-    streams::{Key, Streams},
+    status::{Kind, LayerStatus, Subject},
+    streams::{Key, Streams, Undecodable},
     topics::{
         client::{
             access::Access,
@@ -162,6 +164,7 @@ impl<T> DurableConsumerBuilder<T> {
             codec: self.codec,
             time: None,
             unreadable: None,
+            failures: None,
             datum: PhantomData,
         }
     }
@@ -183,7 +186,38 @@ pub struct DurableConsumer<T> {
     time: Option<u64>,
     /// If the next message is unreadable, the pause before that error is returned again.
     unreadable: Option<Mutex<BoxFuture<'static, ()>>>,
+    /// Exists from the first unreadable message on.
+    failures: Option<Arc<DecodeFailures>>,
     datum: PhantomData<fn() -> T>,
+}
+
+/// Shows a consumer's unreadable messages in the health of its own node.
+///
+/// The topic's leader reports only a consumer that has a name, and only while it stays before such a message.
+struct DecodeFailures {
+    topic: Subject,
+    last: Undecodable,
+}
+
+impl DecodeFailures {
+    fn register(access: &Access) -> Arc<Self> {
+        let failures = Arc::new(Self {
+            topic: Subject::new(Kind::Topic, access.topic()),
+            last: Undecodable::default(),
+        });
+        let reporter = Arc::downgrade(&failures);
+        access.caller.shared.add_reporter(reporter);
+        failures
+    }
+}
+
+impl Reporter for DecodeFailures {
+    fn report(&self, status: &mut LayerStatus) {
+        if let Some(reason) = self.last.current() {
+            let fault = Undecodable::fault(&self.topic, &reason);
+            status.problems.push(fault);
+        }
+    }
 }
 
 impl<T: DeserializeOwned + 'static> DurableConsumer<T> {
@@ -276,12 +310,18 @@ impl<T: DeserializeOwned + 'static> DurableConsumer<T> {
         let payload = payload.ok_or_else(|| "its record is malformed".into());
         let datum: T = payload
             .and_then(|payload| self.codec.decode(run.layout, payload))
-            .map_err(|why| {
+            .map_err(|why: String| {
+                let register = || DecodeFailures::register(&self.cursor.access);
+                let failures = self.failures.get_or_insert_with(register);
+                failures.last.note_failure(&why);
                 self.unreadable = Some(Mutex::new(rt::sleep(ERROR_PAUSE).boxed()));
                 let error = ReadError::Unreadable { position, why };
                 self.cursor.report_error(&error);
                 error
             })?;
+        if let Some(failures) = &self.failures {
+            failures.last.note_success();
+        }
         let is_other = |keys: &BTreeSet<Key>| {
             self.codec
                 .key_of(&datum)

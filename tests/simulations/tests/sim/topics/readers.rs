@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mosaik::{
-    insight::{Alert, Severity},
+    insight::{Alert, Code, Severity},
     streams::Job,
     topics::{CommitError, ReadError, TopicMember, operator::Place},
 };
@@ -94,6 +94,37 @@ fn unreadable_datum_is_a_fault_at_once() {
             .await;
         assert!(audit.skip_gap());
         store.check_stalls(1, &[]).await;
+    });
+}
+
+#[test]
+fn unreadable_message_is_a_fault_of_any_consumer() {
+    with_store(1, PLAIN, async |store| {
+        store.send_unreadable().await;
+        let has_fault = || {
+            let mut problems = store.desk.health().problems.into_iter();
+            problems.any(|problem| {
+                (problem.code, problem.severity) == (Code::DatumsUndecodable, Severity::Fault)
+            })
+        };
+        let blocked = async || {
+            let mut unnamed = store.reader().build();
+            receive(&mut unnamed, [1]).await;
+            assert!(!has_fault());
+            let received = unnamed.recv().await;
+            assert!(matches!(received, Err(ReadError::Unreadable { .. })));
+            assert!(has_fault());
+            unnamed
+        };
+        drop(blocked().await);
+
+        let mut unnamed = blocked().await;
+        assert!(unnamed.skip_gap());
+        receive(&mut unnamed, [3]).await;
+        store.pass(50).await;
+        assert!(has_fault());
+        store.pass(20).await;
+        assert!(!has_fault());
     });
 }
 
