@@ -27,8 +27,8 @@ pub(super) struct Entry {
 
 pub(super) enum Event {
     Request(Request),
-    /// The type has made this member of the name of a field or a variant.
-    Identified(Option<Mark>),
+    /// The type has made this member of the name of a field or a variant. The text is the member's Rust type.
+    Identified(Option<Mark>, &'static str),
     End {
         is_member: bool,
         outcome: Outcome,
@@ -55,6 +55,8 @@ pub(super) struct Observed {
     pub(super) requests: Vec<Request>,
     /// The field or variant that holds the value.
     pub(super) mark: Option<Mark>,
+    /// The Rust type as which the name of that field or variant was read.
+    identifier: &'static str,
     pub(super) outcome: Option<Outcome>,
 }
 
@@ -66,6 +68,12 @@ impl Observed {
     /// Whether serde has put the value aside, to read it later and out of sight.
     pub(super) fn is_buffered(&self) -> bool {
         matches!(self.requests.first(), Some(Request::Member(rust_name)) if is_buffer(rust_name))
+    }
+
+    /// Whether the name before the value went to the enum `__Field`, which only serde's derive macro declares.
+    pub(super) fn is_in_derived_type(&self) -> bool {
+        let name = self.identifier.rsplit("::").next();
+        name.is_some_and(|name| name.starts_with("__Field"))
     }
 
     pub(super) fn is_accepted(&self) -> bool {
@@ -88,7 +96,10 @@ pub(super) fn observe(text: &str, offset: usize, read: &dyn Fn(&mut dyn Source<'
     let mut own_depth = None;
     for entry in record(&root, read) {
         match (entry.event, own_depth) {
-            (Event::Identified(mark), None) => observed.mark = mark,
+            (Event::Identified(mark, identifier), None) => {
+                observed.mark = mark;
+                observed.identifier = identifier;
+            }
             (Event::Request(request), _) if entry.address == Some(address) => {
                 own_depth.get_or_insert(entry.depth);
                 observed.requests.push(request);

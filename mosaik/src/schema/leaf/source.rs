@@ -454,8 +454,12 @@ impl<'de> Source<'de> for Walk<'de> {
         Ok(Identifier::Name(name))
     }
 
-    fn identified(&mut self, member: Option<Mark>) -> Result<(), ReadError> {
-        self.log(|| Event::Identified(member));
+    fn identified(
+        &mut self,
+        member: Option<Mark>,
+        rust_name: &'static str,
+    ) -> Result<(), ReadError> {
+        self.log(|| Event::Identified(member, rust_name));
         Ok(())
     }
 

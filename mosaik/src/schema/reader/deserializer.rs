@@ -86,10 +86,8 @@ impl<'de, S: Source<'de> + ?Sized> Reader<'_, S> {
     }
 
     fn identified<T>(&mut self, member: Result<T, ReadError>) -> Result<T, ReadError> {
-        self.0.identified(match &member {
-            Ok(member) => Some(Mark::of(member)),
-            Err(_) => None,
-        })?;
+        let mark = member.as_ref().ok().map(Mark::of);
+        self.0.identified(mark, type_name::<T>())?;
         member
     }
 }

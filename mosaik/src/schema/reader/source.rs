@@ -81,7 +81,12 @@ pub(crate) trait Source<'de> {
     fn variant(&mut self) -> Result<Identifier<'_>, ReadError>;
 
     /// Reports the member that the type has made of the last field or variant, unless the type has failed.
-    fn identified(&mut self, member: Option<Mark>) -> Result<(), ReadError>;
+    /// `rust_name` is the type of that member.
+    fn identified(
+        &mut self,
+        member: Option<Mark>,
+        rust_name: &'static str,
+    ) -> Result<(), ReadError>;
 
     fn unit_variant(&mut self) -> Result<(), ReadError>;
 }

@@ -323,7 +323,7 @@ impl<'de> Source<'de> for Decoder<'_, 'de> {
     }
 
     #[inline]
-    fn identified(&mut self, _: Option<Mark>) -> Result<(), ReadError> {
+    fn identified(&mut self, _: Option<Mark>, _: &'static str) -> Result<(), ReadError> {
         Ok(())
     }
 

@@ -630,7 +630,7 @@ impl Source<'static> for Round<'_> {
         })
     }
 
-    fn identified(&mut self, member: Option<Mark>) -> Result<(), ReadError> {
+    fn identified(&mut self, member: Option<Mark>, _: &'static str) -> Result<(), ReadError> {
         match self.containers.last_mut() {
             Some((_, Open::Probe(probe))) => {
                 probe.answer(self.tracer, member);

@@ -154,7 +154,8 @@ impl Comparison<'_> {
         let writer = self.writer.members_of(owners[0]);
         let reader = self.reader.members_of(owners[1]);
         // `Serialize` may write other fields than `Deserialize` reads, which only a written sample rules out.
-        let is_certain = is_certain && writer.written.is_some();
+        // And no trace shows all that a hand-written visitor accepts.
+        let is_certain = is_certain && writer.written.is_some() && reader.is_derived;
         self.work += written.len() * read.len();
 
         let mut is_written = vec![false; read.len()];

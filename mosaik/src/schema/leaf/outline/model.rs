@@ -35,6 +35,9 @@ pub(in crate::schema) struct Members {
     pub(super) rejects_unknown: bool,
     /// Whether the object has fields that the table lacks, as with `flatten`, or with `tag` on a struct.
     pub(in crate::schema) is_partial: bool,
+    /// Whether serde has derived the visitor. A hand-written visitor may accept names that it doesn't list, or choose
+    /// the type of one field by the value of another.
+    pub(super) is_derived: bool,
     /// The names that the type has written for the samples. `None` if it has written no sample with this owner.
     pub(super) written: Option<VecSet<String>>,
 }

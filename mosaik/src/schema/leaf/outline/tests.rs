@@ -81,35 +81,47 @@ fn lenient<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     Ok(String::deserialize(from).unwrap_or_default())
 }
 
-/// Takes `qty` under either of two names, which serde doesn't know to be aliases.
+/// Takes `size` also under the name `qty`, which serde doesn't know to be an alias.
 #[derive(Serialize)]
-struct Either {
-    qty: u64,
+struct Either<const LISTS_QTY: bool, const DENIES_UNKNOWN: bool> {
+    size: u64,
 }
 
-impl<'de> Deserialize<'de> for Either {
+impl<'de, const LISTS_QTY: bool, const DENIES_UNKNOWN: bool> Deserialize<'de>
+    for Either<LISTS_QTY, DENIES_UNKNOWN>
+{
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Visitor;
+        struct Visitor {
+            denies_unknown: bool,
+        }
         impl<'de> de::Visitor<'de> for Visitor {
-            type Value = Either;
+            type Value = u64;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a quantity")
             }
 
-            fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<Either, A::Error> {
+            fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<u64, A::Error> {
                 let mut qty = None;
                 while let Some(key) = map.next_key::<String>()? {
                     match &*key {
                         "size" | "qty" => qty = Some(map.next_value()?),
+                        _ if self.denies_unknown => return Err(de::Error::custom("unknown field")),
                         _ => drop(map.next_value::<de::IgnoredAny>()?),
                     }
                 }
-                let qty = qty.ok_or_else(|| de::Error::missing_field("size"))?;
-                Ok(Either { qty })
+                qty.ok_or_else(|| de::Error::missing_field("size"))
             }
         }
-        from.deserialize_struct("Either", &["size", "qty"], Visitor)
+        let names: &[&str] = match LISTS_QTY {
+            true => &["size", "qty"],
+            false => &["size"],
+        };
+        let visitor = Visitor {
+            denies_unknown: DENIES_UNKNOWN,
+        };
+        let size = from.deserialize_struct("Either", names, visitor)?;
+        Ok(Self { size })
     }
 }
 
@@ -210,7 +222,7 @@ fn types_that_read_each_other_connect() {
     connects::<Fill, Optional>(fill(), &[]);
     connects::<Fill, Qty>(fill(), &[]);
     connects::<Fill, Lenient>(fill(), &[]);
-    connects::<Fill, Either>(fill(), &[]);
+    connects::<Fill, Either<true, false>>(fill(), &[]);
     connects::<Qty, Careless>(json!({ "qty": 1 }), &[]);
     connects::<Fill, Flat>(fill(), &[]);
     connects::<Flat, Fill>(fill(), &[]);
@@ -238,6 +250,14 @@ fn types_that_read_some_messages_connect_and_list_the_rest() {
     connects::<Spelled, Side>(json!("Sell"), &["Side::Long"]);
     connects::<Held<u128>, Held<u8>>(json!({ "body": 1 }), &["Held.body"]);
     connects::<BTreeMap<String, u64>, Qty>(json!({ "qty": 1 }), &["value"]);
+}
+
+#[test]
+fn visitor_that_takes_an_unlisted_field_connects() {
+    let qty = || json!({ "qty": 1 });
+    connects::<Qty, Either<false, false>>(qty(), &["Either.size"]);
+    connects::<Qty, Either<false, true>>(qty(), &["Either.qty", "Either.size"]);
+    connects::<Held<Qty>, Held<Either<false, false>>>(json!({ "body": qty() }), &["Either.size"]);
 }
 
 #[test]

@@ -479,6 +479,7 @@ impl Tracer<'_> {
         }
         let members = Members {
             rejects_unknown: !unknown.is_reached(),
+            is_derived: unknown.is_in_derived_type(),
             ..Members::default()
         };
         (groups, members)
