@@ -33,6 +33,9 @@ const NEWER_MEMBER: Duration = Duration::from_secs(2);
 pub(crate) struct RawProducer {
     checks: Checks,
     batcher: Arc<Batcher>,
+    /// Serves `append_together`. The batcher asks its own writer whether its batch is overdue, so no other batch may
+    /// pass through that writer.
+    direct: Writer,
     pub(crate) schema: Schema,
     /// Whether a member can check datums, which mosaik 0.1.3 cannot.
     pub(crate) is_checked: bool,
@@ -69,10 +72,14 @@ impl RawProducer {
         };
         let schema = layout.decode().map_err(OperatorError::Refused)?.schema;
         let checks = Checks::start(&topic, layout.clone());
-        let writer = Writer::new(topic.0.caller.clone(), Codec::untyped(layout, declared));
+        let writer = || {
+            let codec = Codec::untyped(layout.clone(), declared.clone());
+            Writer::new(topic.0.caller.clone(), codec)
+        };
         Ok(Self {
             checks,
-            batcher: Batcher::new(writer, summary.limits),
+            batcher: Batcher::new(writer(), summary.limits),
+            direct: writer(),
             schema,
             is_checked,
         })
@@ -126,7 +133,7 @@ impl RawProducer {
         };
 
         // The writer waits for as long as a command is in flight. It reports a busy topic after one timeout.
-        let writer = &self.batcher.writer;
+        let writer = &self.direct;
         let limit = writer.caller.timeout.saturating_mul(2);
         let appended = rt::timeout(limit, Box::pin(writer.append(batch))).await;
         let late = |_| AppendError::InDoubt(format!("no answer came within {limit:?}"));
