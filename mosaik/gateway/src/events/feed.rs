@@ -6,7 +6,7 @@ use std::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -63,6 +63,8 @@ pub(super) struct Ring {
     before: Option<Arc<str>>,
     /// The contents of a collection after the newest frame.
     pub(super) mirror: Option<Mirror>,
+    /// The time of a volatile topic's newest gap.
+    pub(super) last_gap: Option<Instant>,
     /// Set once the source has ended. After `Ok`, a new feed can continue.
     end: Option<Result<(), Problem>>,
 }
@@ -298,6 +300,11 @@ impl Reader {
     /// Whether a client that joined this feed after `id` would get the same frames as this reader.
     pub(super) fn is_after(&self, id: &str) -> bool {
         self.ring.borrow().following.get(id) == Some(&self.next)
+    }
+
+    /// Whether the feed has had a gap at `time` or later, be it before or after this reader's place.
+    pub(super) fn has_gap_since(&self, time: Instant) -> bool {
+        self.ring.borrow().last_gap >= Some(time)
     }
 
     /// Waits until [`take`](Self::take) has a step.

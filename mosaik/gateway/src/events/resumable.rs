@@ -43,13 +43,20 @@ pub(crate) async fn frames(
         subject,
         id: id.into(),
     };
-    // Without this id, a client that has got no event yet would reconnect at a later place.
-    let start = stream::iter([Ok(frame("start", Some(id), "{}"))]);
-    let gap = stream::iter(has_gap.then(|| Ok(frame("gap", Some(id), "{}"))));
     let rest = stream::unfold(client, |mut client| async move {
         Some((client.next().await, client))
     });
-    Ok(start.chain(gap).chain(rest).boxed())
+    let first = first_frames(id, has_gap).into_iter().map(Ok);
+    Ok(stream::iter(first).chain(rest).boxed())
+}
+
+/// Without the id, a client that has got no event yet would reconnect at a later place. Only the last frame has it,
+/// because a client that is cut off before the gap must not resume behind it.
+fn first_frames(id: &str, has_gap: bool) -> Vec<Bytes> {
+    match has_gap {
+        true => vec![frame("start", None, "{}"), frame("gap", Some(id), "{}")],
+        false => vec![frame("start", Some(id), "{}")],
+    }
 }
 
 struct Client {
@@ -226,5 +233,16 @@ pub(crate) fn parse_cursor(text: &str) -> Result<Cursor, Problem> {
         Ok((cursor, [])) => Ok(cursor),
         _ => Err(Code::Invalid
             .because("the place is neither the id of an event nor the `Mosaik-Cursor` of a query")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_gap_comes_before_any_id_to_resume_at() {
+        let expected = "event: start\ndata: {}\n\nevent: gap\nid: 7\ndata: {}\n\n";
+        assert_eq!(first_frames("7", true).concat(), expected.as_bytes());
     }
 }

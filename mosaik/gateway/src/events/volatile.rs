@@ -3,8 +3,14 @@
 //! Only a new subscription gets a producer's history, so each client begins with a feed of its own. After the
 //! history, the id of each frame is the subscriber's [place](Subscriber::live_place). The client moves to an
 //! older feed as soon as that feed has passed the same place, so the clients soon share one subscription again.
+//!
+//! A gap need not change the place, so a move could take a client past a gap that its own feed has yet to report.
+//! Therefore a client gets a gap when it moves to a feed that has had one since the client connected.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -45,6 +51,7 @@ pub(crate) async fn frames(
     let handle = gateway.handles.volatile_topic(topic).await?;
     let source = |feed| read(feed, handle.subscriber(keys));
     let mut client = Client {
+        connected_at: Instant::now(),
         reader: gateway.feeds.start(&subject, source)?,
         feeds: gateway.feeds.clone(),
         subject,
@@ -62,6 +69,7 @@ pub(crate) async fn frames(
 }
 
 struct Client {
+    connected_at: Instant,
     feeds: Arc<Feeds>,
     subject: Subject,
     reader: Reader,
@@ -72,10 +80,16 @@ struct Client {
 impl Client {
     async fn next(&mut self) -> Result<Bytes, Problem> {
         loop {
-            self.prefer_older_feed();
-            self.reader.ready().await;
-            // The older feed may have been a moment later with the last frame.
-            if self.prefer_older_feed() {
+            let mut has_moved = self.prefer_older_feed();
+            if !has_moved {
+                self.reader.ready().await;
+                // The older feed may have been a moment later with the last frame.
+                has_moved = self.prefer_older_feed();
+            }
+            if has_moved {
+                if self.reader.has_gap_since(self.connected_at) {
+                    return Ok(gap("the shared subscription has had a gap"));
+                }
                 continue;
             }
             match self.reader.take() {
@@ -118,18 +132,22 @@ async fn read(feed: Arc<Feed>, mut subscriber: Subscriber) -> Result<(), Problem
         let frame = match subscriber.recv_text().await {
             Ok(Event::Datum(value)) => match limited(&JsonText::object([("value", value)])) {
                 Ok(text) => frame("", None, &text),
-                Err(problem) => gap(&problem.detail),
+                Err(problem) => note_gap(&feed, &problem.detail),
             },
-            Ok(Event::Lagged { .. }) => gap("the gateway has fallen behind"),
-            Ok(Event::Fenced { .. }) => gap("a producer was replaced"),
-            Ok(Event::Left(_) | Event::Restarted(_)) => gap("a producer has left or restarted"),
+            Ok(Event::Lagged { .. }) => note_gap(&feed, "the gateway has fallen behind"),
+            Ok(Event::Fenced { .. }) => note_gap(&feed, "a producer was replaced"),
+            Ok(Event::Left(_) | Event::Restarted(_)) => {
+                note_gap(&feed, "a producer has left or restarted")
+            }
             Ok(Event::Joined(_)) => {
                 // A client that joined at an earlier place would get old messages of this producer.
                 feed.change(Ring::forget_ids);
                 Bytes::from_static(PLACE_ONLY)
             }
             Ok(_) => Bytes::from_static(PLACE_ONLY),
-            Err(error) if error.kind() == ErrorKind::Unreadable => gap(&error.to_string()),
+            Err(error) if error.kind() == ErrorKind::Unreadable => {
+                note_gap(&feed, &error.to_string())
+            }
             Err(error) => return Err(error.into()),
         };
         let place = subscriber.live_place();
@@ -144,6 +162,59 @@ async fn read(feed: Arc<Feed>, mut subscriber: Subscriber) -> Result<(), Problem
     }
 }
 
+/// Returns the frame of a gap in the feed. The time is noted first, so that it is known to each client that joins
+/// behind the frame.
+fn note_gap(feed: &Feed, detail: &str) -> Bytes {
+    feed.change(|ring| ring.last_gap = Some(Instant::now()));
+    gap(detail)
+}
+
 fn gap(detail: &str) -> Bytes {
     frame("gap", None, &json!({ "detail": detail }).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    /// Connects a client, and returns it with its own feed, which is at the place `1`.
+    fn connect(feeds: &Arc<Feeds>, connected_at: Instant) -> (Client, Arc<Feed>) {
+        let subject = Subject::Volatile {
+            topic: String::new(),
+            keys: Vec::new(),
+        };
+        let mut own = None;
+        let reader = feeds.start(&subject, |feed| {
+            feed.push(Bytes::from_static(PLACE_ONLY), Some("1"));
+            own = Some(feed);
+            pending()
+        });
+        let client = Client {
+            connected_at,
+            feeds: feeds.clone(),
+            subject,
+            reader: reader.unwrap(),
+            place: None,
+        };
+        (client, own.unwrap())
+    }
+
+    #[tokio::test]
+    async fn client_that_moves_past_a_recent_gap_gets_a_gap() {
+        let feeds = Arc::default();
+        let (_first, shared) = connect(&feeds, Instant::now());
+        let (mut earlier, _) = connect(&feeds, Instant::now());
+        shared.push(note_gap(&shared, "a producer was replaced"), Some("1"));
+        let (mut later, _) = connect(&feeds, Instant::now() + Duration::from_secs(1));
+        shared.push("message".into(), Some("2"));
+
+        let next = |client: &mut Client| client.next().now_or_never().unwrap().unwrap();
+        assert!(next(&mut earlier).starts_with(b"event: gap"));
+        assert_eq!(next(&mut earlier), "message");
+        assert_eq!(next(&mut later), "message");
+    }
 }
