@@ -7,6 +7,7 @@
 //! - A route with a stream reads it from [`events`]. Each failure is a [`problem`].
 //! - The [`monitor`] counts and logs the request.
 
+mod access_log;
 mod conditions;
 mod events;
 mod gateway;

@@ -1,18 +1,11 @@
 //! Counts each request in the metrics, and writes its line in the access log.
 
 use std::{
-    fs::{File, OpenOptions},
-    io::Write as _,
     net::SocketAddr,
-    path::Path,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::Arc,
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
-use anyhow::Context as _;
 use axum::{
     extract::{MatchedPath, Request},
     http::{Method, Uri},
@@ -24,9 +17,10 @@ use prometheus::{
     HistogramOpts, HistogramVec, IntCounterVec, IntGauge, Opts, Registry, TextEncoder,
 };
 use serde_json::json;
-use tracing::{debug, error, warn};
+use tracing::{debug, warn};
 
 use crate::{
+    access_log::AccessLog,
     memory,
     problem::{Code, Problem},
     rules::Rule,
@@ -44,9 +38,7 @@ pub(crate) struct Monitor {
     requests: IntCounterVec,
     durations: HistogramVec,
     pub(crate) connections: IntGauge,
-    access_log: Option<File>,
-    /// Whether the last write to the access log has failed.
-    is_failing: AtomicBool,
+    pub(crate) access_log: Option<AccessLog>,
 }
 
 /// The address from which a request has come.
@@ -68,7 +60,7 @@ pub(crate) struct Record<'a> {
 
 impl Monitor {
     /// Adds the gateway's metrics to those of its node.
-    pub(crate) fn new(network: &Network, access_log: Option<File>) -> anyhow::Result<Self> {
+    pub(crate) fn new(network: &Network, access_log: Option<AccessLog>) -> anyhow::Result<Self> {
         let requests = IntCounterVec::new(
             Opts::new("requests_total", "Requests that have ended."),
             &["method", "route", "name", "token", "status"],
@@ -87,6 +79,9 @@ impl Monitor {
         registry.register(Box::new(durations.clone()))?;
         registry.register(Box::new(connections.clone()))?;
         registry.register(Box::new(buffered.clone()))?;
+        if let Some(access_log) = &access_log {
+            registry.register(Box::new(access_log.dropped.clone()))?;
+        }
         network.add_metrics(move || {
             buffered.set(memory::used() as i64);
             let text = TextEncoder::new().encode_to_string(&registry.gather());
@@ -97,7 +92,6 @@ impl Monitor {
             durations,
             connections,
             access_log,
-            is_failing: AtomicBool::new(false),
         })
     }
 
@@ -114,12 +108,6 @@ impl Monitor {
             problem: None,
         }
     }
-}
-
-/// Opens the file for appending, so that the lines of concurrent requests do not mix.
-pub(crate) fn open_access_log(path: &Path) -> anyhow::Result<File> {
-    let file = OpenOptions::new().append(true).create(true).open(path);
-    file.with_context(|| format!("cannot open the access log {}", path.display()))
 }
 
 impl Record<'_> {
@@ -158,7 +146,7 @@ impl Record<'_> {
             .observe(self.began.elapsed().as_secs_f64());
     }
 
-    fn write_to(&self, mut access_log: &File) {
+    fn write_to(&self, access_log: &AccessLog) {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let problem = self.problem.as_ref();
         let line = json!({
@@ -172,13 +160,7 @@ impl Record<'_> {
             "outcome": problem.map(Problem::outcome_name),
             "duration_us": self.began.elapsed().as_micros() as u64,
         });
-        let written = access_log.write_all(format!("{line}\n").as_bytes());
-        let was_failing = self.monitor.is_failing.swap(written.is_err(), Relaxed);
-        if let Err(error) = written
-            && !was_failing
-        {
-            error!(%error, "cannot write the access log, so it lacks requests");
-        }
+        access_log.push(format!("{line}\n"));
     }
 }
 

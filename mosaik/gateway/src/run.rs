@@ -19,9 +19,10 @@ use tracing::warn;
 use tracing_subscriber::EnvFilter;
 
 use crate::{
+    access_log::AccessLog,
     gateway::{Callers, Gateway, MAX_CALLS},
     handles::Handles,
-    monitor::{Monitor, open_access_log},
+    monitor::Monitor,
     openapi,
     options::Options,
     request::SEND_TIME,
@@ -59,7 +60,7 @@ async fn run(options: Options) -> anyhow::Result<()> {
         None => Callers::Anyone(Caller::new(None, options.rules())),
     };
     let secrets = options.secrets()?;
-    let access_log = options.access_log.as_deref().map(open_access_log);
+    let access_log = options.access_log.as_deref().map(AccessLog::open);
     let access_log = access_log.transpose()?;
     let signal = stop_signal().context("cannot listen for signals")?;
     raise_file_limit();
@@ -89,6 +90,9 @@ async fn run(options: Options) -> anyhow::Result<()> {
         false => serve(&gateway, &options).await,
     };
     network.shutdown().await;
+    if let Some(access_log) = &gateway.monitor.access_log {
+        access_log.flush().await;
+    }
     ended
 }
 

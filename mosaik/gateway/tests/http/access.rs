@@ -1,8 +1,9 @@
 //! Tokens, allow-lists, and the limits on a request.
 
-use std::{fs, net::TcpListener};
+use std::{fs, io, net::TcpListener, process::Command, thread};
 
 use data_encoding::HEXLOWER;
+use mosaik_tests::Wait;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -164,7 +165,9 @@ fn request_is_counted_and_logged_with_token_name() {
     let events = gateway.request("GET groups/till/events?access_token=sesame");
     let _stream = events.started();
 
-    let text = fs::read_to_string(log).unwrap();
+    let read_log = || fs::read_to_string(&log).unwrap();
+    Wait::DEFAULT.block_until(&|| read_log().contains("/events") && read_log().ends_with('\n'));
+    let text = read_log();
     assert!(!text.contains("sesame"));
     let lines = text.lines().map(|line| {
         let line: Value = serde_json::from_str(line).unwrap();
@@ -187,4 +190,38 @@ fn request_is_counted_and_logged_with_token_name() {
         let line = format!("\nmosaik_gateway_{series}\n");
         assert!(metrics.contains(&line), "{series}\n{metrics}");
     }
+}
+
+#[test]
+fn stalled_access_log_drops_and_counts_lines() {
+    const REQUESTS: usize = 400;
+    let site = Site::start();
+    let pipe = site.file("access.pipe");
+    let created = Command::new("mkfifo").arg(&pipe).status();
+    assert!(created.unwrap().success());
+    let free_port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr();
+    let probes = free_port.unwrap().to_string();
+    let options = format!(
+        "--read till --access-log {} --http {probes}",
+        pipe.display()
+    );
+    // Opening one end of a pipe waits for the other end.
+    let opening = thread::spawn(|| fs::File::open(pipe).unwrap());
+    let gateway = site.gateway(&options);
+    let unread = opening.join().unwrap();
+
+    // These lines exceed the pipe and the queue together.
+    let request = gateway.request(&format!("GET {}", "x".repeat(16_000)));
+    for _ in 0..REQUESTS {
+        assert_eq!(request.clone().send().status, 404);
+    }
+    let metrics = Request::get(&probes, "/metrics").send().text();
+    let series = "mosaik_gateway_access_log_dropped_lines_total ";
+    let dropped = metrics.lines().find_map(|line| line.strip_prefix(series));
+    let dropped: usize = dropped.unwrap().parse().unwrap();
+    assert!(dropped > 0);
+
+    gateway.terminate();
+    let written = io::read_to_string(unread).unwrap().lines().count();
+    assert_eq!(written + dropped, REQUESTS);
 }
