@@ -374,7 +374,7 @@ impl<'de> Source<'de> for Walk<'de> {
         Ok(Identifier::Index(index as u32))
     }
 
-    fn identified(&mut self, _: Option<Mark>) -> Result<(), ReadError> {
+    fn identified(&mut self, _: Option<Mark>, _: &'static str) -> Result<(), ReadError> {
         Ok(())
     }
 
