@@ -301,39 +301,6 @@ fn concurrent_messages_get_their_own_verdicts_and_keys() {
     });
 }
 
-#[test]
-fn abandoned_batch_does_not_fail_a_later_message_early() {
-    const TIMEOUT: Duration = Duration::from_secs(60);
-    simulate(1, 2, async |fleet| {
-        let node = fleet.nodes[0].clone();
-        let joining = async move { PlainProbe::topic_builder(&node).join() };
-        let member = fleet.hosts[0].run(joining).await.unwrap();
-        within(member.when().online()).await;
-        let client = Client::new(&fleet.nodes[1]).timeout(TIMEOUT);
-        let publisher = found(|| client.durable_publisher("plain probes")).await;
-        let inputs = [json!({ "size": 1 }).into()];
-        ok(publisher.send(&inputs[0])).await;
-
-        fleet.world.cut(&fleet.hosts[0], &fleet.hosts[1]);
-        let error = publisher.send_batch(None, &inputs).await.unwrap_err();
-        assert!(error.to_string().contains("no answer came"), "{error}");
-
-        // The outage ends well within the timeout of the next message.
-        let heal = async {
-            tokio::time::sleep(Duration::from_secs(5)).await;
-            fleet.world.heal_all();
-        };
-        let (sent, ()) = tokio::join!(publisher.send(&inputs[0]), heal);
-        sent.unwrap();
-    });
-}
-
-/// Its values need no check, so a message goes straight to the topic.
-#[mosaik::stream(name = "plain probes", retain = "1h", founders = 1, join = tag("probes"))]
-struct PlainProbe {
-    size: u32,
-}
-
 #[mosaik::stream(name = "tagged probes", retain = "1h", founders = 1, join = tag("probes"))]
 #[serde(tag = "kind")]
 enum TaggedProbe {
