@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::{
     engine::Change,
     error::{Failure, ReadError, RewriteError, WriteError},
-    recent::TailCache,
+    recent::{CacheBudget, TailCache},
     record::{LogId, Record, Vote},
     state::{GroupState, Op},
     writer::{Job, Writer},
@@ -53,13 +53,14 @@ impl GroupLog {
         state: GroupState,
         sizes: LogSizeIndex,
         writer: Writer,
+        budget: CacheBudget,
     ) -> Self {
         let shared = GroupLogInner {
             group,
             incarnation: state.incarnation,
             writer,
             view: Mutex::new(LogView {
-                recent: TailCache::new(state.next()),
+                recent: TailCache::new(state.next(), budget),
                 state,
                 sizes,
                 rewrites: 0,
@@ -112,6 +113,18 @@ impl GroupLog {
     /// Gives access to the entry sizes, including entries that are not durable yet.
     pub(crate) fn sizes<T>(&self, inspect: impl FnOnce(&LogSizeIndex) -> T) -> T {
         inspect(&self.view().sizes)
+    }
+
+    /// Keeps the entries from `first` on in memory, within a limit for the whole node, because they
+    /// will be read soon. `u64::MAX` releases all entries.
+    pub(crate) fn cache_from(&self, first: u64) {
+        self.view().recent.keep_from(first);
+    }
+
+    /// Index of the first entry that a read finds in memory.
+    #[cfg(test)]
+    pub(crate) fn first_cached(&self) -> u64 {
+        self.view().recent.first()
     }
 
     /// Appends entries and returns once they are readable.

@@ -8,6 +8,7 @@ use super::{
     engine::{Change, LogEngine},
     error::{Failure, OpenError, WriteError},
     group::GroupLog,
+    recent::CacheBudget,
     record::Record,
     redb::Redb,
     state::GroupState,
@@ -28,6 +29,7 @@ const BATCH: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Storage {
     writer: Writer,
+    cache_budget: CacheBudget,
 }
 
 /// A copy of the writer's counters.
@@ -59,6 +61,7 @@ impl Storage {
     pub(super) fn start(engine: Arc<dyn LogEngine>, tasks: &rt::Tasks) -> Self {
         Self {
             writer: Writer::start(engine, tasks),
+            cache_budget: CacheBudget::default(),
         }
     }
 
@@ -81,7 +84,9 @@ impl Storage {
         let state = result_rx.await.map_err(|_| closed())??;
         let state = state.ok_or_else(closed)?;
         let sizes = self.measure(group, state.first).await?;
-        Ok(GroupLog::new(group, state, sizes, self.writer.clone()))
+        let writer = self.writer.clone();
+        let budget = self.cache_budget.clone();
+        Ok(GroupLog::new(group, state, sizes, writer, budget))
     }
 
     /// Measures the entries of a log that begins at `first`.
