@@ -13,7 +13,7 @@ use super::{
     recent::{CacheBudget, TailCache},
     record::{LogId, Record, Vote},
     state::{GroupState, Op},
-    writer::{Job, Writer},
+    writer::{GROUP_BYTES, Job, Writer},
 };
 use crate::{
     groups::proto::log_size_index::LogSizeIndex,
@@ -131,11 +131,18 @@ impl GroupLog {
     ///
     /// `done` is called when the entries are durable or the write fails. If this method returns an
     /// error, `done` is not called.
+    ///
+    /// A large append takes several commits, so a crash or an error may leave only its first entries.
     pub(crate) async fn append(
         &self,
-        records: Vec<Record>,
+        mut records: Vec<Record>,
         done: impl FnOnce(Result<(), WriteError>) + Send + 'static,
     ) -> Result<(), WriteError> {
+        while let Some(count) = split_point(&records) {
+            let part = records.drain(..count).collect();
+            // If this part fails, the engine rejects the last part too, and `done` gets that error.
+            self.submit(vec![Op::Append(part)], true, drop).await?;
+        }
         self.submit(vec![Op::Append(records)], true, done).await
     }
 
@@ -304,6 +311,16 @@ impl GroupLog {
     fn view(&self) -> MutexGuard<'_, LogView> {
         lock(&self.shared.view)
     }
+}
+
+/// Returns the number of entries that fill a group's part of one commit, if further entries follow them.
+fn split_point(records: &[Record]) -> Option<usize> {
+    let mut bytes = 0;
+    records.iter().position(|record| {
+        let is_full = bytes >= GROUP_BYTES;
+        bytes += record.size();
+        is_full
+    })
 }
 
 /// The place of the first entries of a range.

@@ -1,7 +1,12 @@
 //! The writer: the one task that commits, for all groups.
 //!
-//! The writer takes all queued writes, commits them with one sync, notifies the callers, and
+//! The writer takes the queued writes, commits them with one sync, notifies the callers, and
 //! repeats. A non-urgent write waits for the next urgent write, or until the writer is idle.
+//!
+//! Every write waits for its whole commit, so a busy group could make the commits slow for all
+//! others. A commit therefore takes only about 1 MiB from each group, and leaves that group's
+//! further writes to the next commits. Writes of other groups may overtake them, but the writes of
+//! one group always keep their order.
 
 use std::{
     sync::{
@@ -20,6 +25,8 @@ use super::{
     state::GroupState,
 };
 use crate::{
+    compact::VecMap,
+    id::GroupId,
     rt::{self, Instant, watch},
     status::Stopwatch,
 };
@@ -35,6 +42,9 @@ const UNIT: usize = 1024;
 const BATCH: usize = 1024;
 /// Approximate size limit of a commit: 8 MiB.
 const BATCH_BYTES: usize = 8 * 1024 * 1024;
+/// A commit takes no further write from a group once it has this many bytes from that group: 768 KiB.
+/// A full entry has about 1 MiB, and reaches this limit alone even if it is a little smaller.
+pub(super) const GROUP_BYTES: usize = 768 * 1024;
 /// Idle time after which non-urgent writes are committed and the mark is synced.
 const QUIET: Duration = Duration::from_millis(50);
 /// The shortest and the longest time between two syncs of the mark while the writer is busy.
@@ -109,7 +119,7 @@ impl Writer {
                 failed: writer.failed.clone(),
                 counters: writer.counters.clone(),
                 waiting: Vec::new(),
-                bytes: 0,
+                closers: Vec::new(),
                 is_mark_unsynced: false,
                 mark_at: rt::now(),
                 quiet_at: rt::now(),
@@ -222,9 +232,10 @@ struct WriterTask {
     incoming: mpsc::Receiver<Message>,
     failed: watch::Sender<Option<Failure>>,
     counters: Arc<Counters>,
-    /// The jobs of the next commit.
+    /// The jobs of the next commits, in the order of their arrival.
     waiting: Vec<(Job, OwnedSemaphorePermit)>,
-    bytes: usize,
+    /// The callers that wait for the engine to close.
+    closers: Vec<oneshot::Sender<()>>,
     /// Whether there were commits since the mark was synced.
     is_mark_unsynced: bool,
     /// When a busy writer syncs the mark next.
@@ -235,65 +246,85 @@ struct WriterTask {
 impl WriterTask {
     async fn run(mut self) {
         loop {
-            let has_idle_work = !self.waiting.is_empty() || self.is_mark_unsynced;
-            let message = tokio::select! {
-                biased;
-                message = self.incoming.recv() => message,
-                () = rt::sleep_until(self.quiet_at), if has_idle_work => {
-                    self.commit().await;
-                    self.mark().await;
-                    continue;
-                }
-            };
-            let Some(message) = message else {
+            self.wait().await;
+            self.take_queued();
+            if self.incoming.is_closed() {
                 return self.end().await;
-            };
-            if let Some(closed) = self.take(message) {
-                self.incoming.close();
-                self.end().await;
-                // The caller may have been cancelled.
-                let _ = closed.send(());
-                return;
             }
-            if self.waiting.iter().any(|(job, _)| job.urgent) || self.is_full() {
+            let is_due = self.is_due();
+            let is_quiet = !is_due && rt::now() >= self.quiet_at;
+            if is_due || is_quiet {
                 self.commit().await;
             }
-            if self.is_mark_unsynced && rt::now() >= self.mark_at {
+            if self.is_mark_unsynced && (is_quiet || rt::now() >= self.mark_at) {
                 self.mark().await;
             }
         }
     }
 
-    fn is_full(&self) -> bool {
-        self.waiting.len() >= BATCH || self.bytes >= BATCH_BYTES
-    }
-
-    /// Adds `first` and further queued messages to the batch. On a close request, returns the
-    /// request's reply channel.
-    fn take(&mut self, first: Message) -> Option<oneshot::Sender<()>> {
-        self.quiet_at = rt::now() + QUIET;
-        let mut next = Some(first);
-        while let Some(message) = next {
-            match message {
-                Message::Write(job, room) => {
-                    self.bytes += job.bytes;
-                    self.waiting.push((job, room));
-                }
-                Message::Close(closed) => return Some(closed),
-            }
-            next = if self.is_full() {
-                None
-            } else {
-                self.incoming.try_recv().ok()
-            };
+    /// Waits until the writer may have work.
+    async fn wait(&mut self) {
+        if self.is_due() {
+            return;
         }
-        None
+        let has_idle_work = !self.waiting.is_empty() || self.is_mark_unsynced;
+        let message = tokio::select! {
+            biased;
+            message = self.incoming.recv() => message,
+            () = rt::sleep_until(self.quiet_at), if has_idle_work => None,
+        };
+        if let Some(message) = message {
+            self.take(message);
+        }
     }
 
-    /// Commits the batch and notifies the callers.
+    /// Whether the waiting jobs call for a commit now.
+    fn is_due(&self) -> bool {
+        self.waiting.len() >= BATCH || self.waiting.iter().any(|(job, _)| job.urgent)
+    }
+
+    fn take_queued(&mut self) {
+        while self.waiting.len() < BATCH
+            && let Ok(message) = self.incoming.try_recv()
+        {
+            self.take(message);
+        }
+    }
+
+    fn take(&mut self, message: Message) {
+        match message {
+            Message::Write(job, room) => {
+                self.quiet_at = rt::now() + QUIET;
+                self.waiting.push((job, room));
+            }
+            Message::Close(closed) => {
+                self.incoming.close();
+                self.closers.push(closed);
+            }
+        }
+    }
+
+    /// Removes the jobs of the next commit from the waiting jobs.
+    fn next_jobs(&mut self) -> Vec<(Job, OwnedSemaphorePermit)> {
+        let mut bytes_by_group = VecMap::<GroupId, usize>::new();
+        let mut total_bytes = 0;
+        let jobs = self.waiting.extract_if(.., |(job, _)| {
+            let group_bytes = bytes_by_group.entry(job.change.group()).or_default();
+            // This test ignores the job's own size. So once a job stays behind, all later jobs of its
+            // group do too, and no vote, truncation or commit index overtakes an append.
+            let has_room = *group_bytes < GROUP_BYTES && total_bytes < BATCH_BYTES;
+            if has_room {
+                *group_bytes += job.bytes;
+                total_bytes += job.bytes;
+            }
+            has_room
+        });
+        jobs.collect()
+    }
+
+    /// Makes one commit and notifies its callers.
     async fn commit(&mut self) {
-        self.bytes = 0;
-        let jobs = std::mem::take(&mut self.waiting);
+        let jobs = self.next_jobs();
         if jobs.is_empty() {
             return;
         }
@@ -349,20 +380,22 @@ impl WriterTask {
 
     /// Finishes all submitted writes and closes the engine.
     async fn end(mut self) {
-        let mut others = Vec::new();
         loop {
-            self.commit().await;
+            while !self.waiting.is_empty() {
+                self.commit().await;
+            }
             let Some(message) = self.incoming.recv().await else {
                 break;
             };
-            others.extend(self.take(message));
+            self.take(message);
+            self.take_queued();
         }
         if self.is_mark_unsynced {
             self.mark().await;
         }
         let engine = self.engine.clone();
         rt::blocking(move || engine.close()).await;
-        for closed in others {
+        for closed in self.closers {
             // The caller may have been cancelled.
             let _ = closed.send(());
         }
