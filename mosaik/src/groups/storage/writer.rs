@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{
     engine::{Change, ChangeResult, LogEngine},
@@ -67,7 +67,8 @@ pub(super) struct Job {
 }
 
 enum Message {
-    Write(Job, OwnedSemaphorePermit),
+    /// A write, with the time of its submission.
+    Write(Job, OwnedSemaphorePermit, Instant),
     Close(oneshot::Sender<()>),
 }
 
@@ -77,6 +78,8 @@ pub(super) struct Writer {
     engine: Arc<dyn LogEngine>,
     /// `None` for a non-blocking engine, whose writes are done inline.
     queue: Option<mpsc::Sender<Message>>,
+    /// Notified when the queue has a message that must not wait for the writer's timer.
+    wake: Arc<Notify>,
     /// `None` for a non-blocking engine, which has no files.
     rewrites: Option<mpsc::Sender<shrink::Request>>,
     room: Arc<Semaphore>,
@@ -106,6 +109,7 @@ impl Writer {
         let mut writer = Self {
             engine: engine.clone(),
             queue: None,
+            wake: Arc::default(),
             rewrites: None,
             room: Arc::new(Semaphore::new(QUEUE_BYTES / UNIT)),
             failed: watch::Sender::new(None),
@@ -116,6 +120,7 @@ impl Writer {
             let task = WriterTask {
                 engine,
                 incoming,
+                wake: writer.wake.clone(),
                 failed: writer.failed.clone(),
                 counters: writer.counters.clone(),
                 waiting: Vec::new(),
@@ -198,6 +203,7 @@ impl Writer {
         };
         let (closed, wait) = oneshot::channel();
         if queue.send(Message::Close(closed)).await.is_ok() {
+            self.wake.notify_one();
             // An error means that the writer has already stopped.
             drop(wait.await);
         }
@@ -209,7 +215,13 @@ impl WritePermit<'_> {
     pub(super) fn send(self, job: Job) -> impl FnOnce() + use<> {
         let completed = match self.permits {
             Some((permit, room)) => {
-                permit.send(Message::Write(job, room));
+                let is_urgent = job.urgent;
+                permit.send(Message::Write(job, room, rt::now()));
+                // A full queue would hold urgent writes up.
+                let queue = self.writer.queue.as_ref();
+                if is_urgent || queue.is_some_and(|queue| queue.capacity() == 0) {
+                    self.writer.wake.notify_one();
+                }
                 None
             }
             None => {
@@ -230,6 +242,7 @@ impl WritePermit<'_> {
 struct WriterTask {
     engine: Arc<dyn LogEngine>,
     incoming: mpsc::Receiver<Message>,
+    wake: Arc<Notify>,
     failed: watch::Sender<Option<Failure>>,
     counters: Arc<Counters>,
     /// The jobs of the next commits, in the order of their arrival.
@@ -264,16 +277,14 @@ impl WriterTask {
 
     /// Waits until the writer may have work.
     async fn wait(&mut self) {
-        if self.is_due() {
+        if self.is_due() || !self.incoming.is_empty() {
             return;
         }
-        let has_idle_work = !self.waiting.is_empty() || self.is_mark_unsynced;
-        let message = tokio::select! {
-            biased;
-            message = self.incoming.recv() => message,
-            () = rt::sleep_until(self.quiet_at), if has_idle_work => None,
-        };
-        if let Some(message) = message {
+        if !self.waiting.is_empty() || self.is_mark_unsynced {
+            // A commit index follows each append. It stays in the queue until the next urgent write
+            // or the timer, because waking for it would double the writer's wake-ups.
+            _ = rt::timeout_at(self.quiet_at, self.wake.notified()).await;
+        } else if let Some(message) = self.incoming.recv().await {
             self.take(message);
         }
     }
@@ -293,8 +304,8 @@ impl WriterTask {
 
     fn take(&mut self, message: Message) {
         match message {
-            Message::Write(job, room) => {
-                self.quiet_at = rt::now() + QUIET;
+            Message::Write(job, room, submitted) => {
+                self.quiet_at = self.quiet_at.max(submitted + QUIET);
                 self.waiting.push((job, room));
             }
             Message::Close(closed) => {

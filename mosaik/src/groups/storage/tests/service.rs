@@ -285,6 +285,25 @@ fn commit_index_needs_no_extra_sync() {
 }
 
 #[test]
+fn queue_full_of_commit_indices_delays_no_append() {
+    simulated(1, async |machine| {
+        let run = Run::open(Path::new(DIR)).await.unwrap();
+        let log = run.storage.open_group(group("g")).await.unwrap();
+        append(&log, 0).await.unwrap();
+        machine
+            .disk()
+            .set_faults(|faults| faults.sync_latency = Duration::ZERO);
+        let began = rt::now();
+        for _ in 0..3000 {
+            let first = LogId { term: 1, index: 0 };
+            log.save_committed(first).await.unwrap();
+        }
+        append(&log, 1).await.unwrap();
+        assert!(began.elapsed() < Duration::from_millis(25));
+    });
+}
+
+#[test]
 fn writes_wait_when_queue_is_full() {
     simulated(1, async |machine| {
         let run = Run::open(Path::new(DIR)).await.unwrap();
