@@ -93,6 +93,8 @@ impl Application for Log {
     fn interface() -> Interface {
         let mut interface = Interface::of::<Self>(SchemaSource::Traced(Schema::trace::<Self>));
         interface.keeps_files = true;
+        interface.size_limit =
+            Some(|state| Some(state.downcast_ref::<Self>()?.limits.retain_bytes));
         COMMANDS
             .iter()
             .for_each(|command| (command.declare)(&mut interface));

@@ -486,6 +486,11 @@ impl Applier {
         self.state.schema.switched_at
     }
 
+    /// See [`Machine::size_limit`].
+    pub(crate) fn size_limit(&self) -> Option<u64> {
+        self.machine.size_limit()
+    }
+
     /// Whether an operator holds the next switch and the next raise back.
     pub(crate) fn is_held(&self) -> bool {
         self.state.schema.is_held

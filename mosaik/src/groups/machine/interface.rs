@@ -62,8 +62,13 @@ pub struct Interface {
     asked_members: Vec<(String, &'static str)>,
     /// Whether each member keeps files beside the state, without which the state is of no use.
     pub(crate) keeps_files: bool,
+    /// Set if the state drops old data to stay within a size. The group then keeps its log short too.
+    pub(crate) size_limit: Option<SizeLimit>,
     pub(super) guarded: Vec<GuardedCommand>,
 }
+
+/// Reads from a state the most bytes of data that it retains.
+pub(crate) type SizeLimit = fn(&dyn std::any::Any) -> Option<u64>;
 
 /// A command or query.
 #[derive(Clone, Debug)]
@@ -318,6 +323,7 @@ impl Interface {
             hazards: Vec::new(),
             asked_members: Vec::new(),
             keeps_files: false,
+            size_limit: None,
             guarded: Vec::new(),
         }
     }

@@ -13,7 +13,7 @@ use super::{
     Application, MAX_COMMANDS, ProgramType,
     emitter::Emitter,
     event_budget::EventBudget,
-    interface::{Interface, InterfaceError, declared_name},
+    interface::{Interface, InterfaceError, SizeLimit, declared_name},
     recent_panics::RecentPanics,
 };
 use crate::{
@@ -45,6 +45,8 @@ pub(crate) struct Program {
     named: bool,
     /// See [`Interface::keeps_files`].
     pub(crate) keeps_files: bool,
+    /// See [`Interface::size_limit`].
+    pub(super) size_limit: Option<SizeLimit>,
     pub(crate) guarded: Vec<GuardedCommand>,
     /// The group's name, if the member has an assignment.
     pub(crate) assigned_name: Option<Arc<str>>,
@@ -111,6 +113,7 @@ impl Program {
             emitters: [Some(current), previous].map(emitter),
             named: schema.schema.is_named,
             keeps_files: interface.keeps_files,
+            size_limit: interface.size_limit,
             guarded: types
                 .clone()
                 .flat_map(|one| one.0.guarded.clone())

@@ -13,7 +13,7 @@ use super::{
     emitter::Emitter,
     erased_state::{BatchNotes, BatchOutput, ErasedState, IndependentCalls, Numbers, Replace},
     error::{CheckError, CommandError, FireError, QueryError, RestoreError, SwitchError},
-    interface::declared_name,
+    interface::{SizeLimit, declared_name},
     layer::{AnyState, Layer},
     live_state::LiveState,
     outage::Outage,
@@ -64,6 +64,7 @@ pub(crate) struct Machine {
     recent_panics: Arc<RecentPanics>,
     /// The highest format level that this machine can apply.
     highest_level: Level,
+    size_limit: Option<SizeLimit>,
     /// The only field that machines do not share.
     last_batch: BatchNotes,
 }
@@ -83,6 +84,7 @@ impl Machine {
             recent_panics: program.recent_panics.clone(),
             // A simulated host may stand in for an earlier release.
             highest_level: of_type.min(Level::of(rt::protocol())),
+            size_limit: program.size_limit,
             last_batch: BatchNotes::default(),
         }
     }
@@ -96,6 +98,7 @@ impl Machine {
             assigned_name: self.assigned_name.clone(),
             recent_panics: self.recent_panics.clone(),
             highest_level: self.highest_level,
+            size_limit: self.size_limit,
             last_batch: BatchNotes::default(),
         }
     }
@@ -116,6 +119,13 @@ impl Machine {
     /// See [`Application::IS_REBUILT`](super::Application::IS_REBUILT).
     pub(crate) fn is_rebuilt(&self) -> bool {
         self.state.current.of.is_rebuilt
+    }
+
+    /// The most bytes of data that the state retains. Returns `None` if it has no such limit, or is torn.
+    pub(crate) fn size_limit(&self) -> Option<u64> {
+        let read_limit = self.size_limit?;
+        let slot = self.state.current.local.shared.read_whole()?;
+        read_limit(&slot.state)
     }
 
     /// The emitter of the program's newest event type, if the program declares events.

@@ -651,6 +651,7 @@ async fn compact(
     }
     compaction.drop_through(machine.unrepeatable());
     compaction.expire_through(*store.expired().borrow());
+    compaction.set_size_limit(machine.size_limit());
     compaction.set_stored(store.bytes_on_disk());
     let covered = || LogId::behind(store.current().map(|snapshot| snapshot.header().last));
     let before = covered();

@@ -7,6 +7,9 @@
 //!
 //! Each snapshot writes the whole state. On disk, a snapshot therefore also waits until the log has
 //! outgrown the last snapshot, so that the cost of a written byte does not grow with the state.
+//!
+//! Some groups have a *size limit*, and drop old data to stay within it. A log of the usual length
+//! could be many times as large as such a group, so its limits shrink with the size limit.
 
 use std::{ops::Range, time::Duration};
 
@@ -24,6 +27,9 @@ const LOG_PER_TRANSFER: u64 = 4;
 
 /// While the copies of a costly state have used up their time, the log grows to this multiple of [`Limits::every`].
 const PATIENCE: u64 = 4;
+
+/// However small the size limit of a group is, its log grows by this much between two snapshots: 1 MiB.
+const MIN_EVERY_BYTES: u64 = 1024 * 1024;
 
 /// A purge shortens the log in steps of this length. The database reads each entry that it removes, while the writes of all groups wait.
 ///
@@ -101,6 +107,8 @@ pub(crate) struct Compaction {
     forced: Option<(u64, u64)>,
     /// The size of the last snapshot on disk, in bytes.
     stored: u64,
+    /// The most bytes of data that the group retains, or `u64::MAX`.
+    size_limit: u64,
     /// The first entry that the receiver of a snapshot needs.
     needed: Option<u64>,
     /// The first entry that the slowest connected follower needs.
@@ -124,6 +132,7 @@ impl Compaction {
             expired: 0,
             forced: None,
             stored: 0,
+            size_limit: u64::MAX,
             needed: None,
             slowest_follower: None,
             max_backlog: limits.every.bytes.saturating_mul(LOG_PER_TRANSFER),
@@ -136,6 +145,22 @@ impl Compaction {
     /// within the limits at any size of the state.
     pub(crate) fn set_stored(&mut self, bytes: u64) {
         self.stored = bytes;
+    }
+
+    /// Sets the most bytes of data that the group retains, if it has such a limit.
+    pub(crate) fn set_size_limit(&mut self, bytes: Option<u64>) {
+        self.size_limit = bytes.unwrap_or(u64::MAX);
+    }
+
+    /// The limits for this group's size: a snapshot after half of the size limit, which keeps a quarter.
+    ///
+    /// The backlog of a connected follower does not shrink, because more than that may be in flight.
+    fn sized_limits(&self) -> Limits {
+        let every = (self.size_limit / 2).max(MIN_EVERY_BYTES);
+        let mut limits = self.limits;
+        limits.every.bytes = limits.every.bytes.min(every);
+        limits.keep.bytes = limits.keep.bytes.min(every / 2);
+        limits
     }
 
     /// Sets whether a further copy of the state would exceed its budget of time.
@@ -180,16 +205,19 @@ impl Compaction {
     /// index, and `applied` is one past the last applied index.
     pub(crate) fn snapshot(&mut self, log: &LogSizeIndex, covered: u64, applied: u64) -> bool {
         let from = covered.max(self.requested);
-        let every = self.limits.every;
+        let every = self.sized_limits().every;
         let factor = if self.is_copy_early { PATIENCE } else { 1 };
         let per_snapshot = match self.is_rested {
             true => SLOW_LOG_PER_SNAPSHOT,
             false => LOG_PER_SNAPSHOT,
         };
+        // The log outgrows the size limit only as far as the snapshot itself does.
+        let least_bytes = self.stored.saturating_mul(per_snapshot);
+        let least_bytes = least_bytes.min(self.size_limit.max(self.stored));
         let is_due = applied > from
             && ((applied - from) / factor >= every.entries
                 || log.bytes(from..applied) / factor >= every.bytes)
-            && log.bytes(from..applied) >= self.stored.saturating_mul(per_snapshot);
+            && log.bytes(from..applied) >= least_bytes;
         // A request is ignored while an earlier snapshot is built, so repeat it after that snapshot.
         let floor = self.floor.max(self.expired);
         let request = (floor, covered);
@@ -226,7 +254,7 @@ impl Compaction {
 
     /// The first entry that the limits, a transfer or a follower keep.
     fn first_to_keep(&self, log: &LogSizeIndex, covered: u64) -> u64 {
-        let keep = self.limits.keep;
+        let keep = self.sized_limits().keep;
         let kept = covered.saturating_sub(keep.entries);
         let kept = kept.max(log.tail(covered, keep.bytes));
         let kept = kept.max(self.expired.min(covered));
@@ -319,6 +347,29 @@ mod tests {
             compaction.set_rested(is_rested);
             let is_due = compaction.snapshot(&log(entries, 10), 0, entries);
             assert_eq!(is_due, expected, "{entries} {is_rested}");
+        }
+    }
+
+    #[test]
+    fn log_of_a_small_group_follows_its_size_limit() {
+        // All columns are in KiB: the size limit, the last snapshot, the log at the next snapshot, and the log that stays.
+        for (size_limit, stored, due, kept) in [
+            (64, 0, 1024, 512),
+            (4096, 0, 2048, 1024),
+            (4096, 1024, 3072, 1024),
+            (4096, 3072, 4096, 1024),
+            (4096, 8192, 8192, 1024),
+            (1 << 20, 0, 65_536, 32_768),
+            (1 << 20, 32_768, 98_304, 32_768),
+        ] {
+            let log = log(2000, 64);
+            let mut compaction = Compaction::new(Limits::default());
+            compaction.set_size_limit(Some(size_limit * KIB));
+            compaction.set_stored(stored * KIB);
+            let first_due = (0..2000).find(|applied| compaction.snapshot(&log, 0, *applied));
+            assert_eq!(first_due, Some(due / 64), "{size_limit} {stored}");
+            let first_kept = compaction.first_to_keep(&log, 2000);
+            assert_eq!(2000 - first_kept, kept / 64, "{size_limit} {stored}");
         }
     }
 

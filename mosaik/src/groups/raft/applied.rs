@@ -81,6 +81,8 @@ pub(crate) struct Progress {
     pub(crate) is_held: bool,
     /// See [`Applier::unrepeatable`].
     pub(crate) unrepeatable: Option<u64>,
+    /// See [`Applier::size_limit`].
+    pub(crate) size_limit: Option<u64>,
     pub(crate) timers: TimerStatus,
     /// The number of timers that have panicked, and a description of the latest.
     pub(crate) timer_panics: (u32, TimerPanic),
@@ -196,6 +198,7 @@ impl Applied {
             *time = Some((applier.now(), rt::now()));
         }
         drop(time);
+        let size_limit = applier.size_limit();
         self.change(|progress| {
             let (membership, at) = applier.membership();
             let known = progress.membership.as_ref().map(|known| known.log_id);
@@ -220,6 +223,7 @@ impl Applied {
             progress.switched_at = applier.switched_at();
             progress.is_held = applier.is_held();
             progress.unrepeatable = applier.unrepeatable();
+            progress.size_limit = size_limit;
             progress.last_deletion = applier.last_deletion();
             progress.commands = applier.has_commands();
             progress.timers = applier.timers();

@@ -33,6 +33,7 @@ pub(super) async fn compact(
 ) {
     let progress = replica.as_ref().map(Applied::watch);
     let unrepeatable = || progress.as_ref()?.borrow().unrepeatable;
+    let size_limit = || progress.as_ref()?.borrow().size_limit;
     let mut expired = server.store.expired();
     let cache = NeededEntries(server.log.stored());
     let mut last_covered = 0;
@@ -57,6 +58,7 @@ pub(super) async fn compact(
         compaction.set_rested(last_snapshot.elapsed() >= MIN_REST.max(cost * REST));
         compaction.drop_through(unrepeatable());
         compaction.expire_through(*expired.borrow_and_update());
+        compaction.set_size_limit(size_limit());
         compaction.set_stored(server.store.bytes_on_disk());
         let copies = replica
             .as_ref()

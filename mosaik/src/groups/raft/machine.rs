@@ -246,6 +246,11 @@ impl RaftMachine {
         self.applier.unrepeatable()
     }
 
+    /// See [`Applier::size_limit`].
+    pub(crate) fn size_limit(&self) -> Option<u64> {
+        self.applier.size_limit()
+    }
+
     /// The last entry that was applied.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.applier.last()

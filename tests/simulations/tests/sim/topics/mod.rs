@@ -6,6 +6,7 @@ mod disks;
 mod health;
 mod jobs;
 mod levels;
+mod log_size;
 mod marks;
 mod members;
 mod queues;
