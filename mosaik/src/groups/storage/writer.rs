@@ -136,10 +136,12 @@ impl Writer {
             let shrinking = shrink::run(writer.engine.clone(), requests, move |failure| {
                 fail(&failed, failure)
             });
+            // The groups wake this thread directly, and it calls their callbacks right after the sync.
+            let writing = rt::on_dedicated_thread("mosaik-writer", Box::pin(task.run()));
             tasks.spawn(async move {
                 tokio::select! {
                     biased;
-                    () = task.run() => {}
+                    () = writing => {}
                     never = shrinking => match never {},
                 }
             });

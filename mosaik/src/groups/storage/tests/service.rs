@@ -487,6 +487,29 @@ fn close_flushes_submitted_writes() {
     });
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writer_thread_acknowledges_and_frees_the_files() {
+    let dir = tempfile::tempdir().unwrap();
+    for (index, closes) in (0..).zip([true, false, true]) {
+        let run = Run::open(dir.path()).await.unwrap();
+        let log = run.storage.open_group(group("g")).await.unwrap();
+        assert_eq!(log.state().next(), index);
+        let (name_tx, name_rx) = oneshot::channel();
+        let done = |result: Result<(), WriteError>| {
+            let name = std::thread::current().name().map(String::from);
+            name_tx.send((result, name)).unwrap();
+        };
+        let records = vec![record(1, index, vec![1; 10])];
+        log.append(records, done).await.unwrap();
+        let expected = (Ok(()), Some("mosaik-writer".to_owned()));
+        assert_eq!(name_rx.await.unwrap(), expected);
+        if closes {
+            run.storage.close().await;
+        }
+        run.kill().await;
+    }
+}
+
 /// The measured size of a log does not depend on the handle.
 #[test]
 fn reopened_log_reports_same_size() {
