@@ -46,7 +46,7 @@ harness!("segments", file, || {
             ..block
         });
     }
-    vec![encode(vec![Layout::default()], &blocks).unwrap()]
+    vec![encode(vec![Layout::default()], &blocks).unwrap().concat()]
 });
 
 /// Reads a file as the segment that its header names, and writes its first page again.
@@ -71,7 +71,7 @@ fn file(bytes: &[u8]) -> Option<()> {
             end: blocks.last()?.end(),
             ..id
         },
-        &encode(header.layouts, &blocks).unwrap(),
+        &encode(header.layouts, &blocks).unwrap().concat(),
     )
     .unwrap();
     Some(())

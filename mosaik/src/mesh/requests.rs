@@ -156,8 +156,14 @@ impl<M: Serialize, W> Outbox<M, W> {
             {
                 wire::encode_frame_onto(&next, wire::MAX_FRAME, &mut bytes)?;
             }
-            half.write_all(&bytes).await?;
-            reset_buffer(&mut bytes);
+            if bytes.len() >= wire::MIN_SHARED {
+                // We would free most of this buffer anyway, so the carrier takes it instead of a copy.
+                let chunk = std::mem::take(&mut bytes).into();
+                half.write_chunks(&mut [chunk]).await?;
+            } else {
+                half.write_all(&bytes).await?;
+                reset_buffer(&mut bytes);
+            }
         }
     }
 }

@@ -130,14 +130,27 @@ pub(crate) fn exists(path: &Path) -> io::Result<bool> {
 /// Atomically writes a file that only its owner can read. Renames a temporary file, so a crash
 /// never leaves a partial file at `path`.
 pub(crate) fn store(dir: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    store_parts(dir, path, &[bytes])
+}
+
+/// Like [`store`], for a file that consists of these parts.
+pub(crate) fn store_parts(dir: &Path, path: &Path, parts: &[impl AsRef<[u8]>]) -> io::Result<()> {
     let partial = path.with_added_extension("new");
     let dir = Dir::open(dir)?;
     let mut file = File::create_private(&partial)?;
-    for (index, piece) in bytes.chunks(BYTES_PER_SYNC).enumerate() {
-        if index > 0 {
-            file.sync_data()?;
+    let mut written = 0;
+    for part in parts {
+        let mut rest = part.as_ref();
+        while !rest.is_empty() {
+            let in_piece = written % BYTES_PER_SYNC;
+            if written > 0 && in_piece == 0 {
+                file.sync_data()?;
+            }
+            let len = rest.len().min(BYTES_PER_SYNC - in_piece);
+            file.write_at(written as u64, &rest[..len])?;
+            written += len;
+            rest = &rest[len..];
         }
-        file.write_at((index * BYTES_PER_SYNC) as u64, piece)?;
     }
     file.sync()?;
     rename(&partial, path)?;

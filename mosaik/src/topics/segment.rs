@@ -12,6 +12,7 @@
 
 use std::{collections::BTreeMap, io, ops::Range};
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::state::{
@@ -59,7 +60,11 @@ pub(crate) struct Header {
     pub(super) links: BTreeMap<u64, Range<u64>>,
 }
 
-pub(super) fn encode(layouts: Vec<Layout>, blocks: &[Block]) -> Result<Vec<u8>, postcard::Error> {
+/// Returns the file in parts. The records of a large block are a part of their own, so that they are not copied.
+pub(super) fn encode(
+    layouts: Vec<Layout>,
+    blocks: &[Block],
+) -> Result<Vec<Bytes>, postcard::Error> {
     let after = blocks.first().map(|block| block.after).unwrap_or_default();
     let mut header = Header {
         layouts,
@@ -85,17 +90,37 @@ pub(super) fn encode(layouts: Vec<Layout>, blocks: &[Block]) -> Result<Vec<u8>, 
         }
     }
     let encoded = postcard::to_io(&header, Vec::new())?;
-    let mut file = [
+    let mut part = [
         &[FORMAT][..],
         &(encoded.len() as u32).to_le_bytes(),
         &encoded,
     ]
     .concat();
-    file.extend(shortened(blake3::hash(&file)));
-    file.reserve_exact(header.pages.iter().map(|(_, len)| *len as usize).sum());
-    blocks
-        .iter()
-        .try_fold(file, |file, block| postcard::to_io(block, file))
+    part.extend(shortened(blake3::hash(&part)));
+
+    let mut parts = Vec::new();
+    for block in blocks {
+        let Block {
+            after,
+            count,
+            time,
+            layout,
+            origin,
+            records,
+            hash,
+        } = block;
+        // This is how postcard encodes a block: its fields in their order, and a length before the bytes.
+        part = postcard::to_io(&(after, count, time, layout, origin, records.len()), part)?;
+        if records.len() >= wire::MIN_SHARED {
+            parts.push(std::mem::take(&mut part).into());
+            parts.push(records.clone());
+        } else {
+            part.extend_from_slice(records);
+        }
+        part.extend_from_slice(hash);
+    }
+    parts.push(part.into());
+    Ok(parts)
 }
 
 /// Checks that `file` is the whole segment. Damage has the kind [`io::ErrorKind::InvalidData`].
@@ -225,6 +250,38 @@ fn damaged(why: &str) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{rt::fs, topics::state::block::Origin};
+
+    #[test]
+    fn file_of_large_and_small_blocks_is_sound() {
+        let mut blocks = Vec::<Block>::new();
+        for len in [10, wire::MIN_SHARED, 1 << 20, 20, 700 << 10] {
+            let mut block = Block {
+                after: blocks.last().map(Block::end).unwrap_or_default(),
+                count: 1,
+                origin: Some(Origin {
+                    link: 5,
+                    after: 6,
+                    stamps: vec![7],
+                }),
+                records: (0..len).map(|at| (at % 251) as u8).collect(),
+                ..Block::default()
+            };
+            block.hash = block.digest();
+            blocks.push(block);
+        }
+        let parts = encode(Vec::new(), &blocks).unwrap();
+        assert_eq!(parts[1].as_ptr(), blocks[1].records.as_ptr());
+
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("segment");
+        fs::store_parts(dir.path(), &path, &parts).unwrap();
+        let id = SegmentId {
+            first: 1,
+            end: blocks[4].end(),
+        };
+        verify(id, &fs::read(&path).unwrap()).unwrap();
+    }
 
     #[test]
     fn later_format_is_damage_only_if_hash_fails() {

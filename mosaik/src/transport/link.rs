@@ -12,6 +12,8 @@ use crate::wire::{self, DecodeError, EncodeError, HEADER_LEN};
 const MIN_READ_SIZE: usize = 512;
 /// Maximum bytes read ahead at once.
 const MAX_READ_SIZE: usize = 16 * 1024;
+/// The buffer for a large frame grows by at most this factor at once, so that a header alone reserves little memory.
+const MAX_GROWTH: usize = 64;
 
 /// A stream that carries frames of type `Tx` one way and `Rx` the other.
 #[derive(Debug)]
@@ -146,6 +148,7 @@ impl<T> LinkReceiver<T> {
             return Ok(None);
         }
         loop {
+            let mut expected = 0;
             if let Some((header, body)) = self.buffer.split_first_chunk::<HEADER_LEN>() {
                 let Some(len) = wire::frame_len(*header, self.limit)? else {
                     self.ended = true;
@@ -154,8 +157,12 @@ impl<T> LinkReceiver<T> {
                 if body.len() >= len {
                     return Ok(Some(len));
                 }
+                if len >= wire::MIN_SHARED {
+                    // A buffer that grows by doubling is copied again and again, and ends up twice as large as its frame.
+                    expected = (len - body.len()).min(body.len() * MAX_GROWTH);
+                }
             }
-            self.buffer.reserve(self.read_size);
+            self.buffer.reserve(expected + self.read_size);
             match self.half.read_buf(&mut self.buffer).await? {
                 0 => return Err(LinkError::Truncated),
                 read if read >= self.read_size => self.read_size = MAX_READ_SIZE,
@@ -174,6 +181,11 @@ impl<T: DeserializeOwned> LinkReceiver<T> {
         let Some(len) = self.fill().await? else {
             return Ok(None);
         };
+        if len >= wire::MIN_SHARED {
+            self.buffer.advance(HEADER_LEN);
+            let frame = self.buffer.split_to(len).freeze();
+            return Ok(Some(wire::sharing(&frame, || wire::decode(&frame))?));
+        }
         let value = wire::decode(&self.buffer[HEADER_LEN..HEADER_LEN + len]);
         self.buffer.advance(HEADER_LEN + len);
         Ok(Some(value?))

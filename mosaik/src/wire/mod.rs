@@ -21,6 +21,7 @@ mod open;
 mod protocol;
 mod read_back;
 mod rules;
+mod shared;
 pub(crate) mod trace_context;
 mod window;
 
@@ -34,6 +35,7 @@ pub(crate) use open::Open;
 pub(crate) use protocol::Protocol;
 pub(crate) use read_back::{ReadBack, Sent, WriteOriginal, check_units, fail_if_steady, read_back};
 pub(crate) use rules::{AdaptedFields, Field, Numbering, Rules, Tuple, Unwritable};
+pub(crate) use shared::{MIN_SHARED, Payload, sharing};
 pub(crate) use window::{Window, undecodable};
 
 /// A constant in each handshake and catalog entry. Never change it, because released nodes reject any

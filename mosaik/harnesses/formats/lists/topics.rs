@@ -139,7 +139,9 @@ fn segment_id() -> SegmentId {
 }
 
 fn segment_file() -> Vec<u8> {
-    let file = segment::encode(vec![Layout::default()], &[block()]).unwrap();
+    let file = segment::encode(vec![Layout::default()], &[block()])
+        .unwrap()
+        .concat();
     segment::verify(segment_id(), &file).unwrap();
     file
 }

@@ -14,6 +14,7 @@ use crate::{
     },
     id::PeerId,
     rt::{self, lock},
+    wire,
 };
 
 /// The commands that this member may propose: all commands that it knows, except for the [`Gaps`].
@@ -163,7 +164,9 @@ impl SupportedCommands {
                 // The log decides whether an earlier attempt was applied.
                 return Ok(());
             }
-            let checked = self.check_commands(batch.count, batch.commands);
+            let checked = wire::sharing(batch.commands, || {
+                self.check_commands(batch.count, batch.commands)
+            });
             if self.machine.schema() == schema {
                 return checked;
             }

@@ -209,7 +209,9 @@ impl Applier {
                 self.state.membership_at = Some(record.id);
             }
             Kind::Commands { format } => {
-                self.apply_entry(record.id, format, &record.payload, &mut answers)?;
+                wire::sharing(&record.payload, || {
+                    self.apply_entry(record.id, format, &record.payload, &mut answers)
+                })?;
             }
         }
         let events = self.journal().map(|mut journal| {

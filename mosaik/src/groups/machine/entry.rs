@@ -16,7 +16,7 @@ use crate::{
         schema::{SchemaTag, Switch},
     },
     id::PeerId,
-    wire::{self, DecodeError, EncodeError},
+    wire::{self, DecodeError, EncodeError, Payload},
 };
 
 /// The format of ordinary entries. The only other entry is the [raise](Entry::raise) of a format level.
@@ -34,7 +34,7 @@ const FLOOR_BIT: u64 = 1 << 63;
 
 /// A log entry in the format [`ENTRY_FORMAT`]. `B` is the buffer type of the encoded commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(bound(deserialize = "B: Deserialize<'de>"))]
+#[serde(bound(deserialize = "B: Payload<'de>"))]
 pub(crate) struct Entry<B = Bytes> {
     /// The group time according to the leader, in milliseconds since 1970.
     pub(crate) now: u64,
@@ -58,6 +58,7 @@ pub(crate) struct Check {
 
 /// One request in a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(bound(deserialize = "B: Payload<'de>"))]
 pub(crate) enum Item<B = Bytes> {
     /// A client of `peer` opens a session.
     Open { peer: PeerId },
@@ -69,6 +70,7 @@ pub(crate) enum Item<B = Bytes> {
         /// The number of commands, at most [`MAX_COMMANDS`].
         count: u32,
         /// The encoded commands, concatenated.
+        #[serde(deserialize_with = "Payload::decode")]
         commands: B,
     },
     /// Records the winner of a conflict between two charters. If this charter lost, it ends even if
@@ -366,10 +368,10 @@ impl ItemReply {
 fn items<'de, D, B>(deserializer: D) -> Result<Vec<Item<B>>, D::Error>
 where
     D: Deserializer<'de>,
-    B: Deserialize<'de>,
+    B: Payload<'de>,
 {
     struct Items<B>(PhantomData<B>);
-    impl<'de, B: Deserialize<'de>> de::Visitor<'de> for Items<B> {
+    impl<'de, B: Payload<'de>> de::Visitor<'de> for Items<B> {
         type Value = Vec<Item<B>>;
 
         fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -7,6 +7,7 @@ use std::{
     sync::Mutex,
 };
 
+use bytes::Bytes;
 use tracing::warn;
 
 use crate::{
@@ -85,13 +86,12 @@ impl Files {
         }
     }
 
-    pub(super) fn write(&self, id: SegmentId, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn write(&self, id: SegmentId, parts: &[Bytes]) -> io::Result<()> {
         let _changing = lock(&self.changing);
         let path = self.path(id);
-        let stored = match if_present(fs::store(&self.dir, &path, bytes)) {
-            Ok(None) => {
-                fs::create_dir_all(&self.dir).and_then(|()| fs::store(&self.dir, &path, bytes))
-            }
+        let stored = match if_present(fs::store_parts(&self.dir, &path, parts)) {
+            Ok(None) => fs::create_dir_all(&self.dir)
+                .and_then(|()| fs::store_parts(&self.dir, &path, parts)),
             stored => stored.map(drop),
         };
         let leftover = if stored.is_ok() { DAMAGED } else { PARTIAL };

@@ -49,8 +49,7 @@ pub(crate) async fn write_sealed(replica: &TopicReplica) {
             let blocks = excerpt.load()?;
             layouts.retain(|id, _| blocks.iter().any(|block| block.layout == *id));
             let layouts = layouts.into_values().map(|(layout, _)| layout).collect();
-            let file = segment::encode(layouts, &blocks).map_err(io::Error::other)?;
-            Ok(file.into())
+            segment::encode(layouts, &blocks).map_err(io::Error::other)
         };
         if replica.store(id, make).await.is_err() {
             // The holdings have the error, or the node's health has the shortage.

@@ -180,7 +180,7 @@ impl TopicReplica {
         let file = rt::compute(move || segment::verify(id, &file).map(|()| file)).await?;
         rt::retry(|| {
             let file = file.clone();
-            self.store(id, || Ok(file))
+            self.store(id, || Ok(vec![file]))
         })
         .await
     }
@@ -188,7 +188,7 @@ impl TopicReplica {
     pub(super) async fn store(
         &self,
         id: SegmentId,
-        make: impl FnOnce() -> io::Result<Bytes> + Send + 'static,
+        make: impl FnOnce() -> io::Result<Vec<Bytes>> + Send + 'static,
     ) -> io::Result<()> {
         self.check_room().await?;
         let written = self.on_disk(move |files| files.write(id, &make()?)).await;

@@ -13,6 +13,7 @@ use super::{
 use crate::{
     groups::Ctx,
     outbox::{Envelope, Receipt},
+    wire::Payload,
 };
 
 /// The most bytes of all layouts together, and of a batch beside one datum. With both limits, a segment fits one frame.
@@ -29,6 +30,7 @@ pub(crate) type Registration = (Layout, Vec<u64>);
 pub(crate) struct Append {
     pub(crate) layout: u64,
     pub(crate) registration: Option<Registration>,
+    #[serde(deserialize_with = "Payload::decode")]
     pub(crate) records: Bytes,
     /// The keys of `send_once`, by the index of their record.
     pub(crate) once: BTreeMap<u32, Hash>,

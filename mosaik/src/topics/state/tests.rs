@@ -239,7 +239,9 @@ fn each_flipped_or_missing_byte_of_a_file_is_found() {
     (0..2).for_each(|_| drop(apply(&mut log, batch(2)).unwrap()));
     let id = log.segments[0].id;
     let blocks = log.tail.load().unwrap();
-    let file = segment::encode(vec![Layout::default()], &blocks).unwrap();
+    let file = segment::encode(vec![Layout::default()], &blocks)
+        .unwrap()
+        .concat();
     segment::verify(id, &file).unwrap();
     assert_eq!(id.end.to_string().parse(), Ok(id.end));
     for at in 0..file.len() {

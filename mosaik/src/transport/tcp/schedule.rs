@@ -5,7 +5,11 @@ use std::time::Duration;
 use crate::rt::{self, Instant};
 
 /// A stream is busy if it makes this number of writes within `BUSY_PERIOD`.
-const BUSY_WRITES: u32 = 16;
+const BUSY_WRITES: usize = 16;
+/// A write counts once more for each 128 KiB, because a few large writes cost QUIC as much as many small ones.
+const BYTES_PER_WRITE: usize = 128 << 10;
+/// The most that one write counts. A single large write, such as a file, would be over before the socket is ready.
+const MAX_WEIGHT: usize = BUSY_WRITES / 2;
 const BUSY_PERIOD: Duration = Duration::from_secs(2);
 /// A stream that has not been busy for this long gives up its socket.
 pub(super) const IDLE: Duration = Duration::from_secs(30);
@@ -15,7 +19,7 @@ const BACKOFF: rt::Backoff = rt::Backoff::new(Duration::from_secs(1), Duration::
 /// The write rate of a stream, and the back-off between its offers.
 #[derive(Debug)]
 pub(super) struct OfferSchedule {
-    writes: u32,
+    writes: usize,
     counted_since: Instant,
     busy_at: Instant,
     offer_at: Instant,
@@ -34,12 +38,13 @@ impl OfferSchedule {
         }
     }
 
-    /// Counts a write. Returns whether a stream without a socket should make an offer now.
-    pub(super) fn on_write(&mut self) -> bool {
-        self.writes = (self.writes + 1) % BUSY_WRITES;
-        if self.writes > 0 {
+    /// Counts a write of `len` bytes. Returns whether a stream without a socket should make an offer now.
+    pub(super) fn on_write(&mut self, len: usize) -> bool {
+        self.writes += (1 + len / BYTES_PER_WRITE).min(MAX_WEIGHT);
+        if self.writes < BUSY_WRITES {
             return false;
         }
+        self.writes = 0;
         let now = rt::now();
         if now > std::mem::replace(&mut self.counted_since, now) + BUSY_PERIOD {
             return false;
@@ -65,5 +70,23 @@ impl OfferSchedule {
             self.backoff.reset();
         }
         self.offer_at = now + self.backoff.delay();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of writes of this size after which a new stream makes an offer.
+    fn writes_until_offer(len: usize) -> Option<usize> {
+        let mut schedule = OfferSchedule::new();
+        (1..100).find(|_| schedule.on_write(len))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_writes_make_a_stream_busy_sooner() {
+        assert_eq!(writes_until_offer(100), Some(16));
+        assert_eq!(writes_until_offer(400 << 10), Some(4));
+        assert_eq!(writes_until_offer(8 << 20), Some(2));
     }
 }

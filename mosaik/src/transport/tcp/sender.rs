@@ -72,7 +72,8 @@ impl Sender {
 
     /// Drains `chunks` into the stream, and waits until a carrier has taken them.
     pub(crate) async fn write_chunks(&mut self, chunks: &mut Vec<Bytes>) -> Result<(), LinkError> {
-        if self.may_offer && self.schedule.on_write() && matches!(self.state, State::Quic) {
+        let len = chunks.iter().map(Bytes::len).sum();
+        if self.may_offer && self.schedule.on_write(len) && matches!(self.state, State::Quic) {
             self.offer()?;
         }
         self.queue(chunks)?;
