@@ -10,6 +10,7 @@ use super::state::{
     log::{Command, Log},
     order::Order,
     queue_upkeep::QueueUpkeep,
+    runs::{AppendInRun, Runs},
     upkeep::Upkeep,
 };
 use crate::{
@@ -41,8 +42,9 @@ struct Entry {
     decode: fn(&[u8]) -> Decoded<'_>,
 }
 
-const COMMANDS: [Entry; 10] = [
+const COMMANDS: [Entry; 11] = [
     entry::<Append>(),
+    entry::<AppendInRun>(),
     entry::<Claim>(),
     entry::<Commit>(),
     entry::<Renew>(),
@@ -151,6 +153,11 @@ impl Application for Log {
         // A restore replaces all registers, and a snapshot hides the commands before it.
         image.register_lost_at = Some(rt::now());
         image
+    }
+
+    fn exported(image: &mut Self, _: u64) {
+        // So an import forgets all runs too, and no batch in flight continues a run in the restored history.
+        image.annex.runs = Runs::default();
     }
 
     fn imported(&mut self, _: [u8; 16], _: u64) {

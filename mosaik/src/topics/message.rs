@@ -72,6 +72,8 @@ pub(crate) enum Request {
     Order(String, QueueOrder),
     /// Returns an `Open<DelayedPage>`.
     Delayed(DelayedQuery),
+    /// Returns whether the topic is at format level 5, without raising it.
+    IsRaised,
 }
 
 impl Request {
@@ -84,6 +86,7 @@ impl Request {
                 | Self::Jobs(..)
                 | Self::Order(..)
                 | Self::Delayed(_)
+                | Self::IsRaised
                 | Self::Queue(_, Call::ReportOfHandlers { .. })
         );
         !needs_five || protocol >= Protocol::V5

@@ -23,6 +23,7 @@ use crate::{
             order::Order,
             position::TopicPosition,
             queue_upkeep::QueueUpkeep,
+            runs::AppendInRun,
             upkeep::Upkeep,
         },
         summary::{AnnexSummary, DelayedPage, JobPage, LetterPage, Summary},
@@ -38,6 +39,7 @@ pin_types! {
     "topics/annex at level 5": (u8, Annex),
     "topics/append": Append,
     "topics/result of append": Output<Append>,
+    "topics/append in a run": (AppendInRun, Output<AppendInRun>),
     "topics/claim": Claim,
     "topics/result of claim": Output<Claim>,
     "topics/commit": Commit,
@@ -93,7 +95,8 @@ const METHODS: [&str; 12] = [
     "outbox.read",
 ];
 
-const METHODS_AT_5: [&str; 4] = [
+const METHODS_AT_5: [&str; 5] = [
+    "topic.append_in_run",
     "topic.delay",
     "topic.append_due",
     "topic.delayed_order",

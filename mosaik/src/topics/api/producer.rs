@@ -21,9 +21,9 @@ use crate::{
             batcher::{Batcher, Queued, check_size},
             codec::Codec,
             delay::Delayer,
-            writer::Writer,
         },
         error::AppendError,
+        proto::pipeline::MAX_IN_FLIGHT,
         state::{
             block::Record,
             delayed::{DelayedId, DueTime, Waiting},
@@ -33,13 +33,17 @@ use crate::{
     },
 };
 
-/// The most batches that `send_all` has open.
-const PIPELINE: usize = 3;
+/// The most batches that `send_all` has open: those in flight, a full one that can follow at once, and one that has just begun.
+const PIPELINE: usize = MAX_IN_FLIGHT + 2;
 
 /// Appends messages to a durable topic.
 ///
 /// Clones are one producer. Its messages are stored in the order in which their futures were first polled. Messages that are sent
 /// concurrently share a sync. If a batch fails, the messages that wait behind it fail too.
+///
+/// Once the topic is at format level 5, a busy producer has up to three full batches in flight. If one of them ends in
+/// [`AppendError::InDoubt`], so do the batches in flight behind it. Even then, the topic never stores a batch without
+/// the one before it. A producer never raises the level for this.
 pub struct DurableProducer<T> {
     access: Arc<Access>,
     batcher: Arc<Batcher>,
@@ -49,7 +53,7 @@ pub struct DurableProducer<T> {
 
 impl<T: Serialize + 'static> DurableProducer<T> {
     pub(super) fn new(access: Access, codec: Codec, limits: Limits, max_delayed: Capacity) -> Self {
-        let batcher = Batcher::new(Writer::new(access.caller.clone(), codec), limits);
+        let batcher = Batcher::new(access.clone(), codec, limits);
         Self {
             access: Arc::new(access),
             batcher,
@@ -320,9 +324,9 @@ impl<T> DurableProducer<T> {
     ///
     /// Fails if one of those messages fails. **Any error leaves the outcome of the earlier messages
     /// unknown,** because it describes only the last message. For example, if one batch ends in
-    /// [`AppendError::InDoubt`], the batch behind it fails with [`AppendError::Unavailable`], and
-    /// so does the flush. To retry safely, use [`send_once`](Self::send_once) from the first
-    /// attempt on.
+    /// [`AppendError::InDoubt`], a batch that still waits behind it fails with
+    /// [`AppendError::Unavailable`], and so does the flush. To retry safely, use
+    /// [`send_once`](Self::send_once) from the first attempt on.
     ///
     /// # Cancel safety
     ///

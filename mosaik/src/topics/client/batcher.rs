@@ -1,20 +1,25 @@
-//! Gathers the datums of one producer into batches, and keeps one batch in flight.
+//! Gathers the datums of one producer into batches, and sends them as the [`Pipeline`] decides.
+//!
+//! A batch takes further datums until it is full, or until no other batch is in flight. So only full batches overlap, and a slow
+//! feed does not send more and smaller batches.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
-    pin::pin,
+    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use futures::{FutureExt as _, future::Shared};
-use tokio::sync::oneshot;
+use futures::{FutureExt as _, StreamExt as _, future::Shared, stream::FuturesOrdered};
+use tokio::sync::{Notify, oneshot};
+use tracing::debug;
 
-use super::writer::Writer;
+use super::{access::Access, codec::Codec, writer::Writer};
 use crate::{
-    rt::{self, lock},
+    rt::{self, Instant, lock},
     topics::{
         error::AppendError,
+        message::Request,
+        proto::pipeline::{Pipeline, Verdict},
         state::{
             append::{Append, Appended, BATCH_BYTES},
             block::{MAX_DATUM, Record},
@@ -24,7 +29,7 @@ use crate::{
     },
 };
 
-/// The most bytes that wait for their turn: 256 MiB.
+/// The most bytes that wait for an answer: 256 MiB.
 const MAX_QUEUED: usize = 256 << 20;
 /// The room for the headers around a full batch. Its log entry must stay below 1 MiB, because redb rounds a value up to a power of two.
 ///
@@ -34,31 +39,45 @@ const HEADROOM: usize = 4 << 10;
 const MAX_KEYS: usize = 4096;
 /// The interval at which a batch in flight is checked for an outage.
 const CHECK: Duration = Duration::from_secs(1);
+/// The least time between two questions for the topic's format level. Each run needs one, so this also limits the log
+/// entries that a producer wastes on a topic that keeps declining its batches.
+const LEVEL_PAUSE: Duration = Duration::from_secs(1);
 
 type Outcome = Result<Arc<Appended>, AppendError>;
 
 pub(crate) struct Batcher {
     pub(crate) writer: Writer,
+    access: Access,
     batch_bytes: usize,
     queue: Mutex<Queue>,
+    /// Wakes the sending task when a batch is full.
+    has_filled: Notify,
 }
 
 #[derive(Default)]
 struct Queue {
-    batches: VecDeque<Batch>,
+    /// The batch that takes the next datum.
+    open: Option<OpenBatch>,
+    pipeline: Pipeline<Batch>,
     bytes: usize,
     /// The latest datum. `None` while no task sends.
     last: Option<Queued>,
     /// The number of failures, each of which has emptied the queue.
     failures: u64,
+    level_asked_at: Option<Instant>,
 }
 
-struct Batch {
+struct OpenBatch {
     records: Vec<u8>,
     count: u32,
     once: BTreeMap<u32, Hash>,
     done: oneshot::Sender<Outcome>,
     outcome: Shared<oneshot::Receiver<Outcome>>,
+}
+
+struct Batch {
+    append: Append,
+    done: oneshot::Sender<Outcome>,
 }
 
 /// A datum in a batch.
@@ -85,12 +104,14 @@ impl Queued {
 }
 
 impl Batcher {
-    pub(crate) fn new(writer: Writer, limits: Limits) -> Arc<Self> {
+    pub(crate) fn new(access: Access, codec: Codec, limits: Limits) -> Arc<Self> {
         let batch_bytes = (BATCH_BYTES - HEADROOM).min(limits.segment_bytes() as usize);
         Arc::new(Self {
-            writer,
+            writer: Writer::new(access.caller.clone(), codec),
+            access,
             batch_bytes,
             queue: Mutex::default(),
+            has_filled: Notify::new(),
         })
     }
 
@@ -115,13 +136,16 @@ impl Batcher {
                 "an earlier datum of this producer has failed".into(),
             ));
         }
-        let has_room = |batch: &mut Batch| {
-            batch.records.len() + len <= self.batch_bytes && batch.once.len() < MAX_KEYS
-        };
-        let mut batch = queue
-            .batches
-            .pop_back_if(has_room)
-            .unwrap_or_else(Batch::new);
+        let is_full = queue.open.as_ref().is_some_and(|batch| {
+            batch.records.len() + len > self.batch_bytes || batch.once.len() >= MAX_KEYS
+        });
+        if is_full {
+            // The next batch is likely to fill up too, and a buffer that grows is copied.
+            let capacity = queue.close_batch().min(self.batch_bytes) + HEADROOM;
+            queue.open = Some(OpenBatch::new(capacity));
+            self.has_filled.notify_one();
+        }
+        let mut batch = queue.open.take().unwrap_or_else(|| OpenBatch::new(0));
         let queued = Queued {
             outcome: batch.outcome.clone(),
             index: batch.count,
@@ -132,7 +156,7 @@ impl Batcher {
         queue.bytes += batch.records.len();
         batch.once.extend(once.map(|key| (queued.index, key)));
         batch.count += 1;
-        queue.batches.push_back(batch);
+        queue.open = Some(batch);
         let was_idle = queue.last.replace(queued.clone()).is_none();
         drop(queue);
         if was_idle {
@@ -150,53 +174,120 @@ impl Batcher {
         lock(&self.queue).last.clone()
     }
 
-    fn next_batch(&self) -> Option<Batch> {
-        let mut queue = lock(&self.queue);
-        let batch = queue.batches.pop_front();
-        match &batch {
-            Some(batch) => queue.bytes -= batch.records.len(),
-            None => queue.last = None,
+    /// Returns once all batches have ended. The next datum then starts another task.
+    async fn send_batches(self: &Arc<Self>) {
+        let mut calls = FuturesOrdered::new();
+        let mut check_at = rt::now() + CHECK;
+        loop {
+            let wants_run = {
+                let mut queue = lock(&self.queue);
+                if queue.pipeline.is_idle() {
+                    queue.close_batch();
+                }
+                while let Some((batch, mode)) = queue.pipeline.next_call() {
+                    calls.push_back(self.writer.send(batch.append.clone(), mode));
+                }
+                if calls.is_empty() {
+                    queue.last = None;
+                    return;
+                }
+                queue.pipeline.wants_run()
+            };
+            if wants_run {
+                self.ask_for_level();
+            }
+            tokio::select! {
+                biased;
+                Some(outcome) = calls.next() => {
+                    let mut queue = lock(&self.queue);
+                    if let Some(verdict) = queue.pipeline.end_call(outcome) {
+                        queue.answer(verdict);
+                    }
+                }
+                () = rt::sleep_until(check_at) => {
+                    check_at = rt::now() + CHECK;
+                    if let Some(why) = self.writer.outage() {
+                        let mut queue = lock(&self.queue);
+                        let verdict = queue.pipeline.give_up(AppendError::InDoubt(why));
+                        queue.answer(verdict);
+                    }
+                }
+                () = self.has_filled.notified() => {}
+            }
         }
-        batch
     }
 
-    async fn send(&self, batch: Batch) {
-        let mut appended = pin!(self.writer.append(Append {
+    /// Allows a run if the topic is at format level 5. A producer never asks for the raise, which would end the way back to an
+    /// earlier version.
+    fn ask_for_level(self: &Arc<Self>) {
+        let Some(leader) = self.access.group().leader() else {
+            return;
+        };
+        let mut queue = lock(&self.queue);
+        if queue
+            .level_asked_at
+            .is_some_and(|time| time.elapsed() < LEVEL_PAUSE)
+        {
+            return;
+        }
+        queue.level_asked_at = Some(rt::now());
+        drop(queue);
+        let batcher = self.clone();
+        self.writer.caller.shared.tasks().spawn(async move {
+            match batcher.access.ask(leader, &Request::IsRaised).await {
+                Ok(true) => lock(&batcher.queue).pipeline.allow_run(rt::random_u64()),
+                Ok(false) => {}
+                // For example, a leader of mosaik 0.1.4 does not know the request.
+                Err(failure) => debug!(%failure, "a producer keeps one batch in flight"),
+            }
+        });
+    }
+}
+
+impl Queue {
+    /// Moves the open batch to the pipeline, and returns its size.
+    fn close_batch(&mut self) -> usize {
+        let Some(batch) = self.open.take() else {
+            return 0;
+        };
+        let len = batch.records.len();
+        let append = Append {
             records: batch.records.into(),
             once: batch.once,
             ..Append::default()
-        }));
-        let mut done = Some(batch.done);
-        let mut answer = |outcome: Outcome| {
-            if let Err(error) = &outcome {
-                self.fail_waiting(error);
-            }
-            // The callers may have been cancelled.
-            drop(done.take().map(|done| done.send(outcome)));
         };
-        loop {
-            match rt::timeout(CHECK, &mut appended).await {
-                Ok(outcome) => return answer(outcome.map(Arc::new)),
-                Err(_) if let Some(why) = self.writer.outage() => {
-                    answer(Err(AppendError::InDoubt(why)))
-                }
-                Err(_) => {}
-            }
-        }
+        let done = batch.done;
+        self.pipeline.push(Batch { append, done });
+        len
     }
 
-    /// Fails the datums behind a failed batch, which must not be stored in its place.
-    fn fail_waiting(&self, cause: &AppendError) {
-        let error = match cause.clone() {
-            AppendError::InDoubt(why) => AppendError::Unavailable(why),
-            error => error,
-        };
-        let mut queue = lock(&self.queue);
-        queue.bytes = 0;
-        queue.failures += 1;
-        for batch in queue.batches.drain(..) {
-            // The batch has a receiver of its own.
-            drop(batch.done.send(Err(error.clone())));
+    /// Errors of the channels are ignored, because the callers may have been cancelled.
+    fn answer(&mut self, verdict: Verdict<Batch, Appended, AppendError>) {
+        match verdict {
+            Verdict::Stored(batch, appended) => {
+                self.bytes -= batch.append.records.len();
+                drop(batch.done.send(Ok(Arc::new(appended))));
+            }
+            Verdict::Failed {
+                cause,
+                in_doubt,
+                unstored,
+            } => {
+                self.bytes = 0;
+                self.failures += 1;
+                for batch in in_doubt {
+                    drop(batch.done.send(Err(cause.clone())));
+                }
+                let error = match cause {
+                    AppendError::InDoubt(why) => AppendError::Unavailable(why),
+                    error => error,
+                };
+                // The open batch fails too, because its datums must not be stored in the place of the failed ones.
+                let open = self.open.take().map(|batch| batch.done);
+                for done in unstored.into_iter().map(|batch| batch.done).chain(open) {
+                    drop(done.send(Err(error.clone())));
+                }
+            }
         }
     }
 }
@@ -210,11 +301,11 @@ pub(crate) fn check_size(len: usize) -> Result<(), AppendError> {
     Ok(())
 }
 
-impl Batch {
-    fn new() -> Self {
+impl OpenBatch {
+    fn new(capacity: usize) -> Self {
         let (done, outcome) = oneshot::channel();
         Self {
-            records: Vec::new(),
+            records: Vec::with_capacity(capacity),
             count: 0,
             once: BTreeMap::new(),
             done,
@@ -228,19 +319,21 @@ struct Sending(Option<Arc<Batcher>>);
 
 impl Sending {
     async fn run(mut self) {
-        while let Some(batcher) = &self.0 {
-            match batcher.next_batch() {
-                Some(batch) => batcher.send(batch).await,
-                None => self.0 = None,
-            }
+        if let Some(batcher) = &self.0 {
+            batcher.send_batches().await;
         }
+        self.0 = None;
     }
 }
 
 impl Drop for Sending {
     fn drop(&mut self) {
         if let Some(batcher) = &self.0 {
-            while batcher.next_batch().is_some() {}
+            let mut queue = lock(&batcher.queue);
+            *queue = Queue {
+                failures: queue.failures,
+                ..Queue::default()
+            };
         }
     }
 }

@@ -1,7 +1,10 @@
 //! Appends one batch: registers its layout, and waits while the tail is full.
 
 use std::{
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -11,12 +14,15 @@ use super::{
 };
 use crate::{
     groups::{GroupError, layer::Caller},
-    rt,
+    rt, status,
     topics::{
         error::AppendError,
+        proto::pipeline::{Mode, Outcome},
         state::{
             append::{Append, Appended, Declined, Registration},
             block::Layout,
+            log::Command,
+            runs::AppendInRun,
         },
     },
 };
@@ -28,8 +34,8 @@ pub(crate) struct Writer {
     pub(crate) caller: Caller,
     pub(crate) codec: Codec,
     pub(crate) layout: u64,
-    /// Whether a command has been in flight for longer than its timeout.
-    is_overdue: AtomicBool,
+    /// Each command that has been in flight for longer than its timeout holds a clone.
+    overdue: Arc<()>,
     was_full: AtomicBool,
 }
 
@@ -39,16 +45,51 @@ impl Writer {
             caller,
             layout: codec.layout.id(),
             codec,
-            is_overdue: AtomicBool::new(false),
+            overdue: Arc::default(),
             was_full: AtomicBool::new(false),
         }
     }
 
+    /// Makes one call of a producer's pipeline.
+    pub(super) async fn send(
+        &self,
+        mut batch: Append,
+        mode: Mode,
+    ) -> Outcome<Appended, AppendError> {
+        let result = match mode {
+            Mode::Alone => self.append(batch).await,
+            Mode::Again => self.keep_appending(batch, true).await,
+            Mode::InRun(place) => {
+                batch.layout = self.layout;
+                match self.submit(&AppendInRun { place, batch }).await {
+                    Ok(Ok(Some(appended))) => Ok(appended),
+                    // A topic that was founded again is back at level 4, and rejects the command.
+                    Ok(Ok(None) | Err(GroupError::Unsupported(_))) => return Outcome::Declined,
+                    Ok(Err(error)) => Err(AppendError::of_group(error)),
+                    Err(error) => Err(error),
+                }
+            }
+        };
+        match result {
+            Ok(appended) => Outcome::Stored(appended),
+            Err(error) if error.outcome() == status::Outcome::DidNotRun => Outcome::Failed(error),
+            Err(error) => Outcome::InDoubt(error),
+        }
+    }
+
     /// Returns only once the batch is no longer in flight, so that no later batch can overtake it.
-    pub(crate) async fn append(&self, mut batch: Append) -> Result<Appended, AppendError> {
+    pub(crate) async fn append(&self, batch: Append) -> Result<Appended, AppendError> {
+        self.keep_appending(batch, false).await
+    }
+
+    /// With `is_probing`, first waits until the tail has room.
+    async fn keep_appending(
+        &self,
+        mut batch: Append,
+        mut is_probing: bool,
+    ) -> Result<Appended, AppendError> {
         let mut retry = RETRY;
         let mut declined_at = None;
-        let mut is_probing = false;
         let probe = Append::default();
         batch.layout = self.layout;
         if self.was_full.swap(false, Relaxed) {
@@ -56,10 +97,8 @@ impl Writer {
         }
         loop {
             // A declined batch has passed through the log, so an empty batch finds out when to repeat it.
-            match self
-                .submit(if is_probing { &probe } else { &batch })
-                .await?
-            {
+            let command = if is_probing { &probe } else { &batch };
+            match self.submit(command).await?.map_err(AppendError::of_group)? {
                 Ok(_) if is_probing => is_probing = false,
                 // The command is committed, so a majority has synced the batch in its log.
                 Ok(appended) => return Ok(appended),
@@ -93,18 +132,24 @@ impl Writer {
                     obstacle.to_string()
                 })
         };
-        (is_offline && self.is_overdue.load(Relaxed)).then(obstacle)
+        (is_offline && Arc::strong_count(&self.overdue) > 1).then(obstacle)
     }
 
-    async fn submit(&self, batch: &Append) -> Result<Result<Appended, Declined>, AppendError> {
-        match call(&self.caller, batch).await {
+    /// Waits for a command beyond its timeout. The outer error says that such an overdue command is in doubt.
+    async fn submit<C: Command>(
+        &self,
+        command: &C,
+    ) -> Result<Result<C::Output, GroupError>, AppendError> {
+        match call(&self.caller, command).await {
             Err(GroupError::Timeout(pending)) => {
-                self.is_overdue.store(true, Relaxed);
-                let outcome = pending.outcome().await;
-                self.is_overdue.store(false, Relaxed);
-                outcome.map_err(|error| AppendError::InDoubt(error.to_string()))
+                let _overdue = self.overdue.clone();
+                match pending.outcome().await {
+                    // The log has decided that no attempt was applied.
+                    outcome @ (Ok(_) | Err(GroupError::Unsupported(_))) => Ok(outcome),
+                    Err(error) => Err(AppendError::InDoubt(error.to_string())),
+                }
             }
-            result => result.map_err(AppendError::of_group),
+            result => Ok(result),
         }
     }
 

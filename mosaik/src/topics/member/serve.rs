@@ -63,7 +63,7 @@ impl Responder for TopicReplica {
     }
 
     fn level_of_export(&self) -> Level {
-        match self.group.local(|log| log.annex.is_empty()) {
+        match self.group.local(|log| log.annex.is_empty_in_export()) {
             Some(false) => Level::V5,
             Some(true) | None => Level::V4,
         }
@@ -153,6 +153,7 @@ async fn execute(replica: &TopicReplica, request: Request) -> Result<Vec<u8>, En
             encode(Ok(schemas.get().state.is_held))
         }
         Request::Holdings => encode(Ok(&*replica.holdings.borrow())),
+        Request::IsRaised => encode(Ok(replica.is_raised())),
         Request::RequireLevel => encode(Ok(replica.require_level().await)),
         Request::Jobs(share, query) => encode(Box::pin(list_jobs(replica, &share, query)).await),
         Request::Order(share, order) => encode(Box::pin(carry_out(replica, &share, order)).await),

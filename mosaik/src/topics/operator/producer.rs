@@ -15,7 +15,6 @@ use crate::{
         client::{
             batcher::{Batcher, Queued},
             codec::Codec,
-            writer::Writer,
         },
         error::AppendError,
         message::Request,
@@ -69,10 +68,10 @@ impl RawProducer {
         };
         let schema = layout.decode().map_err(OperatorError::Refused)?.schema;
         let checks = Checks::start(&topic, layout.clone());
-        let writer = Writer::new(topic.0.caller.clone(), Codec::untyped(layout, declared));
+        let codec = Codec::untyped(layout, declared);
         Ok(Self {
             checks,
-            batcher: Batcher::new(writer, summary.limits),
+            batcher: Batcher::new(topic.0.clone(), codec, summary.limits),
             schema,
             is_checked,
         })

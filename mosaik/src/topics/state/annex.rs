@@ -16,6 +16,7 @@ use super::{
     delayed::{AppendDue, Delay, Delayed, DelayedOrder},
     log::{Command as _, Log},
     queue_upkeep::QueueUpkeep,
+    runs::{AppendInRun, Runs},
 };
 use crate::{
     groups::{
@@ -29,6 +30,7 @@ use crate::{
 pub(crate) const LEVELS: Levels = Levels {
     highest: Level::V5,
     commands: &[
+        (number(AppendInRun::NAME), Level::V5),
         (number(Delay::NAME), Level::V5),
         (number(AppendDue::NAME), Level::V5),
         (number(DelayedOrder::NAME), Level::V5),
@@ -45,11 +47,23 @@ pub(crate) struct Annex {
     pub(crate) delayed: Delayed,
     /// The names of the shares that an operator has paused.
     pub(crate) paused: BTreeSet<String>,
+    /// An export leaves these out, so overlapping batches never change the format of a backup.
+    pub(crate) runs: Runs,
 }
 
 impl Annex {
     pub(crate) fn is_empty(&self) -> bool {
-        *self == Self::default()
+        self.is_empty_in_export() && self.runs == Runs::default()
+    }
+
+    /// Whether an export has the format of version 0.1.4.
+    pub(crate) fn is_empty_in_export(&self) -> bool {
+        let Self {
+            delayed,
+            paused,
+            runs: _,
+        } = self;
+        *delayed == Delayed::default() && paused.is_empty()
     }
 }
 
@@ -66,8 +80,12 @@ fn digest(log: &dyn Any) -> Result<Option<u64>, Unwritable> {
     if annex.is_empty() {
         return Ok(None);
     }
-    let Annex { delayed, paused } = annex;
-    wire::digest(&(delayed.digest(), paused), &[]).map(Some)
+    let Annex {
+        delayed,
+        paused,
+        runs,
+    } = annex;
+    wire::digest(&(delayed.digest(), paused, runs), &[]).map(Some)
 }
 
 fn load(log: &mut dyn Any, level: Level, fields: &[u8]) -> Result<(), DecodeError> {

@@ -9,7 +9,7 @@
 //! Paths are below `topics`. `api/hosting.rs` starts the tasks of each member and of the leader.
 //!
 //! 1. `DurableProducer::send` adds the message to a batch (`client/batcher.rs`). `client/writer.rs` sends the batch as a
-//!    command of the topic's group, and the command's result is the acknowledgement.
+//!    command of the topic's group, and the command's result is the acknowledgement. Full batches overlap (`proto/pipeline.rs`).
 //! 2. On each replica, `machine.rs` passes the command to `state/append.rs`, and the batch becomes a block of the tail.
 //! 3. `Log::push` seals a full segment, and on each member `member/maintenance.rs` writes its file.
 //! 4. `leader/release.rs` releases the segment once a majority has the file. `member/repair.rs` fetches each released

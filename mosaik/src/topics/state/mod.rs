@@ -14,6 +14,7 @@ mod once;
 pub(super) mod order;
 pub(super) mod position;
 pub(super) mod queue_upkeep;
+pub(super) mod runs;
 pub(super) mod share;
 pub(super) mod tail;
 #[cfg(test)]

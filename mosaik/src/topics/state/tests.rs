@@ -13,6 +13,7 @@ use super::{
     once::OnceKeys,
     order::Order,
     position::TopicPosition,
+    runs::{AppendInRun, Place},
     share::{Letter, Share, StoredJob},
     upkeep::{Results, Upkeep},
 };
@@ -231,6 +232,31 @@ fn repeated_keys_get_the_first_position() {
         .flat_map(|block| Record::all(&block.records))
         .map(|(record, _)| record.payload[0]);
     assert_eq!(stored.collect::<Vec<_>>(), [0, 2, 3, 4, 0, 2, 4]);
+}
+
+#[test]
+fn run_advances_only_with_an_accepted_batch() {
+    let mut log = declared(LIMITS);
+    let mut is_accepted = |sequence, batch| {
+        let place = Place { run: 7, sequence };
+        apply(&mut log, AppendInRun { place, batch }).is_some()
+    };
+    let unregistered = Append {
+        registration: None,
+        ..batch(1)
+    };
+    let keyed = || Append {
+        once: [(0, [1; 16])].into(),
+        ..batch(1)
+    };
+    assert!(!is_accepted(0, unregistered));
+    assert!(!is_accepted(1, batch(1)));
+    assert!(is_accepted(0, keyed()));
+    assert!(!is_accepted(0, batch(1)) && !is_accepted(2, batch(1)));
+    // This batch only repeats a key.
+    assert!(is_accepted(1, keyed()));
+    assert!(is_accepted(2, batch(1)));
+    assert_eq!(log.end.offset, 2);
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod jobs;
 mod levels;
 mod marks;
 mod members;
+mod overlap;
 mod queues;
 mod readers;
 mod reading;
