@@ -79,6 +79,8 @@ struct Pause {
 struct PollCounter {
     at: Instant,
     polls: u64,
+    /// The polls at all times.
+    total: u64,
 }
 
 impl Machine {
@@ -108,7 +110,11 @@ impl Machine {
             claims: Claims::default(),
             panics,
             pause: Mutex::default(),
-            progress: Mutex::new(PollCounter { at: now, polls: 0 }),
+            progress: Mutex::new(PollCounter {
+                at: now,
+                polls: 0,
+                total: 0,
+            }),
         };
         Self {
             shared: Arc::new(shared),
@@ -223,6 +229,11 @@ impl Machine {
         pause.paused
     }
 
+    /// How often the tasks of this machine have been polled.
+    pub(crate) fn polls(&self) -> u64 {
+        lock(&self.shared.progress).total
+    }
+
     /// Counts a poll.
     ///
     /// # Panics
@@ -231,9 +242,11 @@ impl Machine {
         let now = super::now();
         let mut progress = lock(&self.shared.progress);
         if progress.at < now {
-            *progress = PollCounter { at: now, polls: 0 };
+            progress.at = now;
+            progress.polls = 0;
         }
         progress.polls += 1;
+        progress.total += 1;
         assert!(
             progress.polls < MAX_POLLS,
             "the tasks of {} were polled {MAX_POLLS} times at one moment of virtual time",

@@ -241,6 +241,18 @@ impl Host {
         self.inner.fabric.work(self.ip()).handshakes
     }
 
+    /// Returns how many packets this host has sent or received since the world began, without keep-alives.
+    #[doc(hidden)]
+    pub fn __packets(&self) -> u64 {
+        self.inner.fabric.work(self.ip()).packets
+    }
+
+    /// Returns how often a task of this host has woken since the world began.
+    #[doc(hidden)]
+    pub fn __wake_ups(&self) -> u64 {
+        self.inner.machine.polls()
+    }
+
     /// Whether the host is up and not paused.
     pub(super) fn is_runnable(&self) -> bool {
         self.is_up() && !self.inner.is_paused.load(Ordering::Relaxed)

@@ -5,7 +5,7 @@ use std::{
     fmt,
     sync::{
         Arc, Mutex, OnceLock, Weak,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -84,6 +84,9 @@ pub(crate) struct GroupInner {
     pub(crate) outage_ends: watch::Sender<BTreeSet<String>>,
     /// Whether the leader tasks must outlast the jobs of a node that stops. It is set before the first task starts.
     pub(crate) serves_jobs: AtomicBool,
+    /// The index of a periodic entry that a leader task adds to an idle log. No further work is likely to follow that
+    /// entry, so the group quiesces again without waiting for `quiesce_after`.
+    pub(crate) idle_entry: AtomicU64,
     pub(crate) alarm: Arc<AlarmState>,
     /// Whether this client works for a higher layer. The node's status and readiness leave such a client out.
     pub(crate) is_internal: AtomicBool,
@@ -215,6 +218,7 @@ impl GroupInner {
             outside_calls: OutsideCalls::default(),
             outage_ends: watch::Sender::default(),
             serves_jobs: AtomicBool::new(false),
+            idle_entry: AtomicU64::new(u64::MAX),
             alarm: Arc::default(),
             reporters: Mutex::default(),
             is_internal: AtomicBool::new(false),

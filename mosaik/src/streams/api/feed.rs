@@ -23,6 +23,8 @@ use crate::{
 
 /// The interval at which a feed looks for changes that no receipt has caused, such as the end of a lease.
 const RECHECK: Duration = Duration::from_millis(250);
+/// The same interval for a feed without workers and jobs, which has no leases. That is the feed of nearly every queue.
+const IDLE_RECHECK: Duration = Duration::from_secs(10);
 
 pub(crate) struct Feed {
     guard: Arc<ProducerGuard>,
@@ -94,8 +96,8 @@ impl Feed {
         self.guard.topic_producer().is_fenced()
     }
 
-    /// Waits for a result or for another appetite, but at most for `RECHECK`.
-    pub(crate) async fn changed(&self, known: &Appetite) {
+    /// Waits for a result, for another appetite, or until it is time for a recheck.
+    pub(crate) async fn changed(&self, known: &Appetite, has_jobs: bool) {
         let producer = self.guard.topic_producer();
         let has_results = || {
             let mut state = producer.state();
@@ -105,8 +107,10 @@ impl Feed {
                 .and_then(|share| share.results.as_ref());
             results.is_some_and(|results| !results.is_empty())
         };
-        let changed = producer.until(|| has_results() || self.appetite() != *known);
-        _ = rt::timeout(RECHECK, changed).await;
+        let changed =
+            producer.until(|| has_results() || self.appetite() != *known || self.is_fenced());
+        let is_idle = known.workers.is_empty() && !has_jobs;
+        _ = rt::timeout(if is_idle { IDLE_RECHECK } else { RECHECK }, changed).await;
     }
 
     /// The results since the last call, each with its job's sequence number.

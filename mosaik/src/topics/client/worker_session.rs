@@ -36,7 +36,7 @@ use crate::{
 
 /// The interval at which a worker with jobs checks its times.
 const TICK: Duration = Duration::from_millis(100);
-/// The interval at which a worker looks for another leader.
+/// The interval at which a worker without a leader tries again.
 const RECHECK: Duration = Duration::from_millis(250);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), RECHECK);
 /// The time for which a result waits for further results.
@@ -360,10 +360,11 @@ impl WorkerSession {
     }
 
     async fn is_replaced(&self, leader: PeerId) {
-        let group = self.access.group();
-        while group.leader().is_none_or(|peer| peer == leader) {
-            rt::sleep(RECHECK).await;
-        }
+        // The caller keeps the channel open.
+        let mut status = self.access.caller.shared.status().subscribe();
+        let replaced =
+            status.wait_for(|status| status.leader.is_some_and(|now| now.peer != leader));
+        drop(replaced.await);
     }
 
     /// Returns whether the value has changed.

@@ -104,7 +104,7 @@ impl Relay {
                 tokio::select! {
                     biased;
                     () = queue.rung(RELAY) => {}
-                    () = self.feed.changed(&appetite) => {}
+                    () = self.feed.changed(&appetite, !self.open.is_empty()) => {}
                 }
             }
         }

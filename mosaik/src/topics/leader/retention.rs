@@ -1,5 +1,7 @@
 //! Brings the program's limits and queues into the state, and advances the age clock.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use futures::future::try_join;
 use tracing::warn;
 
@@ -40,6 +42,9 @@ pub(crate) async fn run(
 }
 
 async fn keep_ticking(replica: &TopicReplica, lead: &Caller) -> anyhow::Result<()> {
+    let progress = lead.shared.progress();
+    let mut last_tick = None;
+    let mut idle_since = rt::now();
     loop {
         let ticking = |log: &Log| log.needs_ticks().then_some(log.limits);
         let limits = replica.until(ticking).await;
@@ -48,7 +53,16 @@ async fn keep_ticking(replica: &TopicReplica, lead: &Caller) -> anyhow::Result<(
         let changed = replica.until(|log| (log.limits != limits).then_some(()));
         _ = rt::timeout(limits.tick(), changed).await;
         let passed = began.elapsed().min(limits.tick());
+        let applied = progress.get();
+        if applied != last_tick {
+            idle_since = rt::now();
+        } else if idle_since.elapsed() >= replica.access.reach.options.quiesce_after {
+            // Otherwise each tick would cost an idle topic several seconds of heartbeats.
+            let next = applied.map_or(0, |index| index + 1);
+            lead.shared.idle_entry.store(next, Relaxed);
+        }
         insist(lead, &Upkeep::Tick(passed.as_millis() as u64)).await?;
+        last_tick = progress.get();
     }
 }
 

@@ -1011,7 +1011,12 @@ impl Dispatcher {
             .timers
             .first()
             .map_or(Millis::MAX, |(due, _)| *due);
-        Duration::from_millis(timer.min(self.last_sweep + SWEEP).saturating_sub(self.now))
+        // Without jobs, a sweep only looks for silent workers and an operator's changes. A longer pause would count as a
+        // standstill of the leader.
+        let is_idle =
+            self.backlog.jobs.is_empty() && self.dues.is_empty() && !self.awaits_workers();
+        let sweep = self.last_sweep + if is_idle { PAUSED } else { SWEEP };
+        Duration::from_millis(timer.min(sweep).saturating_sub(self.now))
     }
 
     /// Takes over the changes that operators and retention have made.

@@ -1,7 +1,7 @@
 //! Drives the [quiesce protocol](crate::groups::proto::quiesce), which pauses Raft in an idle
 //! group.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tracing::debug;
 
@@ -82,8 +82,9 @@ impl Quiescence {
         Some(self.began + Duration::from_millis(at))
     }
 
-    /// Updates the node's count of awake groups, and adapts the idle timeout to that count.
-    fn count(&mut self, peer_table: &PeerTable) {
+    /// Updates the node's count of awake groups, and adapts the idle timeout to that count. `is_idle` says that no
+    /// further work is expected.
+    fn count(&mut self, peer_table: &PeerTable, is_idle: bool) {
         if self.is_quiesced() {
             self.awake = None;
             return;
@@ -92,7 +93,7 @@ impl Quiescence {
             .awake
             .get_or_insert_with(|| peer_table.awake(self.heartbeat));
         let soon = self.heartbeat.saturating_mul(MIN_IDLE_HEARTBEATS);
-        let after = if awake.is_one_of_many() {
+        let after = if is_idle || awake.is_one_of_many() {
             self.after.min(soon)
         } else {
             self.after
@@ -130,7 +131,9 @@ impl Quiescence {
         self.quiesce
             .set_patience(raft.election_min + raft.election_max);
         let outputs = self.quiesce.handle(self.now(), &facts, event);
-        self.count(host.peer_table());
+        let idle_entry = host.shared().idle_entry.load(Relaxed);
+        let is_idle = status.last.is_some_and(|last| last.index == idle_entry);
+        self.count(host.peer_table(), is_idle);
         for output in outputs {
             match output {
                 Output::Send(member, message) => send(host, member, message),

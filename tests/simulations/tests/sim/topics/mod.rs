@@ -4,6 +4,7 @@ mod campaign;
 mod deployment;
 mod disks;
 mod health;
+mod idle;
 mod jobs;
 mod levels;
 mod marks;
