@@ -66,10 +66,12 @@ fn start(replica: Arc<TopicReplica>, limits: Limits) {
         async move { due::run(&replica, &lead.caller()).await }.boxed()
     });
     let tasks = replica.group.tasks().child();
+    let watched = replica.clone();
+    tasks.spawn(async move { match watched.wake_chores().await {} });
     tasks.clone().spawn(async move {
         tokio::select! {
             biased;
-            () = replica.group.when().ended() => return,
+            () = replica.group.when().ended() => return tasks.cancel(),
             () = maintenance::find_files(&replica) => {}
         }
         let all: [fn(&TopicReplica) -> BoxFuture<'_, ()>; 7] = [

@@ -31,6 +31,7 @@ pub(super) const PAUSE: Duration = Duration::from_secs(1);
 const STANDSTILL: Duration = Duration::from_secs(1);
 
 /// Watches the oldest open job of a share, which may be a copy.
+#[derive(Clone, Copy)]
 pub(super) struct Standstill {
     oldest: u64,
     since: Instant,

@@ -18,11 +18,11 @@ pub(crate) async fn run(replica: &TopicReplica, lead: &Caller) -> anyhow::Result
     let next_due = |log: &Log| log.annex.delayed.next_due();
     let mut retry = RETRY;
     loop {
-        let due = replica.until(next_due).await;
+        let due = replica.until_work(next_due).await;
         let wait = Duration::from_millis(due.saturating_sub(replica.now()));
         if !wait.is_zero() {
             // An earlier message may arrive, and the group's time may jump.
-            let changed = replica.until(|log| (next_due(log) != Some(due)).then_some(()));
+            let changed = replica.until_work(move |log| (next_due(log) != Some(due)).then_some(()));
             _ = rt::timeout(wait.min(RECHECK), changed).await;
             continue;
         }

@@ -52,10 +52,11 @@ pub(crate) async fn run(replica: &TopicReplica, lead: &Lead<Log>) -> anyhow::Res
     let mut fed = Vec::<String>::new();
     let mut feeders = FuturesUnordered::new();
     loop {
-        let unfed = |log: &Log| {
+        let known = fed.clone();
+        let unfed = move |log: &Log| {
             log.shares
                 .iter()
-                .find(|(name, _)| !fed.contains(name))
+                .find(|(name, _)| !known.contains(name))
                 .map(|(name, share)| (name.clone(), share.id))
         };
         tokio::select! {
@@ -67,7 +68,7 @@ pub(crate) async fn run(replica: &TopicReplica, lead: &Lead<Log>) -> anyhow::Res
                 let name: String = ended?;
                 fed.retain(|other| *other != name);
             }
-            (name, id) = replica.until(unfed), if !Lead::control(lead).is_stopping() => {
+            (name, id) = replica.until_work(unfed), if !Lead::control(lead).is_stopping() => {
                 fed.push(name.clone());
                 feeders.push(Feeder { replica, lead, name, id }.run());
             }
@@ -94,7 +95,7 @@ impl Feeder<'_> {
         };
         tokio::select! {
             biased;
-            () = self.replica.until(|log| self.share(log).is_none().then_some(())) => {}
+            () = self.until_work(|_, share| share.is_none().then_some(())) => {}
             ended = Box::pin(self.serve()) => ended?,
             () = is_overdue => {}
         }
@@ -111,6 +112,18 @@ impl Feeder<'_> {
         self.replica
             .until(|log| self.share(log).map(&mut look))
             .await
+    }
+
+    /// Sleeps until `find` returns a value. It gets the share, unless that is removed.
+    async fn until_work<T: Send + 'static>(
+        &self,
+        mut find: impl FnMut(&Log, Option<&Share>) -> Option<T> + Send + 'static,
+    ) -> T {
+        let name = self.name.clone();
+        let id = self.id;
+        let with_share =
+            move |log: &Log| find(log, log.shares.get(&name).filter(|share| share.id == id));
+        self.replica.until_work(with_share).await
     }
 
     async fn serve(&self) -> anyhow::Result<()> {
@@ -198,11 +211,11 @@ impl Feeder<'_> {
         let mut after = 0;
         loop {
             queue.wants_jobs().await;
-            let next = |log: &Log| {
-                let offset = self.share(log)?.finished_from(after) + 1;
+            let next = move |log: &Log, share: Option<&Share>| {
+                let offset = share?.finished_from(after) + 1;
                 (offset <= log.end.offset).then_some(offset)
             };
-            let offset = self.replica.until(next).await;
+            let offset = self.until_work(next).await;
             let Some(page) = queue.payloads.page(offset).await else {
                 rt::sleep(RECHECK).await;
                 continue;
@@ -219,13 +232,12 @@ impl Feeder<'_> {
         let room = self.replica.queue_options.copies();
         let mut standstill = Standstill::new();
         loop {
-            let pinned = |log: &Log| {
-                let share = self.share(log)?;
-                standstill
-                    .is_long(share)
-                    .then(|| copier::pinned_through(log, share))?
+            let pinned = move |log: &Log, share: Option<&Share>| {
+                let share = share.filter(|share| standstill.is_long(share))?;
+                Some((copier::pinned_through(log, share)?, standstill))
             };
-            let through = self.replica.until(pinned).await;
+            let (through, watched) = self.until_work(pinned).await;
+            standstill = watched;
             let choose = |share: &Share| {
                 (
                     copier::choose(queue, share, through, room),

@@ -39,7 +39,7 @@ pub(crate) async fn run(replica: &TopicReplica, lead: &Caller) -> anyhow::Result
         has_work.then(|| (sealed, log.stall.clone()))
     };
     loop {
-        let (sealed, stall) = replica.until(work).await;
+        let (sealed, stall) = replica.until_work(work).await;
         let membership = lead.shared.status().borrow().membership.clone();
         let upkeep = match membership.filter(|membership| membership.committed) {
             _ if sealed.is_empty() => Some(Upkeep::Stall(None)),
@@ -84,7 +84,7 @@ async fn round(replica: &TopicReplica, membership: Membership, sealed: &[Segment
                 Some(Err(error)) => debug!(topic = replica.access.topic(), %error, "a member does not confirm its segments"),
                 None => break,
             },
-            () = replica.until(|log| log.is_pressed().then_some(())), if has_majority => break,
+            () = replica.until_work(|log| log.is_pressed().then_some(())), if has_majority => break,
         }
     }
     let is_pressed = replica.look(Log::is_pressed).await;

@@ -26,7 +26,7 @@ pub(crate) async fn run(
     program: Limits,
 ) -> anyhow::Result<()> {
     let declared = replica
-        .until(|log| (!log.is_blank()).then_some(log.declared))
+        .until_work(|log| (!log.is_blank()).then_some(log.declared))
         .await;
     // A new topic takes no datum before it has limits, so its queues miss no job.
     let refused = create_queues(replica, lead, &replica.queue_options.names).await?;
@@ -47,10 +47,10 @@ async fn keep_ticking(replica: &TopicReplica, lead: &Caller) -> anyhow::Result<(
     let mut idle_since = rt::now();
     loop {
         let ticking = |log: &Log| log.needs_ticks().then_some(log.limits);
-        let limits = replica.until(ticking).await;
+        let limits = replica.until_work(ticking).await;
         let began = rt::now();
         // An operator's new limits apply at once.
-        let changed = replica.until(|log| (log.limits != limits).then_some(()));
+        let changed = replica.until_work(move |log| (log.limits != limits).then_some(()));
         _ = rt::timeout(limits.tick(), changed).await;
         let passed = began.elapsed().min(limits.tick());
         let applied = progress.get();
@@ -74,7 +74,7 @@ async fn await_room(
 ) -> anyhow::Result<()> {
     while !refused.is_empty() {
         replica
-            .until(|log| (log.shares.len() < MAX_SHARES).then_some(()))
+            .until_work(|log| (log.shares.len() < MAX_SHARES).then_some(()))
             .await;
         refused = create_queues(replica, lead, &refused).await?;
     }

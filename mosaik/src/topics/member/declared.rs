@@ -17,19 +17,19 @@ use crate::{rt, topics::state::log::Log};
 pub(crate) async fn keep_recording(replica: &TopicReplica) {
     let names = replica.queue_options.names.iter();
     let group = replica.group.name();
-    let queues = Vec::from_iter(names.map(|name| (name, QueueRecord::new(group, name))));
+    let queues = Vec::from_iter(names.map(|name| (name.clone(), QueueRecord::new(group, name))));
     if queues.is_empty() {
         return;
     }
     // A restore can remove a record, so the search never ends.
-    let unrecorded = |log: &Log| {
+    let unrecorded = move |log: &Log| {
         let (_, record) = queues
             .iter()
-            .find(|(name, record)| log.shares.contains_key(*name) && !record.is_stored_in(log))?;
+            .find(|(name, record)| log.shares.contains_key(name) && !record.is_stored_in(log))?;
         Some(record.clone())
     };
     loop {
-        let record = replica.until(unrecorded).await;
+        let record = replica.until_work(unrecorded.clone()).await;
         // The record is still needed if the queue is removed meanwhile.
         while !replica.look(|log| record.is_stored_in(log)).await {
             let result = record.store(&replica.access.caller).await;

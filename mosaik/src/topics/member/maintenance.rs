@@ -38,13 +38,14 @@ pub(crate) async fn find_files(replica: &TopicReplica) {
 }
 
 pub(crate) async fn write_sealed(replica: &TopicReplica) {
-    let next = |log: &Log| {
-        let id = log.sealed().find(|id| !replica.holds(id))?;
+    let held = replica.held.subscribe();
+    let next = move |log: &Log| {
+        let id = log.sealed().find(|id| !held.borrow().contains(id))?;
         let excerpt = log.tail.excerpt(id.first - 1, id.end.offset, u64::MAX);
         Some((id, log.layouts.clone(), excerpt))
     };
     loop {
-        let (id, mut layouts, excerpt) = replica.until(next).await;
+        let (id, mut layouts, excerpt) = replica.until_work(next.clone()).await;
         let make = move || {
             let blocks = excerpt.load()?;
             layouts.retain(|id, _| blocks.iter().any(|block| block.layout == *id));
@@ -68,7 +69,7 @@ pub(crate) async fn sweep(replica: &TopicReplica) {
         rt::sleep(MIN_SURVEY_PAUSE).await;
         _ = rt::timeout(
             MAX_SURVEY_PAUSE,
-            replica.until(|log| (facts(log) != seen).then_some(())),
+            replica.until_work(move |log| (facts(log) != seen).then_some(())),
         )
         .await;
     }
@@ -124,7 +125,7 @@ pub(crate) async fn scrub(replica: &TopicReplica) {
             let ids: Vec<_> = log.released_segments().map(|segment| segment.id).collect();
             (!ids.is_empty()).then_some(ids)
         };
-        let mut ids = replica.until(list).await;
+        let mut ids = replica.until_work(list).await;
         let began = rt::now();
         // Frequent restarts must not keep the last files from being read.
         let first = rt::random_u64() as usize % ids.len();

@@ -8,6 +8,7 @@
 
 mod appraisal;
 pub(super) mod check;
+mod chores;
 pub(super) mod declared;
 mod files;
 pub(super) mod legacy;

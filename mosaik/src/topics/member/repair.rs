@@ -42,7 +42,7 @@ pub(crate) async fn run(replica: &TopicReplica) {
             tokio::select! {
                 biased;
                 () = replica.has_lost.notified() => {}
-                () = replica.until(|log| (range(log) != seen).then_some(())) => {}
+                () = replica.until_work(move |log| (range(log) != seen).then_some(())) => {}
                 () = rt::sleep(if missing.is_empty() { MAX_SURVEY_PAUSE } else { RECHECK }) => {}
             }
         }

@@ -1,12 +1,14 @@
 //! A member's replica of a topic, together with the record of its files.
 
-use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet, convert::Infallible, io, path::PathBuf, sync::Arc, time::Duration,
+};
 
 use bytes::Bytes;
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tracing::{info, warn};
 
-use super::{check::Checker, files::Files, progress::Progress, queues::Queues};
+use super::{check::Checker, chores::Chores, files::Files, progress::Progress, queues::Queues};
 use crate::{
     groups::{Group, layer::Level},
     rt,
@@ -47,6 +49,7 @@ pub(crate) struct TopicReplica {
     pub(super) has_lost: Notify,
     /// Held from the decision to delete files until they are gone. A restore waits for it.
     pub(super) deleting: Mutex<()>,
+    chores: Chores,
     files: Arc<Files>,
     reads: Semaphore,
 }
@@ -72,6 +75,7 @@ impl TopicReplica {
             held: watch::Sender::default(),
             has_lost: Notify::new(),
             deleting: Mutex::default(),
+            chores: Chores::default(),
             files: Arc::new(Files::new(dir)),
             reads: Semaphore::new(MAX_READS),
         }
@@ -87,6 +91,32 @@ impl TopicReplica {
             }
             _ = rt::timeout(RECHECK, progress.wait_for(next)).await;
         }
+    }
+
+    /// Like [`until`](Self::until), but the calling task sleeps until `find` has returned a value. Use this for long waits.
+    pub(crate) async fn until_work<T: Send + 'static>(
+        &self,
+        find: impl FnMut(&Log) -> Option<T> + Send + 'static,
+    ) -> T {
+        let mut find = Some(find);
+        // We register under the lock of the state, so a check follows each entry that we have not seen.
+        let find_or_register = |log: &Log| {
+            let mut find = find.take()?;
+            Some(find(log).ok_or_else(|| self.chores.add(find)))
+        };
+        match self.until(find_or_register).await {
+            Ok(work) => work,
+            Err(later) => later.await.expect("a chore is kept while its task waits"),
+        }
+    }
+
+    /// Checks the conditions of [`until_work`](Self::until_work) after each applied entry.
+    pub(crate) async fn wake_chores(&self) -> Infallible {
+        self.until(|log| {
+            self.chores.check(log);
+            None
+        })
+        .await
     }
 
     /// Reads the local state, once it is not being restored.

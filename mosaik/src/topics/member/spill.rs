@@ -39,11 +39,19 @@ pub(crate) async fn run(replica: &TopicReplica) {
     let groups = &replica.access.reach.groups;
     let mut account = Account::open(groups.singleton(|_: &Usage| true, Usage::default));
     let mut scratch = None;
+    let limit = groups.tail_memory();
     loop {
+        let usage = account.usage.clone();
+        let counted = account.bytes;
+        let is_due =
+            move |log: &Log| log.tail.memory() != counted || usage.is_exceeded_by(counted, limit);
+        replica
+            .until_work(move |log| is_due(log).then_some(()))
+            .await;
         let old = replica.look(|log| log.end.offset).await;
         rt::sleep(INTERVAL).await;
         account.set(replica.look(|log| log.tail.memory()).await);
-        if !account.exceeds_share_of(groups.tail_memory()) {
+        if !account.exceeds_share_of(limit) {
             continue;
         }
         let spilled = spill_through(replica, old, &mut scratch).await;
@@ -161,6 +169,14 @@ struct Usage {
     bytes: AtomicU64,
 }
 
+impl Usage {
+    /// Whether all tails exceed `limit`, and a tail of this size exceeds an equal share of it.
+    fn is_exceeded_by(&self, bytes: u64, limit: u64) -> bool {
+        // A cancelled task's condition can run once more, after its account is closed.
+        self.bytes.load(Relaxed) > limit && bytes > limit / self.tails.load(Relaxed).max(1)
+    }
+}
+
 /// The part of one tail in the [`Usage`].
 struct Account {
     usage: Arc<Usage>,
@@ -179,10 +195,8 @@ impl Account {
         self.usage.bytes.fetch_sub(earlier, Relaxed);
     }
 
-    /// Whether all tails exceed `limit`, and this tail exceeds an equal share of it.
     fn exceeds_share_of(&self, limit: u64) -> bool {
-        self.usage.bytes.load(Relaxed) > limit
-            && self.bytes > limit / self.usage.tails.load(Relaxed)
+        self.usage.is_exceeded_by(self.bytes, limit)
     }
 }
 
