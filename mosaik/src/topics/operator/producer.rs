@@ -72,14 +72,11 @@ impl RawProducer {
         };
         let schema = layout.decode().map_err(OperatorError::Refused)?.schema;
         let checks = Checks::start(&topic, layout.clone());
-        let writer = || {
-            let codec = Codec::untyped(layout.clone(), declared.clone());
-            Writer::new(topic.0.caller.clone(), codec)
-        };
+        let codec = || Codec::untyped(layout.clone(), declared.clone());
         Ok(Self {
             checks,
-            batcher: Batcher::new(writer(), summary.limits),
-            direct: writer(),
+            batcher: Batcher::new(topic.0.clone(), codec(), summary.limits),
+            direct: Writer::new(topic.0.caller.clone(), codec()),
             schema,
             is_checked,
         })
