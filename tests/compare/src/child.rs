@@ -1,4 +1,4 @@
-//! The child process: either an embedded member, or the client of a server that is the member.
+//! The child process: an embedded member, a client of mosaik, or the client of an etcd server that it starts.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use tokio::{
 use crate::{
     measure::{self, Load},
     peers::{self, Member, System},
-    seat::Seat,
+    seat::{CLIENT, Seat},
 };
 
 /// The first argument of a child. The second is its `Seat` as JSON.
@@ -97,6 +97,9 @@ async fn serve(args: &[String], inbox: mpsc::Receiver<Request>) -> anyhow::Resul
     };
     let seat: Seat = serde_json::from_str(seat)?;
     match seat.system {
+        System::Mosaik | System::InMemory if seat.number == CLIENT => {
+            answer(peers::MosaikClient::start(&seat).await?, inbox).await
+        }
         System::Mosaik | System::InMemory => {
             answer(peers::Mosaik::start(&seat).await?, inbox).await
         }

@@ -1,4 +1,4 @@
-//! A cluster of three child processes that tracks its acknowledged writes.
+//! A cluster of child processes that tracks its acknowledged writes.
 
 use std::{
     path::Path,
@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use futures::future::try_join_all;
 use tempfile::TempDir;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines},
@@ -20,7 +21,7 @@ use crate::{
     measure::Load,
     peers::System,
     process::{self, Memory},
-    seat::{MEMBERS, Seat},
+    seat::{CLIENT, MEMBERS, Seat},
 };
 
 /// How long to wait for a child to exit after its input is closed.
@@ -29,7 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A running cluster. Dropping it ends its processes and removes its files.
 pub(crate) struct Cluster {
+    /// The members, followed by the client once it has started.
     members: Vec<Remote>,
+    client_seat: Seat,
     /// The number of acknowledged writes, which the balance must equal.
     acknowledged: u64,
     /// Dropped after the members, which write to the directory.
@@ -45,6 +48,10 @@ impl Cluster {
         let members: Vec<_> = seats.iter().map(Remote::start).collect::<Result<_, _>>()?;
         let mut cluster = Self {
             members,
+            client_seat: Seat {
+                number: CLIENT,
+                ..seats[0].clone()
+            },
             acknowledged: 0,
             _dir: dir,
         };
@@ -52,6 +59,12 @@ impl Cluster {
             member.online().await?;
         }
         Ok(cluster)
+    }
+
+    /// Starts a client process of mosaik, which gets the index [`CLIENT`].
+    pub(crate) async fn start_client(&mut self) -> anyhow::Result<()> {
+        self.members.push(Remote::start(&self.client_seat)?);
+        self.members[CLIENT].online().await
     }
 
     /// Returns the indices of the leader and of one follower.
@@ -101,27 +114,35 @@ impl Cluster {
         self.members[member].load(request).await
     }
 
-    /// Kills the member `killed` and returns the time until `asked` acknowledges a write.
+    /// Kills the member `killed`. Returns the time until each of the `asked` processes has an
+    /// acknowledged write, in the order of their indices.
     pub(crate) async fn fail_over(
         &mut self,
         killed: usize,
-        asked: usize,
-    ) -> anyhow::Result<Duration> {
+        asked: &[usize],
+    ) -> anyhow::Result<Vec<Duration>> {
         let started = Instant::now();
         process::kill(self.members[killed].process).await?;
-        let reply = self.members[asked].ask(Request::Probe).await?;
-        let took = started.elapsed();
-        let Reply::Acknowledged { begun } = reply else {
-            bail!("not asked for: {reply:?}");
-        };
-        let balance = self.members[asked].balance().await?;
+        let processes = self.members.iter_mut().enumerate();
+        let probes =
+            processes
+                .filter(|(index, _)| asked.contains(index))
+                .map(|(_, remote)| async move {
+                    match remote.ask(Request::Probe).await? {
+                        Reply::Acknowledged { begun } => anyhow::Ok((started.elapsed(), begun)),
+                        other => bail!("not asked for: {other:?}"),
+                    }
+                });
+        let (times, begun): (Vec<_>, Vec<u64>) = try_join_all(probes).await?.into_iter().unzip();
+        let balance = self.members[asked[0]].balance().await?;
         // Unacknowledged writes may have been applied too.
-        let possible = self.acknowledged + 1..=self.acknowledged + begun;
+        let least = self.acknowledged + asked.len() as u64;
+        let possible = least..=self.acknowledged + begun.iter().sum::<u64>();
         ensure!(
             possible.contains(&balance),
             "{balance} after the leader was killed, not in {possible:?}"
         );
-        Ok(took)
+        Ok(times)
     }
 
     /// Checks that each member has applied exactly the acknowledged writes.
@@ -140,7 +161,7 @@ impl Cluster {
     /// Returns the total memory usage of all members.
     pub(crate) fn memory(&self) -> anyhow::Result<Memory> {
         let mut sum = Memory::default();
-        for member in &self.members {
+        for member in &self.members[..MEMBERS] {
             sum = sum + process::memory(member.process)?;
         }
         Ok(sum)

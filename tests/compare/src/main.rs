@@ -3,9 +3,10 @@
 //! Run `cargo run --release` in this directory. Add `-- etcd` or `-- hiqlite` to select one system,
 //! and `-- --quick` for a short run.
 //!
-//! All systems get the same workload: three processes on loopback add to one account's balance and
-//! read it. Each process embeds a member or is the client of one. After each load, every member
-//! must hold exactly the acknowledged writes.
+//! All systems get the same workload: callers add to one account's balance on three members, and
+//! read it. In the main rows, the callers are in a separate client process. In the other rows they
+//! are inside a member, if the system allows that. Afterwards, every member must hold exactly the
+//! acknowledged writes.
 //!
 //! All options are defaults, except that every acknowledged write must be on the disks of a
 //! majority. hiqlite needs an option for that. The data goes into the temporary directory. If that

@@ -6,7 +6,7 @@ use crate::{
     cluster::Cluster,
     peers::System,
     plan::Plan,
-    seat::MEMBERS,
+    seat::{CLIENT, MEMBERS},
     table::{Case, Table},
 };
 
@@ -32,6 +32,30 @@ pub(crate) async fn run(system: System, plan: &Plan, table: &mut Table) -> anyho
     }
 
     let (leader, follower) = cluster.roles().await?;
+    let client = match system {
+        System::Mosaik | System::InMemory => {
+            cluster.start_client().await?;
+            // The client may connect to a follower first, and then moves to the leader.
+            cluster.write(CLIENT, 1, span).await?;
+            Some(CLIENT)
+        }
+        // All of etcd's callers are clients, and the leader's client is the fastest.
+        System::Etcd => Some(leader),
+        System::Hiqlite => None,
+    };
+    if let Some(client) = client {
+        let load = cluster.write(client, 1, span).await?;
+        note(Case::ClientP50, load.p50.as_secs_f64());
+        note(Case::ClientP99, load.p99.as_secs_f64());
+        for (callers, case) in [(MANY, Case::ClientMany), (VERY_MANY, Case::ClientVeryMany)] {
+            note(case, cluster.write(client, callers, span).await?.rate);
+        }
+        let load = cluster.read(client, 1, span).await?;
+        note(Case::ClientReadP50, load.p50.as_secs_f64());
+        let load = cluster.read(client, MANY, span).await?;
+        note(Case::ClientReadMany, load.rate);
+    }
+
     for (member, p50, p99) in [
         (leader, Case::LeaderP50, Case::LeaderP99),
         (follower, Case::FollowerP50, Case::FollowerP99),
@@ -56,7 +80,15 @@ pub(crate) async fn run(system: System, plan: &Plan, table: &mut Table) -> anyho
         cluster.read(follower, MANY, span).await?.rate,
     );
 
-    let took = cluster.fail_over(leader, follower).await?;
-    note(Case::FailOver, took.as_secs_f64());
+    // A client of etcd knows only one member, so the follower's client stands for both rows.
+    let mut asked = vec![follower];
+    if client == Some(CLIENT) {
+        asked.push(CLIENT);
+    }
+    let times = cluster.fail_over(leader, &asked).await?;
+    note(Case::FailOver, times[0].as_secs_f64());
+    if client.is_some() {
+        note(Case::ClientFailOver, times[asked.len() - 1].as_secs_f64());
+    }
     Ok(())
 }

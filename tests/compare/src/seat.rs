@@ -11,11 +11,13 @@ use crate::peers::System;
 
 /// Number of members in a cluster.
 pub(crate) const MEMBERS: usize = 3;
+/// The index of mosaik's client process, which follows those of the members.
+pub(crate) const CLIENT: usize = MEMBERS;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Seat {
     pub(crate) system: System,
-    /// The member's index, starting at 0.
+    /// The member's index, starting at 0, or [`CLIENT`].
     pub(crate) number: usize,
     /// The cluster's directory, with a subdirectory for each member.
     pub(crate) dir: PathBuf,

@@ -9,6 +9,19 @@ use crate::{measure::median, peers::System};
 pub(crate) enum Case {
     /// Time from launch until all three members answer reads.
     Start,
+    /// Latency of sequential writes from a client process.
+    ClientP50,
+    ClientP99,
+    /// Write rate of 64 callers in a client process.
+    ClientMany,
+    /// Write rate of 1,024 callers in a client process.
+    ClientVeryMany,
+    /// Latency of sequential linearizable reads from a client process.
+    ClientReadP50,
+    /// Linearizable read rate of 64 callers in a client process.
+    ClientReadMany,
+    /// Time from `kill -9` of the leader to a client's next acknowledged write.
+    ClientFailOver,
     /// Latency of sequential writes through the leader.
     LeaderP50,
     LeaderP99,
@@ -27,7 +40,7 @@ pub(crate) enum Case {
     ReadP50,
     /// Linearizable read rate of 64 callers.
     ReadMany,
-    /// Time from `kill -9` of the leader to the next acknowledged write.
+    /// Time from `kill -9` of the leader to a follower's next acknowledged write.
     FailOver,
     /// Resident memory of three idle members.
     Memory,
@@ -44,8 +57,15 @@ enum Unit {
 }
 
 impl Case {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 21] = [
         Self::Start,
+        Self::ClientP50,
+        Self::ClientP99,
+        Self::ClientMany,
+        Self::ClientVeryMany,
+        Self::ClientReadP50,
+        Self::ClientReadMany,
+        Self::ClientFailOver,
         Self::LeaderP50,
         Self::LeaderP99,
         Self::FollowerP50,
@@ -64,6 +84,13 @@ impl Case {
     fn describe(self) -> (&'static str, Unit) {
         match self {
             Self::Start => ("start -> all online", Unit::Time),
+            Self::ClientP50 => ("one write after another, client, p50", Unit::Time),
+            Self::ClientP99 => ("one write after another, client, p99", Unit::Time),
+            Self::ClientMany => ("64 in flight, client", Unit::Rate),
+            Self::ClientVeryMany => ("1,024 in flight, client", Unit::Rate),
+            Self::ClientReadP50 => ("linearizable read, client, p50", Unit::Time),
+            Self::ClientReadMany => ("linearizable read, client, 64 readers", Unit::Rate),
+            Self::ClientFailOver => ("kill -9 of the leader -> client writes", Unit::Time),
             Self::LeaderP50 => ("one write after another, leader, p50", Unit::Time),
             Self::LeaderP99 => ("one write after another, leader, p99", Unit::Time),
             Self::FollowerP50 => ("one write after another, follower, p50", Unit::Time),
@@ -74,7 +101,7 @@ impl Case {
             Self::FollowerVeryMany => ("1,024 in flight, follower", Unit::Rate),
             Self::ReadP50 => ("linearizable read, follower, p50", Unit::Time),
             Self::ReadMany => ("linearizable read, follower, 64 readers", Unit::Rate),
-            Self::FailOver => ("kill -9 of the leader -> next write", Unit::Time),
+            Self::FailOver => ("kill -9 of the leader -> follower writes", Unit::Time),
             Self::Memory => ("memory of the idle cluster, RSS", Unit::Size),
             Self::AnonymousMemory => ("memory of the idle cluster, anonymous", Unit::Size),
         }
@@ -107,6 +134,8 @@ impl Table {
     pub(crate) fn print(&self, systems: &[System]) {
         print!("\n{}", self.rows(systems));
         println!("\nratio: the figure before it, divided by mosaik's of the same run");
+        println!("client: the callers are in a process that is no member");
+        println!("leader, follower: the callers are inside that member, except for etcd's");
         for system in systems {
             println!("{}: {}", system.name(), system.note());
         }

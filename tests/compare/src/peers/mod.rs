@@ -12,4 +12,8 @@ mod system;
 pub(crate) use self::etcd::Etcd;
 #[cfg(feature = "hiqlite")]
 pub(crate) use self::hiqlite::Hiqlite;
-pub(crate) use self::{member::Member, mosaik::Mosaik, system::System};
+pub(crate) use self::{
+    member::Member,
+    mosaik::{Mosaik, MosaikClient},
+    system::System,
+};

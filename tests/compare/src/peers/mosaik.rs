@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail};
-use mosaik::{Network, groups::Durability};
+use mosaik::{Builder, Network, groups::Durability};
 
 use super::{
     Member, System,
@@ -42,13 +42,8 @@ pub(crate) struct Mosaik {
 }
 
 impl Mosaik {
-    /// Joins the group. The members find each other through the cluster's rendezvous directory.
     pub(crate) async fn start(seat: &Seat) -> anyhow::Result<Self> {
-        let name = seat.dir.to_string_lossy();
-        let mut builder = Network::builder(name.as_ref())
-            .offline()
-            .bind(([127, 0, 0, 1], 0).into())
-            .rendezvous_dir(seat.dir.join("rendezvous"));
+        let mut builder = node(seat);
         let durable = match seat.system {
             System::Mosaik => Durability::Required,
             System::InMemory => Durability::Volatile,
@@ -80,4 +75,45 @@ impl Member for Mosaik {
     async fn leads(&self) -> anyhow::Result<bool> {
         Ok(self.accounts.is_leader())
     }
+}
+
+/// A client of the group. It holds no replica, and finds the leader by itself.
+#[derive(Debug)]
+pub(crate) struct MosaikClient {
+    accounts: AccountsClient,
+    /// Keeps the node running as long as the client exists.
+    _network: Network,
+}
+
+impl MosaikClient {
+    pub(crate) async fn start(seat: &Seat) -> anyhow::Result<Self> {
+        let network = node(seat).build().await.context("no node")?;
+        Ok(Self {
+            accounts: Accounts::connect(&network),
+            _network: network,
+        })
+    }
+}
+
+impl Member for MosaikClient {
+    async fn write(&self) -> anyhow::Result<()> {
+        self.accounts.pay_in(ACCOUNT.to_owned(), AMOUNT).await?;
+        Ok(())
+    }
+
+    async fn read(&self) -> anyhow::Result<u64> {
+        Ok(self.accounts.balance(ACCOUNT).await?)
+    }
+
+    async fn leads(&self) -> anyhow::Result<bool> {
+        Ok(false)
+    }
+}
+
+/// Configures a node that finds the others through the cluster's rendezvous directory.
+fn node(seat: &Seat) -> Builder {
+    Network::builder(seat.dir.to_string_lossy().as_ref())
+        .offline()
+        .bind(([127, 0, 0, 1], 0).into())
+        .rendezvous_dir(seat.dir.join("rendezvous"))
 }

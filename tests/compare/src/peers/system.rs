@@ -34,11 +34,11 @@ impl System {
     pub(crate) fn note(self) -> &'static str {
         match self {
             Self::Mosaik => {
-                "a durable group, in the callers' processes; encrypts; reads are answered by the member"
+                "a durable group; encrypts; its client talks to the leader, and has to reconnect after the kill"
             }
             Self::Etcd => {
-                "puts one key and reads its version; servers beside the callers' processes, whose memory is \
-                 not counted; does not encrypt"
+                "puts one key and reads its version; does not encrypt; the callers of all rows are clients, \
+                 whose memory is not counted; the client of a follower writes after the kill"
             }
             Self::Hiqlite => {
                 "updates one row of SQLite, in the callers' processes, `wal_sync` is `Immediate`; does not \

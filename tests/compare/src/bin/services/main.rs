@@ -22,7 +22,7 @@ use anyhow::ensure;
 use crate::{load::Load, setup::System};
 
 /// The number of rounds in a full run.
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 3;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {

@@ -1,14 +1,11 @@
-//! The kernel's counters of a process, and the size of a directory.
+//! The kernel's counters of a member's memory.
 
-use std::{fs, io, path::Path};
+use std::fs;
 
 use anyhow::Context as _;
 use tokio::process::Child;
 
 use crate::sampling;
-
-/// The unit of the times in `/proc`, which Linux fixes at 100 a second.
-const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The greatest resident memory since the start of the process or the last [`reset_peak_memory`], in bytes.
 pub(crate) fn peak_memory(process: &Child) -> anyhow::Result<u64> {
@@ -23,35 +20,6 @@ pub(crate) fn reset_peak_memory(process: &Child) -> anyhow::Result<()> {
     )?)
 }
 
-/// The user and kernel time of all threads, in seconds. Threads that have exited count too.
-pub(crate) fn processor_time(process: &Child) -> anyhow::Result<f64> {
-    let stat = fs::read_to_string(format!("/proc/{}/stat", id(process)?))?;
-    // The program name, in parentheses, may contain any character. `utime` and `stime` are the fields 14 and 15.
-    let (_, fields) = stat.rsplit_once(')').context("malformed stat")?;
-    let mut ticks = 0.0;
-    for field in fields.split_whitespace().skip(11).take(2) {
-        ticks += field.parse::<f64>()?;
-    }
-    Ok(ticks / TICKS_PER_SECOND)
-}
-
-fn id(process: &Child) -> anyhow::Result<u32> {
+pub(crate) fn id(process: &Child) -> anyhow::Result<u32> {
     process.id().context("a member has exited")
-}
-
-/// The sum of the lengths of all files beneath `path`, in bytes.
-pub(crate) fn disk_bytes(path: &Path) -> io::Result<u64> {
-    let bytes = fs::metadata(path).and_then(|metadata| {
-        if metadata.is_dir() {
-            let entries = fs::read_dir(path)?;
-            entries.map(|entry| disk_bytes(&entry?.path())).sum()
-        } else {
-            Ok(metadata.len())
-        }
-    });
-    match bytes {
-        // The members are running, and may remove files.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
-        bytes => bytes,
-    }
 }

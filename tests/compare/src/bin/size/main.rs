@@ -2,7 +2,7 @@
 //!
 //! Run `cargo run --release --no-default-features --features size --bin size` in `tests/compare`. Add names and
 //! sizes in MB, such as `-- store etcd 30`, to select the rounds. `--turnover` adds a step that overwrites all rows
-//! until the length of the log calls for a snapshot.
+//! four times, as fast as possible.
 //!
 //! etcd is the server in the `PATH`, and is left out if it is missing. All processes run in namespaces of their own
 //! (`unshare`), so they reach only each other, and none outlives the run.
@@ -20,6 +20,8 @@ mod rows;
 mod sampling;
 mod systems;
 mod table;
+#[path = "../common/usage.rs"]
+mod usage;
 mod writes;
 
 use std::{env, path::Path};

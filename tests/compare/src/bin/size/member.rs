@@ -32,10 +32,15 @@ pub(crate) const ROLE: &str = "--member";
 const NAME: &str = "rows";
 /// The id that makes a command panic.
 const POISON: Id = Id(u64::MAX);
+/// The id of the row that [`Order::Pad`] overwrites. The digest leaves it out.
+const PADDING: Id = Id(u64::MAX - 1);
+const PADDING_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Order {
     Write(Batch),
+    /// Overwrites one large row, which lengthens the log but not the state.
+    Pad,
     /// Waits until the member has applied all acknowledged writes.
     CatchUp,
     /// Answers with a `bool`.
@@ -144,6 +149,14 @@ impl Member {
                 map.extend(batch.rows().map(|(id, text)| (Id(id), text)))
                     .await?;
             }
+            (Order::Pad, Handle::Group(group)) => {
+                group
+                    .put(vec![(PADDING.0, "x".repeat(PADDING_BYTES))])
+                    .await?;
+            }
+            (Order::Pad, Handle::Store(map)) => {
+                map.extend([(PADDING, "x".repeat(PADDING_BYTES))]).await?;
+            }
             (Order::CatchUp, Handle::Group(group)) => group.read(|_| ()).await?,
             (Order::CatchUp, Handle::Store(map)) => map.refresh().await?,
             (Order::Leads, Handle::Group(group)) => return Ok(json!(group.is_leader())),
@@ -174,7 +187,7 @@ impl Member {
         match &self.handle {
             Handle::Group(group) => {
                 let add_all = |rows: &Rows| {
-                    for (id, text) in &rows.texts {
+                    for (id, text) in rows.texts.range(..PADDING.0) {
                         digest.add(*id, text.as_bytes());
                     }
                 };
@@ -182,7 +195,7 @@ impl Member {
             }
             Handle::Store(map) => {
                 map.refresh().await?;
-                for (id, text) in map.view().iter() {
+                for (id, text) in map.view().iter().filter(|(id, _)| **id != PADDING) {
                     digest.add(id.0, text.as_bytes());
                 }
             }

@@ -21,6 +21,7 @@ use crate::{
     rows::Digest,
     systems::{FOUNDERS, System, WRITER, data_dir, etcd::Etcd, mosaik::Mosaik, retry},
     table::{Reference, Table},
+    usage,
     writes::{Paced, Writer},
 };
 
@@ -28,6 +29,8 @@ use crate::{
 const DEADLINE: Duration = Duration::from_secs(1800);
 /// The time that the writes continue after a step, so that its late effects count.
 const AFTERMATH: Duration = Duration::from_secs(2);
+/// The same time after a routine snapshot. It is longer, because mosaik then purges the log in many small steps.
+const PURGE_TIME: Duration = Duration::from_secs(10);
 /// The time between two samples of the disk.
 const DISK_INTERVAL: Duration = Duration::from_millis(100);
 /// The turnover writes each row four times. A snapshot is due when the log has three times the size of the last one.
@@ -102,8 +105,9 @@ impl<'a, S: System> Round<'a, S> {
     async fn common_steps(&mut self) -> anyhow::Result<()> {
         self.fill("load", 0..1).await?;
         self.restart("restart with a log").await?;
-        self.snapshot().await?;
+        self.compact().await?;
         self.restart("restart").await?;
+        self.snapshot().await?;
         self.join().await
     }
 
@@ -126,14 +130,33 @@ impl<'a, S: System> Round<'a, S> {
     }
 
     async fn snapshot(&mut self) -> anyhow::Result<()> {
-        const STEP: &str = "snapshot";
+        const STEP: &str = "routine snapshot";
         self.reset_peaks()?;
         let taken = self.writer.beside(async {
-            self.system.snapshot().await?;
-            sleep(AFTERMATH).await;
-            Ok(())
+            let began = self.system.snapshot().await?;
+            sleep(PURGE_TIME).await;
+            Ok(began)
         });
-        let (((), paced), disk) = with_peak_disk(self.dir, taken).await?;
+        let ((began, mut paced), disk) = with_peak_disk(self.dir, taken).await?;
+        paced.forget_before(began);
+        self.sheet.memory(STEP, &self.members)?;
+        self.sheet.writes(STEP, &paced);
+        self.sheet.disk(STEP, "peak disk, MB", disk);
+        Ok(())
+    }
+
+    async fn compact(&mut self) -> anyhow::Result<()> {
+        const STEP: &str = "compact";
+        self.reset_peaks()?;
+        let began = Instant::now();
+        let compacted = self.writer.beside(async {
+            self.system.compact().await?;
+            let seconds = began.elapsed().as_secs_f64();
+            sleep(AFTERMATH).await;
+            Ok(seconds)
+        });
+        let ((seconds, paced), disk) = with_peak_disk(self.dir, compacted).await?;
+        self.sheet.add(STEP, "time, s", seconds, Reference::Etcd);
         self.sheet.memory(STEP, &self.members)?;
         self.sheet.writes(STEP, &paced);
         self.sheet.disk(STEP, "peak disk, MB", disk);
@@ -171,7 +194,7 @@ impl<'a, S: System> Round<'a, S> {
         let started = self.writer.beside(async {
             retry(async || self.system.catch_up(member).await).await?;
             let seconds = began.elapsed().as_secs_f64();
-            let processor = machine::processor_time(&self.members[member])?;
+            let processor = usage::processor_time(machine::id(&self.members[member])?)?;
             sleep(AFTERMATH).await;
             Ok((seconds, processor))
         });
@@ -239,7 +262,7 @@ impl Round<'_, Mosaik> {
 
     async fn empty(&mut self) -> anyhow::Result<()> {
         retry(async || self.system.order(Order::Clear).await).await?;
-        self.system.order(Order::Compact).await?;
+        self.system.compact().await?;
         let disk = megabytes(largest_disk(self.dir)?);
         self.sheet.add("emptied", "disk, MB", disk, Reference::None);
         self.check(Digest::default()).await
@@ -275,8 +298,8 @@ impl Sheet<'_> {
     }
 
     fn writes(&mut self, step: &str, paced: &Paced) {
-        let longest = paced.longest.as_secs_f64() * 1e3;
-        self.add(step, "longest write, ms", longest, Reference::None);
+        let longest = paced.longest().as_secs_f64() * 1e3;
+        self.add(step, "longest write, ms", longest, Reference::Etcd);
         self.add(step, "writes a second", paced.rate, Reference::None);
     }
 }
@@ -310,7 +333,7 @@ async fn with_peak_disk<T>(
 fn largest_disk(dir: &Path) -> io::Result<u64> {
     let mut largest = 0;
     for member in 0..=FOUNDERS {
-        largest = largest.max(machine::disk_bytes(&data_dir(dir, member))?);
+        largest = largest.max(usage::disk_bytes(&data_dir(dir, member))?);
     }
     Ok(largest)
 }

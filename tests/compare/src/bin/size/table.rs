@@ -1,6 +1,6 @@
 //! Collects the figures, and prints one column for each round.
 
-use crate::plan::Setup;
+use crate::plan::{Setup, Subject};
 
 #[derive(Default)]
 pub(crate) struct Table {
@@ -22,6 +22,8 @@ pub(crate) enum Reference {
     Fixed(f64),
     /// The same line of the same system at a tenth of the size, if that round has run.
     Tenth,
+    /// The same line of etcd at the same size, if that round has run.
+    Etcd,
 }
 
 impl Table {
@@ -53,7 +55,8 @@ impl Table {
             }
         }
         println!(
-            "Ratios: memory to the state in memory, disk to the rows, processor time to a tenth of the size."
+            "Ratios: memory to the state in memory, disk to the rows, processor time to a tenth of the size, \
+             the longest write and the time of `compact` to etcd's."
         );
     }
 
@@ -66,7 +69,12 @@ impl Table {
                 let smaller = self.find(Setup { megabytes, ..setup }, line);
                 smaller.map(|smaller| smaller.value)
             }
-            Reference::Tenth | Reference::None => None,
+            Reference::Etcd if setup.subject != Subject::Etcd => {
+                let subject = Subject::Etcd;
+                let etcd = self.find(Setup { subject, ..setup }, line);
+                etcd.map(|etcd| etcd.value)
+            }
+            Reference::Tenth | Reference::Etcd | Reference::None => None,
         };
         let value = figure.value;
         let decimals = if value < 100.0 { 2 } else { 0 };

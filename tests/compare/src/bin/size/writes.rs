@@ -33,10 +33,23 @@ pub(crate) struct Writer<'a, S> {
 
 /// The single writes beside one step.
 pub(crate) struct Paced {
-    /// The longest time from the first attempt of a write to its acknowledgement.
-    pub(crate) longest: Duration,
+    /// The time of each acknowledgement, and how long after the write's first attempt it came.
+    writes: Vec<(Instant, Duration)>,
     /// Acknowledged writes a second.
     pub(crate) rate: f64,
+}
+
+impl Paced {
+    /// Forgets the writes that were acknowledged before `start`.
+    pub(crate) fn forget_before(&mut self, start: Instant) {
+        self.writes
+            .retain(|(acknowledged, _)| *acknowledged >= start);
+    }
+
+    pub(crate) fn longest(&self) -> Duration {
+        let times = self.writes.iter().map(|(_, time)| *time);
+        times.max().unwrap_or_default()
+    }
 }
 
 impl<'a, S: System> Writer<'a, S> {
@@ -78,8 +91,7 @@ impl<'a, S: System> Writer<'a, S> {
         let mut step = pin!(step);
         let mut ticks = interval(PERIOD);
         let mut in_flight = FuturesUnordered::new();
-        let mut longest = Duration::ZERO;
-        let mut count = 0_u32;
+        let mut writes = Vec::new();
         let mut output = None;
         loop {
             tokio::select! {
@@ -90,13 +102,12 @@ impl<'a, S: System> Writer<'a, S> {
                 Some(written) = in_flight.next() => {
                     let (batch, time) = written?;
                     self.ledger.record(&batch);
-                    longest = longest.max(time);
-                    count += 1;
+                    writes.push((Instant::now(), time));
                 }
             }
             if let Some(output) = output.take_if(|_| in_flight.is_empty()) {
-                let rate = f64::from(count) / began.elapsed().as_secs_f64();
-                return Ok((output, Paced { longest, rate }));
+                let rate = writes.len() as f64 / began.elapsed().as_secs_f64();
+                return Ok((output, Paced { writes, rate }));
             }
         }
     }

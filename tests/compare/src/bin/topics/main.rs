@@ -14,10 +14,13 @@ mod endpoint;
 mod isolation;
 mod load;
 mod machine;
+mod many;
 mod plan;
 mod round;
 mod systems;
 mod table;
+#[path = "../common/usage.rs"]
+mod usage;
 
 use std::{env, path::Path};
 
@@ -33,6 +36,9 @@ async fn main() -> anyhow::Result<()> {
     let args: Vec<_> = env::args().skip(1).collect();
     match args.as_slice() {
         [role, dir, name] if role == mosaik::MEMBER => mosaik::serve(Path::new(dir), name).await,
+        [role, dir, name] if many::ROLES.contains(&role.as_str()) => {
+            many::serve(role, Path::new(dir), name).await
+        }
         [role, dir, addr] if role == bare::server::ROLE => {
             bare::server::serve(Path::new(dir), addr.parse()?).await
         }
@@ -47,7 +53,11 @@ async fn compare(plan: Plan) -> anyhow::Result<()> {
     #[expect(deprecated, reason = "all systems use the provider that mosaik uses")]
     drop(tokio_rustls::rustls::crypto::ring::default_provider().install_default());
     let mut table = Table::default();
-    let measured = Box::pin(round::run_all(&plan, &mut table)).await;
+    let measured = Box::pin(async {
+        round::run_all(&plan, &mut table).await?;
+        many::run_all(&plan, &mut table).await
+    })
+    .await;
     table.print(&plan.systems);
     println!("All systems but `jetstream` sync before they acknowledge.");
     measured

@@ -15,8 +15,10 @@ const SYSTEMS: [&str; 6] = [
     "jetstream-sync",
     "rabbitmq",
 ];
-/// `appends` includes the written bytes. Each round measures that row, because it fills the topic.
-const ROWS: [&str; 6] = ["appends", "send", "replay", "jobs", "neighbour", "sizes"];
+/// The rows of a round. `appends` includes the written bytes. Each round measures that row, because it fills the topic.
+const ROUND_ROWS: [&str; 5] = ["appends", "send", "replay", "jobs", "neighbour"];
+/// The rows that only mosaik has. Each is measured once, with servers of its own.
+const SINGLE_ROWS: [&str; 3] = ["sizes", "idle", "small"];
 const QUICK: &str = "--quick";
 
 pub(crate) struct Plan {
@@ -32,7 +34,7 @@ pub(crate) struct Plan {
 impl Plan {
     pub(crate) fn parse(args: &[String]) -> anyhow::Result<Self> {
         let has = |name: &str| args.iter().any(|it| it == name);
-        let known = [&[QUICK][..], &SYSTEMS, &ROWS].concat();
+        let known = [&[QUICK][..], &SYSTEMS, &ROUND_ROWS, &SINGLE_ROWS].concat();
         ensure!(
             args.iter().all(|it| known.contains(&it.as_str())),
             "the arguments are any of {known:?}"
@@ -54,10 +56,13 @@ impl Plan {
         } else {
             (3, 3, [500, 5000])
         };
+        let mut rows = select(&[&ROUND_ROWS[..], &SINGLE_ROWS].concat());
+        rows.retain(|row| ROUND_ROWS.contains(row) || systems.contains(&"mosaik"));
+        let has_rounds = rows.iter().any(|row| ROUND_ROWS.contains(row));
         Ok(Self {
             systems,
-            rows: select(&ROWS),
-            rounds,
+            rows,
+            rounds: if has_rounds { rounds } else { 0 },
             time: Duration::from_secs(seconds),
             sizes,
         })

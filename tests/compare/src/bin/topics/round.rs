@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The time limit for one round of one system.
-const DEADLINE: Duration = Duration::from_secs(120);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 /// The pause between two commands of the other group.
 const PAUSE: Duration = Duration::from_millis(1);
 /// The number of datums that a paced producer sends at once.
@@ -32,13 +32,8 @@ const SEND: &str = "one send after another, p50, ms";
 const REPLAY: &str = "replay from disk, thousands a second";
 
 pub(crate) async fn run_all(plan: &Plan, table: &mut Table) -> anyhow::Result<()> {
-    let rounds = if plan.rows == ["sizes"] {
-        0
-    } else {
-        plan.rounds
-    };
     let mut pace = None;
-    for system in plan.systems.repeat(rounds) {
+    for system in plan.systems.repeat(plan.rounds) {
         table.system = system;
         let dir = tempfile::tempdir()?;
         let round = Round {
@@ -55,7 +50,7 @@ pub(crate) async fn run_all(plan: &Plan, table: &mut Table) -> anyhow::Result<()
         // The next system must not wait for this one's writes.
         rustix::fs::sync();
     }
-    if plan.has("sizes") && plan.systems.contains(&"mosaik") {
+    if plan.has("sizes") {
         table.system = "mosaik";
         let dir = tempfile::tempdir()?;
         Box::pin(

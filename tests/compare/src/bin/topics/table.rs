@@ -1,4 +1,6 @@
-//! Collects the figures, and prints their medians.
+//! Collects the figures, and prints their medians and ratios.
+
+use std::fmt::Display;
 
 #[derive(Default)]
 pub(crate) struct Table {
@@ -13,35 +15,73 @@ impl Table {
         self.figures.push((line.into(), self.system, figure));
     }
 
+    /// Prints the figures, and then mosaik's ratio to each other system.
     pub(crate) fn print(&self, systems: &[&str]) {
-        let print = |name: &str, cell: &dyn Fn(&str) -> String| {
-            let cells: Vec<_> = systems
+        self.print_cells("median (range)", systems, |line, system| {
+            let figures = self.sorted(line, system);
+            let median = self.median(line, system)?;
+            let least = figures.first()?;
+            let most = figures.last()?;
+            Some(format!("{median:.2} ({least:.2}–{most:.2})"))
+        });
+        let mut others = systems.to_vec();
+        others.retain(|system| *system != "mosaik");
+        self.print_cells(
+            "mosaik's median, divided by that of",
+            &others,
+            |line, system| {
+                let ratio = self.median(line, "mosaik")? / self.median(line, system)?;
+                Some(format!("{ratio:.2}"))
+            },
+        );
+    }
+
+    /// Prints a Markdown table of the lines that have a cell, or nothing if no line has one.
+    fn print_cells(
+        &self,
+        title: &str,
+        systems: &[&str],
+        cell: impl Fn(&str, &str) -> Option<String>,
+    ) {
+        let mut rows: Vec<(&str, Vec<String>)> = Vec::new();
+        for (line, ..) in &self.figures {
+            let cells = systems
                 .iter()
-                .map(|it| format!("{:>24}", cell(it)))
-                .collect();
-            println!("| {name:<52} | {} |", cells.join(" | "));
-        };
-        print("median (range)", &|system| system.into());
-        print("---", &|_| "---:".into());
-        for (index, (line, ..)) in self.figures.iter().enumerate() {
-            if self.figures[..index].iter().all(|it| it.0 != *line) {
-                print(line, &|system| self.cell(line, system));
+                .map(|system| cell(line, system).unwrap_or_default());
+            let cells: Vec<_> = cells.collect();
+            let is_new = rows.iter().all(|(name, _)| *name != line.as_str());
+            if is_new && cells.iter().any(|cell| !cell.is_empty()) {
+                rows.push((line, cells));
             }
+        }
+        if rows.is_empty() {
+            return;
+        }
+        println!();
+        print_row(title, systems);
+        print_row("---", &vec!["---:"; systems.len()]);
+        for (name, cells) in rows {
+            print_row(name, &cells);
         }
     }
 
-    fn cell(&self, line: &str, system: &str) -> String {
+    fn median(&self, line: &str, system: &str) -> Option<f64> {
+        let figures = self.sorted(line, system);
+        figures.get(figures.len() / 2).copied()
+    }
+
+    fn sorted(&self, line: &str, system: &str) -> Vec<f64> {
         let own = self
             .figures
             .iter()
-            .filter(|it| it.0 == line && it.1 == system);
-        let mut all: Vec<_> = own.map(|it| it.2).collect();
-        all.sort_by(f64::total_cmp);
-        match (all.first(), all.last()) {
-            (Some(least), Some(most)) => {
-                format!("{:.2} ({least:.2}–{most:.2})", all[all.len() / 2])
-            }
-            _ => String::new(),
-        }
+            .filter(|(name, measured, _)| name == line && *measured == system);
+        let mut figures: Vec<_> = own.map(|(.., figure)| *figure).collect();
+        figures.sort_by(f64::total_cmp);
+        figures
     }
+}
+
+fn print_row(name: &str, cells: &[impl Display]) {
+    let cells: Vec<_> = cells.iter().map(|cell| format!("{cell:>24}")).collect();
+    println!("| {name:<52} | {} |", cells.join(" | "));
 }

@@ -1,9 +1,15 @@
 //! etcd: server processes, with this process as their client.
 
-use std::{env, fs::File, path::PathBuf, process, time::Duration};
+use std::{
+    env,
+    fs::File,
+    path::PathBuf,
+    process,
+    time::{Duration, Instant},
+};
 
 use anyhow::Context as _;
-use etcd_client::{Client, GetOptions, KvClient, MemberAddOptions, Txn, TxnOp};
+use etcd_client::{Client, CompactionOptions, GetOptions, KvClient, MemberAddOptions, Txn, TxnOp};
 use tokio::{
     process::{Child, Command},
     time::sleep,
@@ -115,11 +121,25 @@ impl System for Etcd {
     }
 
     /// No call makes a member take a snapshot, so this waits for enough entries.
-    async fn snapshot(&self) -> anyhow::Result<()> {
+    async fn snapshot(&self) -> anyhow::Result<Instant> {
+        let began = Instant::now();
         let mut client = connect(WRITER).await?;
         let goal = client.status().await?.raft_applied_index() + SNAPSHOT_COUNT;
         while client.status().await?.raft_applied_index() <= goal {
             sleep(POLL_INTERVAL).await;
+        }
+        Ok(began)
+    }
+
+    /// A member serves nothing while it defragments, so the members take turns.
+    async fn compact(&self) -> anyhow::Result<()> {
+        let mut client = connect(WRITER).await?;
+        let status = client.status().await?;
+        let revision = status.header().context("no header")?.revision();
+        let physical = CompactionOptions::new().with_physical();
+        client.compact(revision, Some(physical)).await?;
+        for member in 0..FOUNDERS {
+            connect(member).await?.defragment().await?;
         }
         Ok(())
     }

@@ -36,8 +36,13 @@ pub(crate) trait System {
 
     async fn write(&self, batch: Batch) -> anyhow::Result<()>;
 
-    /// Returns after each member has taken a snapshot. Needs concurrent writes.
-    async fn snapshot(&self) -> anyhow::Result<()>;
+    /// Waits until each member has taken a routine snapshot, which the length of its log calls for. Needs concurrent writes.
+    ///
+    /// Returns the time from which the snapshots may have delayed those writes.
+    async fn snapshot(&self) -> anyhow::Result<Instant>;
+
+    /// Makes all members drop their history and give its disk space back, as an operator would.
+    async fn compact(&self) -> anyhow::Result<()>;
 
     /// Reads all rows of a member's replica. No id reaches `rows`.
     async fn digest(&self, member: usize, rows: u64) -> anyhow::Result<Digest>;

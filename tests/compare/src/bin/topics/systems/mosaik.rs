@@ -21,25 +21,25 @@ use crate::load::{Cluster, Datums, PREFETCH, Shared, check};
 pub(crate) const MEMBER: &str = "--member";
 
 #[mosaik::stream(name = "datums", retain = "7d", join = tag("storage"), founders = 3)]
-struct Datum {
-    bytes: Bytes,
+pub(crate) struct Datum {
+    pub(crate) bytes: Bytes,
 }
 
 #[mosaik::group(name = "counter", founders = 3, durable = required)]
 #[derive(Default)]
-struct Counter {
+pub(crate) struct Counter {
     count: u64,
 }
 
 #[mosaik::group]
 impl Counter {
     #[command]
-    fn increment(&mut self) {
+    pub(crate) fn increment(&mut self) {
         self.count += 1;
     }
 }
 
-async fn node(dir: &Path, name: &str) -> anyhow::Result<Network> {
+pub(crate) async fn node(dir: &Path, name: &str) -> anyhow::Result<Network> {
     let builder = Network::builder(dir.to_string_lossy().as_ref())
         .offline()
         .bind(([127, 0, 0, 1], 0).into())
@@ -70,7 +70,7 @@ pub(crate) struct Mosaik {
 
 impl Mosaik {
     pub(crate) async fn start(dir: &Path) -> anyhow::Result<Self> {
-        let members = tokio::try_join!(member(dir, 0), member(dir, 1), member(dir, 2))?.into();
+        let members = members(MEMBER, dir).await?;
         let network = node(dir, "client").await?;
         let (producer, counter) = (Datum::producer(&network), Counter::connect(&network));
         tokio::join!(producer.when().online(), counter.when().online());
@@ -123,7 +123,7 @@ impl Mosaik {
 
     pub(crate) async fn restart(&mut self, index: usize) -> anyhow::Result<()> {
         self.members[index].kill().await?;
-        self.members[index] = member(&self.dir, index).await?;
+        self.members[index] = member(MEMBER, &self.dir, index).await?;
         Ok(())
     }
 
@@ -164,10 +164,16 @@ impl Shared for Mosaik {
     }
 }
 
+/// Starts three processes with `role` as their first argument, and returns when all are online.
+pub(crate) async fn members(role: &str, dir: &Path) -> anyhow::Result<[Child; 3]> {
+    let start = |index| member(role, dir, index);
+    Ok(tokio::try_join!(start(0), start(1), start(2))?.into())
+}
+
 /// Returns when the member is online.
-async fn member(dir: &Path, index: usize) -> anyhow::Result<Child> {
+async fn member(role: &str, dir: &Path, index: usize) -> anyhow::Result<Child> {
     let mut child = Command::new(std::env::current_exe()?)
-        .arg(MEMBER)
+        .arg(role)
         .arg(dir)
         .arg(index.to_string())
         .stdout(Stdio::piped())
