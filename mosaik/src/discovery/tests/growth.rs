@@ -2,6 +2,7 @@
 //!
 //! Each node runs the gossip protocol, in virtual time. Nodes announce signed entries at the rate of their refreshes. The
 //! catalogs of all nodes would not fit into memory, so exchanges are measured between two catalogs of the full size.
+//! Headers, keep-alives and failure detection are not counted.
 
 mod overlay;
 mod plot;

@@ -45,7 +45,7 @@ const TAIL: usize = 4 + MAGIC.len();
 const MAX_HEADER: usize = MAX_MEMBERSHIP + 1024;
 /// A draft is synced after this number of chunks.
 ///
-/// Gain in `tests/compare`, row "snapshot: longest write" of a store with 30 MB: 34 ms with these syncs, 219 ms with a sync each 4 MiB.
+/// Gain in `tests/compare`, row "compact: longest write" of a store with 30 MB: 34 ms with these syncs, 219 ms with a sync each 4 MiB.
 const CHUNKS_PER_SYNC: u64 = (fs::BYTES_PER_SYNC / CHUNK) as u64;
 /// The format of [`Pointer`].
 const POINTER_FORMAT: u8 = 1;

@@ -1,4 +1,7 @@
 //! Transactions that transfer between two keys. The reference is the rate of single-key inserts.
+//!
+//! Concurrent inserts share a commit, but a conflicting transaction needs the result of the one before it. So
+//! the limit of the row with conflicts is the rate of one insert after another.
 
 use std::{
     sync::{

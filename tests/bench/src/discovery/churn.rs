@@ -1,4 +1,7 @@
 //! The memory of a node while a thousand short-lived peers, each with a new key, connect to it and leave.
+//!
+//! Some growth is expected: the catalog keeps a tombstone of each peer for 5 minutes, and iroh keeps a mapped
+//! address for each peer id until the node ends.
 
 use std::time::Duration;
 

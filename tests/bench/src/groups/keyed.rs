@@ -1,4 +1,6 @@
 //! The keys of a keyed group, against plain durable groups. All calls come from a node that hosts nothing.
+//!
+//! All nodes share the machine's cores. If the cores are full after a kill, the timeouts grow and delay the elections.
 
 use std::time::{Duration, Instant};
 

@@ -133,7 +133,7 @@ impl Bank {
     }
 }
 
-/// Prints the duration of the holds, for `tests/bench/README.md`. A simulation checks the content of such a backup.
+/// Prints the duration of the holds. A simulation checks the content of such a backup.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a measurement"]
 async fn backup_of_twenty_groups_measurement() {

@@ -153,6 +153,7 @@ impl Round<'_> {
         let written = machine::written(cluster.servers())? - before;
         self.table
             .add("appends, many in flight, thousands a second", rate / 1e3);
+        // mosaik writes small batches once more, because they also pass through its write-ahead log.
         self.table.add(
             "disk bytes of a member for each byte",
             written / count / DATUM_BYTES as f64,
