@@ -51,7 +51,7 @@ impl Table {
             let cells: Vec<_> = cells.collect();
             let is_new = rows.iter().all(|(name, _)| *name != line.as_str());
             if is_new && cells.iter().any(|cell| !cell.is_empty()) {
-                rows.push((line, cells));
+                rows.push((line.as_str(), cells));
             }
         }
         if rows.is_empty() {

@@ -1,7 +1,6 @@
 //! mosaik: each member is a process of this program.
 
 use std::{
-    collections::BTreeSet,
     env, fs, io,
     path::PathBuf,
     time::{Duration, Instant},
@@ -22,6 +21,9 @@ use crate::{
 /// A member clones its state before it creates the snapshot's file. A write that the clone has delayed ends within this
 /// time before the file is seen.
 const CLONE_MARGIN: Duration = Duration::from_millis(500);
+/// The suffixes of a snapshot's file while it is written, and afterwards.
+const DRAFT: &str = ".snapshot.new";
+const COMPLETE: &str = ".snapshot";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Mosaik {
@@ -35,33 +37,31 @@ impl Mosaik {
         ask(&self.dir, WRITER, order).await
     }
 
-    /// Lists the snapshot files of each founder, including those that are still being written.
-    fn snapshot_files(&self) -> io::Result<Vec<BTreeSet<PathBuf>>> {
-        let files_of = |member| {
-            let mut files = BTreeSet::new();
-            for entry in fs::read_dir(data_dir(&self.dir, member).join("groups/snapshots"))? {
-                let path = entry?.path();
-                let name = path.to_string_lossy();
-                if name.ends_with(".snapshot") || name.ends_with(".snapshot.new") {
-                    files.insert(path);
-                }
+    /// Lists a member's files whose names end with `suffix`, in its folder of snapshots.
+    fn snapshot_files(&self, member: usize, suffix: &str) -> io::Result<Vec<PathBuf>> {
+        let mut files = Vec::new();
+        for entry in fs::read_dir(data_dir(&self.dir, member).join("groups/snapshots"))? {
+            let path = entry?.path();
+            if path.to_string_lossy().ends_with(suffix) {
+                files.push(path);
             }
-            Ok(files)
-        };
-        (0..FOUNDERS).map(files_of).collect()
+        }
+        Ok(files)
     }
 
-    /// Counts the founders whose snapshot files meet a condition, which gets their present files and their `old` ones.
-    fn count_founders(
-        &self,
-        old: &[BTreeSet<PathBuf>],
-        condition: impl Fn(&BTreeSet<PathBuf>, &BTreeSet<PathBuf>) -> bool,
-    ) -> io::Result<usize> {
-        let present = self.snapshot_files()?;
-        let founders = present.iter().zip(old);
-        Ok(founders
-            .filter(|(present, old)| condition(present, old))
-            .count())
+    /// Counts the founders that have a file with one of these suffixes, apart from the `old` files.
+    fn count_with_new_file(&self, suffixes: &[&str], old: &[PathBuf]) -> io::Result<usize> {
+        let mut count = 0;
+        for member in 0..FOUNDERS {
+            let mut files = Vec::new();
+            for suffix in suffixes {
+                files.extend(self.snapshot_files(member, suffix)?);
+            }
+            if files.iter().any(|file| !old.contains(file)) {
+                count += 1;
+            }
+        }
+        Ok(count)
     }
 }
 
@@ -97,18 +97,20 @@ impl System for Mosaik {
 
     /// The single writes would need hours to make a snapshot of a large state due, so large writes fill the log, one at a time.
     async fn snapshot(&self) -> anyhow::Result<Instant> {
-        let old = self.snapshot_files()?;
+        let mut old = Vec::new();
+        for member in 0..FOUNDERS {
+            old.extend(self.snapshot_files(member, COMPLETE)?);
+        }
         let mut last_without_snapshot = Instant::now();
         loop {
-            match self.count_founders(&old, |present, old| !present.is_subset(old))? {
+            match self.count_with_new_file(&[DRAFT, COMPLETE], &old)? {
                 0 => last_without_snapshot = Instant::now(),
                 FOUNDERS => break,
                 _ => {}
             }
             retry(async || self.order(Order::Pad).await).await?;
         }
-        // A member deletes its old snapshot once the new one is complete.
-        while self.count_founders(&old, BTreeSet::is_disjoint)? < FOUNDERS {
+        while self.count_with_new_file(&[COMPLETE], &old)? < FOUNDERS {
             sleep(POLL_INTERVAL).await;
         }
         Ok(last_without_snapshot - CLONE_MARGIN)
