@@ -13,6 +13,7 @@ use crate::{
             store::SnapshotStore,
         },
     },
+    id::MemberId,
     rt,
     transport::{CloseCode, Connection, Halves, Link, LinkError, within},
     wire::MAX_FRAME,
@@ -29,10 +30,21 @@ const STALL: Duration = Duration::from_secs(10);
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Sends a snapshot that covers the entry at `least`, and writes a new snapshot first if needed.
-pub(super) async fn serve(replica: &Replica, least: u64, halves: Halves) -> Result<(), LinkError> {
+pub(super) async fn serve(
+    replica: &Replica,
+    to: MemberId,
+    least: u64,
+    halves: Halves,
+) -> Result<(), LinkError> {
     let snapshot = rt::timeout(WRITING, covering(replica, least)).await;
     let snapshot = snapshot.or(Err(LinkError::TIMED_OUT))?;
     let snapshot = snapshot.ok_or(LinkError::Stream(CloseCode::NotFound))?;
+    // The receiver drops the unsettled records that the snapshot covers, so it must learn which of them are settled.
+    match replica.panics().inform(to).await {
+        // A member whose snapshot is damaged runs no replica that could take the records.
+        Ok(()) | Err(LinkError::Stream(CloseCode::NotFound)) => {}
+        Err(error) => return Err(error),
+    }
     let mut link = Link::<SnapshotHeader, ()>::resume(halves, MAX_FRAME);
     link.tx.send(snapshot.header()).await?;
     let mut link = link.cast::<Bytes, ()>(MAX_FRAME);

@@ -57,7 +57,7 @@ fn record(is_settled: bool) -> Panic {
 /// A replica that has started with `replay_end` entries, and has applied `count` entries without a panic.
 fn replica(replay_end: u64, count: u64) -> Panics {
     let mut panics = Panics::default();
-    panics.ask_members(replay_end);
+    panics.ask_members(OLD, replay_end);
     for index in 0..count {
         panics.applied(index, index);
     }
@@ -92,6 +92,7 @@ fn answers_of_three_voters_give_verdict() {
         (&[Panicked, Panicked], true, Some(Verdict::Store)),
         (&[Panicked, Panicked, Past], true, Some(Verdict::Store)),
         (&[Panicked, Panicked, Succeeded], true, overruled.clone()),
+        (&[Panicked, Stored, Succeeded], true, None),
         (&[Panicked, Behind, Past], true, overruled.clone()),
         (
             &[Panicked, Succeeded, Settled],
@@ -104,15 +105,14 @@ fn answers_of_three_voters_give_verdict() {
         (&[Stored, Stored], true, Some(Verdict::Settle)),
         (&[Stored, Stored, Succeeded], true, overruled),
     ] {
-        let round = Round {
-            me: member(0),
-            membership: &membership,
-            is_disputed: false,
-            replies: (0..)
+        let round = Round::new(
+            member(0),
+            &membership,
+            (0..)
                 .map(member)
                 .zip(answers.iter().map(|answer| reply(*answer, OLD)))
                 .collect(),
-        };
+        );
         assert_eq!(round.verdict(is_complete), expected, "{answers:?}");
     }
 }
@@ -143,12 +143,11 @@ fn verdict_needs_the_digests_of_an_unaware_member() {
         (vec![plain(), reader()], None),
         (vec![plain(), plain()], Some(Verdict::Store)),
     ] {
-        let round = Round {
-            me: member(0),
-            membership: &membership,
-            is_disputed: false,
-            replies: (0..).map(member).zip(replies).collect(),
-        };
+        let round = Round::new(
+            member(0),
+            &membership,
+            (0..).map(member).zip(replies).collect(),
+        );
         assert_eq!(round.verdict(true), expected, "{round:?}");
     }
 }
@@ -175,20 +174,37 @@ fn verdict_needs_the_result_of_each_other_build() {
         (9, None, None),
         (9, Some(reply(Past, OLD)), overruled),
         (9, Some(reply(Panicked, OLD)), None),
-        (9, Some(reply(Panicked, NEW)), stored.clone()),
-        (9, Some(reply(Stored, OLD)), stored),
+        (9, Some(reply(Panicked, NEW)), stored),
+        (9, Some(reply(Stored, NEW)), None),
     ] {
         let witness = Reply {
             others: vec![run(other, 0)],
             ..reply(Panicked, OLD)
         };
         let replies = [reply(Panicked, OLD), witness].into_iter().chain(third);
-        let round = Round {
-            me: member(0),
-            membership: &membership,
-            is_disputed: false,
-            replies: (0..).map(member).zip(replies).collect(),
-        };
+        let round = Round::new(
+            member(0),
+            &membership,
+            (0..).map(member).zip(replies).collect(),
+        );
+        assert_eq!(round.verdict(true), expected, "{round:?}");
+    }
+}
+
+#[test]
+fn two_absent_members_delay_a_verdict_without_the_leader() {
+    let membership = three_voters();
+    // Member 9 is a learner, or has been removed since the entry.
+    for (further, only_leader, expected) in [
+        (None, None, Some(Verdict::Store)),
+        (Some(9), Some(1), Some(Verdict::Store)),
+        (Some(9), Some(2), None),
+        (Some(9), None, None),
+    ] {
+        let replies = [0, 1].map(|number| (member(number), reply(Panicked, OLD)));
+        let mut round = Round::new(member(0), &membership, replies.into());
+        round.members.extend(further.map(member));
+        round.only_leader = only_leader.map(member);
         assert_eq!(round.verdict(true), expected, "{round:?}");
     }
 }
@@ -359,10 +375,12 @@ fn disputed_panic_waits_although_no_run_is_known() {
     ] {
         let replies = [reply(Abstains, NEW), other];
         let round = Round {
-            me: member(0),
-            membership: &membership,
             is_disputed: panics.is_disputed(PLACE.index),
-            replies: (0..).map(member).zip(replies).collect(),
+            ..Round::new(
+                member(0),
+                &membership,
+                (0..).map(member).zip(replies).collect(),
+            )
         };
         assert_eq!(round.verdict(true), expected, "{round:?}");
     }
