@@ -17,6 +17,7 @@ use super::{
     outbox,
     reach::Reach,
     readable::Readable,
+    recording,
     secrets::{OperatorSecret, SharedSecret},
     status, steer, topic, ui, units,
     variables::{Credential, parse_switch},
@@ -150,6 +151,7 @@ Examples:
   mosaik group resume orders --charter 6a28… resume a charter that has ended
   mosaik group export orders orders.export   write its state to a file
   mosaik group import orders orders.export   load that state into a newly founded group
+  mosaik group log orders                    print who has called which command, and when
   mosaik group timers orders --limit 20      list the timers that fire next
   mosaik group upgrade orders                switch to the new types that all members run
 
@@ -281,6 +283,8 @@ pub(super) enum Group {
     /// List the pending timers of a group, in the order in which they fire
     #[command(after_help = GROUP_EXAMPLES)]
     Timers(Timers),
+    #[command(flatten)]
+    Recording(recording::Command),
     #[command(flatten)]
     Steer(steer::GroupCommand),
 }
@@ -844,6 +848,7 @@ impl Command {
             Self::Keyed(command) => command.verbosity(),
             Self::Topic(command) => command.verbosity(),
             Self::Backup(command) => command.verbosity(),
+            Self::Group(Group::Recording(command)) => command.verbosity(),
             Self::Group(Group::Steer(command)) => command.verbosity(),
             Self::Completions(_) => 0,
         }

@@ -52,6 +52,7 @@ mod peers;
 mod publish;
 mod reach;
 mod readable;
+mod recording;
 mod recover;
 mod replace;
 mod run;

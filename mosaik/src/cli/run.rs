@@ -105,6 +105,7 @@ pub(super) async fn dispatch(command: Command, interrupt: Interrupt) -> anyhow::
         Command::Keyed(command) => Box::pin(command.run(&interrupt)).await,
         Command::Topic(command) => Box::pin(command.run(&interrupt)).await,
         Command::Backup(command) => Box::pin(command.run(&interrupt)).await,
+        Command::Group(Group::Recording(command)) => Box::pin(command.run(&interrupt)).await,
         Command::Group(Group::Steer(command)) => Box::pin(command.run(&interrupt)).await,
         Command::Completions(args) => completions::run(&args),
         Command::Group(Group::Show(args)) => Box::pin(groups::show(args, &interrupt)).await,

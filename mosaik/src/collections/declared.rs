@@ -14,7 +14,10 @@ use super::{
 };
 use crate::{
     declare::{self, Declaration, GroupDecl, SchemaSource},
-    groups::{Group, GroupBuilder, GroupError, Groups, Listing, Options, Refusal, Version, number},
+    groups::{
+        Group, GroupBuilder, GroupError, Groups, Listing, Options, Refusal, Version, number,
+        recording::StateType,
+    },
     schema::{Schema, SchemaError},
 };
 
@@ -58,7 +61,9 @@ pub trait ListedStore {
 /// # Errors
 /// Fails if a node would refuse the types or the options.
 pub fn listing_of<D: DeclaredStore>() -> Result<Listing, String> {
-    Listing::of::<Replica<Several<D>>>(D::declaration().name, D::options())
+    let mut listing = Listing::of::<Replica<Several<D>>>(D::declaration().name, D::options())?;
+    listing.state_type = Some(StateType::of::<Replica<Several<D>>>());
+    Ok(listing)
 }
 
 /// The layout of the store that a type declares.

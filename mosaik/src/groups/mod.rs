@@ -201,6 +201,17 @@ pub(crate) mod solo {
     };
 }
 
+/// Recordings of a group's log, for the CLI and for tests.
+pub(crate) mod recording {
+    pub use super::machine::recording::{Compared, Gap, ReplayError, ReplayReport, Unchecked};
+    pub(crate) use super::machine::{StateType, recording::Rerun};
+    #[cfg(feature = "cli")]
+    pub(crate) use super::{
+        admin::LogStream,
+        machine::recording::{Assembler, Call, Calls, Frame, Part, Position, Reader, Writer},
+    };
+}
+
 /// The supervision of tasks, which locks share with leads.
 pub(crate) mod turns {
     pub(crate) use super::api::{

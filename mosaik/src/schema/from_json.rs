@@ -706,7 +706,7 @@ fn check_len(len: usize, path: &str, json: &str) -> Written {
     }
 }
 
-fn items<'a>(path: &str, json: &'a str) -> Result<Vec<&'a str>, String> {
+pub(super) fn items<'a>(path: &str, json: &'a str) -> Result<Vec<&'a str>, String> {
     let items = json.strip_prefix('[').map(split);
     items.ok_or_else(|| misfit("an array", path, json))
 }

@@ -44,7 +44,7 @@ pub(super) fn to_json(
     outline: Option<&Outline>,
     bytes: &[u8],
 ) -> Result<JsonText, SchemaError> {
-    decode(table, style, outline, bytes, MAX_JSON, false)
+    whole(decode(table, style, outline, bytes, MAX_JSON, false)?)
 }
 
 /// Like `to_json`, with a budget that grows with the datum. A float that JSON lacks becomes `"NaN"`, `"inf"` or `"-inf"`.
@@ -55,6 +55,16 @@ pub(super) fn to_large_json(
     outline: Option<&Outline>,
     bytes: &[u8],
 ) -> Result<JsonText, SchemaError> {
+    whole(first_to_json(table, style, outline, bytes)?)
+}
+
+/// Like `to_large_json`, for the first of several values. Also returns the number of bytes after that value.
+pub(super) fn first_to_json(
+    table: &Table,
+    style: Option<&Style>,
+    outline: Option<&Outline>,
+    bytes: &[u8],
+) -> Result<(JsonText, usize), SchemaError> {
     let limit = MAX_JSON.saturating_add(bytes.len().saturating_mul(JSON_PER_BYTE));
     let most = match style.map(|style| style.dialect) {
         Some(Dialect::Portable) => MAX_PORTABLE_JSON,
@@ -70,7 +80,7 @@ fn decode(
     bytes: &[u8],
     limit: usize,
     is_readable: bool,
-) -> Result<JsonText, SchemaError> {
+) -> Result<(JsonText, usize), SchemaError> {
     let style = style.filter(|style| style.dialect != Dialect::Plain);
     let mut reader = Reader {
         table,
@@ -86,8 +96,12 @@ fn decode(
     };
     let guide = style.map(Style::guide).unwrap_or_default();
     reader.guided(guide, Table::ROOT, 0)?;
-    match reader.rest.len() {
-        0 => Ok(JsonText(reader.take_from(0))),
+    Ok((JsonText(reader.take_from(0)), reader.rest.len()))
+}
+
+fn whole((json, extra): (JsonText, usize)) -> Result<JsonText, SchemaError> {
+    match extra {
+        0 => Ok(json),
         extra => Err(SchemaError::Datum(format!("{extra} bytes follow it"))),
     }
 }

@@ -4,7 +4,10 @@ use std::fmt;
 
 use serde_json::Value;
 
-use super::{from_json::entries, leaf};
+use super::{
+    from_json::{entries, items},
+    leaf,
+};
 
 /// One valid JSON value, as text on one line.
 ///
@@ -47,6 +50,12 @@ impl JsonText {
         let members = entries("", &self.0).ok()?;
         let (_, value) = members.into_iter().find(|(key, _)| key == name)?;
         Some(Self(value.into()))
+    }
+
+    /// Returns the items, if the value is an array.
+    pub(crate) fn items(&self) -> Option<Vec<Self>> {
+        let items = items("", &self.0).ok()?;
+        Some(items.into_iter().map(|item| Self(item.into())).collect())
     }
 
     /// Parses the text.

@@ -400,6 +400,19 @@ impl Schema {
         }
     }
 
+    /// Like [`Self::to_large_json`], for the first of several values. Also returns the remaining bytes.
+    pub(crate) fn first_to_json<'a>(
+        &self,
+        bytes: &'a [u8],
+    ) -> Result<(JsonText, &'a [u8]), SchemaError> {
+        let Kind::Traced(table) = &self.kind else {
+            return Err(SchemaError::Opaque);
+        };
+        let (json, extra) =
+            json::first_to_json(table, self.style.as_deref(), self.outline(), bytes)?;
+        Ok((json, &bytes[bytes.len() - extra..]))
+    }
+
     /// Like [`Self::to_json_text`], with a size limit that grows with the datum.
     pub(crate) fn to_large_json(&self, bytes: &[u8]) -> Result<JsonText, SchemaError> {
         let style = self.style.as_deref();

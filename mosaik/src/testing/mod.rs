@@ -35,14 +35,20 @@
 //! # }
 //! ```
 //!
+//! A [`Replay`] runs the calls that a real group has logged, so that you can rehearse a release on them.
+//!
 //! For elections, faults, services and leader tasks, use the simulator in `mosaik::sim`.
 
 mod error;
 mod lab;
 mod now;
 mod outboxes;
+mod replay;
 mod schemas;
 
 pub use error::LabError;
 pub use lab::{Lab, LabStore};
 pub use now::Now;
+pub use replay::Replay;
+
+pub use crate::groups::recording::{Compared, Gap, ReplayError, ReplayReport, Unchecked};

@@ -55,6 +55,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Why the state of a topic is neither exported nor imported alone.
 pub(super) const KEEPS_FILES: &str = "a durable topic keeps its datums in files beside its state; use `mosaik backup DIR` and \
     `mosaik restore DIR` of a version that knows durable topics; without a quorum, the backup needs `--allow-stale`";
+/// Why the log of a topic is not recorded.
+pub(super) const NO_RECORDING: &str =
+    "a durable topic has no recording, because `mosaik sub` can read its messages again";
 
 /// Why a member has no state to export.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -240,7 +243,7 @@ impl Groups {
     }
 
     /// Chooses the member to export from. Prefers online members, then the highest applied index.
-    async fn exporter(&self, name: &str) -> Result<PeerId, ExportError> {
+    pub(super) async fn exporter(&self, name: &str) -> Result<PeerId, ExportError> {
         let none = || ExportError::NoMember { name: name.into() };
         let deadline = rt::now() + AGREEMENT_TIMEOUT;
         let report = loop {
@@ -536,7 +539,7 @@ async fn send_chunks(
 
 /// Waits until the replica has applied all commands that are acknowledged by now. Returns `false` if no
 /// leader with a quorum confirms that in time.
-async fn catch_up(local_member: &LocalMember, replica: &Replica) -> bool {
+pub(super) async fn catch_up(local_member: &LocalMember, replica: &Replica) -> bool {
     let shared = local_member.shared();
     let route = shared.routes().borrow().clone();
     let is_online = shared.status().borrow().online;

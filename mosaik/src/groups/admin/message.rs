@@ -16,6 +16,7 @@ use super::{
 use crate::{
     groups::{
         common::error::{CharterError, RecoverError, Refusal},
+        machine::recording::Position,
         member::comparison::Verified,
         message::client::End,
         schema::GroupSchema,
@@ -109,6 +110,12 @@ pub(super) enum AdminAction {
     UpgradeWithLevel(Upgrade),
     /// Raise the format level to at least this number, because a feature needs it. Needs protocol 5.
     RequireLevel(u8),
+    /// Send the log after this position, or else a snapshot and the log after it. Needs protocol 5.
+    ReadLog {
+        after: Option<Position>,
+        /// Whether to continue with later entries.
+        follows: bool,
+    },
 }
 
 impl AdminAction {
@@ -132,6 +139,7 @@ impl AdminAction {
             | Self::ExportWithReplay { .. }
             | Self::Verify
             | Self::LastImport
+            | Self::ReadLog { .. }
             | Self::Timers => End::Export,
             Self::Import => End::Import,
             Self::EndCharter(_) | Self::ResumeCharter(_) => End::Charter,
@@ -186,6 +194,13 @@ pub(super) enum AdminResponse {
     UpgradedWithLevel(Result<Upgraded, String>),
     /// The result of [`AdminAction::RequireLevel`].
     Raised(Result<(), String>),
+    /// The rest of the stream holds the frames of a recording.
+    Recording {
+        /// Proves that the member knows the group's key, in this session.
+        proof: [u8; 32],
+        /// Whether a quorum has confirmed that the member has all acknowledged commands.
+        is_current: bool,
+    },
 }
 
 /// Tells the present state of a group from its earlier states.

@@ -8,6 +8,7 @@
 //! - `report` defines the reports of members, [`own_report`] writes them, and [`ask`] collects them.
 //! - [`recover`] asks a member to recover from a lost quorum.
 //! - [`export`] and [`import`] transfer a state, and [`lift`] ends the wait for a restore.
+//! - [`recording`] sends a snapshot and the log after it.
 //! - [`steer`] moves a lead, retires a member, and drains a node.
 //! - [`line`](mod@line) and [`deletion`] carry the requests of higher layers.
 //! - [`serve`] is the member's side of all these requests.
@@ -27,6 +28,7 @@ pub(super) mod line;
 mod message;
 mod own_report;
 mod raise;
+mod recording;
 mod recover;
 mod report;
 mod schema;
@@ -50,6 +52,8 @@ pub use upgrade_order::Upgrade;
 pub use verify::{RepairError, Verification};
 
 pub(crate) use message::LastImport;
+#[cfg(feature = "cli")]
+pub(crate) use recording::operator::LogStream;
 
 pub(super) use ask::is_led;
 pub(super) use serve::serve;

@@ -13,7 +13,7 @@ use super::{
         MAX_RESPONSE, ReportResponse,
     },
     own_report::own_report,
-    raise, steer, timers, verify,
+    raise, recording, steer, timers, verify,
 };
 use crate::{
     groups::{
@@ -139,6 +139,15 @@ async fn serve_request(
     };
     let answer = if needs_operator && conn.operator.is_missing() {
         no_operator(conn, name, order.what)
+    } else if let AdminAction::ReadLog { after, follows } = order.what {
+        return Box::pin(recording::send(
+            local_member,
+            conn,
+            (halves, key),
+            after,
+            follows,
+        ))
+        .await;
     } else if let Ok(_permit) = local_member.admin_permits().try_acquire() {
         if order.what == AdminAction::Recover {
             warn!(peer = %conn.connection.peer().short(), group = name, "an operator asks to recover");
@@ -229,6 +238,7 @@ pub(super) async fn execute(
         | AdminAction::ExportWithFiles
         | AdminAction::ExportWithReplay { .. }
         | AdminAction::Import
+        | AdminAction::ReadLog { .. }
         | AdminAction::Timers => {
             unreachable!("a transfer has many responses")
         }

@@ -166,6 +166,7 @@ impl Groups {
     /// Describes the clients of this node, and then its members.
     pub(crate) fn listings(&self) -> Vec<Listing> {
         let listing = |group: &GroupInner, options: Option<&Options>| Listing {
+            state_type: None,
             name: group.name().into(),
             types: GroupTypes::of(group.program().schemas()),
             is_placed: group.placer().is_some(),

@@ -2,7 +2,7 @@
 
 use crate::groups::{
     common::options::Options,
-    machine::{Application, Program, ProgramType},
+    machine::{Application, Program, ProgramType, StateType},
     schema::GroupTypes,
 };
 
@@ -16,6 +16,8 @@ pub struct Listing {
     pub(crate) options: Option<Options>,
     /// `None` without a node.
     pub(crate) has_data_dir: Option<bool>,
+    /// Set for a declared store, whose state has a type that a test cannot name.
+    pub(crate) state_type: Option<&'static StateType>,
 }
 
 impl Listing {
@@ -34,6 +36,7 @@ impl Listing {
             is_placed: false,
             options: Some(resolved.map_err(|why| why.to_string())?.options),
             has_data_dir: None,
+            state_type: None,
         })
     }
 }

@@ -276,6 +276,10 @@ impl Applier {
         }
     }
 
+    pub(super) fn state(&self) -> &State {
+        &self.state
+    }
+
     pub(super) fn machine(&mut self) -> &mut Machine {
         &mut self.machine
     }

@@ -121,7 +121,7 @@ impl Ctx {
     pub fn emit<E: Serialize + 'static>(&self, event: E) {
         match &self.emitter {
             Some(emitter) => {
-                if let Err(why) = emitter.emit(&event) {
+                if let Err(why) = emitter.emit(&event, (self.item, self.command)) {
                     self.lost_event.get_or_init(|| why);
                 }
             }

@@ -103,6 +103,18 @@ pub(crate) struct Emitter {
     pub(super) journal: Arc<Mutex<Journal>>,
     /// Set once a node runs the replica.
     budget: OnceLock<Arc<EventBudget>>,
+    /// Set while a replay writes a transcript. The journal doesn't say which call of an entry has emitted an event.
+    tapped: OnceLock<Mutex<Vec<Tapped>>>,
+}
+
+/// A copy of an event, for a transcript.
+#[derive(Debug)]
+pub(super) struct Tapped {
+    /// The position of the item in its entry, and of the command in that item.
+    pub(super) emitted_by: (u32, u32),
+    /// The encoded schema.
+    pub(super) schema: Bytes,
+    pub(super) bytes: Vec<u8>,
 }
 
 impl Emitter {
@@ -111,7 +123,18 @@ impl Emitter {
             of,
             journal,
             budget: OnceLock::new(),
+            tapped: OnceLock::new(),
         })
+    }
+
+    /// Keeps a copy of each further event, until [`take_tapped`](Self::take_tapped) is called.
+    pub(super) fn tap(&self) {
+        self.tapped.get_or_init(Mutex::default);
+    }
+
+    pub(super) fn take_tapped(&self) -> Vec<Tapped> {
+        let tapped = self.tapped.get();
+        tapped.map_or_else(Vec::new, |tapped| std::mem::take(&mut *lock(tapped)))
     }
 
     pub(super) fn set_budget(&self, budget: &Arc<EventBudget>) {
@@ -129,7 +152,11 @@ impl Emitter {
     }
 
     /// A failure must not panic, because a member with an older program may not emit the event.
-    pub(super) fn emit<E: Serialize + 'static>(&self, event: &E) -> Result<(), String> {
+    pub(super) fn emit<E: Serialize + 'static>(
+        &self,
+        event: &E,
+        emitted_by: (u32, u32),
+    ) -> Result<(), String> {
         let of = &self.of;
         let mut bytes = Vec::new();
         let write = |rules: &Rules, out: &mut Vec<u8>| match TypeId::of::<E>() == of.id {
@@ -153,10 +180,21 @@ impl Emitter {
         }
         // The event was just encoded, so it has a digest.
         let digest = wire::digest(event, &[]).unwrap_or_default();
-        let mut journal = lock(&self.journal);
-        journal.emit(&of.schema, &bytes);
-        journal.add_digest(digest);
+        self.keep(bytes, digest, emitted_by);
         Ok(())
+    }
+
+    fn keep(&self, bytes: Vec<u8>, digest: u64, emitted_by: (u32, u32)) {
+        let mut journal = lock(&self.journal);
+        journal.emit(&self.of.schema, &bytes);
+        journal.add_digest(digest);
+        if let Some(tapped) = self.tapped.get() {
+            lock(tapped).push(Tapped {
+                emitted_by,
+                schema: self.of.schema.clone(),
+                bytes,
+            });
+        }
     }
 }
 

@@ -45,6 +45,7 @@ mod previous;
 mod program;
 mod recent_panics;
 pub(crate) mod recorder;
+pub(crate) mod recording;
 pub(crate) mod replay;
 mod replica_machine;
 pub(crate) mod solo;

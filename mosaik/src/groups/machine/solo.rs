@@ -27,6 +27,7 @@ use crate::{
             comparison::{Point, Typed},
             cursor::Cursor,
             founding::charter::CharterId,
+            journal::SavedEvents,
             log_id::LogId,
             session::{Request, SessionId},
         },
@@ -304,15 +305,16 @@ impl fmt::Debug for Solo {
     }
 }
 
-struct Replica {
-    applier: Applier,
-    reader: Machine,
+/// A replica without a node. The replay of a recording uses it too.
+pub(super) struct Replica {
+    pub(super) applier: Applier,
+    pub(super) reader: Machine,
     /// Stays empty, because storing a snapshot needs a runtime. The applier's checkpoint serves instead.
     snapshots: SnapshotStore,
 }
 
 impl Replica {
-    fn new(
+    pub(super) fn new(
         [machine, reader]: Machines,
         group: GroupId,
         charter: CharterId,
@@ -335,13 +337,15 @@ impl Replica {
             .expect("a log in memory never waits")
             .map_err(text)?;
         self.applier.settle();
+        Ok((replies, self.point(record.id.index)))
+    }
+
+    /// The digests after the last applied entry, which must be at `index`.
+    pub(super) fn point(&self, index: u64) -> Point {
         let recorder = self.applier.recorder();
-        recorder.capture(record.id.index, None);
+        recorder.capture(index, None);
         let capture = recorder.take().captures.pop();
-        Ok((
-            replies,
-            capture.expect("each applied entry has digests").point,
-        ))
+        capture.expect("each applied entry has digests").point
     }
 
     fn restart(&mut self) -> Result<(), String> {
@@ -350,11 +354,21 @@ impl Replica {
         (image.encode)(&mut content).map_err(text)?;
         drop(image.encode);
         check_readable(image.read_back, Window::of(&content)).map_err(text)?;
-        let decoded = self.applier.restoring()(&mut Window::of(&content));
+        self.restore(&content, image.events)?;
+        self.applier.keep();
+        Ok(())
+    }
+
+    /// Replaces the state with the content of a snapshot.
+    pub(super) fn restore(
+        &mut self,
+        content: &[u8],
+        events: Option<SavedEvents>,
+    ) -> Result<(), String> {
+        let decoded = self.applier.restoring()(&mut Window::of(content));
         let restored = decoded.map(|(state, replace)| {
             replace();
-            self.applier.restored(state, image.events);
-            self.applier.keep();
+            self.applier.restored(state, events);
         });
         self.applier.settle();
         restored.map_err(text)

@@ -124,7 +124,8 @@ impl State {
         })
     }
 
-    fn read(window: &mut Window<'_>) -> Result<Self, String> {
+    /// Decodes and checks the metadata at the front of a snapshot.
+    pub(super) fn read(window: &mut Window<'_>) -> Result<Self, String> {
         let mut first_byte = 0;
         window.part(1, |bytes, _| {
             first_byte = bytes.first().copied().unwrap_or_default();

@@ -73,6 +73,8 @@ use crate::{
 
 /// Maximum number of concurrent admin requests. Each may hold an encoded state for a long time.
 const MAX_ADMIN_REQUESTS: usize = 2;
+/// Maximum number of operators that read the log at once. They may follow it for days, so they have their own limit.
+const MAX_LOG_READERS: usize = 4;
 /// How long enough eligible members must be connected before a charter is proposed.
 const SETTLE: Duration = Duration::from_millis(500);
 /// How long to wait for answers before proposing, and for acceptances before giving a charter up with a *pledge*, the
@@ -98,6 +100,7 @@ pub(crate) struct LocalMember {
     serving: watch::Sender<Option<Arc<Replica>>>,
     clients: Clients,
     admin_permits: Semaphore,
+    log_reader_permits: Semaphore,
     orders: Orders,
 }
 
@@ -220,6 +223,7 @@ impl LocalMember {
             serving: watch::Sender::new(None),
             clients: Clients::default(),
             admin_permits: Semaphore::new(MAX_ADMIN_REQUESTS),
+            log_reader_permits: Semaphore::new(MAX_LOG_READERS),
             orders: Orders::default(),
         };
         local_member.begin(me, record, None);
@@ -380,6 +384,10 @@ impl LocalMember {
 
     pub(crate) fn admin_permits(&self) -> &Semaphore {
         &self.admin_permits
+    }
+
+    pub(crate) fn log_reader_permits(&self) -> &Semaphore {
+        &self.log_reader_permits
     }
 
     /// Describes this member to a peer. `prove` computes the key proof for an incarnation.

@@ -48,6 +48,19 @@ impl GroupSchema {
             .filter(|method| !self.is_retired(method.name))
     }
 
+    /// The type of a method's arguments, result or reads. Unlike `methods`, this covers the commands of layers.
+    pub(crate) fn type_of(&self, role: Role, method: u64) -> Option<&Schema> {
+        Some(&self.parts.get(&(role, method))?.full.schema)
+    }
+
+    /// The name of a command, or its number in hex if this schema lacks the command.
+    pub(crate) fn command_name(&self, method: u64) -> String {
+        match self.parts.get(&(Role::Arguments, method)) {
+            Some(part) => part.method().unwrap_or("command").into(),
+            None => format!("{method:016x}"),
+        }
+    }
+
     /// The kinds and keys of a store's collections.
     pub(crate) fn keys(&self) -> Option<&Schema> {
         Some(&self.parts.get(&(Role::Keys, 0))?.full.schema)

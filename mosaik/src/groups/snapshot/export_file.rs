@@ -137,6 +137,17 @@ impl Export {
         Ok(Self { header, state })
     }
 
+    /// Writes the export in the format that [`read`](Self::read) and `mosaik group import` take.
+    ///
+    /// # Errors
+    /// If writing fails.
+    pub fn write(&self, mut to: impl io::Write) -> io::Result<()> {
+        let digest = self.header.hasher()?.update(&self.state).finalize();
+        to.write_all(&self.header.encode(digest.into())?)?;
+        to.write_all(&self.state)?;
+        to.flush()
+    }
+
     /// Copies the state of an export to `state`, and verifies it. Returns the header and the file's digest.
     pub(crate) fn scan(
         from: &mut dyn io::Read,

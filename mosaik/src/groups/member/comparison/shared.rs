@@ -13,7 +13,7 @@ use crate::{
         common::orders::{Order, OrderQueue},
         machine::recorder::Recorder,
         proto::{
-            comparison::{Report, Reports},
+            comparison::{Point, Report, Reports},
             membership::Membership,
         },
     },
@@ -111,6 +111,11 @@ impl Comparison {
 
     pub(crate) fn recorder(&self) -> &Recorder {
         &self.recorder
+    }
+
+    /// The latest digests of the local replica, in the order of the log.
+    pub(crate) fn points(&self) -> Vec<Point> {
+        self.report.borrow().1.points.clone()
     }
 
     pub(crate) fn membership(&self) -> Option<Membership> {

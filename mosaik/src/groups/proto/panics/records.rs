@@ -400,6 +400,19 @@ impl Panics {
             .collect()
     }
 
+    /// The panics that are the results of commands in these applied entries, for a recording.
+    pub(crate) fn results_in(&self, entries: Range<u64>) -> Vec<Panic> {
+        // An earlier run has applied the entries before `first`, which the log may still hold.
+        let is_earlier =
+            |record: &Record| record.place.index < self.first && record.stage == Stage::Settled;
+        self.records
+            .iter()
+            .filter(|record| entries.contains(&record.place.index))
+            .filter(|record| record.is_applied || is_earlier(record))
+            .map(Record::panic)
+            .collect()
+    }
+
     /// Drops old records, after the log was purged up to `purged`.
     pub(crate) fn forget(&mut self, purged: u64) {
         let old = self
@@ -468,7 +481,8 @@ impl Panics {
         });
     }
 
-    fn digest_before(&self, index: u64) -> Option<u64> {
+    /// The digest of all replies before the entry at `index`, if that entry is recent.
+    pub(crate) fn digest_before(&self, index: u64) -> Option<u64> {
         let age = usize::try_from(self.next.checked_sub(index)?).ok()?;
         self.digests.iter().nth_back(age).copied()
     }

@@ -1,0 +1,414 @@
+//! `mosaik group log` prints the calls in a group's log, and `mosaik group record` saves that log to a file.
+
+use std::{
+    fs::{File, OpenOptions, TryLockError},
+    io,
+    ops::RangeInclusive,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, bail, ensure};
+use clap::{Args, Subcommand};
+use time::UtcDateTime;
+
+use super::{
+    args::{GroupKey, NetworkName, Node, SurveyOptions},
+    keyed, names, node,
+    output::{self, Output, note, printable},
+    peers::settled,
+    readable::Readable,
+    signal::{End, Interrupt},
+    watcher::resolve_any,
+};
+use crate::{
+    groups::{
+        ExportError,
+        recording::{Assembler, Call, Calls, Frame, LogStream, Part, Position, Reader, Writer},
+    },
+    id::{PeerId, PeerNames},
+    network::Network,
+    rt::{self, fs},
+    schema::Dialect,
+};
+
+/// The pause before a follower asks again, after a failure or an answer without a quorum.
+const RETRY: Duration = Duration::from_secs(1);
+/// The interval at which a follower syncs its file.
+const SYNC_EVERY: Duration = Duration::from_secs(1);
+
+const EXAMPLES: &str = "\
+Examples:
+  mosaik group log orders                    print the calls since the group's last snapshot
+  mosaik group log orders --follow --json    also print later calls, as JSON
+  mosaik group record orders orders.recording --follow
+                                             keep a history that snapshots do not shorten
+  mosaik group log --file orders.recording --from 4100 --to 4200
+                                             print a part of that history
+
+Exit codes:
+  0    success
+  1    failed at run time; standard error says why
+  2    invalid arguments
+  130  interrupted by Ctrl-C or SIGTERM";
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Print the calls in a group's log or in a recording, with time, caller and arguments
+    #[command(after_help = EXAMPLES)]
+    Log(Log),
+    /// Save a group's snapshot and log to a file, which tests can replay
+    #[command(after_help = EXAMPLES)]
+    Record(Record),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Log {
+    /// Name of the group or store, or `NAME/KEY` for one key of a keyed group
+    #[arg(required_unless_present = "file")]
+    group: Option<String>,
+    /// Read this recording instead of asking a member
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["group", "follow", "at"])]
+    file: Option<PathBuf>,
+    /// Print only the entries from this index on
+    #[arg(long, value_name = "INDEX", default_value_t = 0)]
+    from: u64,
+    /// Print only the entries up to and including this index
+    #[arg(long, value_name = "INDEX")]
+    to: Option<u64>,
+    /// Print one JSON object for each call
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    readable: Readable,
+    #[command(flatten)]
+    source: LogSource,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Record {
+    /// Name of the group or store, or `NAME/KEY` for one key of a keyed group
+    group: String,
+    /// File to write; an existing recording of the group is continued
+    file: PathBuf,
+    #[command(flatten)]
+    source: LogSource,
+}
+
+#[derive(Debug, Args)]
+struct LogSource {
+    /// Keep running, and continue with each new entry, also when members restart
+    #[arg(long)]
+    follow: bool,
+    /// Name or id of the member to ask; by default the most up-to-date member that a majority recognizes
+    #[arg(long, value_name = "PEER")]
+    at: Option<String>,
+    #[command(flatten)]
+    key: GroupKey,
+    #[command(flatten)]
+    survey: SurveyOptions,
+    #[command(flatten)]
+    network: NetworkName,
+    #[command(flatten)]
+    node: Node,
+}
+
+impl Command {
+    pub(super) fn verbosity(&self) -> u8 {
+        let (Self::Log(Log { source, .. }) | Self::Record(Record { source, .. })) = self;
+        source.node.verbose
+    }
+
+    pub(super) async fn run(self, interrupt: &Interrupt) -> anyhow::Result<End> {
+        match self {
+            Self::Log(args) => log(&args, interrupt).await,
+            Self::Record(args) => record(&args, interrupt).await,
+        }
+    }
+}
+
+async fn record(args: &Record, interrupt: &Interrupt) -> anyhow::Result<End> {
+    let path = args.file.display();
+    let cannot_write = || format!("cannot record to {path}");
+    let is_new = !fs::exists(&args.file).with_context(cannot_write)?;
+    let file = open_locked(&args.file).with_context(cannot_write)?;
+    let mut writer = Writer::new(file, &args.group).with_context(cannot_write)?;
+
+    let recording = async |feed: &mut Feed<'_>| {
+        let mut synced = rt::now();
+        while let Some(frame) = feed.next(writer.position()).await? {
+            if let Some(Part::Beginning(beginning)) =
+                writer.append(frame).with_context(cannot_write)?
+            {
+                match beginning.gap {
+                    Some(gap) => note(format_args!("warning: {gap}")),
+                    None => note(format_args!("{path} begins at entry {}", beginning.next())),
+                }
+            }
+            if synced.elapsed() >= SYNC_EVERY {
+                writer.sync().with_context(cannot_write)?;
+                synced = rt::now();
+            }
+        }
+        Ok(())
+    };
+    let end = with_feed(&args.group, &args.source, interrupt, recording).await;
+
+    writer.sync().with_context(cannot_write)?;
+    match writer.position() {
+        Some(position) => note(format_args!("{path} ends before entry {}", position.next())),
+        None if is_new => fs::remove(&args.file).with_context(cannot_write)?,
+        None => {}
+    }
+    end
+}
+
+/// Opens a recording for one writer. A new file is readable only by its owner, because it holds all values.
+fn open_locked(path: &Path) -> anyhow::Result<File> {
+    match fs::File::create_new_private(path) {
+        Ok(_) => {
+            let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+            fs::sync_dir(dir.unwrap_or(Path::new(".")))?;
+        }
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+        Err(error) => return Err(error.into()),
+    }
+    let file = OpenOptions::new().read(true).append(true).open(path)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => bail!("another process records to this file"),
+        Err(TryLockError::Error(error)) => Err(error.into()),
+    }
+}
+
+async fn log(args: &Log, interrupt: &Interrupt) -> anyhow::Result<End> {
+    let mut printer = Printer::new(args)?;
+    if let Some(path) = &args.file {
+        let printed = print_file(path, &mut printer, interrupt);
+        return printed.with_context(|| format!("cannot read {}", path.display()));
+    }
+    let printing = async |feed: &mut Feed<'_>| {
+        let mut assembler = Assembler::default();
+        while let Some(frame) = feed.next(assembler.position()).await? {
+            if let Some(part) = assembler.add(frame)? {
+                printer.print(part)?;
+            }
+            let is_complete = assembler
+                .position()
+                .is_some_and(|at| at.next() > *printer.indexes.end());
+            if is_complete || printer.is_pipe_closed {
+                break;
+            }
+        }
+        Ok(())
+    };
+    let group = args.group.as_deref().context("name a group or a file")?;
+    with_feed(group, &args.source, interrupt, printing).await
+}
+
+fn print_file(path: &Path, printer: &mut Printer, interrupt: &Interrupt) -> anyhow::Result<End> {
+    let mut reader = Reader::new(Box::new(File::open(path)?), Assembler::default())?;
+    while !printer.is_pipe_closed
+        && let Some(part) = reader.next_part()?
+    {
+        if interrupt.is_raised() {
+            return Ok(End::Interrupted);
+        }
+        printer.print(part)?;
+    }
+    ensure!(printer.calls.is_some(), "it ends within its first snapshot");
+    if reader.is_torn() {
+        note("warning: the recording ends in an incomplete record, which is left out");
+    }
+    Ok(End::Done)
+}
+
+/// Starts the command's node, and lets `work` read the frames of a group.
+async fn with_feed(
+    group: &str,
+    source: &LogSource,
+    interrupt: &Interrupt,
+    work: impl AsyncFnOnce(&mut Feed<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<End> {
+    let builder = node::builder(&source.network.name, &source.node, 0)?;
+    node::with(builder, interrupt, |network| async move {
+        settled(&network).await;
+        keyed::check_name(&network, group).await?;
+        let at = resolve_any(&network, source.at.as_deref(), source.survey.answer_time()).await?;
+        let mut feed = Feed {
+            network: &network,
+            group,
+            source,
+            at,
+            stream: None,
+            has_begun: false,
+            warning: None,
+        };
+        work(&mut feed).await?;
+        Ok(End::Done)
+    })
+    .await
+}
+
+/// The frames of a group. With `--follow`, they come from one member after another.
+struct Feed<'a> {
+    network: &'a Network,
+    group: &'a str,
+    source: &'a LogSource,
+    at: Option<PeerId>,
+    stream: Option<LogStream>,
+    /// Whether a member has ever accepted the request. Until then, a failure is probably the operator's mistake.
+    has_begun: bool,
+    /// The last warning, which is not repeated while its cause lasts.
+    warning: Option<String>,
+}
+
+impl Feed<'_> {
+    /// Returns the next frame for a reader that is at the position `after`.
+    async fn next(&mut self, after: Option<Position>) -> anyhow::Result<Option<Frame>> {
+        let follows = self.source.follow;
+        loop {
+            match self.receive(after).await {
+                Ok(None) if follows => {}
+                Ok(frame) => return Ok(frame),
+                Err(error) => {
+                    let is_refused = matches!(error.downcast_ref(), Some(ExportError::Refused(_)));
+                    if !follows || !self.has_begun || is_refused {
+                        let group = printable(self.group);
+                        return Err(error.context(format!("cannot read the log of `{group}`")));
+                    }
+                    self.warn(format!("{error:#}; trying again"));
+                }
+            }
+            self.stream = None;
+            if self.warning.is_some() {
+                rt::sleep(RETRY).await;
+            }
+        }
+    }
+
+    async fn receive(&mut self, after: Option<Position>) -> anyhow::Result<Option<Frame>> {
+        if let Some(stream) = &mut self.stream {
+            return stream.next().await;
+        }
+        let groups = self.network.groups();
+        let request = (after, self.source.follow);
+        let stream = groups.read_log(self.group, self.at, self.source.key.get(), request);
+        let stream = Box::pin(stream).await?;
+        self.has_begun = true;
+        match stream.is_current {
+            true => self.warning = None,
+            false => {
+                self.warn("the member reaches no quorum, so it may lack the latest calls".into())
+            }
+        }
+        self.stream.insert(stream).next().await
+    }
+
+    fn warn(&mut self, warning: String) {
+        if self.warning.as_ref() != Some(&warning) {
+            note(format_args!("warning: {warning}"));
+        }
+        self.warning = Some(warning);
+    }
+}
+
+/// Prints the calls in the parts of a recording.
+struct Printer {
+    indexes: RangeInclusive<u64>,
+    is_json: bool,
+    dialect: Dialect,
+    /// `None` before the first snapshot.
+    calls: Option<Calls>,
+    is_pipe_closed: bool,
+}
+
+impl Printer {
+    fn new(args: &Log) -> anyhow::Result<Self> {
+        let indexes = args.from..=args.to.unwrap_or(u64::MAX);
+        ensure!(!indexes.is_empty(), "`--from` is after `--to`");
+        Ok(Self {
+            indexes,
+            is_json: args.json,
+            dialect: match args.readable.is_on {
+                true => Dialect::Readable,
+                false => Dialect::Plain,
+            },
+            calls: None,
+            is_pipe_closed: false,
+        })
+    }
+
+    fn print(&mut self, part: Part) -> anyhow::Result<()> {
+        match (part, &mut self.calls) {
+            (Part::Beginning(beginning), _) => {
+                let first = beginning.next();
+                if let Some(gap) = beginning.gap {
+                    note(format_args!("warning: {gap}"));
+                } else if first > *self.indexes.start() {
+                    note(format_args!(
+                        "a snapshot has replaced the entries before {first}"
+                    ));
+                }
+                self.calls = Some(Calls::after(&beginning, self.dialect)?);
+            }
+            (Part::Types(types), Some(calls)) => calls.set_types(types)?,
+            (Part::Entries(entries), Some(calls)) => {
+                let names = names::known();
+                let mut out = Output::new();
+                let mut print = |call: Call| {
+                    if self.indexes.contains(&call.index) {
+                        let line = match self.is_json {
+                            true => call.to_json(Vec::new()).into(),
+                            false => describe(&call, &names),
+                        };
+                        self.is_pipe_closed |= out.line(line.as_bytes())? == output::Reader::Gone;
+                    }
+                    anyhow::Ok(())
+                };
+                for logged in &entries {
+                    calls.of_entry(logged, &[], &mut print)?;
+                }
+                self.is_pipe_closed |= out.flush()? == output::Reader::Gone;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+fn describe(call: &Call, names: &PeerNames) -> String {
+    let caller = call
+        .caller
+        .map_or_else(|| "-".into(), |caller| names.label(caller));
+    let time = timestamp(call.time);
+    let method = printable(&call.method);
+    let mut line = format!(
+        "{}  {time}  {caller}  {method} {}",
+        call.index, call.arguments
+    );
+    if call.further_calls > 0 {
+        line += &format!("  (the bytes hold {} more calls)", call.further_calls);
+    }
+    if let Some(message) = &call.panic {
+        line += &format!("  panicked: {}", printable(message));
+    }
+    if call.is_undone {
+        line += "  undone with its batch";
+    }
+    line
+}
+
+/// Formats milliseconds since 1970 as RFC 3339.
+fn timestamp(millis: u64) -> String {
+    match UtcDateTime::from_unix_timestamp_nanos(i128::from(millis) * 1_000_000) {
+        Ok(time) => {
+            let (hour, minute, second, milli) = time.as_hms_milli();
+            format!(
+                "{}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z",
+                time.date()
+            )
+        }
+        Err(_) => millis.to_string(),
+    }
+}

@@ -1,0 +1,388 @@
+//! Sends a member's snapshot and log to an operator, as the frames of a [recording](crate::groups::machine::recording).
+//!
+//! The member only reads, and holds no entry back from compaction. If the operator needs an entry
+//! that is gone, the member begins again with its newest snapshot, and the recording has a gap.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use super::{
+    export::{self, ExportRefused, NO_RECORDING},
+    message::{AdminResponse, MAX_RESPONSE},
+};
+use crate::{
+    declare::Described,
+    groups::{
+        machine::{
+            recorder::Gates,
+            recording::{Frame, Logged, Position, Start, Types},
+        },
+        member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
+        message::client::End,
+        proto::{comparison::Point, log_id::LogId},
+        schema::Selection,
+        snapshot::format::CHECK_LEN,
+    },
+    rt,
+    transport::{CloseCode, Halves, Link, LinkError, within},
+    wire::MAX_FRAME,
+};
+
+/// The approximate size of a page of entries: 256 KiB.
+const PAGE_BYTES: usize = 256 * 1024;
+/// The pause between two rounds of pages for a follower, in which a busy group collects many entries.
+const PACE: Duration = Duration::from_millis(50);
+/// The interval at which an idle member shows a follower that it is alive.
+const HEARTBEAT: Duration = Duration::from_secs(1);
+/// After this time a follower must ask again, so its rights are checked and logged again.
+const LEASE: Duration = Duration::from_secs(60);
+/// How long a member may take to settle a doubt, and to reach the end of the operator's recording.
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long either side waits for the other to take or send a frame.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Serves an authorized operator whose recording ends at `after`.
+pub(super) async fn send(
+    member: &LocalMember,
+    conn: &PeerConnection,
+    (halves, key): (Halves, [u8; 32]),
+    after: Option<Position>,
+    follows: bool,
+) -> Result<(), LinkError> {
+    let mut link = Link::<AdminResponse, ()>::resume(halves, MAX_RESPONSE);
+    let Ok(_permit) = member.log_reader_permits().try_acquire() else {
+        return within(STALL_TIMEOUT, link.tx.reply(&AdminResponse::Busy)).await;
+    };
+    let (replica, is_current) = match ready_replica(member, after).await {
+        Ok(ready) => ready,
+        Err(why) => {
+            return within(STALL_TIMEOUT, link.tx.reply(&AdminResponse::NoExport(why))).await;
+        }
+    };
+    conn.operator
+        .log
+        .transfer(member.shared().name(), "read the log");
+    let proof = conn.proof_as(&key, End::Exporter, member.group());
+    let accepted = AdminResponse::Recording { proof, is_current };
+    within(STALL_TIMEOUT, link.tx.send(&accepted)).await?;
+
+    let sender = Sender {
+        member,
+        replica: &replica,
+        link: link.cast(MAX_FRAME),
+        next: 0,
+        selection: None,
+        digests: None,
+    };
+    member
+        .while_served(&replica, sender.run(after, follows))
+        .await
+}
+
+/// Returns the replica once it may be recorded, and whether a quorum confirms that it has all acknowledged commands.
+async fn ready_replica(
+    member: &LocalMember,
+    after: Option<Position>,
+) -> Result<(Arc<Replica>, bool), ExportRefused> {
+    if member.shared().program().keeps_files {
+        return Err(ExportRefused::Image(NO_RECORDING.into()));
+    }
+    let replica = member.serving().borrow().clone();
+    let replica = replica.ok_or(ExportRefused::NoState)?;
+    replica.node().ok_or(ExportRefused::Follower)?;
+    let is_current = export::catch_up(member, &replica).await;
+
+    let refusal = |why: &str| ExportRefused::Image(format!("{why}; ask another member"));
+    let recorder = replica.comparison().recorder();
+    let trusted = rt::timeout(READY_TIMEOUT, recorder.until(Gates::is_trusted)).await;
+    trusted.map_err(|_| refusal("its results are in doubt"))?;
+
+    // A member that is merely behind must not turn the recording back.
+    let own = after.filter(|after| after.charter == replica.charter_id());
+    let needed = own
+        .and_then(|after| after.last)
+        .map_or(0, |last| last.index);
+    let reached = rt::timeout(READY_TIMEOUT, replica.progress().wait_for(needed)).await;
+    reached.map_err(|_| refusal(&format!("it has not applied entry {needed}")))?;
+    Ok((replica, is_current))
+}
+
+struct Sender<'a> {
+    member: &'a LocalMember,
+    replica: &'a Replica,
+    link: Link<Frame, ()>,
+    /// The index of the next entry to send.
+    next: u64,
+    /// The types and the digests that were sent last.
+    selection: Option<Arc<Selection>>,
+    digests: Option<Point>,
+}
+
+impl Sender<'_> {
+    async fn run(mut self, after: Option<Position>, follows: bool) -> Result<(), LinkError> {
+        match after {
+            Some(after) if self.can_continue(after).await? => self.next = after.next(),
+            _ => self.send_snapshot().await?,
+        }
+        let shared = self.member.shared();
+        let mut selections = shared.program().schemas().watch();
+        let deadline = rt::now() + LEASE;
+        loop {
+            self.send_round().await?;
+            // An offline member may be cut off, so its follower should look for another member.
+            if !follows || rt::now() >= deadline || !shared.status().borrow().online {
+                return within(STALL_TIMEOUT, self.link.tx.finish()).await;
+            }
+            // A snapshot replaces the log right after a switch, so a switch ends the pause.
+            let next = self.next;
+            let switched = selections.wait_for(|now| now.state.switched_at >= Some(next));
+            let _ = rt::timeout(PACE, async { drop(switched.await) }).await;
+            let advanced = rt::timeout(HEARTBEAT, self.replica.progress().wait_for(next));
+            if advanced.await.is_err() {
+                self.send(&Frame::Entries(Vec::new())).await?;
+            }
+        }
+    }
+
+    /// Whether this member's log holds the entries that follow the recording.
+    async fn can_continue(&mut self, after: Position) -> Result<bool, LinkError> {
+        if after.charter != self.replica.charter_id() {
+            return Ok(false);
+        }
+        let log = self.replica.log();
+        let (purged, _) = log.ends();
+        let Some(last) = after.last.filter(|last| Some(*last) != purged) else {
+            return Ok(purged == after.last);
+        };
+        let held = log
+            .read(last.index..last.index + 1, 1)
+            .await
+            .map_err(failed)?;
+        Ok(held.first().is_some_and(|held| held.id == last))
+    }
+
+    async fn send_snapshot(&mut self) -> Result<(), LinkError> {
+        let snapshot = self.replica.store().current();
+        let header = snapshot.as_ref().map(|snapshot| snapshot.header());
+        let shared = self.member.shared();
+        let start = Start {
+            group: shared.name().into(),
+            charter: self.replica.charter_id(),
+            epoch: self.replica.epoch(),
+            is_placed: shared.program().assigned_name.is_some(),
+            types: self.types().await?,
+            snapshot_len: header.map_or(0, |header| header.bytes),
+        };
+        self.send(&Frame::Start(Box::new(start))).await?;
+        self.next = LogId::behind(header.map(|header| header.last));
+        let Some(snapshot) = snapshot else {
+            return Ok(());
+        };
+        for number in 0..snapshot.header().chunks {
+            let Ok(Some(chunk)) = snapshot.chunk(number).await else {
+                self.replica.store().report_damage();
+                return Err(failed("its snapshot is damaged"));
+            };
+            self.send(&Frame::Chunk(chunk.slice(..chunk.len() - CHECK_LEN)))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Sends all entries whose results are final by now, each followed by the member's digests for it.
+    async fn send_round(&mut self) -> Result<(), LinkError> {
+        let comparison = self.replica.comparison();
+        let recorder = comparison.recorder();
+        let published = self.replica.progress().get().map_or(0, |index| index + 1);
+        let end = published.min(recorder.panics(|panics| panics.decided()));
+        if !recorder.gates().is_trusted() {
+            return Err(failed("its results are in doubt"));
+        }
+        let selection = self.member.shared().program().schemas().get();
+        if !self
+            .selection
+            .as_ref()
+            .is_some_and(|sent| Arc::ptr_eq(sent, &selection))
+        {
+            let types = self.types().await?;
+            self.send(&Frame::Types(types)).await?;
+        }
+        loop {
+            let points = comparison.points();
+            let present = points.iter().find(|point| point.index + 1 == self.next);
+            if let Some(point) = present.filter(|point| self.digests != Some(**point)) {
+                self.digests = Some(*point);
+                self.send(&Frame::Digests(*point)).await?;
+            }
+            if self.next >= end {
+                return Ok(());
+            }
+            let upcoming = points.iter().find(|point| point.index >= self.next);
+            self.send_page(upcoming.map_or(end, |point| end.min(point.index + 1)))
+                .await?;
+        }
+    }
+
+    /// Sends some of the entries before `end`, or a new snapshot if they are gone.
+    async fn send_page(&mut self, end: u64) -> Result<(), LinkError> {
+        let first = self.next;
+        let recorder = self.replica.comparison().recorder();
+        // The record of a panic outlasts its entry, so the records are read first.
+        let mut panics = recorder.panics(|panics| panics.results_in(first..end));
+        let records = self
+            .replica
+            .log()
+            .read(first..end, PAGE_BYTES)
+            .await
+            .map_err(failed)?;
+        if records
+            .first()
+            .is_none_or(|record| record.id.index != first)
+        {
+            self.send_snapshot().await?;
+            return match self.next > first {
+                true => Ok(()),
+                false => Err(failed(format!(
+                    "neither its log nor its snapshot has entry {first}"
+                ))),
+            };
+        }
+
+        let mut page = Vec::with_capacity(records.len());
+        for record in records {
+            let index = record.id.index;
+            self.next = index + 1;
+            page.push(Logged {
+                record,
+                panics: panics
+                    .extract_if(.., |panic| panic.place.index == index)
+                    .collect(),
+                results: recorder.panics(|panics| panics.digest_before(index + 1)),
+            });
+        }
+        self.send(&Frame::Entries(page)).await
+    }
+
+    async fn types(&mut self) -> Result<Types, LinkError> {
+        let selection = self.member.shared().program().schemas().get();
+        self.selection = Some(selection.clone());
+        let draft = selection.running.draft();
+        let description = rt::compute(move || draft.finish(Described::Group)).await;
+        Ok(Types {
+            base: selection.base.clone(),
+            program: selection.running.schema.clone(),
+            description: serde_json::to_string(&description).map_err(failed)?,
+            checks_overflow: cfg!(debug_assertions),
+        })
+    }
+
+    async fn send(&mut self, frame: &Frame) -> Result<(), LinkError> {
+        within(STALL_TIMEOUT, self.link.tx.send(frame)).await
+    }
+}
+
+/// Ends the stream without finishing it, so that the operator notices the failure.
+fn failed(why: impl fmt::Display) -> LinkError {
+    tracing::warn!(%why, "this member stops sending its log to an operator");
+    LinkError::Stream(CloseCode::NotFound)
+}
+
+#[cfg(feature = "cli")]
+pub(super) mod operator {
+    //! The operator's side.
+
+    use anyhow::{Context as _, bail, ensure};
+
+    use super::{
+        AdminResponse, End, Frame, Link, MAX_FRAME, PeerConnection, Position, STALL_TIMEOUT, within,
+    };
+    use crate::{
+        groups::{
+            ExportError, Groups, Refusal, Unanswered,
+            admin::{ask, message::AdminAction},
+            common::options,
+        },
+        id::{GroupId, PeerId},
+        wire::Protocol,
+    };
+
+    /// The frames that one member sends in response to one request.
+    pub(crate) struct LogStream {
+        /// Whether a quorum has confirmed that the member has all acknowledged commands.
+        pub(crate) is_current: bool,
+        link: Link<(), Frame>,
+        /// Held to keep the connection open.
+        _connection: PeerConnection,
+    }
+
+    impl LogStream {
+        pub(crate) async fn next(&mut self) -> anyhow::Result<Option<Frame>> {
+            let received = within(STALL_TIMEOUT, self.link.rx.recv()).await;
+            received.context("the member has stopped sending its log")
+        }
+    }
+
+    impl Groups {
+        /// Asks the member `at` for its log after a position. Without `at`, tries the members that a majority recognizes.
+        pub(crate) async fn read_log(
+            &self,
+            name: &str,
+            at: Option<PeerId>,
+            key: Option<&str>,
+            (after, follows): (Option<Position>, bool),
+        ) -> anyhow::Result<LogStream> {
+            let what = AdminAction::ReadLog { after, follows };
+            let first = match at {
+                Some(at) => at,
+                None => Box::pin(self.exporter(name)).await?,
+            };
+            let error = match self.read_log_at(name, first, key, what).await {
+                Ok(stream) => return Ok(stream),
+                Err(error) => error,
+            };
+            if at.is_none() && !matches!(error.downcast_ref(), Some(ExportError::Refused(_))) {
+                let report = self.report(name).await?;
+                let others = report.agreed().map(|member| member.peer);
+                for other in Vec::from_iter(others.filter(|peer| *peer != first)) {
+                    if let Ok(stream) = self.read_log_at(name, other, key, what).await {
+                        return Ok(stream);
+                    }
+                }
+            }
+            Err(error)
+        }
+
+        async fn read_log_at(
+            &self,
+            name: &str,
+            peer: PeerId,
+            key: Option<&str>,
+            what: AdminAction,
+        ) -> anyhow::Result<LogStream> {
+            ensure!(
+                !self.is_below(peer, Protocol::V5),
+                "the member {} runs a version of mosaik before {}, which cannot send its log; upgrade at least one member",
+                peer.short(),
+                Protocol::V5.version()
+            );
+            let group = GroupId::from_name(name);
+            let key = options::derived(key);
+            let (connection, mut link) =
+                ask::order(self.peer_table(), peer, what, &key, group).await?;
+            match ask::verdict(&mut link, peer, STALL_TIMEOUT).await? {
+                AdminResponse::Recording { proof, is_current } => {
+                    let expected = connection.proof_as(&key, End::Exporter, group);
+                    ensure!(proof == expected, ExportError::Refused(Refusal::Key));
+                    Ok(LogStream {
+                        is_current,
+                        link: link.cast(MAX_FRAME),
+                        _connection: connection,
+                    })
+                }
+                AdminResponse::NoExport(why) => bail!(why),
+                AdminResponse::Refused(why) => bail!(ExportError::Refused(why)),
+                AdminResponse::Busy => bail!(ExportError::Busy),
+                _ => bail!(Unanswered::unexpected()),
+            }
+        }
+    }
+}

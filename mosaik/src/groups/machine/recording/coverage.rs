@@ -1,0 +1,180 @@
+//! Tracks which entries the compared digests cover, so that a report claims only what was checked.
+
+use std::{
+    fmt,
+    ops::{Range, RangeInclusive},
+};
+
+use super::{error::ReplayError, frame::Gap};
+use crate::groups::machine::state::DIGEST_EVERY;
+
+/// The outcome of a [`Replay`](crate::testing::Replay) that has found no difference.
+///
+/// A recording doesn't have every digest for every entry, so the report lists what could not be
+/// compared. Its `Display` gives one line for each such range.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplayReport {
+    /// The number of entries that were applied. An entry may hold many calls, or none.
+    pub entries: u64,
+    /// The applied entries that no compared digest covers.
+    pub unchecked: Vec<Unchecked>,
+    /// The places at which the recording lacks entries.
+    pub gaps: Vec<Gap>,
+    /// Whether the file ends in an incomplete record, because its writer has crashed or is still running.
+    pub is_torn: bool,
+}
+
+impl ReplayReport {
+    /// Whether entries were applied, and `what` was compared for all of them.
+    pub fn covers(&self, what: Compared) -> bool {
+        self.entries > 0 && self.unchecked.iter().all(|range| range.what != what)
+    }
+}
+
+impl fmt::Display for ReplayReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} entries were replayed, and no compared digest differs",
+            self.entries
+        )?;
+        for Unchecked { what, entries } in &self.unchecked {
+            let (first, last) = entries.clone().into_inner();
+            write!(
+                f,
+                "\nnot compared: the {what} of the entries {first} to {last}"
+            )?;
+        }
+        for gap in &self.gaps {
+            write!(f, "\n{gap}")?;
+        }
+        if self.is_torn {
+            f.write_str("\nthe recording ends in an incomplete record")?;
+        }
+        Ok(())
+    }
+}
+
+/// Entries for which one kind of digest could not be compared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unchecked {
+    /// The kind of digest.
+    pub what: Compared,
+    /// The indexes of the entries.
+    pub entries: RangeInclusive<u64>,
+}
+
+/// A kind of digest that a replay compares with the recorded member's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Compared {
+    /// The values that commands return, and which timers fire.
+    Results,
+    /// The emitted events. Both builds must have the same type of event.
+    Events,
+    /// The whole state, with its timers. Both builds must have the same type of state.
+    States,
+}
+
+impl fmt::Display for Compared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Results => "results",
+            Self::Events => "events",
+            Self::States => "states",
+        })
+    }
+}
+
+/// The progress of the comparison.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Coverage {
+    pub(super) report: ReplayReport,
+    /// Whether the program or the recorded member has events.
+    pub(super) has_events: bool,
+    /// For each kind of digest, the first entry that is neither covered nor listed as unchecked.
+    next: [u64; 3],
+}
+
+impl Coverage {
+    /// Continues at the entry `next`, after a snapshot.
+    pub(super) fn begin(&mut self, next: u64) {
+        self.next = [next; 3];
+    }
+
+    /// Takes the result of comparing a digest after the entry at `index`.
+    pub(super) fn compared(
+        &mut self,
+        what: Compared,
+        index: u64,
+        is_equal: bool,
+    ) -> Result<(), ReplayError> {
+        let next = self.next[what as usize];
+        let first = match what {
+            // The digest of the events begins anew after each multiple. Entry 0 never has events.
+            Compared::Events if index > DIGEST_EVERY => {
+                next.max(index - (index - 1) % DIGEST_EVERY)
+            }
+            _ => next,
+        };
+        if !is_equal {
+            let entries = first.min(index)..=index;
+            return Err(ReplayError::Differs { what, entries });
+        }
+        self.skip(what, next..first);
+        self.next[what as usize] = index + 1;
+        Ok(())
+    }
+
+    /// Lists all entries before `end` as unchecked, unless a digest has covered them.
+    pub(super) fn close(&mut self, end: u64) {
+        for what in [Compared::Results, Compared::Events, Compared::States] {
+            if what != Compared::Events || self.has_events {
+                self.skip(what, self.next[what as usize]..end);
+            }
+        }
+    }
+
+    fn skip(&mut self, what: Compared, entries: Range<u64>) {
+        if !entries.is_empty() {
+            let entries = entries.start..=entries.end - 1;
+            self.report.unchecked.push(Unchecked { what, entries });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn digest_of_events_covers_only_its_own_window() {
+        let mut coverage = Coverage {
+            has_events: true,
+            ..Coverage::default()
+        };
+        coverage.begin(500);
+        coverage.compared(Compared::Events, 2048, true).unwrap();
+        coverage.compared(Compared::Results, 2100, true).unwrap();
+        let differs = coverage.compared(Compared::Events, 3080, false);
+        let expected = ReplayError::Differs {
+            what: Compared::Events,
+            entries: 3073..=3080,
+        };
+        assert_eq!(differs, Err(expected));
+
+        coverage.close(2101);
+        let unchecked = coverage.report.unchecked.into_iter();
+        let expected = [
+            (Compared::Events, 500..=1024),
+            (Compared::Events, 2049..=2100),
+            (Compared::States, 500..=2100),
+        ];
+        assert_eq!(
+            Vec::from_iter(unchecked.map(|range| (range.what, range.entries))),
+            expected
+        );
+    }
+}

@@ -1,0 +1,51 @@
+//! Writes one line of JSON for each call that a replay applies.
+
+use std::io::{BufWriter, Write};
+
+use super::{
+    calls::{Call, Calls, hex},
+    error::ReplayError,
+    frame::Logged,
+};
+use crate::{
+    declare::{Description, Place},
+    groups::machine::{ItemReply, emitter::Tapped},
+    schema::{JsonText, Schema},
+};
+
+pub(super) struct Transcript {
+    pub(super) out: BufWriter<Box<dyn Write + Send>>,
+    pub(super) calls: Calls,
+}
+
+impl Transcript {
+    /// Adds an entry that was just applied. `events` are those of that entry, in the order of their calls.
+    pub(super) fn add(
+        &mut self,
+        logged: &Logged,
+        replies: &[ItemReply],
+        events: &[Tapped],
+    ) -> Result<(), ReplayError> {
+        let description = &self.calls.description;
+        let events = events
+            .iter()
+            .map(|event| (event, to_json(event, description)));
+        let mut events = Vec::from_iter(events).into_iter().peekable();
+        self.calls.of_entry(logged, replies, &mut |call: Call| {
+            let last = call.command.map(|command| command + call.further_calls);
+            let end = (call.item, last.unwrap_or(u32::MAX));
+            let mut own = Vec::new();
+            while let Some((_, json)) = events.next_if(|(event, _)| event.emitted_by <= end) {
+                own.push(json);
+            }
+            Ok(writeln!(self.out, "{}", call.to_json(own))?)
+        })
+    }
+}
+
+fn to_json(event: &Tapped, description: &Description) -> JsonText {
+    let schema =
+        Schema::decode(&event.schema).map(|schema| description.apply(&Place::Event, &schema));
+    let json = schema.and_then(|schema| schema.to_large_json(&event.bytes));
+    json.unwrap_or_else(|_| hex(&event.bytes))
+}

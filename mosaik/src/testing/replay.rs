@@ -1,0 +1,195 @@
+//! Replays a recording of a real group against the code under test.
+
+use std::{
+    fs::File,
+    io::Write,
+    marker::PhantomData,
+    path::Path,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use crate::{
+    collections::ListedStore,
+    groups::{
+        Application, Export,
+        recording::{ReplayError, ReplayReport, Rerun, StateType},
+    },
+};
+
+/// Applies the calls that a real group has logged to this build's code, without a node.
+///
+/// `mosaik group record NAME FILE` saves a snapshot of a group, the log entries after it, and the
+/// digests of their results. A replay runs those entries with the same times, callers and random
+/// numbers, and fails as soon as a digest differs. So a test can *rehearse* a release, and find a change of
+/// behaviour that lacks a [revision](crate::Ctx::revision) before the members do.
+///
+/// ```no_run
+/// use mosaik::testing::{Compared, Replay};
+///
+/// #[mosaik::group(name = "till")]
+/// #[derive(Default)]
+/// struct Till {
+///     takings: u64,
+/// }
+///
+/// #[mosaik::group]
+/// impl Till {
+///     #[command]
+///     fn charge(&mut self, cents: u64) -> u64 {
+///         self.takings += cents;
+///         self.takings
+///     }
+/// }
+///
+/// # fn main() -> anyhow::Result<()> {
+/// let report = Replay::<Till>::open("till.recording")?.run()?;
+/// assert!(report.covers(Compared::Results), "{report}");
+/// # Ok(())
+/// # }
+/// ```
+///
+/// Effects, links and leader tasks never run, and timers fire only where the log says so. A call
+/// that has panicked on the members is skipped, as it is after a restart. The replay holds the state and one page
+/// of entries in memory, however long the recording is.
+///
+/// # Errors
+/// An error ends the replay, and later calls return the same error. The only exception is
+/// [`ReplayError::OutOfReach`].
+#[doc(alias("rehearsal", "point-in-time recovery"))]
+#[derive(Debug)]
+pub struct Replay<M> {
+    rerun: Rerun,
+    state: PhantomData<fn() -> M>,
+}
+
+impl<M: Application> Replay<M> {
+    /// Opens the recording of a group, or of one key of a keyed group, and restores its first snapshot.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable, or if a member with the type `M` could not join the recorded group.
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, ReplayError> {
+        open(StateType::of::<M>(), path.as_ref()).map(Self::new)
+    }
+
+    /// Calls `read` with the state after the last applied entry.
+    ///
+    /// # Errors
+    /// Fails if the replay has failed, unless it has only found that a digest [differs](ReplayError::Differs).
+    pub fn read<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T, ReplayError> {
+        self.rerun.read(read)
+    }
+}
+
+impl<S: ListedStore> Replay<S> {
+    /// Like [`open`](Replay::open), for a struct with `#[mosaik::replicated]`.
+    ///
+    /// A store has no commands of its own to rehearse, so use this to [`export`](Self::export) an earlier state.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable, or if a writer with the type `S` could not join the recorded store.
+    pub fn open_store(path: impl AsRef<Path>) -> Result<Self, ReplayError> {
+        let listing = S::listing().map_err(ReplayError::Unfit)?;
+        let of = listing
+            .state_type
+            .expect("the listing of a store has its type");
+        open(of, path.as_ref()).map(Self::new)
+    }
+}
+
+impl<M> Replay<M> {
+    fn new(rerun: Rerun) -> Self {
+        Self {
+            rerun,
+            state: PhantomData,
+        }
+    }
+
+    /// Writes a *transcript* of all further calls to `out`, with one line of JSON for each call.
+    ///
+    /// A line has the fields of `mosaik group log --json`, and the call's `result` and `events`. A digest
+    /// can only say that something differs. To see what differs, compare the transcripts of two builds with `diff`.
+    ///
+    /// # Errors
+    /// Fails if the recording is damaged. A failed write fails the step that causes it.
+    pub fn transcribe(&mut self, out: impl Write + Send + 'static) -> Result<(), ReplayError> {
+        self.rerun.transcribe(Box::new(out))
+    }
+
+    /// Applies all remaining entries, and reports what was compared.
+    ///
+    /// `Ok` means that no compared digest differs. Ask [`ReplayReport::covers`] whether the digests cover all entries.
+    ///
+    /// # Errors
+    /// [`ReplayError::Differs`] and [`ReplayError::Panicked`] name the first entries that behave differently.
+    pub fn run(&mut self) -> Result<ReplayReport, ReplayError> {
+        self.rerun.run_until(&|_| false)?;
+        self.rerun.report()
+    }
+
+    /// Applies one entry, which may hold many calls or none. Returns its index, or `None` at the end of the recording.
+    ///
+    /// # Errors
+    /// Fails as [`run`](Self::run) does.
+    pub fn step(&mut self) -> Result<Option<u64>, ReplayError> {
+        let before = self.rerun.applied();
+        let has_applied = self.rerun.run_until(&|rerun| rerun.applied() > before)?;
+        Ok(has_applied.then(|| self.rerun.next_index() - 1))
+    }
+
+    /// Runs up to the entry at `index`, and stops just before it. `mosaik group log` prints the index of each call.
+    ///
+    /// # Errors
+    /// Fails as [`run`](Self::run) does. Gives [`ReplayError::OutOfReach`] if the replay has passed that entry, or if the
+    /// entry lies in a gap or beyond the end.
+    pub fn stop_before(&mut self, index: u64) -> Result<ReplayReport, ReplayError> {
+        self.rerun.run_until(&|rerun| rerun.next_index() >= index)?;
+        let next = self.rerun.next_index();
+        if next != index {
+            let why = format!("the replay is before entry {next}, and not before entry {index}");
+            return Err(ReplayError::OutOfReach(why));
+        }
+        self.rerun.report()
+    }
+
+    /// Runs up to the first entry whose commands see `time` or a later time, and stops just before it.
+    ///
+    /// # Errors
+    /// Fails as [`run`](Self::run) does. Gives [`ReplayError::OutOfReach`] if the replay has passed that time, or if the
+    /// time lies in a gap or after the last entry.
+    pub fn stop_before_time(&mut self, time: SystemTime) -> Result<ReplayReport, ReplayError> {
+        let is_late = |millis| {
+            UNIX_EPOCH
+                .checked_add(Duration::from_millis(millis))
+                .is_none_or(|seen| seen >= time)
+        };
+        let is_reached =
+            |rerun: &Rerun| is_late(rerun.now()) || rerun.next_time().is_some_and(is_late);
+        if !self.rerun.run_until(&is_reached)? {
+            return Err(ReplayError::OutOfReach("it ends before that time".into()));
+        }
+        if is_late(self.rerun.now()) {
+            let why = format!(
+                "the state before entry {} is later already",
+                self.rerun.next_index()
+            );
+            return Err(ReplayError::OutOfReach(why));
+        }
+        self.rerun.report()
+    }
+
+    /// Returns the present state as an export, with which `mosaik group import --replace` takes the group back to this moment.
+    ///
+    /// That import is a restore: it discards all later commands, but cannot undo their effects outside the group.
+    ///
+    /// # Errors
+    /// Fails if the replay has found a difference, because the group never had this state.
+    pub fn export(&self) -> Result<Export, ReplayError> {
+        self.rerun.export()
+    }
+}
+
+fn open(of: &'static StateType, path: &Path) -> Result<Rerun, ReplayError> {
+    let file = File::open(path)
+        .map_err(|error| ReplayError::Io(format!("cannot open {}: {error}", path.display())))?;
+    Rerun::open(of, Box::new(file))
+}
