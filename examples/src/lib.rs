@@ -176,6 +176,8 @@ mod book {
     mod types {}
     #[doc = include_str!("../../book/src/editing.md")]
     mod editing {}
+    #[doc = include_str!("../../book/src/replay.md")]
+    mod replay {}
     #[doc = include_str!("../../book/src/installation.md")]
     mod installation {}
     #[doc = include_str!("../../book/src/two-machines.md")]

@@ -6,7 +6,7 @@
 //! - `mosaik beacon` runs a bootstrap peer.
 //! - `mosaik peers` lists the peers of a network.
 //! - `mosaik dht` prints the DHT records of a network.
-//! - `mosaik groups` lists the groups; `mosaik group` manages one group.
+//! - `mosaik groups` lists the groups; `mosaik group` manages one group, and reads its log (`recording`).
 //! - `mosaik status`, `top` and `explain` show the statuses of the nodes, and `ui` and `graph` draw them.
 //! - `mosaik get`, `put`, `remove`, `call` and `follow` use stores, services and groups by their schemas (`data`).
 //! - `mosaik drain` retires a node (`steer`); `backup`, `restore` and `verify` handle backups.

@@ -19,6 +19,7 @@ mod memory;
 mod openraft;
 mod outboxes;
 mod reads;
+mod recording;
 mod restart;
 mod start;
 mod timers;
@@ -34,7 +35,7 @@ use crate::{
 /// The subject's name on the command line.
 pub(crate) const SUBJECT: &str = "groups";
 
-const SECTIONS: [Section; 14] = [
+const SECTIONS: [Section; 15] = [
     Section {
         name: "start",
         run: |plan| start::run(plan).boxed(),
@@ -66,6 +67,10 @@ const SECTIONS: [Section; 14] = [
     Section {
         name: "restart",
         run: |plan| restart::run(plan).boxed(),
+    },
+    Section {
+        name: "recording",
+        run: |plan| recording::run(plan).boxed(),
     },
     Section {
         name: "memory",

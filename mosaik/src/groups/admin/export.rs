@@ -13,13 +13,17 @@ use tracing::warn;
 use super::{
     ask::{self, Unanswered},
     message::{AdminAction, AdminResponse},
+    recording,
     serve::Operator,
 };
 use crate::{
     groups::{
         Groups,
         common::{error::Refusal, options},
-        machine::recorder::{Cause, Gates},
+        machine::{
+            recorder::{Cause, Gates},
+            recording::Position,
+        },
         member::{
             local_member::LocalMember, peers::PeerConnection, replica::Replica, stopped::Stopped,
         },
@@ -56,7 +60,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) const KEEPS_FILES: &str = "a durable topic keeps its datums in files beside its state; use `mosaik backup DIR` and \
     `mosaik restore DIR` of a version that knows durable topics; without a quorum, the backup needs `--allow-stale`";
 /// Why the log of a topic is not recorded.
-pub(super) const NO_RECORDING: &str =
+const NO_RECORDING: &str =
     "a durable topic has no recording, because `mosaik sub` can read its messages again";
 
 /// Why a member has no state to export.
@@ -474,6 +478,44 @@ pub(super) async fn send(
     local_member.while_served(&replica, sending).await
 }
 
+/// Sends this member's log to an authorized operator whose [`recording`] ends at `after`.
+pub(super) async fn send_log(
+    local_member: &LocalMember,
+    peer_connection: &PeerConnection,
+    mut operator: Operator<()>,
+    after: Option<Position>,
+    follows: bool,
+) -> Result<(), LinkError> {
+    let shared = local_member.shared();
+    let Ok(_permit) = local_member.log_reader_permits().try_acquire() else {
+        operator.respond(&AdminResponse::Busy).await?;
+        return operator.finish().await;
+    };
+    if shared.program().keeps_files {
+        return decline(operator, ExportRefused::Image(NO_RECORDING.into())).await;
+    }
+    let replica = local_member.serving().borrow().clone();
+    let replica = match replica {
+        Some(replica) if replica.node().is_some() => replica,
+        Some(_) => return decline(operator, ExportRefused::Follower).await,
+        None => return decline(operator, ExportRefused::NoState).await,
+    };
+    let is_current = catch_up(local_member, &replica).await;
+    if let Err(why) = recording::until_ready(&replica, after).await {
+        return decline(operator, ExportRefused::Image(why)).await;
+    }
+
+    peer_connection
+        .operator
+        .log
+        .transfer(shared.name(), "read the log");
+    let proof = peer_connection.proof_as(&operator.key, End::Exporter, local_member.group());
+    operator
+        .respond(&AdminResponse::Recording { proof, is_current })
+        .await?;
+    recording::send(local_member, &replica, operator.into_link(), after, follows).await
+}
+
 /// Sends the state in a stopped member's files to an authorized operator.
 pub(super) async fn send_stopped(
     stopped: &Stopped,
@@ -539,7 +581,7 @@ async fn send_chunks(
 
 /// Waits until the replica has applied all commands that are acknowledged by now. Returns `false` if no
 /// leader with a quorum confirms that in time.
-pub(super) async fn catch_up(local_member: &LocalMember, replica: &Replica) -> bool {
+async fn catch_up(local_member: &LocalMember, replica: &Replica) -> bool {
     let shared = local_member.shared();
     let route = shared.routes().borrow().clone();
     let is_online = shared.status().borrow().online;

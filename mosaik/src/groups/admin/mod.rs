@@ -25,6 +25,8 @@ mod fuzz;
 mod import;
 mod lift;
 pub(super) mod line;
+#[cfg(feature = "cli")]
+mod log_stream;
 mod message;
 mod own_report;
 mod raise;
@@ -51,9 +53,9 @@ pub use steer::{SteerError, Steered};
 pub use upgrade_order::Upgrade;
 pub use verify::{RepairError, Verification};
 
-pub(crate) use message::LastImport;
 #[cfg(feature = "cli")]
-pub(crate) use recording::operator::LogStream;
+pub(crate) use log_stream::LogStream;
+pub(crate) use message::LastImport;
 
 pub(super) use ask::is_led;
 pub(super) use serve::serve;

@@ -5,10 +5,6 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use super::{
-    export::{self, ExportRefused, NO_RECORDING},
-    message::{AdminResponse, MAX_RESPONSE},
-};
 use crate::{
     declare::Described,
     groups::{
@@ -16,15 +12,13 @@ use crate::{
             recorder::Gates,
             recording::{Frame, Logged, Position, Start, Types},
         },
-        member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
-        message::client::End,
+        member::{local_member::LocalMember, replica::Replica},
         proto::{comparison::Point, log_id::LogId},
         schema::Selection,
         snapshot::format::CHECK_LEN,
     },
     rt,
-    transport::{CloseCode, Halves, Link, LinkError, within},
-    wire::MAX_FRAME,
+    transport::{CloseCode, Link, LinkError, within},
 };
 
 /// The approximate size of a page of entries: 256 KiB.
@@ -38,63 +32,13 @@ const LEASE: Duration = Duration::from_secs(60);
 /// How long a member may take to settle a doubt, and to reach the end of the operator's recording.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long either side waits for the other to take or send a frame.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves an authorized operator whose recording ends at `after`.
-pub(super) async fn send(
-    member: &LocalMember,
-    conn: &PeerConnection,
-    (halves, key): (Halves, [u8; 32]),
-    after: Option<Position>,
-    follows: bool,
-) -> Result<(), LinkError> {
-    let mut link = Link::<AdminResponse, ()>::resume(halves, MAX_RESPONSE);
-    let Ok(_permit) = member.log_reader_permits().try_acquire() else {
-        return within(STALL_TIMEOUT, link.tx.reply(&AdminResponse::Busy)).await;
-    };
-    let (replica, is_current) = match ready_replica(member, after).await {
-        Ok(ready) => ready,
-        Err(why) => {
-            return within(STALL_TIMEOUT, link.tx.reply(&AdminResponse::NoExport(why))).await;
-        }
-    };
-    conn.operator
-        .log
-        .transfer(member.shared().name(), "read the log");
-    let proof = conn.proof_as(&key, End::Exporter, member.group());
-    let accepted = AdminResponse::Recording { proof, is_current };
-    within(STALL_TIMEOUT, link.tx.send(&accepted)).await?;
-
-    let sender = Sender {
-        member,
-        replica: &replica,
-        link: link.cast(MAX_FRAME),
-        next: 0,
-        selection: None,
-        digests: None,
-    };
-    member
-        .while_served(&replica, sender.run(after, follows))
-        .await
-}
-
-/// Returns the replica once it may be recorded, and whether a quorum confirms that it has all acknowledged commands.
-async fn ready_replica(
-    member: &LocalMember,
-    after: Option<Position>,
-) -> Result<(Arc<Replica>, bool), ExportRefused> {
-    if member.shared().program().keeps_files {
-        return Err(ExportRefused::Image(NO_RECORDING.into()));
-    }
-    let replica = member.serving().borrow().clone();
-    let replica = replica.ok_or(ExportRefused::NoState)?;
-    replica.node().ok_or(ExportRefused::Follower)?;
-    let is_current = export::catch_up(member, &replica).await;
-
-    let refusal = |why: &str| ExportRefused::Image(format!("{why}; ask another member"));
+/// Waits until the replica may continue a recording that ends at `after`. An error says why it may not.
+pub(super) async fn until_ready(replica: &Replica, after: Option<Position>) -> Result<(), String> {
     let recorder = replica.comparison().recorder();
     let trusted = rt::timeout(READY_TIMEOUT, recorder.until(Gates::is_trusted)).await;
-    trusted.map_err(|_| refusal("its results are in doubt"))?;
+    trusted.map_err(|_| "its results are in doubt; ask another member")?;
 
     // A member that is merely behind must not turn the recording back.
     let own = after.filter(|after| after.charter == replica.charter_id());
@@ -102,8 +46,28 @@ async fn ready_replica(
         .and_then(|after| after.last)
         .map_or(0, |last| last.index);
     let reached = rt::timeout(READY_TIMEOUT, replica.progress().wait_for(needed)).await;
-    reached.map_err(|_| refusal(&format!("it has not applied entry {needed}")))?;
-    Ok((replica, is_current))
+    reached.map_err(|_| format!("it has not applied entry {needed}; ask another member"))
+}
+
+/// Sends the frames that follow `after`. Stops early if the replica stops, or comes into doubt.
+pub(super) async fn send(
+    member: &LocalMember,
+    replica: &Arc<Replica>,
+    link: Link<Frame, ()>,
+    after: Option<Position>,
+    follows: bool,
+) -> Result<(), LinkError> {
+    let sender = Sender {
+        member,
+        replica,
+        link,
+        next: 0,
+        selection: None,
+        digests: None,
+    };
+    member
+        .while_served(replica, sender.run(after, follows))
+        .await
 }
 
 struct Sender<'a> {
@@ -284,105 +248,4 @@ impl Sender<'_> {
 fn failed(why: impl fmt::Display) -> LinkError {
     tracing::warn!(%why, "this member stops sending its log to an operator");
     LinkError::Stream(CloseCode::NotFound)
-}
-
-#[cfg(feature = "cli")]
-pub(super) mod operator {
-    //! The operator's side.
-
-    use anyhow::{Context as _, bail, ensure};
-
-    use super::{
-        AdminResponse, End, Frame, Link, MAX_FRAME, PeerConnection, Position, STALL_TIMEOUT, within,
-    };
-    use crate::{
-        groups::{
-            ExportError, Groups, Refusal, Unanswered,
-            admin::{ask, message::AdminAction},
-            common::options,
-        },
-        id::{GroupId, PeerId},
-        wire::Protocol,
-    };
-
-    /// The frames that one member sends in response to one request.
-    pub(crate) struct LogStream {
-        /// Whether a quorum has confirmed that the member has all acknowledged commands.
-        pub(crate) is_current: bool,
-        link: Link<(), Frame>,
-        /// Held to keep the connection open.
-        _connection: PeerConnection,
-    }
-
-    impl LogStream {
-        pub(crate) async fn next(&mut self) -> anyhow::Result<Option<Frame>> {
-            let received = within(STALL_TIMEOUT, self.link.rx.recv()).await;
-            received.context("the member has stopped sending its log")
-        }
-    }
-
-    impl Groups {
-        /// Asks the member `at` for its log after a position. Without `at`, tries the members that a majority recognizes.
-        pub(crate) async fn read_log(
-            &self,
-            name: &str,
-            at: Option<PeerId>,
-            key: Option<&str>,
-            (after, follows): (Option<Position>, bool),
-        ) -> anyhow::Result<LogStream> {
-            let what = AdminAction::ReadLog { after, follows };
-            let first = match at {
-                Some(at) => at,
-                None => Box::pin(self.exporter(name)).await?,
-            };
-            let error = match self.read_log_at(name, first, key, what).await {
-                Ok(stream) => return Ok(stream),
-                Err(error) => error,
-            };
-            if at.is_none() && !matches!(error.downcast_ref(), Some(ExportError::Refused(_))) {
-                let report = self.report(name).await?;
-                let others = report.agreed().map(|member| member.peer);
-                for other in Vec::from_iter(others.filter(|peer| *peer != first)) {
-                    if let Ok(stream) = self.read_log_at(name, other, key, what).await {
-                        return Ok(stream);
-                    }
-                }
-            }
-            Err(error)
-        }
-
-        async fn read_log_at(
-            &self,
-            name: &str,
-            peer: PeerId,
-            key: Option<&str>,
-            what: AdminAction,
-        ) -> anyhow::Result<LogStream> {
-            ensure!(
-                !self.is_below(peer, Protocol::V5),
-                "the member {} runs a version of mosaik before {}, which cannot send its log; upgrade at least one member",
-                peer.short(),
-                Protocol::V5.version()
-            );
-            let group = GroupId::from_name(name);
-            let key = options::derived(key);
-            let (connection, mut link) =
-                ask::order(self.peer_table(), peer, what, &key, group).await?;
-            match ask::verdict(&mut link, peer, STALL_TIMEOUT).await? {
-                AdminResponse::Recording { proof, is_current } => {
-                    let expected = connection.proof_as(&key, End::Exporter, group);
-                    ensure!(proof == expected, ExportError::Refused(Refusal::Key));
-                    Ok(LogStream {
-                        is_current,
-                        link: link.cast(MAX_FRAME),
-                        _connection: connection,
-                    })
-                }
-                AdminResponse::NoExport(why) => bail!(why),
-                AdminResponse::Refused(why) => bail!(ExportError::Refused(why)),
-                AdminResponse::Busy => bail!(ExportError::Busy),
-                _ => bail!(Unanswered::unexpected()),
-            }
-        }
-    }
 }

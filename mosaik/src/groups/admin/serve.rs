@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 use tracing::warn;
 
 use super::{
@@ -13,7 +13,7 @@ use super::{
         MAX_RESPONSE, ReportResponse,
     },
     own_report::own_report,
-    raise, recording, steer, timers, verify,
+    raise, steer, timers, verify,
 };
 use crate::{
     groups::{
@@ -34,6 +34,7 @@ use crate::{
     id::GroupId,
     tickets::{NotAdmitted, RequiredTickets},
     transport::{CloseCode, Halves, Link, LinkError, refuse, within},
+    wire::MAX_FRAME,
 };
 
 /// Time limit for an operator to send its request.
@@ -61,6 +62,11 @@ impl<R: DeserializeOwned> Operator<R> {
 
     pub(super) async fn respond(&mut self, answer: &AdminResponse) -> Result<(), LinkError> {
         within(STALL_TIMEOUT, self.link.tx.send(answer)).await
+    }
+
+    /// Continues the stream with messages of another type.
+    pub(super) fn into_link<S: Serialize>(self) -> Link<S, ()> {
+        self.link.cast(MAX_FRAME)
     }
 
     /// Finishes the stream and waits until the operator has received everything.
@@ -140,10 +146,11 @@ async fn serve_request(
     let answer = if needs_operator && conn.operator.is_missing() {
         no_operator(conn, name, order.what)
     } else if let AdminAction::ReadLog { after, follows } = order.what {
-        return Box::pin(recording::send(
+        let operator = Operator::resume(halves, key);
+        return Box::pin(export::send_log(
             local_member,
             conn,
-            (halves, key),
+            operator,
             after,
             follows,
         ))

@@ -1,4 +1,4 @@
-//! Fuzzes exports, snapshots and saved events.
+//! Fuzzes exports, recordings, snapshots and saved events.
 
 #![no_main]
 

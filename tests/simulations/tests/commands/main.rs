@@ -21,6 +21,7 @@ mod outboxes;
 mod peer_names;
 mod pub_sub;
 mod readable;
+mod recording;
 mod remedies;
 mod schemas;
 mod site;

@@ -28,6 +28,7 @@ mod pending_switch;
 mod placement;
 mod quiesce;
 mod quiesce_absent;
+mod recording;
 mod recover;
 mod replay;
 mod restore;

@@ -6,7 +6,9 @@ use anyhow::ensure;
 use mosaik::{
     Group, Network,
     groups::{CharterError, CharterOrderError, Export, RecoverAtError, RecoverError, Upgrade},
-    outbox, topics,
+    outbox,
+    sim::World,
+    topics,
 };
 use mosaik_tests::{machines::Counter, within};
 
@@ -67,8 +69,12 @@ fn book_table_holds_in_each_cell() {
                 meet(&visitor, known).await;
             }
             for row in &rows[2..] {
-                let attempt = Box::pin(site.attempt(row[0], &visitor, key, column as u32));
-                let outcome = tokio::time::timeout(PATIENCE, attempt).await;
+                let outcome = if let Some(subcommand) = log_subcommand(row[0]) {
+                    Ok(site.read_log(world, subcommand, words, key).await)
+                } else {
+                    let attempt = Box::pin(site.attempt(row[0], &visitor, key, column as u32));
+                    tokio::time::timeout(PATIENCE, attempt).await
+                };
                 let found = if matches!(outcome, Ok(Ok(()))) {
                     "yes"
                 } else {
@@ -100,6 +106,15 @@ fn credentials(heading: &str) -> (&'static str, &'static str) {
     }
 }
 
+/// The subcommand for an action that only the CLI offers.
+fn log_subcommand(action: &str) -> Option<&'static str> {
+    match action {
+        "read the log" => Some("log"),
+        "record the log" => Some("record"),
+        _ => None,
+    }
+}
+
 struct Targets {
     nodes: Vec<Network>,
     members: Vec<Group<Counter>>,
@@ -108,6 +123,38 @@ struct Targets {
 }
 
 impl Targets {
+    /// Runs `mosaik group log` or `record` with the credentials that `words` name.
+    async fn read_log(
+        &self,
+        world: &World,
+        subcommand: &str,
+        words: &str,
+        key: &str,
+    ) -> anyhow::Result<()> {
+        let folder = tempfile::tempdir()?;
+        let file = folder.path().join("recording").display().to_string();
+        let peer = self.nodes[0].local().ticket().to_string();
+        let mut args = vec!["group", subcommand, "counts"];
+        if subcommand == "record" {
+            args.push(&file);
+        }
+        args.extend(["--network", "access", "--offline", "--bootstrap", &peer]);
+        if !key.is_empty() {
+            args.extend(["--key", key]);
+        }
+        for word in words.split_whitespace() {
+            args.extend(match word {
+                "secret" => ["--shared-secret", "words of the network"],
+                "operator" => ["--operator-secret", OPERATOR],
+                "user" => ["--access-ticket", "user=valid"],
+                "member" => ["--access-ticket", "member=valid"],
+                _ => panic!("unknown credential `{word}`"),
+            });
+        }
+        let shell = world.host(&format!("shell-{}", world.hosts().len()));
+        mosaik::cli::simulate(&shell, &args).await
+    }
+
     /// `fresh` is a key of [`Tenant`] that does not exist.
     async fn attempt(
         &self,
