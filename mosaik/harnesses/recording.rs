@@ -115,7 +115,7 @@ fn seed() -> Vec<Frame> {
     };
 
     let call = |cents: u32| encode(&(number("pay").to_le_bytes(), "ann", cents));
-    let batch = Item::Commands {
+    let batch: Item = Item::Commands {
         request: Request {
             session: SessionId(7 * MAX_ITEMS as u64),
             sequence: 0,

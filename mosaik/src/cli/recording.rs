@@ -150,15 +150,17 @@ async fn record(args: &Record, interrupt: &Interrupt) -> anyhow::Result<End> {
                 synced = rt::now();
             }
         }
-        Ok(())
+        anyhow::Ok(())
     };
     let end = with_feed(&args.group, &args.source, interrupt, recording).await;
 
     writer.sync().with_context(cannot_write)?;
     match writer.position() {
-        Some(position) => note(format_args!("{path} ends before entry {}", position.next())),
+        Some(position) if end.is_ok() => {
+            note(format_args!("{path} ends before entry {}", position.next()))
+        }
         None if is_new => fs::remove(&args.file).with_context(cannot_write)?,
-        None => {}
+        _ => {}
     }
     end
 }
@@ -200,7 +202,7 @@ async fn log(args: &Log, interrupt: &Interrupt) -> anyhow::Result<End> {
                 break;
             }
         }
-        Ok(())
+        anyhow::Ok(())
     };
     let group = args.group.as_deref().context("name a group or a file")?;
     with_feed(group, &args.source, interrupt, printing).await
@@ -272,7 +274,10 @@ impl Feed<'_> {
                 Ok(None) if follows => {}
                 Ok(frame) => return Ok(frame),
                 Err(error) => {
-                    let is_refused = matches!(error.downcast_ref(), Some(ExportError::Refused(_)));
+                    let is_refused = matches!(
+                        error.downcast_ref::<ExportError>(),
+                        Some(ExportError::Refused(_))
+                    );
                     if !follows || !self.has_begun || is_refused {
                         let group = printable(self.group);
                         return Err(error.context(format!("cannot read the log of `{group}`")));

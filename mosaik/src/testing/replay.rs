@@ -1,6 +1,7 @@
 //! Replays a recording of a real group against the code under test.
 
 use std::{
+    fmt,
     fs::File,
     io::Write,
     marker::PhantomData,
@@ -56,7 +57,6 @@ use crate::{
 /// An error ends the replay, and later calls return the same error. The only exception is
 /// [`ReplayError::OutOfReach`].
 #[doc(alias("rehearsal", "point-in-time recovery"))]
-#[derive(Debug)]
 pub struct Replay<M> {
     rerun: Rerun,
     state: PhantomData<fn() -> M>,
@@ -185,6 +185,14 @@ impl<M> Replay<M> {
     /// Fails if the replay has found a difference, because the group never had this state.
     pub fn export(&self) -> Result<Export, ReplayError> {
         self.rerun.export()
+    }
+}
+
+impl<M> fmt::Debug for Replay<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Replay")
+            .field("next_index", &self.rerun.next_index())
+            .finish_non_exhaustive()
     }
 }
 

@@ -55,7 +55,12 @@ impl Groups {
             Ok(stream) => return Ok(stream),
             Err(error) => error,
         };
-        if at.is_none() && !matches!(error.downcast_ref(), Some(ExportError::Refused(_))) {
+        if at.is_none()
+            && !matches!(
+                error.downcast_ref::<ExportError>(),
+                Some(ExportError::Refused(_))
+            )
+        {
             let report = self.report(name).await?;
             let others = report.agreed().map(|member| member.peer);
             for other in Vec::from_iter(others.filter(|peer| *peer != first)) {

@@ -423,6 +423,7 @@ fn continued_file_replaces_torn_end_and_marks_gap() {
         assert!(!shop.record().await.contains("gap"));
 
         shop.charge("lost", 100).await;
+        shop.charge("also lost", 100).await;
         within(shop.site.nodes[0].groups().compact("till", None))
             .await
             .unwrap();
@@ -444,7 +445,7 @@ fn continued_file_replaces_torn_end_and_marks_gap() {
             report.covers(Compared::States) && !report.covers(Compared::Events),
             "{report}"
         );
-        assert_eq!(replay.read(|till| till.fees), Ok(6));
+        assert_eq!(replay.read(|till| till.fees), Ok(8));
         let within_gap = shop
             .replay::<deployed::Till>()
             .stop_before(report.gaps[0].begins_at + 1);
@@ -470,9 +471,9 @@ fn foreign_or_damaged_file_is_refused_and_kept() {
         damaged[100] ^= 1;
         for (group, bytes, words) in [
             ("other", &sound[..], r#"it records the group "till""#),
-            ("till", &damaged, "fails its checksum"),
-            ("till", b"notes of the operator", "not a recording"),
-            ("till", b"mosaik-r\x02\x00", "format 2"),
+            ("till", &damaged[..], "fails its checksum"),
+            ("till", &b"notes of the operator"[..], "not a recording"),
+            ("till", &b"mosaik-r\x02\x00"[..], "format 2"),
         ] {
             fs::write(&shop.file, bytes).unwrap();
             check_failure(

@@ -8,10 +8,7 @@
 //! A crash can leave a *torn* end: a part of a frame or of a snapshot, perhaps followed by zeros.
 //! A reader stops there, and a writer replaces that end. Any other damage is an error.
 
-use std::{
-    fmt,
-    io::{self, BufRead as _, BufReader, Read},
-};
+use std::io::{self, BufRead as _, BufReader, Read};
 
 use super::{
     error::ReplayError,
@@ -33,6 +30,7 @@ pub(crate) struct Reader {
     /// The offset of the next frame.
     offset: u64,
     /// The offset at which the last whole part ends.
+    #[cfg_attr(not(feature = "cli"), allow(dead_code))]
     whole_len: u64,
     is_torn: bool,
 }
@@ -85,6 +83,11 @@ impl Reader {
         if head.is_empty() {
             return Ok(None);
         }
+        // A short read settles the matter. A running writer may append more bytes, which must not count as damage.
+        if head.len() < FIELDS_LEN + CHECK_LEN {
+            self.is_torn = true;
+            return Ok(None);
+        }
         let fields = head.split_first_chunk::<FIELDS_LEN>();
         let fields = fields.filter(|(fields, found)| *found == checksum(offset, *fields));
         let Some(([a, b, c, d, expected @ ..], _)) = fields else {
@@ -96,6 +99,10 @@ impl Reader {
             return Err(ReplayError::Damaged(why));
         }
         let body = self.take(len)?;
+        if body.len() < len {
+            self.is_torn = true;
+            return Ok(None);
+        }
         if *expected != checksum(offset, &body) {
             return self.failed_checksum();
         }
@@ -129,12 +136,6 @@ impl Reader {
             .take(len as u64)
             .read_to_end(&mut bytes)?;
         Ok(bytes)
-    }
-}
-
-impl fmt::Debug for Reader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Reader").field(&self.offset).finish()
     }
 }
 

@@ -169,6 +169,7 @@ impl Assembler {
     }
 
     /// Returns `None` until the first snapshot is complete.
+    #[cfg(feature = "cli")]
     pub(crate) fn position(&self) -> Option<Position> {
         self.position
     }

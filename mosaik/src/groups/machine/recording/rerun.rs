@@ -151,7 +151,7 @@ impl Rerun {
         if !matches!(self.failure, Some(ReplayError::Differs { .. })) {
             self.check()?;
         }
-        let value = self.run.replica.reader.local().typed().read(read);
+        let value = self.run.replica.reader.local().typed::<M>().read(read);
         value
             .ok_or_else(|| ReplayError::State("its conversion from `previous` has panicked".into()))
     }
@@ -259,15 +259,6 @@ impl Rerun {
             }
         }
         Ok(())
-    }
-}
-
-impl fmt::Debug for Rerun {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Replay")
-            .field("group", &self.run.start.group)
-            .field("next", &self.next_index())
-            .finish_non_exhaustive()
     }
 }
 
