@@ -209,7 +209,9 @@ impl Applier {
                 self.state.membership_at = Some(record.id);
             }
             Kind::Commands { format } => {
-                self.apply_entry(record.id, format, &record.payload, &mut answers)?;
+                wire::sharing(&record.payload, || {
+                    self.apply_entry(record.id, format, &record.payload, &mut answers)
+                })?;
             }
         }
         let events = self.journal().map(|mut journal| {
@@ -488,6 +490,11 @@ impl Applier {
     /// The index of the last attempt to switch the schema.
     pub(crate) fn switched_at(&self) -> Option<u64> {
         self.state.schema.switched_at
+    }
+
+    /// See [`Machine::size_limit`].
+    pub(crate) fn size_limit(&self) -> Option<u64> {
+        self.machine.size_limit()
     }
 
     /// Whether an operator holds the next switch and the next raise back.

@@ -3,7 +3,7 @@
 //! The serde layout of [`Log`] is frozen, because members of all versions compare it. To add a field,
 //! put it into [`Annex`], and fill it only in commands that [`LEVELS`] lists. A field must equal its
 //! default whenever the topic does not use the feature, so that backups keep the format of version 0.1.4.
-//! Replicas compare the encoded annex, so it must hold no hash map.
+//! Also add the field to [`digest`], by which replicas compare their annexes.
 //!
 //! Once a level is released, its stored form is frozen too. A later field then needs the next level, and
 //! one more arm in [`store`] and in [`load`].
@@ -16,25 +16,28 @@ use super::{
     delayed::{AppendDue, Delay, Delayed, DelayedOrder},
     log::{Command as _, Log},
     queue_upkeep::QueueUpkeep,
+    runs::{AppendInRun, Runs},
 };
 use crate::{
     groups::{
-        layer::{Level, Levels, StoredAnnex, typed, typed_mut},
+        layer::{Level, Levels, typed, typed_mut},
         number,
     },
-    wire::{self, DecodeError, EncodeError},
+    wire::{self, DecodeError, EncodeError, Unwritable},
 };
 
 /// The format levels of every durable topic.
 pub(crate) const LEVELS: Levels = Levels {
     highest: Level::V5,
     commands: &[
+        (number(AppendInRun::NAME), Level::V5),
         (number(Delay::NAME), Level::V5),
         (number(AppendDue::NAME), Level::V5),
         (number(DelayedOrder::NAME), Level::V5),
         (number(QueueUpkeep::NAME), Level::V5),
     ],
     store_annex: store,
+    digest_annex: digest,
     load_annex: load,
 };
 
@@ -44,23 +47,45 @@ pub(crate) struct Annex {
     pub(crate) delayed: Delayed,
     /// The names of the shares that an operator has paused.
     pub(crate) paused: BTreeSet<String>,
+    /// An export leaves these out, so overlapping batches never change the format of a backup.
+    pub(crate) runs: Runs,
 }
 
 impl Annex {
     pub(crate) fn is_empty(&self) -> bool {
-        *self == Self::default()
+        self.is_empty_in_export() && self.runs == Runs::default()
+    }
+
+    /// Whether an export has the format of version 0.1.4.
+    pub(crate) fn is_empty_in_export(&self) -> bool {
+        let Self {
+            delayed,
+            paused,
+            runs: _,
+        } = self;
+        *delayed == Delayed::default() && paused.is_empty()
     }
 }
 
-fn store(log: &dyn Any) -> Result<Option<StoredAnnex>, EncodeError> {
+fn store(log: &dyn Any) -> Result<Vec<u8>, EncodeError> {
+    let annex = &typed::<Log>(log).annex;
+    if annex.is_empty() {
+        return Ok(Vec::new());
+    }
+    wire::encode(&(Level::V5.number(), annex))
+}
+
+fn digest(log: &dyn Any) -> Result<Option<u64>, Unwritable> {
     let annex = &typed::<Log>(log).annex;
     if annex.is_empty() {
         return Ok(None);
     }
-    Ok(Some(StoredAnnex {
-        level: Level::V5,
-        fields: wire::encode(annex)?,
-    }))
+    let Annex {
+        delayed,
+        paused,
+        runs,
+    } = annex;
+    wire::digest(&(delayed.digest(), paused, runs), &[]).map(Some)
 }
 
 fn load(log: &mut dyn Any, level: Level, fields: &[u8]) -> Result<(), DecodeError> {

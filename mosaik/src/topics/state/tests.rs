@@ -13,6 +13,7 @@ use super::{
     once::OnceKeys,
     order::Order,
     position::TopicPosition,
+    runs::{AppendInRun, Place},
     share::{Letter, Share, StoredJob},
     upkeep::{Results, Upkeep},
 };
@@ -234,12 +235,39 @@ fn repeated_keys_get_the_first_position() {
 }
 
 #[test]
+fn run_advances_only_with_an_accepted_batch() {
+    let mut log = declared(LIMITS);
+    let mut is_accepted = |sequence, batch| {
+        let place = Place { run: 7, sequence };
+        apply(&mut log, AppendInRun { place, batch }).is_some()
+    };
+    let unregistered = Append {
+        registration: None,
+        ..batch(1)
+    };
+    let keyed = || Append {
+        once: [(0, [1; 16])].into(),
+        ..batch(1)
+    };
+    assert!(!is_accepted(0, unregistered));
+    assert!(!is_accepted(1, batch(1)));
+    assert!(is_accepted(0, keyed()));
+    assert!(!is_accepted(0, batch(1)) && !is_accepted(2, batch(1)));
+    // This batch only repeats a key.
+    assert!(is_accepted(1, keyed()));
+    assert!(is_accepted(2, batch(1)));
+    assert_eq!(log.end.offset, 2);
+}
+
+#[test]
 fn each_flipped_or_missing_byte_of_a_file_is_found() {
     let mut log = declared(LIMITS);
     (0..2).for_each(|_| drop(apply(&mut log, batch(2)).unwrap()));
     let id = log.segments[0].id;
     let blocks = log.tail.load().unwrap();
-    let file = segment::encode(vec![Layout::default()], &blocks).unwrap();
+    let file = segment::encode(vec![Layout::default()], &blocks)
+        .unwrap()
+        .concat();
     segment::verify(id, &file).unwrap();
     assert_eq!(id.end.to_string().parse(), Ok(id.end));
     for at in 0..file.len() {
