@@ -8,6 +8,7 @@
 //! - `report` defines the reports of members, [`own_report`] writes them, and [`ask`] collects them.
 //! - [`recover`] asks a member to recover from a lost quorum.
 //! - [`export`] and [`import`] transfer a state, and [`lift`] ends the wait for a restore.
+//! - [`recording`] sends a snapshot and the log after it.
 //! - [`steer`] moves a lead, retires a member, and drains a node.
 //! - [`line`](mod@line) and [`deletion`] carry the requests of higher layers.
 //! - [`serve`] is the member's side of all these requests.
@@ -24,9 +25,12 @@ mod fuzz;
 mod import;
 mod lift;
 pub(super) mod line;
+#[cfg(feature = "cli")]
+mod log_stream;
 mod message;
 mod own_report;
 mod raise;
+mod recording;
 mod recover;
 mod report;
 mod schema;
@@ -49,6 +53,8 @@ pub use steer::{SteerError, Steered};
 pub use upgrade_order::Upgrade;
 pub use verify::{RepairError, Verification};
 
+#[cfg(feature = "cli")]
+pub(crate) use log_stream::LogStream;
 pub(crate) use message::LastImport;
 
 pub(super) use ask::is_led;

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 use tracing::warn;
 
 use super::{
@@ -34,6 +34,7 @@ use crate::{
     id::GroupId,
     tickets::{NotAdmitted, RequiredTickets},
     transport::{CloseCode, Halves, Link, LinkError, refuse, within},
+    wire::MAX_FRAME,
 };
 
 /// Time limit for an operator to send its request.
@@ -61,6 +62,11 @@ impl<R: DeserializeOwned> Operator<R> {
 
     pub(super) async fn respond(&mut self, answer: &AdminResponse) -> Result<(), LinkError> {
         within(STALL_TIMEOUT, self.link.tx.send(answer)).await
+    }
+
+    /// Continues the stream with messages of another type.
+    pub(super) fn into_link<S: Serialize>(self) -> Link<S, ()> {
+        self.link.cast(MAX_FRAME)
     }
 
     /// Finishes the stream and waits until the operator has received everything.
@@ -139,6 +145,16 @@ async fn serve_request(
     };
     let answer = if needs_operator && conn.operator.is_missing() {
         no_operator(conn, name, order.what)
+    } else if let AdminAction::ReadLog { after, follows } = order.what {
+        let operator = Operator::resume(halves, key);
+        return Box::pin(export::send_log(
+            local_member,
+            conn,
+            operator,
+            after,
+            follows,
+        ))
+        .await;
     } else if let Ok(_permit) = local_member.admin_permits().try_acquire() {
         if order.what == AdminAction::Recover {
             warn!(peer = %conn.connection.peer().short(), group = name, "an operator asks to recover");
@@ -229,6 +245,7 @@ pub(super) async fn execute(
         | AdminAction::ExportWithFiles
         | AdminAction::ExportWithReplay { .. }
         | AdminAction::Import
+        | AdminAction::ReadLog { .. }
         | AdminAction::Timers => {
             unreachable!("a transfer has many responses")
         }
