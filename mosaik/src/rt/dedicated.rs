@@ -86,7 +86,11 @@ impl Drop for Thread {
 #[cfg(test)]
 mod tests {
     use std::{
-        sync::{Arc, mpsc},
+        sync::{
+            Arc,
+            atomic::{AtomicBool, Ordering::Relaxed},
+            mpsc,
+        },
         time::Duration,
     };
 
@@ -121,15 +125,18 @@ mod tests {
             let mut builder = runtime::Builder::new_multi_thread();
             let runtime = builder.worker_threads(1).enable_all().build().unwrap();
             let tasks = runtime.block_on(async { Tasks::new(tracing::Span::none()) });
-            let resource = Arc::new(());
-            let held = resource.clone();
+            let has_finished = Arc::new(AtomicBool::new(false));
+            let held = has_finished.clone();
             let (began_tx, began_rx) = mpsc::channel();
             let future = async move {
-                let _held = held;
                 began_tx.send(()).unwrap();
                 // This stands for a slow commit, during which the stop arrives.
                 rt::blocking(|| thread::sleep(Duration::from_millis(100))).await;
-                rt::sleep(Duration::from_secs(3600)).await;
+                // The backlog of further commits must not delay the stop.
+                for _ in 0..1000 {
+                    rt::blocking(|| thread::sleep(Duration::from_millis(10))).await;
+                }
+                held.store(true, Relaxed);
             };
             tasks.spawn(on_dedicated_thread("own", Box::pin(future)));
             began_rx.recv().unwrap();
@@ -139,7 +146,8 @@ mod tests {
             } else {
                 drop(runtime);
             }
-            assert_eq!(Arc::strong_count(&resource), 1, "{cancels}");
+            assert_eq!(Arc::strong_count(&has_finished), 1, "{cancels}");
+            assert!(!has_finished.load(Relaxed), "{cancels}");
         }
     }
 }

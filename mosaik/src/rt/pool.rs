@@ -24,6 +24,8 @@ pub(super) async fn run(
     work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>,
 ) -> Box<dyn Any + Send> {
     if super::dedicated::may_block() {
+        // A task with a backlog of such work would otherwise never wait, and so never notice that it is cancelled.
+        tokio::task::yield_now().await;
         return work();
     }
     let (done, result) = oneshot::channel();
