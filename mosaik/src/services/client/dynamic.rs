@@ -41,7 +41,7 @@ pub(crate) struct DynamicMethod {
     pub(crate) signature: Signature,
     pub(crate) takes: Schema,
     pub(crate) returns: Schema,
-    /// Whether the servers check the values in each request. If it has JSON, older servers then get no call.
+    /// Whether the servers check the values in each request. Older servers then get no request that has JSON.
     /// Set it before `balance`.
     pub(crate) is_checked: bool,
     /// The sessions with all servers, if the calls are balanced.

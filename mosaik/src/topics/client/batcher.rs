@@ -1,6 +1,6 @@
-//! Gathers the datums of one producer into batches, and sends them as the [`Pipeline`] decides.
+//! Gathers the messages of one producer into batches, and sends them as the [`Pipeline`] decides.
 //!
-//! A batch takes further datums until it is full, or until no other batch is in flight. So only full batches overlap, and a slow
+//! A batch takes further messages until it is full, or until no other batch is in flight. So only full batches overlap, and a slow
 //! feed does not send more and smaller batches.
 
 use std::{
@@ -56,7 +56,7 @@ pub(crate) struct Batcher {
 
 #[derive(Default)]
 struct Queue {
-    /// The batch that takes the next datum.
+    /// The batch that takes the next message.
     open: Option<OpenBatch>,
     pipeline: Pipeline<Batch>,
     bytes: usize,
@@ -174,7 +174,7 @@ impl Batcher {
         lock(&self.queue).last.clone()
     }
 
-    /// Returns once all batches have ended. The next datum then starts another task.
+    /// Returns once all batches have ended. The next message then starts another task.
     async fn send_batches(self: &Arc<Self>) {
         let mut calls = FuturesOrdered::new();
         let mut check_at = rt::now() + CHECK;
@@ -261,7 +261,7 @@ impl Queue {
         len
     }
 
-    /// Errors of the channels are ignored, because the callers may have been cancelled.
+    /// Passes a verdict to the callers of its batches. Errors of the channels are ignored, because the callers may have been cancelled.
     fn answer(&mut self, verdict: Verdict<Batch, Appended, AppendError>) {
         match verdict {
             Verdict::Stored(batch, appended) => {
@@ -282,7 +282,7 @@ impl Queue {
                     AppendError::InDoubt(why) => AppendError::Unavailable(why),
                     error => error,
                 };
-                // The open batch fails too, because its datums must not be stored in the place of the failed ones.
+                // The open batch fails too, because its messages must not be stored in the place of the failed ones.
                 let open = self.open.take().map(|batch| batch.done);
                 for done in unstored.into_iter().map(|batch| batch.done).chain(open) {
                     drop(done.send(Err(error.clone())));

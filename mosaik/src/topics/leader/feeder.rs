@@ -114,7 +114,7 @@ impl Feeder<'_> {
             .await
     }
 
-    /// Sleeps until `find` returns a value. It gets the share, unless that is removed.
+    /// Sleeps until `find` returns a value. Its second argument is `None` once the share is removed.
     async fn until_work<T: Send + 'static>(
         &self,
         mut find: impl FnMut(&Log, Option<&Share>) -> Option<T> + Send + 'static,
