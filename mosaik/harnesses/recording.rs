@@ -195,9 +195,9 @@ mod tests {
     }
 
     #[test]
-    fn damage_before_the_last_frame_is_an_error() {
+    fn damage_in_any_frame_is_an_error() {
         let frames = seed();
-        for at in 0..file_of(&frames[..4]).len() {
+        for at in 0..file_of(&frames).len() {
             let mut file = file_of(&frames);
             file[at] ^= 0x40;
             assert!(read(&file).is_err(), "changed at {at}");

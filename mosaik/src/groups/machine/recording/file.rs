@@ -6,7 +6,7 @@
 //! frame's offset, so frames cannot change places.
 //!
 //! A crash can leave a *torn* end: a part of a frame or of a snapshot, perhaps followed by zeros.
-//! A reader stops there, and a writer replaces that end. Any other damage is an error.
+//! A reader stops there, and a writer replaces that end. Any other damage is an error, even in the last frame.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
@@ -22,6 +22,8 @@ const FORMAT: u16 = 1;
 const CHECK_LEN: usize = 8;
 /// The length of a frame's head without its own checksum, in bytes.
 const FIELDS_LEN: usize = size_of::<u32>() + CHECK_LEN;
+/// The smallest unit in which a disk loses data, in bytes.
+const SECTOR: u64 = 512;
 
 /// Reads the parts of a recording, and holds only one of them in memory.
 pub(crate) struct Reader {
@@ -91,7 +93,7 @@ impl Reader {
         let fields = head.split_first_chunk::<FIELDS_LEN>();
         let fields = fields.filter(|(fields, found)| *found == checksum(offset, *fields));
         let Some(([a, b, c, d, expected @ ..], _)) = fields else {
-            return self.failed_checksum();
+            return self.failed_checksum(&head);
         };
         let len = u32::from_le_bytes([*a, *b, *c, *d]) as usize;
         if len > MAX_FRAME {
@@ -104,7 +106,7 @@ impl Reader {
             return Ok(None);
         }
         if *expected != checksum(offset, &body) {
-            return self.failed_checksum();
+            return self.failed_checksum(&[head, body].concat());
         }
         self.offset += (head.len() + body.len()) as u64;
         wire::decode(&body).map(Some).map_err(|error| {
@@ -112,21 +114,35 @@ impl Reader {
         })
     }
 
-    /// Decides whether a frame that fails its checksum is a torn end, or damage.
-    fn failed_checksum(&mut self) -> Result<Option<Frame>, ReplayError> {
+    /// Decides whether a frame that fails its checksum is a torn end, or damage. `read` is the frame so far.
+    ///
+    /// After a crash, zeros begin within the frame and last to the end of the file. A sound frame may
+    /// end in zeros too, so they count only if they include the start of the frame or of a sector.
+    fn failed_checksum(&mut self, read: &[u8]) -> Result<Option<Frame>, ReplayError> {
+        let why = format!("the frame at byte {} fails its checksum", self.offset);
+        if read.last() != Some(&0) {
+            return Err(ReplayError::Damaged(why));
+        }
+        let mut end = self.offset + read.len() as u64;
+        let zeros = read.iter().rev().take_while(|byte| **byte == 0).count();
+        let first_zero = end - zeros as u64;
         loop {
             let rest = self.source.fill_buf()?;
             if rest.iter().any(|byte| *byte != 0) {
-                let why = format!("the frame at byte {} fails its checksum", self.offset);
                 return Err(ReplayError::Damaged(why));
             }
             let len = rest.len();
             if len == 0 {
-                self.is_torn = true;
-                return Ok(None);
+                break;
             }
             self.source.consume(len);
+            end += len as u64;
         }
+        if first_zero != self.offset && first_zero.next_multiple_of(SECTOR) >= end {
+            return Err(ReplayError::Damaged(why));
+        }
+        self.is_torn = true;
+        Ok(None)
     }
 
     /// Reads up to `len` bytes. The length is untrusted, so the buffer grows only as data arrives.
