@@ -192,7 +192,7 @@ impl Sender<'_> {
         let recorder = self.replica.comparison().recorder();
         // The record of a panic outlasts its entry, so the records are read first.
         let mut panics = recorder.panics(|panics| panics.results_in(first..end));
-        let records = self
+        let mut records = self
             .replica
             .log()
             .read(first..end, PAGE_BYTES)
@@ -211,6 +211,10 @@ impl Sender<'_> {
             };
         }
 
+        // An entry may nearly fill a frame, so a large entry gets a page of its own.
+        if matches!(&records[..], [_, .., last] if last.payload.len() > PAGE_BYTES) {
+            records.pop();
+        }
         let mut page = Vec::with_capacity(records.len());
         for record in records {
             let index = record.id.index;
