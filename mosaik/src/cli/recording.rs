@@ -176,6 +176,13 @@ fn open_locked(path: &Path) -> anyhow::Result<File> {
         Err(error) => return Err(error.into()),
     }
     let file = OpenOptions::new().read(true).append(true).open(path)?;
+    let metadata = file.metadata()?;
+    ensure!(metadata.is_file(), "it is not a regular file");
+    // An empty file becomes a new recording, and may have been created with wider permissions.
+    #[cfg(unix)]
+    if metadata.len() == 0 {
+        file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
+    }
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => bail!("another process records to this file"),

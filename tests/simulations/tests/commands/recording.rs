@@ -405,6 +405,8 @@ fn export_before_mistake_takes_the_group_back() {
 fn continued_file_replaces_torn_end_and_marks_gap() {
     simulate(async {
         let shop = Shop::open().await;
+        // An empty file with the default permissions must become private too.
+        File::create(&shop.file).unwrap();
         // The later snapshot takes several chunks.
         shop.charge(&"x".repeat(600_000), 100).await;
         shop.record().await;
