@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::error::ReplayError;
 use crate::{
     groups::{
-        machine::state::State,
+        machine::state::{MAX_INDEX, State},
         proto::{comparison::Point, founding::charter::CharterId, log_id::LogId, panics::Panic},
         schema::GroupSchema,
         storage::Record,
@@ -205,6 +205,9 @@ impl Assembler {
                     let expected = position.next();
                     if entry.record.id.index != expected {
                         return Err(ReplayError::Damaged(format!("entry {expected} is missing")));
+                    }
+                    if expected >= MAX_INDEX {
+                        return Err(ReplayError::damaged("an index is too large"));
                     }
                     position.last = Some(entry.record.id);
                 }
