@@ -140,7 +140,7 @@ impl PanicPoll {
             .review_panics(|panics| panics.update_runs(announced, entries));
     }
 
-    /// Call this before callers can see that the member is online.
+    /// Call this before callers can see that the member is online, and before a peer copies its state.
     pub(crate) fn note_online(&self) {
         if !self.recorder().panics(Panics::has_served) {
             self.recorder().review_panics(Panics::note_online);

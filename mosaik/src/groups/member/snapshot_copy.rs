@@ -69,6 +69,8 @@ async fn covering(replica: &Replica, least: u64) -> Option<Snapshot> {
         if let Some(current) = current.filter(|snapshot| snapshot.header().last.index >= least) {
             return Some(current);
         }
+        // The receiver will answer callers from this state, so an unsettled record must not overrule it any more.
+        replica.panics().note_online();
         if !replica.comparison().recorder().gates().allows_snapshot() {
             return None;
         }

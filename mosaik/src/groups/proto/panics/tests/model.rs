@@ -280,6 +280,7 @@ impl Plan {
             Action::Inform { from, to } => state.inform(from, to),
             Action::Store(at) => state.node(at).store(),
             Action::Repair { at, source } => {
+                state.node(source).panics.note_online();
                 state.inform(source, at);
                 let snapshot = state.nodes[source].results.clone();
                 state.node(at).repair(snapshot, self.entries);

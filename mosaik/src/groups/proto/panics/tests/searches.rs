@@ -149,6 +149,34 @@ fn fix_after_a_repair_changes_no_result() {
 }
 
 #[test]
+fn copy_of_a_replay_changes_no_result() {
+    let plan = Plan {
+        restarts: 1,
+        ..Plan::new([BROKEN; 3])
+    };
+    let actions = [
+        Apply(0),
+        Apply(1),
+        Apply(2),
+        BeginRound(1),
+        Ask { from: 1, to: 0 },
+        EndRound(1),
+        // Member 0 copies the replay of member 2, which has not been online, and answers its success.
+        Restart(2, Stop::Kill, FIXED),
+        BeginRound(0),
+        Ask { from: 0, to: 2 },
+        EndRound(0),
+        Repair { at: 0, source: 2 },
+        Meet(0, 1),
+        // Member 2 must not give up that success for the record.
+        BeginRound(1),
+        Ask { from: 1, to: 2 },
+        EndRound(1),
+    ];
+    check_run(plan, &actions);
+}
+
+#[test]
 #[ignore = "minutes in release"]
 fn longest_two_restarts_change_no_result() {
     for builds in DEPLOYMENTS {
