@@ -143,7 +143,7 @@ impl PanicPoll {
     /// Call this before callers can see that the member is online, and before a peer copies its state.
     pub(crate) fn note_online(&self) {
         if !self.recorder().panics(Panics::has_served) {
-            self.recorder().review_panics(Panics::note_online);
+            self.recorder().change_panics(Panics::note_online);
         }
     }
 

@@ -262,6 +262,13 @@ impl Panics {
         self.has_served || !self.is_replayed(self.next.saturating_sub(1))
     }
 
+    /// Whether a snapshot may hold the replay. A peer may have a record for a command that has panicked in an earlier
+    /// build, and that record could not overrule a snapshot.
+    pub(crate) fn may_save_replay(&self) -> bool {
+        let is_own = |run: &Run| Some(run.build) == self.build;
+        self.may_have_answered() || self.runs.at(self.first).iter().all(is_own)
+    }
+
     /// Takes the run of a peer with which this member is about to exchange entries or votes.
     pub(crate) fn meet(&mut self, run: Run) {
         // The own run stands for all runs of its build.

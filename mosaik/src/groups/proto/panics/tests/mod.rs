@@ -337,6 +337,18 @@ fn late_record_overrules_only_an_unconfirmed_success() {
 }
 
 #[test]
+fn replay_of_a_new_build_is_saved_only_after_contact() {
+    let mut panics = replica(9, 9);
+    assert!(panics.may_save_replay());
+    panics.runs.learn(run(0, 0), PLACE.index);
+    assert!(!panics.may_save_replay());
+    let mut online = panics.clone();
+    online.note_online();
+    panics.applied(9, 9);
+    assert!(online.may_save_replay() && panics.may_save_replay());
+}
+
+#[test]
 fn record_that_arrives_during_its_entry_overrules() {
     let mut panics = replica(0, PLACE.index);
     assert_eq!(panics.begin(PLACE.index), []);
