@@ -130,13 +130,11 @@ impl<'a> Round<'a> {
             return (!may_yield).then(|| self.overrule(Answer::Succeeded));
         }
         // The snapshot may hold the success of another build, which no replay shows any more.
-        if self.has(Answer::Past) && self.unheard().next().is_some() {
+        let lacks_members = is_member && self.absent().is_some();
+        if self.has(Answer::Past) && (lacks_members || self.unheard().next().is_some()) {
             return Some(self.overrule(Answer::Past));
         }
-        if self.awaited().is_some() || self.late_unaware().is_some() {
-            return None;
-        }
-        if is_member && self.absent().is_some() {
+        if lacks_members || self.awaited().is_some() || self.late_unaware().is_some() {
             return None;
         }
         if self.is_majority(|answer| answer == Answer::Stored) {
@@ -189,6 +187,10 @@ impl<'a> Round<'a> {
     pub(crate) fn absent(&self) -> Option<[PeerId; 2]> {
         let has_replied = |member: &MemberId| self.replies.contains_key(member);
         if self.only_leader.as_ref().is_some_and(has_replied) {
+            return None;
+        }
+        // A version before 0.1.4 stores no builds, and the members of its old panics may be gone for good.
+        if self.unaware().next().is_some() {
             return None;
         }
         let mut absent = self.members.iter().filter(|member| !has_replied(member));

@@ -210,6 +210,20 @@ fn two_absent_members_delay_a_verdict_without_the_leader() {
 }
 
 #[test]
+fn former_members_do_not_block_an_old_entry() {
+    let membership = three_voters();
+    for (other, expected) in [
+        (reply(Past, OLD), Verdict::Overrule(vec![member(1)])),
+        (Reply::inferred(Panicked), Verdict::Defer),
+    ] {
+        let replies = [(member(0), reply(Panicked, OLD)), (member(1), other)];
+        let mut round = Round::new(member(0), &membership, replies.into());
+        round.members.extend([8, 9].map(member));
+        assert_eq!(round.verdict(true), Some(expected), "{round:?}");
+    }
+}
+
+#[test]
 fn lost_run_counts_for_earlier_undecided_entries() {
     let mut runs = Runs::default();
     runs.begin(None, 0..0);
