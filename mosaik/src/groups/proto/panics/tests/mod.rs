@@ -210,6 +210,20 @@ fn two_absent_members_delay_a_verdict_without_the_leader() {
 }
 
 #[test]
+fn former_members_do_not_block_an_old_entry() {
+    let membership = three_voters();
+    for (other, expected) in [
+        (reply(Past, OLD), Verdict::Overrule(vec![member(1)])),
+        (Reply::inferred(Panicked), Verdict::Defer),
+    ] {
+        let replies = [(member(0), reply(Panicked, OLD)), (member(1), other)];
+        let mut round = Round::new(member(0), &membership, replies.into());
+        round.members.extend([8, 9].map(member));
+        assert_eq!(round.verdict(true), Some(expected), "{round:?}");
+    }
+}
+
+#[test]
 fn lost_run_counts_for_earlier_undecided_entries() {
     let mut runs = Runs::default();
     runs.begin(None, 0..0);
@@ -334,6 +348,18 @@ fn late_record_overrules_only_an_unconfirmed_success() {
         assert_eq!(panics.withholds(), is_overruled);
         assert_eq!(panics.begin(PLACE.index), []);
     }
+}
+
+#[test]
+fn replay_of_a_new_build_is_saved_only_after_contact() {
+    let mut panics = replica(9, 9);
+    assert!(panics.may_save_replay());
+    panics.runs.learn(run(0, 0), PLACE.index);
+    assert!(!panics.may_save_replay());
+    let mut online = panics.clone();
+    online.note_online();
+    panics.applied(9, 9);
+    assert!(online.may_save_replay() && panics.may_save_replay());
 }
 
 #[test]
