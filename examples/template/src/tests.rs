@@ -5,7 +5,7 @@ use std::{env, fs};
 use anyhow::Result;
 use mosaik::{
     ProgramSchemas,
-    testing::{Lab, Now as _},
+    testing::{Compared, Lab, Now as _, Replay},
 };
 use rust_decimal::Decimal;
 use uuid::Uuid;
@@ -82,6 +82,15 @@ fn schemas_fit_deployed_release() -> Result<()> {
     let diff = ProgramSchemas::decode(&fs::read(DEPLOYED)?)?.diff(&next);
     let hint = "If nothing is deployed yet, run `RECORD_SCHEMAS=1 cargo test`.";
     assert!(diff.fits(), "{hint}\n{diff}");
+    Ok(())
+}
+
+/// Fails if this build gives recorded calls other results than the deployed release did.
+#[test]
+fn commands_behave_as_recorded() -> Result<()> {
+    let path = env::var("RECORDING").unwrap_or_else(|_| "sample.recording".into());
+    let report = Replay::<Ledger>::open(path)?.run()?;
+    assert!(report.covers(Compared::Results), "{report}");
     Ok(())
 }
 

@@ -12,7 +12,9 @@ pub enum ReplayError {
     #[error("{0}")]
     Io(String),
     /// The file is something else, such as an export.
-    #[error("this is not a recording of a group; make one with `mosaik group record`")]
+    #[error(
+        "this is not a recording of a group; make one with the subcommand `group record` of the CLI"
+    )]
     Foreign,
     /// A later version has written the file. Read it with that version.
     #[error("the recording has format {found}, which needs a later version of mosaik")]
