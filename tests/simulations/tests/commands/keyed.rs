@@ -374,7 +374,7 @@ fn commands_take_one_key_or_all() {
     });
 }
 
-#[mosaik::group(name = "till", founders = 1)]
+#[mosaik::group(name = "plain till", founders = 1)]
 #[derive(Default)]
 struct Till {
     cents: u64,
