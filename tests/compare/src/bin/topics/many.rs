@@ -4,7 +4,7 @@ use std::{path::Path, process, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
 use futures::{
-    StreamExt as _,
+    FutureExt as _, StreamExt as _,
     future::{select_all, try_join_all},
     stream,
 };
@@ -142,7 +142,8 @@ async fn measure(role: &'static str, idle_time: Duration) -> anyhow::Result<f64>
         nodes.dir.close()?;
         anyhow::Ok(figure)
     };
-    timeout(DEADLINE, Box::pin(measured))
+    // Erasing the type keeps the nested futures within the recursion limit of the compiler.
+    timeout(DEADLINE, measured.boxed())
         .await
         .context(role)?
         .context(role)
