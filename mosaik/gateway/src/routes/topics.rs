@@ -167,6 +167,11 @@ pub(super) async fn events(
         let frames = volatile::frames(&gateway, &topic, &keys, is_resumed).await?;
         return Ok(events::respond(&gateway, caller, frames, Ending::Reconnect));
     }
+    // The topic may turn out to be of either kind, so it is too early to reject the client's last id.
+    if !gateway.handles.is_durable(&topic) {
+        let why = format!("no live peer produces or stores `{topic}`");
+        return Err(Code::Unavailable.because(why));
+    }
     let start = Start::of(&query, after)?.unwrap_or(Start::At(Place::Latest));
     let handle = gateway.handles.topic(&topic).await?;
     let place = start.place(&handle).await?;

@@ -78,6 +78,26 @@ fn topics_show_each_possible_loss() {
 }
 
 #[test]
+fn volatile_id_without_producer_gets_unavailable() {
+    let site = Site::start();
+    let gateway = site.gateway("--read ticks --read unproduced");
+    let resume = |topic: &str| {
+        gateway
+            .request(&format!("GET topics/{topic}/events"))
+            .header("Last-Event-ID", "volatile")
+    };
+    let problem = resume("unproduced").send().expect("unavailable").data;
+    assert_eq!(
+        problem["detail"],
+        "no live peer produces or stores `unproduced`"
+    );
+
+    // Until the new gateway has found the producer, each response must be a stream too.
+    Wait::DEFAULT.block_until(&|| resume("ticks").send().event().unwrap().name == "start");
+    resume("ticks").started().expect("gap");
+}
+
+#[test]
 fn new_client_gets_history_then_shares_subscription() {
     let site = Site::start();
     let gateway = site.ready_gateway();
