@@ -242,7 +242,8 @@ impl DurablePublisher {
     /// Stores all messages in their order, or none of them, and returns their positions once a majority has synced them.
     ///
     /// With an `id`, a repetition of the same batch stores nothing while the topic remembers that id, and returns
-    /// the first positions.
+    /// the first positions. The topic compares only the id and each message's index, and counts a message of
+    /// [`send_once`](Self::send_once) as index 0. So a longer batch with a known id stores only its additional messages.
     ///
     /// # Errors
     /// Fails as [`send`](Self::send) does, and names the index of a message that does not fit. Also fails for

@@ -255,6 +255,34 @@ fn topic_stores_a_batch_whole_or_not_at_all() {
 }
 
 #[test]
+fn known_key_with_other_batch_length_repeats_nothing() {
+    let site = Site::start();
+    let gateway = site.ready_gateway();
+    let trade = |cents: u32| json!({ "market": "ETH", "cents": cents });
+    let batch = |last: u32| {
+        let trades = Value::from_iter((1..=last).map(trade));
+        let request = gateway.post("topics/trades/batch", trades);
+        let response = request.header("Idempotency-Key", "a").ok();
+        response["positions"].as_array().unwrap().clone()
+    };
+    let single = gateway.post("topics/trades", trade(1));
+    let first = single.header("Idempotency-Key", "a").ok()["position"].take();
+    assert_eq!(batch(1), [first]);
+    let three = batch(3);
+    let four = batch(4);
+    assert_eq!(three, four[..3]);
+    assert_eq!(batch(2), four[..2]);
+
+    let page = gateway.request("GET topics/trades").ok();
+    let stored = |pointer| {
+        let datums = page["datums"].as_array().unwrap().iter();
+        Value::from_iter(datums.map(|datum| datum.pointer(pointer).cloned()))
+    };
+    assert_eq!(stored("/position"), json!(four));
+    assert_eq!(stored("/value/cents"), json!(["1", "2", "3", "4"]));
+}
+
+#[test]
 fn topic_is_read_from_a_time_or_from_its_last_messages() {
     let site = Site::start();
     let gateway = site.ready_gateway();

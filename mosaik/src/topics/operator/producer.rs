@@ -22,7 +22,7 @@ use crate::{
         state::{
             append::Append,
             block::{Layout, MAX_DATUM, Record},
-            position::{TopicPosition, shortened},
+            position::{Hash, TopicPosition, shortened},
         },
     },
 };
@@ -100,9 +100,8 @@ impl RawProducer {
         self.batcher.push(self.record(datum)?, once, follows)
     }
 
-    /// Stores all messages with one command, or none of them. With `once`, each message has an idempotency key
-    /// that is made of `once`, the message's index and the batch's length. Without the length, a longer batch under a known
-    /// key would be stored in part.
+    /// Stores all messages with one command, or none of them. With `once`, skips each message whose
+    /// [key](key_in_batch) the topic knows, and returns the original's position for it.
     pub(crate) async fn append_together(
         &self,
         datums: &[EncodedDatum],
@@ -119,10 +118,7 @@ impl RawProducer {
             )));
         }
         let indices = 0..datums.len() as u32;
-        let key_of = |index| {
-            let key = format!("{}\n{index} of {}", once?, datums.len());
-            Some((index, shortened(blake3::hash(key.as_bytes()))))
-        };
+        let key_of = |index| Some((index, key_in_batch(once?, index)));
         let batch = Append {
             records: records.into(),
             once: indices.clone().filter_map(key_of).collect(),
@@ -149,6 +145,17 @@ impl RawProducer {
             payload: &datum.payload,
         })
     }
+}
+
+/// Returns the idempotency key of one message in a batch, because a topic knows only the keys of single messages.
+///
+/// The first message has the key that `send_once` would give it. The context keeps the other keys apart from any such key.
+fn key_in_batch(once: &str, index: u32) -> Hash {
+    if index == 0 {
+        return shortened(blake3::hash(once.as_bytes()));
+    }
+    let key = format!("{index} {once}");
+    shortened(blake3::derive_key("mosaik message in a batch", key.as_bytes()).into())
 }
 
 /// Asks for a layout whose datums a member can check. Returns `None` if only older members answer.
