@@ -209,7 +209,10 @@ impl<'t> Check<'t> {
             .iter()
             .find(|place| spare.shows_rounding(place))
         {
-            Some(place) => Err(rounded(place.given.text)),
+            Some(place) if place.field.is_empty() => Err(rounded(place.given.text)),
+            Some(Place { field, given, .. }) => {
+                Err(format!("`{field:.100}`: {}", rounded(given.text)))
+            }
             None => Ok(()),
         }
     }

@@ -6,9 +6,11 @@ use super::tree::Node;
 const FLOAT_DIGITS: usize = 17;
 
 pub(super) fn rounded(number: &str) -> String {
-    format!(
-        "the number {number:.60} would be rounded: write it as a string if its type takes one, or give fewer digits"
-    )
+    let advice = match number.starts_with('"') {
+        true => "give fewer digits",
+        false => "write it as a string if its type takes one, or give fewer digits",
+    };
+    format!("the number {number:.60} would be rounded: {advice}")
 }
 
 pub(super) fn fits_f32(number: &str) -> bool {
