@@ -21,6 +21,9 @@ use crate::{
     wire::{self, DigestKind, Rules, Unwritable, Window},
 };
 
+/// The usual remedy for a state that does not survive its encoding.
+const JSON_ADVICE: &str = "if a part is meant for JSON, wrap it as `mosaik::json::Json<T>`";
+
 /// Writes a captured snapshot. May be called repeatedly.
 pub(crate) type Encode = Box<dyn Fn(&mut dyn io::Write) -> io::Result<()> + Send>;
 /// Checks that this program can restore the bytes that an [`Encode`] wrote.
@@ -104,7 +107,7 @@ impl Captured {
 pub(crate) fn check_readable(read_back: ReadBack, mut window: Window<'_>) -> io::Result<()> {
     let why = match guarded(|| read_back(&mut window)) {
         Ok(Ok(())) => return Ok(()),
-        Ok(Err(why)) => why,
+        Ok(Err(why)) => format!("{why}; {JSON_ADVICE}"),
         Err(message) => format!("`Deserialize` panicked: {message}"),
     };
     let unreadable = || Unencodable::state(format!("the state cannot be read back: {why}"));
@@ -127,7 +130,7 @@ fn encode(
     };
     Err(sink.error.unwrap_or_else(|| {
         Unencodable::state(format!(
-            "the state cannot be encoded: {error}; if a part is meant for JSON, wrap it as `mosaik::json::Json<T>`"
+            "the state cannot be encoded: {error}; {JSON_ADVICE}"
         ))
     }))
 }
