@@ -181,6 +181,20 @@ mod tests {
     }
 
     #[test]
+    fn later_copy_of_deferred_batch_is_listed_and_marked() {
+        let mut frames = seed();
+        let Frame::Entries(entries) = &mut frames[3] else {
+            panic!("the seed has its entry after the snapshot");
+        };
+        // The second copy has panicked, so the first cannot have run.
+        entries[0].panics[0].place.item = 2;
+        let (lines, _) = read(&file_of(&frames)).unwrap();
+        assert_eq!(lines.len(), 4);
+        assert!(lines[1].ends_with(r#""cents":2}}"#));
+        assert!(lines[3].ends_with(r#""cents":2},"panic":"too much","repeated":true}"#));
+    }
+
+    #[test]
     fn cut_file_is_torn_unless_a_part_ends_there() {
         let frames = seed();
         let file = file_of(&frames);

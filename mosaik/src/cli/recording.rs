@@ -41,6 +41,7 @@ const EXAMPLES: &str = "\
 Examples:
   mosaik group log orders                    print the calls since the group's last snapshot
   mosaik group log orders --follow --json    also print later calls, as JSON
+  mosaik group log orders --readable         print UUIDs and other ids as text
   mosaik group record orders orders.recording --follow
                                              keep a history that snapshots do not shorten
   mosaik group log --file orders.recording --from 4100 --to 4200
@@ -407,6 +408,9 @@ fn describe(call: &Call, names: &PeerNames) -> String {
     }
     if call.is_undone {
         line += "  undone with its batch";
+    }
+    if call.is_repeated {
+        line += "  sent again";
     }
     line
 }

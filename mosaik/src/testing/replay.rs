@@ -197,7 +197,13 @@ impl<M> fmt::Debug for Replay<M> {
 }
 
 fn open(of: &'static StateType, path: &Path) -> Result<Rerun, ReplayError> {
-    let file = File::open(path)
-        .map_err(|error| ReplayError::Io(format!("cannot open {}: {error}", path.display())))?;
-    Rerun::open(of, Box::new(file))
+    File::open(path)
+        .map_err(ReplayError::from)
+        .and_then(|file| Rerun::open(of, Box::new(file)))
+        .map_err(|error| match error {
+            ReplayError::Io(why) => {
+                ReplayError::Io(format!("cannot open {}: {why}", path.display()))
+            }
+            other => other,
+        })
 }

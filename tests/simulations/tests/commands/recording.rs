@@ -391,12 +391,17 @@ fn export_before_mistake_takes_the_group_back() {
         let import = ["group", "import", "till", &path, "--replace", "--no-save"];
         succeed(shop.site.command(&import)).await;
         shop.record().await;
-        assert_eq!(
-            calls_in(&shop.file).await.0.pop().unwrap()["method"],
-            "(import)"
-        );
+        let imported = calls_in(&shop.file).await.0.pop().unwrap();
+        assert_eq!(imported["method"], "(import)");
         let mut replay = shop.replay::<deployed::Till>();
-        assert!(replay.run().unwrap().covers(Compared::States));
+        let report = replay.run().unwrap();
+        // No digest has seen the state just before the import, but one has seen the imported state.
+        assert!(!report.covers(Compared::States), "{report}");
+        let last = report
+            .unchecked
+            .iter()
+            .rfind(|range| range.what == Compared::States);
+        assert!(*last.unwrap().entries.end() <= index(&imported), "{report}");
         assert_eq!(replay.read(|till| till.notes.clone()).unwrap(), ["ann"]);
     });
 }
@@ -495,6 +500,14 @@ fn foreign_or_damaged_file_is_refused_and_kept() {
             }
         }
     });
+}
+
+#[test]
+fn replay_of_directory_names_its_path() {
+    let dir = tempfile::tempdir().unwrap();
+    let error = Replay::<deployed::Till>::open(dir.path()).unwrap_err();
+    let path = dir.path().display().to_string();
+    assert!(error.to_string().contains(&path), "{error}");
 }
 
 #[mosaik::replicated(name = "recorded stock")]

@@ -1,7 +1,10 @@
 //! Decodes the calls in log entries by their schemas, without the user's code.
 //!
 //! An entry names only the session of each request, and a client may send a request several times.
-//! So this file tracks the sessions as the applier does, to find the caller and to leave out repetitions.
+//! So this file tracks the sessions as the applier does, to find the caller and to recognize repetitions.
+//!
+//! The applier defers a request while its session's cache of results is full, and a later copy then runs.
+//! Only the results show that, so without them a repetition is listed too, and marked.
 
 use std::sync::Arc;
 
@@ -35,6 +38,10 @@ use crate::{
 
 /// The most schemas that may be in force, because the results of their switches are still unknown.
 const MAX_SCHEMAS: usize = 8;
+/// Stands for the response to a request of which no later copy can run.
+const SETTLED: &[u8] = &[0];
+/// Stands for the response to a request that may have been deferred. No real response is empty.
+const UNSETTLED: &[u8] = &[];
 
 /// One call in the log. The methods `(timers)`, `(import)` and `(switch)` stand for the other changes of a state.
 #[derive(Clone, Debug)]
@@ -55,6 +62,8 @@ pub(crate) struct Call {
     pub(crate) panic: Option<String>,
     /// Whether the call had no effect because another call of its batch has panicked.
     pub(crate) is_undone: bool,
+    /// Whether an earlier copy of the request was listed. At most one of the copies has run.
+    pub(crate) is_repeated: bool,
     /// Only a replay knows the results.
     result: Option<JsonText>,
 }
@@ -78,6 +87,9 @@ impl Call {
         }
         if self.is_undone {
             members.push(("undone", json!(true).into()));
+        }
+        if self.is_repeated {
+            members.push(("repeated", json!(true).into()));
         }
         if let Some(result) = &self.result {
             members.push(("result", result.clone()));
@@ -172,11 +184,13 @@ impl Calls {
                 further_calls: 0,
                 panic: None,
                 is_undone: false,
+                is_repeated: false,
                 result: None,
             };
             if let Some(batch) = item.batch() {
                 let reply = replies.get(place as usize);
-                if let Some(schema) = self.admit(&batch, reply) {
+                if let Some((schema, is_repeated)) = self.admit(&batch, panic, reply) {
+                    call.is_repeated = is_repeated;
                     call.caller = self.sessions.peer(batch.request.session);
                     self.visit_batch(&schema, &batch, (panic, reply), &call, visit)?;
                 }
@@ -198,7 +212,7 @@ impl Calls {
                 self.sessions.open(position, *peer).ok()?;
             }
             Item::Close { session } => self.sessions.close(*session),
-            Item::Withdraw { request } if self.is_new(*request) => self.answer(*request),
+            Item::Withdraw { request } if self.is_new(*request) => self.answer(*request, SETTLED),
             Item::Fire { .. } | Item::FireFairly { .. } => return Some("(timers)"),
             Item::Import(step) if matches!(**step, Step::Finish { .. }) => return Some("(import)"),
             Item::Switch(switch) => {
@@ -233,23 +247,30 @@ impl Calls {
             .push((state, written.described(&self.description)));
     }
 
-    /// Returns the schema of a batch, unless the batch is a repetition or is known not to have run.
+    /// Returns the schema of a batch and whether it is a repetition, unless this copy is known not to have run.
     fn admit(
         &mut self,
         batch: &Batch<&&[u8]>,
+        panic: Option<&Panic>,
         reply: Option<&ItemReply>,
-    ) -> Option<Arc<GroupSchema>> {
+    ) -> Option<(Arc<GroupSchema>, bool)> {
         let was_refused = reply.is_some_and(|reply| {
             !matches!(reply, ItemReply::Applied(_) | ItemReply::Panicked { .. })
         });
-        if !self.is_new(batch.request) || was_refused {
+        let is_repeated = match self.sessions.begin(batch.request) {
+            Verdict::Apply => false,
+            Verdict::Repeat(response) if response.is_empty() => true,
+            _ => return None,
+        };
+        if was_refused {
             return None;
         }
         let is_its_schema = |(state, _): &(SchemaState, _)| state.tag == batch.schema;
         let older = self.schemas.iter().position(is_its_schema)?;
         self.schemas.drain(..older);
-        self.answer(batch.request);
-        Some(self.schemas[0].1.clone())
+        let has_run = reply.is_some() || panic.is_some();
+        self.answer(batch.request, if has_run { SETTLED } else { UNSETTLED });
+        Some((self.schemas[0].1.clone(), is_repeated))
     }
 
     fn is_new(&mut self, request: Request) -> bool {
@@ -257,8 +278,8 @@ impl Calls {
     }
 
     /// Makes each later copy of the request a repetition.
-    fn answer(&mut self, request: Request) {
-        self.sessions.record(request, Blob::default(), None);
+    fn answer(&mut self, request: Request, response: &[u8]) {
+        self.sessions.record(request, Blob::from(response), None);
     }
 
     fn visit_batch<E: From<ReplayError>>(

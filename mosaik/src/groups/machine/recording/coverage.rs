@@ -75,6 +75,9 @@ pub enum Compared {
     /// The emitted events. Both builds must have the same type of event.
     Events,
     /// The whole state, with its timers. Both builds must have the same type of state.
+    ///
+    /// A digest cannot show a difference that a later command has overwritten. An import overwrites
+    /// everything, so a digest after an import covers no entry before it.
     States,
 }
 
@@ -128,6 +131,12 @@ impl Coverage {
         Ok(())
     }
 
+    /// Notes that an import has replaced the state of the entries before `end`, which no later digest can cover.
+    pub(super) fn replace_state(&mut self, end: u64) {
+        let next = std::mem::replace(&mut self.next[Compared::States as usize], end);
+        self.skip(Compared::States, next..end);
+    }
+
     /// Lists all entries before `end` as unchecked, unless a digest has covered them.
     pub(super) fn close(&mut self, end: u64) {
         for what in [Compared::Results, Compared::Events, Compared::States] {
@@ -148,6 +157,19 @@ impl Coverage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn digest_of_state_covers_nothing_before_import() {
+        let mut coverage = Coverage::default();
+        coverage.compared(Compared::States, 4, true).unwrap();
+        coverage.replace_state(9);
+        coverage.compared(Compared::States, 12, true).unwrap();
+        let expected = Unchecked {
+            what: Compared::States,
+            entries: 5..=8,
+        };
+        assert_eq!(coverage.report.unchecked, [expected]);
+    }
 
     #[test]
     fn digest_of_events_covers_only_its_own_window() {

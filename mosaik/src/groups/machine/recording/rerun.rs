@@ -21,8 +21,8 @@ use super::{
 use crate::{
     groups::{
         machine::{
-            Application, FatalError, ItemReply, Machine, Program, StateType, applier::ApplyError,
-            solo::Replica, state::State,
+            Application, FatalError, ImportReply, ItemReply, Machine, Program, StateType,
+            applier::ApplyError, solo::Replica, state::State,
         },
         proto::{
             comparison::{Aspect, Point, Typed},
@@ -230,6 +230,12 @@ impl Rerun {
     fn apply(&mut self, logged: &Logged) -> Result<(), ReplayError> {
         let replies = self.run.apply(logged)?;
         self.coverage.report.entries += 1;
+        let imported = ItemReply::Import(ImportReply::Imported);
+        if let Some(place) = replies.iter().rposition(|reply| *reply == imported) {
+            // The import also overwrites the changes of the earlier items in its own entry.
+            let end = logged.record.id.index + u64::from(place > 0);
+            self.coverage.replace_state(end);
+        }
         if let Some(transcript) = &mut self.transcript {
             let emitters = self.run.program.emitters.iter().flatten();
             let mut events = Vec::from_iter(emitters.flat_map(|emitter| emitter.take_tapped()));
