@@ -14,7 +14,6 @@ mod backoff;
 pub(crate) mod claims;
 mod copy_threads;
 mod deadline;
-mod dedicated;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod disk;
 mod executable;
@@ -55,7 +54,6 @@ pub(crate) use awake::timeout_awake;
 pub(crate) use backoff::Backoff;
 pub(crate) use copy_threads::{COSTLY_COPY, LARGE_ENCODING, copying};
 pub(crate) use deadline::{inherited_deadline, with_deadline};
-pub(crate) use dedicated::on_dedicated_thread;
 pub(crate) use executable::executable_digest;
 pub(crate) use join::join_all;
 pub(crate) use kernel::{host_name, kernel_boot_id, load_kernel_boot_id};
@@ -223,7 +221,7 @@ pub(crate) async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send +
     blocking(work).await
 }
 
-/// Runs `work` on the blocking thread pool, or inline [on a dedicated thread](on_dedicated_thread).
+/// Runs `work` on the blocking thread pool.
 ///
 /// # Panics
 /// Propagates a panic of `work`.

@@ -23,11 +23,6 @@ use super::{
 pub(super) async fn run(
     work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>,
 ) -> Box<dyn Any + Send> {
-    if super::dedicated::may_block() {
-        // A task with a backlog of such work would otherwise never wait, and so never notice that it is cancelled.
-        tokio::task::yield_now().await;
-        return work();
-    }
     let (done, result) = oneshot::channel();
     // A refused attempt may still run later, so the first attempt that runs takes the job.
     let job = Arc::new(Mutex::new(Some((work, done))));

@@ -3,8 +3,6 @@
 //! openraft's own policies are disabled because they only count entries, so a log of large entries
 //! would exhaust memory. openraft ignores a snapshot request while it builds a snapshot. It also
 //! defers purging entries that it is still replicating, which [`backlog`](super::backlog) deals with.
-//!
-//! The same positions of the replica and the followers also decide which entries the log keeps in memory.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +11,7 @@ use crate::{
     groups::{
         machine::recorder::REST,
         proto::compaction::{Compaction, STEP_PAUSE},
-        storage::{GroupLog, LogId, purged_terms},
+        storage::{LogId, purged_terms},
     },
     rt::{self, watch},
 };
@@ -35,7 +33,6 @@ pub(super) async fn compact(
     let unrepeatable = || progress.as_ref()?.borrow().unrepeatable;
     let size_limit = || progress.as_ref()?.borrow().size_limit;
     let mut expired = server.store.expired();
-    let cache = NeededEntries(server.log.stored());
     let mut last_covered = 0;
     let mut last_snapshot = rt::now();
     let mut next_step = rt::now();
@@ -47,8 +44,6 @@ pub(super) async fn compact(
                 LogId::behind(status.applied),
             )
         };
-        let slowest_follower = server.backlogs.first_needed();
-        cache.keep_from(applied.min(slowest_follower.unwrap_or(applied)));
         if std::mem::replace(&mut last_covered, covered) != covered {
             last_snapshot = rt::now();
         }
@@ -69,7 +64,7 @@ pub(super) async fn compact(
             .current()
             .map_or(0, |snapshot| snapshot.header().bytes);
         compaction.keep_from(server.store.transfers().first_needed(), snapshot_bytes);
-        compaction.set_slowest_follower(slowest_follower);
+        compaction.set_slowest_follower(server.backlogs.first_needed());
         let is_due = server
             .log
             .sizes(|log| compaction.snapshot(log, covered, applied));
@@ -104,20 +99,5 @@ pub(super) async fn compact(
         if changed.is_err() {
             return;
         }
-    }
-}
-
-/// Keeps the entries in memory that Raft will still read. Releases them when dropped, because the log can outlive Raft.
-struct NeededEntries<'a>(&'a GroupLog);
-
-impl NeededEntries<'_> {
-    fn keep_from(&self, first: u64) {
-        self.0.cache_from(first);
-    }
-}
-
-impl Drop for NeededEntries<'_> {
-    fn drop(&mut self) {
-        self.keep_from(u64::MAX);
     }
 }

@@ -10,10 +10,10 @@ use tokio::sync::oneshot;
 use super::{
     engine::Change,
     error::{Failure, ReadError, RewriteError, WriteError},
-    recent::{CacheBudget, TailCache},
+    recent::TailCache,
     record::{LogId, Record, Vote},
     state::{GroupState, Op},
-    writer::{GROUP_BYTES, Job, Writer},
+    writer::{Job, Writer},
 };
 use crate::{
     groups::proto::log_size_index::LogSizeIndex,
@@ -53,14 +53,13 @@ impl GroupLog {
         state: GroupState,
         sizes: LogSizeIndex,
         writer: Writer,
-        budget: CacheBudget,
     ) -> Self {
         let shared = GroupLogInner {
             group,
             incarnation: state.incarnation,
             writer,
             view: Mutex::new(LogView {
-                recent: TailCache::new(state.next(), budget),
+                recent: TailCache::new(state.next()),
                 state,
                 sizes,
                 rewrites: 0,
@@ -115,34 +114,15 @@ impl GroupLog {
         inspect(&self.view().sizes)
     }
 
-    /// Keeps the entries from `first` on in memory, within a limit for the whole node, because they
-    /// will be read soon. `u64::MAX` releases all entries.
-    pub(crate) fn cache_from(&self, first: u64) {
-        self.view().recent.keep_from(first);
-    }
-
-    /// Index of the first entry that a read finds in memory.
-    #[cfg(test)]
-    pub(crate) fn first_cached(&self) -> u64 {
-        self.view().recent.first()
-    }
-
     /// Appends entries and returns once they are readable.
     ///
     /// `done` is called when the entries are durable or the write fails. If this method returns an
     /// error, `done` is not called.
-    ///
-    /// A large append takes several commits, so a crash or an error may leave only its first entries.
     pub(crate) async fn append(
         &self,
-        mut records: Vec<Record>,
+        records: Vec<Record>,
         done: impl FnOnce(Result<(), WriteError>) + Send + 'static,
     ) -> Result<(), WriteError> {
-        while let Some(count) = split_point(&records) {
-            let part = records.drain(..count).collect();
-            // If this part fails, the engine rejects the last part too, and `done` gets that error.
-            self.submit(vec![Op::Append(part)], true, drop).await?;
-        }
         self.submit(vec![Op::Append(records)], true, done).await
     }
 
@@ -311,16 +291,6 @@ impl GroupLog {
     fn view(&self) -> MutexGuard<'_, LogView> {
         lock(&self.shared.view)
     }
-}
-
-/// Returns the number of entries that fill a group's part of one commit, if further entries follow them.
-fn split_point(records: &[Record]) -> Option<usize> {
-    let mut bytes = 0;
-    records.iter().position(|record| {
-        let is_full = bytes >= GROUP_BYTES;
-        bytes += record.size();
-        is_full
-    })
 }
 
 /// The place of the first entries of a range.

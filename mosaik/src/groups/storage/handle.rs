@@ -8,7 +8,6 @@ use super::{
     engine::{Change, LogEngine},
     error::{Failure, OpenError, WriteError},
     group::GroupLog,
-    recent::CacheBudget,
     record::Record,
     redb::Redb,
     state::GroupState,
@@ -29,7 +28,6 @@ const BATCH: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Storage {
     writer: Writer,
-    cache_budget: CacheBudget,
 }
 
 /// A copy of the writer's counters.
@@ -61,7 +59,6 @@ impl Storage {
     pub(super) fn start(engine: Arc<dyn LogEngine>, tasks: &rt::Tasks) -> Self {
         Self {
             writer: Writer::start(engine, tasks),
-            cache_budget: CacheBudget::default(),
         }
     }
 
@@ -84,9 +81,7 @@ impl Storage {
         let state = result_rx.await.map_err(|_| closed())??;
         let state = state.ok_or_else(closed)?;
         let sizes = self.measure(group, state.first).await?;
-        let writer = self.writer.clone();
-        let budget = self.cache_budget.clone();
-        Ok(GroupLog::new(group, state, sizes, writer, budget))
+        Ok(GroupLog::new(group, state, sizes, self.writer.clone()))
     }
 
     /// Measures the entries of a log that begins at `first`.

@@ -4,8 +4,8 @@
 //!
 //! Each node opens one [`Storage`]. [`open_group`](Storage::open_group) returns the [`GroupLog`] of
 //! a group and fences all earlier handles to that log. Appended entries are readable immediately,
-//! and are acknowledged once they are on disk. The writer collects the writes of all groups,
-//! commits them with one sync, and then notifies the callers. Each group's writes keep their order.
+//! and are acknowledged once they are on disk. The writer collects the writes of all groups in
+//! order, commits them with one sync, and then notifies the callers.
 //!
 //! After a failed commit, the engine retries nothing. Every write of every group fails with
 //! [`WriteError::Failed`] until the storage is reopened. Opening verifies the files: a partial

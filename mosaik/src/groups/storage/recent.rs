@@ -1,35 +1,17 @@
-//! A cache of the log's tail: entries that are not durable yet, or that Raft will read soon.
+//! A cache of the log's tail: entries that are not durable yet, or that followers will likely need.
 //!
 //! The cached entries are consecutive and extend to the end of the log. Only entries that the
 //! engine has stored may be evicted. A reader therefore finds each entry either here or in the
 //! engine.
-//!
-//! Raft reads each entry to apply it, and a leader also reads it for each follower. With several
-//! large entries in flight, a small cache would lose them before those reads, and each member would
-//! read its whole log back from the disk. So Raft says which entries it still needs, and those stay
-//! cached within a limit that all logs of the node share.
 
-use std::{
-    collections::VecDeque,
-    ops::Range,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
-};
+use std::{collections::VecDeque, ops::Range};
 
 use super::record::{LogId, Record};
 
-/// Maximum number of entries that stay cached although they are stored and no longer needed.
+/// Maximum number of entries that stay cached after the engine has stored them.
 const MAX_RECORDS: usize = 1024;
 /// Approximate size limit for these entries: 1 MiB.
 const MAX_BYTES: usize = 1024 * 1024;
-/// How far all caches of a node together may exceed [`MAX_BYTES`] for needed entries: 32 MiB.
-const SHARED_BYTES: usize = 32 * 1024 * 1024;
-
-/// Counts the bytes by which the caches of a node exceed [`MAX_BYTES`]. Clones share the count.
-#[derive(Clone, Debug, Default)]
-pub(super) struct CacheBudget(Arc<AtomicUsize>);
 
 #[derive(Debug)]
 pub(super) struct TailCache {
@@ -40,24 +22,16 @@ pub(super) struct TailCache {
     /// For each in-flight write, in order, the first index that must stay cached until the write
     /// completes. The sequence is non-decreasing.
     pending: VecDeque<u64>,
-    /// The first entry that Raft will still read, or `u64::MAX` if no Raft runs on the log.
-    needed: u64,
-    budget: CacheBudget,
-    /// This cache's part of the count in `budget`.
-    charged: usize,
 }
 
 impl TailCache {
     /// Creates an empty cache for a log whose next entry has index `next`.
-    pub(super) fn new(next: u64, budget: CacheBudget) -> Self {
+    pub(super) fn new(next: u64) -> Self {
         Self {
             records: VecDeque::new(),
             first: next,
             bytes: 0,
             pending: VecDeque::new(),
-            needed: u64::MAX,
-            budget,
-            charged: 0,
         }
     }
 
@@ -126,13 +100,10 @@ impl TailCache {
     /// Completes the oldest in-flight write, and evicts durable entries that exceed the limits.
     pub(super) fn done(&mut self) {
         self.pending.pop_front();
-        self.evict();
-    }
-
-    /// Keeps the entries from `first` on while the node's budget allows, and releases earlier ones.
-    pub(super) fn keep_from(&mut self, first: u64) {
-        self.needed = first;
-        self.evict();
+        let durable = self.pending.front().copied().unwrap_or(u64::MAX);
+        while (self.records.len() > MAX_RECORDS || self.bytes > MAX_BYTES) && self.first < durable {
+            self.drop_first();
+        }
     }
 
     /// Reads `range`. Stops after the entry that brings the total size to `max_bytes` or more.
@@ -149,46 +120,11 @@ impl TailCache {
         wanted.cloned().collect()
     }
 
-    fn evict(&mut self) {
-        let unstored = self.pending.front().copied().unwrap_or(u64::MAX);
-        let used_by_others = self.budget.0.load(Relaxed) - self.charged;
-        let max_needed_bytes = MAX_BYTES + SHARED_BYTES.saturating_sub(used_by_others);
-        // The engine lacks the entries from `unstored` on, so no limit may evict them.
-        while self.first < unstored {
-            let exceeds_limit = if self.first >= self.needed {
-                self.bytes > max_needed_bytes
-            } else {
-                self.records.len() > MAX_RECORDS || self.bytes > MAX_BYTES
-            };
-            if !exceeds_limit {
-                break;
-            }
-            self.drop_first();
-        }
-        self.charge(self.bytes.saturating_sub(MAX_BYTES));
-    }
-
-    /// Sets this cache's part of the node's budget.
-    fn charge(&mut self, bytes: usize) {
-        if bytes > self.charged {
-            self.budget.0.fetch_add(bytes - self.charged, Relaxed);
-        } else if bytes < self.charged {
-            self.budget.0.fetch_sub(self.charged - bytes, Relaxed);
-        }
-        self.charged = bytes;
-    }
-
     fn drop_first(&mut self) {
         if let Some(record) = self.records.pop_front() {
             self.bytes -= record.size();
             self.first = record.id.index + 1;
         }
-    }
-}
-
-impl Drop for TailCache {
-    fn drop(&mut self) {
-        self.charge(0);
     }
 }
 
@@ -216,7 +152,7 @@ mod tests {
 
     #[test]
     fn entries_stay_cached_until_durable() {
-        let mut recent = TailCache::new(0, CacheBudget::default());
+        let mut recent = TailCache::new(0);
         recent.append(&records(0..10, MAX_BYTES));
         recent.begin(0);
         recent.append(&records(10..12, MAX_BYTES));
@@ -231,7 +167,7 @@ mod tests {
 
     #[test]
     fn replacement_entries_wait_for_own_write() {
-        let mut recent = TailCache::new(0, CacheBudget::default());
+        let mut recent = TailCache::new(0);
         recent.append(&records(0..10, MAX_BYTES));
         recent.begin(0);
         recent.truncate(Some(LogId { term: 1, index: 4 }));
@@ -246,50 +182,9 @@ mod tests {
         assert_eq!(recent.first(), 7);
     }
 
-    /// Creates a cache with `count` needed entries of 1 MiB, whose write is in flight.
-    fn needed(budget: &CacheBudget, count: u64) -> TailCache {
-        let mut recent = TailCache::new(0, budget.clone());
-        recent.keep_from(0);
-        recent.append(&records(0..count, MAX_BYTES - size_of::<Record>()));
-        recent.begin(0);
-        recent
-    }
-
-    #[test]
-    fn stored_entries_stay_cached_while_needed() {
-        let mut recent = needed(&CacheBudget::default(), 10);
-        recent.done();
-        assert_eq!(recent.first(), 0);
-        recent.keep_from(7);
-        assert_eq!(indices(&recent), [7, 8, 9]);
-        recent.keep_from(10);
-        assert_eq!(indices(&recent), [9]);
-    }
-
-    #[test]
-    fn shared_limit_evicts_only_stored_entries() {
-        let budget = CacheBudget::default();
-        let mut first = needed(&budget, 21);
-        first.done();
-        assert_eq!(indices(&first).len(), 21);
-
-        let mut second = needed(&budget, 40);
-        second.keep_from(0);
-        assert_eq!(indices(&second).len(), 40);
-        second.done();
-        assert_eq!(indices(&second).len(), 13);
-
-        // Both a release and a drop return their bytes to the budget.
-        first.keep_from(u64::MAX);
-        drop(second);
-        let mut third = needed(&budget, 40);
-        third.done();
-        assert_eq!(indices(&third).len(), 33);
-    }
-
     #[test]
     fn read_is_bounded_but_returns_first_entry() {
-        let mut recent = TailCache::new(3, CacheBudget::default());
+        let mut recent = TailCache::new(3);
         recent.append(&records(3..9, 1000));
         let read = |range, max| recent.read(range, max).len();
         assert_eq!(read(3..9, usize::MAX), 6);
@@ -305,7 +200,7 @@ mod tests {
         #[test]
         #[ignore = "long"]
         fn cache_extends_to_end_of_log(steps in prop::collection::vec((0u8..5, 0u64..40), 0..100)) {
-            let mut recent = TailCache::new(0, CacheBudget::default());
+            let mut recent = TailCache::new(0);
             let mut purged = 0;
             let mut next = 0u64;
             for (step, n) in steps {

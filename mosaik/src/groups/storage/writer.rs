@@ -1,12 +1,7 @@
 //! The writer: the one task that commits, for all groups.
 //!
-//! The writer takes the queued writes, commits them with one sync, notifies the callers, and
+//! The writer takes all queued writes, commits them with one sync, notifies the callers, and
 //! repeats. A non-urgent write waits for the next urgent write, or until the writer is idle.
-//!
-//! Every write waits for its whole commit, so a busy group could make the commits slow for all
-//! others. A commit therefore takes only about 1 MiB from each group, and leaves that group's
-//! further writes to the next commits. Writes of other groups may overtake them, but the writes of
-//! one group always keep their order.
 
 use std::{
     sync::{
@@ -16,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{
     engine::{Change, ChangeResult, LogEngine},
@@ -25,8 +20,6 @@ use super::{
     state::GroupState,
 };
 use crate::{
-    compact::VecMap,
-    id::GroupId,
     rt::{self, Instant, watch},
     status::Stopwatch,
 };
@@ -42,9 +35,6 @@ const UNIT: usize = 1024;
 const BATCH: usize = 1024;
 /// Approximate size limit of a commit: 8 MiB.
 const BATCH_BYTES: usize = 8 * 1024 * 1024;
-/// A commit takes no further write from a group once it has this many bytes from that group: 768 KiB.
-/// A full entry has about 1 MiB, and reaches this limit alone even if it is a little smaller.
-pub(super) const GROUP_BYTES: usize = 768 * 1024;
 /// Idle time after which non-urgent writes are committed and the mark is synced.
 const QUIET: Duration = Duration::from_millis(50);
 /// The shortest and the longest time between two syncs of the mark while the writer is busy.
@@ -67,8 +57,7 @@ pub(super) struct Job {
 }
 
 enum Message {
-    /// A write, with the time of its submission.
-    Write(Job, OwnedSemaphorePermit, Instant),
+    Write(Job, OwnedSemaphorePermit),
     Close(oneshot::Sender<()>),
 }
 
@@ -78,8 +67,6 @@ pub(super) struct Writer {
     engine: Arc<dyn LogEngine>,
     /// `None` for a non-blocking engine, whose writes are done inline.
     queue: Option<mpsc::Sender<Message>>,
-    /// Notified when the queue has a message that must not wait for the writer's timer.
-    wake: Arc<Notify>,
     /// `None` for a non-blocking engine, which has no files.
     rewrites: Option<mpsc::Sender<shrink::Request>>,
     room: Arc<Semaphore>,
@@ -109,7 +96,6 @@ impl Writer {
         let mut writer = Self {
             engine: engine.clone(),
             queue: None,
-            wake: Arc::default(),
             rewrites: None,
             room: Arc::new(Semaphore::new(QUEUE_BYTES / UNIT)),
             failed: watch::Sender::new(None),
@@ -120,11 +106,10 @@ impl Writer {
             let task = WriterTask {
                 engine,
                 incoming,
-                wake: writer.wake.clone(),
                 failed: writer.failed.clone(),
                 counters: writer.counters.clone(),
                 waiting: Vec::new(),
-                closers: Vec::new(),
+                bytes: 0,
                 is_mark_unsynced: false,
                 mark_at: rt::now(),
                 quiet_at: rt::now(),
@@ -136,12 +121,10 @@ impl Writer {
             let shrinking = shrink::run(writer.engine.clone(), requests, move |failure| {
                 fail(&failed, failure)
             });
-            // The groups wake this thread directly, and it calls their callbacks right after the sync.
-            let writing = rt::on_dedicated_thread("mosaik-writer", Box::pin(task.run()));
             tasks.spawn(async move {
                 tokio::select! {
                     biased;
-                    () = writing => {}
+                    () = task.run() => {}
                     never = shrinking => match never {},
                 }
             });
@@ -205,7 +188,6 @@ impl Writer {
         };
         let (closed, wait) = oneshot::channel();
         if queue.send(Message::Close(closed)).await.is_ok() {
-            self.wake.notify_one();
             // An error means that the writer has already stopped.
             drop(wait.await);
         }
@@ -217,13 +199,7 @@ impl WritePermit<'_> {
     pub(super) fn send(self, job: Job) -> impl FnOnce() + use<> {
         let completed = match self.permits {
             Some((permit, room)) => {
-                let is_urgent = job.urgent;
-                permit.send(Message::Write(job, room, rt::now()));
-                // A full queue would hold urgent writes up.
-                let queue = self.writer.queue.as_ref();
-                if is_urgent || queue.is_some_and(|queue| queue.capacity() == 0) {
-                    self.writer.wake.notify_one();
-                }
+                permit.send(Message::Write(job, room));
                 None
             }
             None => {
@@ -244,13 +220,11 @@ impl WritePermit<'_> {
 struct WriterTask {
     engine: Arc<dyn LogEngine>,
     incoming: mpsc::Receiver<Message>,
-    wake: Arc<Notify>,
     failed: watch::Sender<Option<Failure>>,
     counters: Arc<Counters>,
-    /// The jobs of the next commits, in the order of their arrival.
+    /// The jobs of the next commit.
     waiting: Vec<(Job, OwnedSemaphorePermit)>,
-    /// The callers that wait for the engine to close.
-    closers: Vec<oneshot::Sender<()>>,
+    bytes: usize,
     /// Whether there were commits since the mark was synced.
     is_mark_unsynced: bool,
     /// When a busy writer syncs the mark next.
@@ -261,83 +235,65 @@ struct WriterTask {
 impl WriterTask {
     async fn run(mut self) {
         loop {
-            self.wait().await;
-            self.take_queued();
-            if self.incoming.is_closed() {
+            let has_idle_work = !self.waiting.is_empty() || self.is_mark_unsynced;
+            let message = tokio::select! {
+                biased;
+                message = self.incoming.recv() => message,
+                () = rt::sleep_until(self.quiet_at), if has_idle_work => {
+                    self.commit().await;
+                    self.mark().await;
+                    continue;
+                }
+            };
+            let Some(message) = message else {
                 return self.end().await;
+            };
+            if let Some(closed) = self.take(message) {
+                self.incoming.close();
+                self.end().await;
+                // The caller may have been cancelled.
+                let _ = closed.send(());
+                return;
             }
-            let is_due = self.is_due();
-            let is_quiet = !is_due && rt::now() >= self.quiet_at;
-            if is_due || is_quiet {
+            if self.waiting.iter().any(|(job, _)| job.urgent) || self.is_full() {
                 self.commit().await;
             }
-            if self.is_mark_unsynced && (is_quiet || rt::now() >= self.mark_at) {
+            if self.is_mark_unsynced && rt::now() >= self.mark_at {
                 self.mark().await;
             }
         }
     }
 
-    /// Waits until the writer may have work.
-    async fn wait(&mut self) {
-        if self.is_due() || !self.incoming.is_empty() {
-            return;
-        }
-        if !self.waiting.is_empty() || self.is_mark_unsynced {
-            // A commit index follows each append. It stays in the queue until the next urgent write
-            // or the timer, because waking for it would double the writer's wake-ups.
-            _ = rt::timeout_at(self.quiet_at, self.wake.notified()).await;
-        } else if let Some(message) = self.incoming.recv().await {
-            self.take(message);
-        }
+    fn is_full(&self) -> bool {
+        self.waiting.len() >= BATCH || self.bytes >= BATCH_BYTES
     }
 
-    /// Whether the waiting jobs call for a commit now.
-    fn is_due(&self) -> bool {
-        self.waiting.len() >= BATCH || self.waiting.iter().any(|(job, _)| job.urgent)
-    }
-
-    fn take_queued(&mut self) {
-        while self.waiting.len() < BATCH
-            && let Ok(message) = self.incoming.try_recv()
-        {
-            self.take(message);
-        }
-    }
-
-    fn take(&mut self, message: Message) {
-        match message {
-            Message::Write(job, room, submitted) => {
-                self.quiet_at = self.quiet_at.max(submitted + QUIET);
-                self.waiting.push((job, room));
+    /// Adds `first` and further queued messages to the batch. On a close request, returns the
+    /// request's reply channel.
+    fn take(&mut self, first: Message) -> Option<oneshot::Sender<()>> {
+        self.quiet_at = rt::now() + QUIET;
+        let mut next = Some(first);
+        while let Some(message) = next {
+            match message {
+                Message::Write(job, room) => {
+                    self.bytes += job.bytes;
+                    self.waiting.push((job, room));
+                }
+                Message::Close(closed) => return Some(closed),
             }
-            Message::Close(closed) => {
-                self.incoming.close();
-                self.closers.push(closed);
-            }
+            next = if self.is_full() {
+                None
+            } else {
+                self.incoming.try_recv().ok()
+            };
         }
+        None
     }
 
-    /// Removes the jobs of the next commit from the waiting jobs.
-    fn next_jobs(&mut self) -> Vec<(Job, OwnedSemaphorePermit)> {
-        let mut bytes_by_group = VecMap::<GroupId, usize>::new();
-        let mut total_bytes = 0;
-        let jobs = self.waiting.extract_if(.., |(job, _)| {
-            let group_bytes = bytes_by_group.entry(job.change.group()).or_default();
-            // This test ignores the job's own size. So once a job stays behind, all later jobs of its
-            // group do too, and no vote, truncation or commit index overtakes an append.
-            let has_room = *group_bytes < GROUP_BYTES && total_bytes < BATCH_BYTES;
-            if has_room {
-                *group_bytes += job.bytes;
-                total_bytes += job.bytes;
-            }
-            has_room
-        });
-        jobs.collect()
-    }
-
-    /// Makes one commit and notifies its callers.
+    /// Commits the batch and notifies the callers.
     async fn commit(&mut self) {
-        let jobs = self.next_jobs();
+        self.bytes = 0;
+        let jobs = std::mem::take(&mut self.waiting);
         if jobs.is_empty() {
             return;
         }
@@ -393,22 +349,20 @@ impl WriterTask {
 
     /// Finishes all submitted writes and closes the engine.
     async fn end(mut self) {
+        let mut others = Vec::new();
         loop {
-            while !self.waiting.is_empty() {
-                self.commit().await;
-            }
+            self.commit().await;
             let Some(message) = self.incoming.recv().await else {
                 break;
             };
-            self.take(message);
-            self.take_queued();
+            others.extend(self.take(message));
         }
         if self.is_mark_unsynced {
             self.mark().await;
         }
         let engine = self.engine.clone();
         rt::blocking(move || engine.close()).await;
-        for closed in self.closers {
+        for closed in others {
             // The caller may have been cancelled.
             let _ = closed.send(());
         }

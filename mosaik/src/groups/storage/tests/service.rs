@@ -210,57 +210,6 @@ fn groups_share_a_sync() {
 }
 
 #[test]
-fn busy_group_is_overtaken_but_keeps_its_order() {
-    simulated(1, async |machine| {
-        let run = Run::open(Path::new(DIR)).await.unwrap();
-        let busy = run.storage.open_group(group("busy")).await.unwrap();
-        let other = run.storage.open_group(group("other")).await.unwrap();
-        let before = run.storage.counts().commits;
-        let (sender, mut acks) = mpsc::channel(8);
-        let report = |name: &'static str| {
-            let storage = run.storage.clone();
-            let sender = sender.clone();
-            move |result: Result<(), WriteError>| {
-                result.unwrap();
-                let commit = storage.counts().commits - before;
-                sender.try_send((name, commit)).unwrap();
-            }
-        };
-        let large = |index| record(1, index, vec![1; 1_000_000]);
-        busy.append(vec![large(0)], report("one")).await.unwrap();
-        let three = vec![large(1), large(2), large(3)];
-        busy.append(three, report("three")).await.unwrap();
-        let cut = vec![Op::Truncate(Some(LogId { term: 1, index: 2 }))];
-        busy.submit(cut, true, report("cut")).await.unwrap();
-        let small = vec![record(1, 0, vec![1])];
-        other.append(small, report("other")).await.unwrap();
-
-        for expected in [("one", 1), ("other", 1), ("three", 4), ("cut", 5)] {
-            assert_eq!(acks.recv().await, Some(expected));
-        }
-        machine.disk().crash();
-        run.kill().await;
-        let run = Run::open(Path::new(DIR)).await.unwrap();
-        let busy = run.storage.open_group(group("busy")).await.unwrap();
-        assert_eq!(busy.state().next(), 3);
-    });
-}
-
-#[test]
-fn close_flushes_writes_that_need_several_commits() {
-    simulated(1, async |_| {
-        let run = Run::open(Path::new(DIR)).await.unwrap();
-        let log = run.storage.open_group(group("g")).await.unwrap();
-        let records = Vec::from_iter((0..3).map(|index| record(1, index, vec![1; 1 << 20])));
-        log.append(records, Result::unwrap).await.unwrap();
-        run.storage.close().await;
-        let run = Run::open(Path::new(DIR)).await.unwrap();
-        let log = run.storage.open_group(group("g")).await.unwrap();
-        assert_eq!(log.state().next(), 3);
-    });
-}
-
-#[test]
 fn commit_index_needs_no_extra_sync() {
     simulated(1, async |machine| {
         let run = Run::open(Path::new(DIR)).await.unwrap();
@@ -281,25 +230,6 @@ fn commit_index_needs_no_extra_sync() {
         let run = Run::open(Path::new(DIR)).await.unwrap();
         let log = run.storage.open_group(group("g")).await.unwrap();
         assert_eq!(log.committed(), Some(LogId { term: 1, index: 19 }));
-    });
-}
-
-#[test]
-fn queue_full_of_commit_indices_delays_no_append() {
-    simulated(1, async |machine| {
-        let run = Run::open(Path::new(DIR)).await.unwrap();
-        let log = run.storage.open_group(group("g")).await.unwrap();
-        append(&log, 0).await.unwrap();
-        machine
-            .disk()
-            .set_faults(|faults| faults.sync_latency = Duration::ZERO);
-        let began = rt::now();
-        for _ in 0..3000 {
-            let first = LogId { term: 1, index: 0 };
-            log.save_committed(first).await.unwrap();
-        }
-        append(&log, 1).await.unwrap();
-        assert!(began.elapsed() < Duration::from_millis(25));
     });
 }
 
@@ -485,29 +415,6 @@ fn close_flushes_submitted_writes() {
         let log = run.storage.open_group(group("g")).await.unwrap();
         assert_eq!(log.state().next(), 10);
     });
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writer_thread_acknowledges_and_frees_the_files() {
-    let dir = tempfile::tempdir().unwrap();
-    for (index, closes) in (0..).zip([true, false, true]) {
-        let run = Run::open(dir.path()).await.unwrap();
-        let log = run.storage.open_group(group("g")).await.unwrap();
-        assert_eq!(log.state().next(), index);
-        let (name_tx, name_rx) = oneshot::channel();
-        let done = |result: Result<(), WriteError>| {
-            let name = std::thread::current().name().map(String::from);
-            name_tx.send((result, name)).unwrap();
-        };
-        let records = vec![record(1, index, vec![1; 10])];
-        log.append(records, done).await.unwrap();
-        let expected = (Ok(()), Some("mosaik-writer".to_owned()));
-        assert_eq!(name_rx.await.unwrap(), expected);
-        if closes {
-            run.storage.close().await;
-        }
-        run.kill().await;
-    }
 }
 
 /// The measured size of a log does not depend on the handle.

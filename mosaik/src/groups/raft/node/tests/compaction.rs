@@ -88,29 +88,3 @@ async fn quiet_member_purges_a_long_log_in_steps() {
     }
     assert_eq!(lengths, [13, 9, 5, 1, 0]);
 }
-
-#[tokio::test(start_paused = true)]
-async fn entries_stay_cached_until_followers_have_them() {
-    let (world, hosts) = World::founded(Options::default(), 3).await;
-    let leads = leader(&hosts).await;
-    let behind = hosts.iter().find(|host| host.me != leads.me).unwrap();
-    world.isolate(behind, &hosts, true);
-    let first = leads.write("first").await.unwrap();
-    let mut last = first;
-    for _ in 0..4 {
-        last = leads.write(vec![7; 1024 * 1024]).await.unwrap();
-    }
-    leads.until(|status| status.applied >= Some(last)).await;
-    tokio::task::yield_now().await;
-    assert!(leads.log.first_cached() <= first.index);
-
-    world.isolate(behind, &hosts, false);
-    let began = rt::now();
-    while hosts
-        .iter()
-        .any(|host| host.log.first_cached() < last.index)
-    {
-        assert!(began.elapsed() < DEADLINE, "applied entries stay cached");
-        rt::sleep(Duration::from_millis(10)).await;
-    }
-}
