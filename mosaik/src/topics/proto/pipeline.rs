@@ -16,6 +16,8 @@
 //!
 //! Any outcome but the first ends the run. The producer waits until all its calls have ended, and sends the next batch alone. A
 //! new run begins only once such a batch is stored, so a topic that is full or behind gets one batch at a time.
+//!
+//! Gain in `tests/compare`, row "appends, many in flight": 98,000 a second with overlapping batches, and 90,000 without.
 
 use std::collections::VecDeque;
 

@@ -75,7 +75,7 @@ pub struct ParseDelayedIdError;
 ///
 /// A busy replica clones and digests its state every few seconds, to compare it with the other replicas. Neither step
 /// visits the messages, because clones share the persistent maps, and each change updates the digest. With plain maps,
-/// 100,000 waiting messages lowered the row "jobs of ten queues in turn" of `tests/compare` by 8 %.
+/// 100,000 waiting messages lower the row "jobs of ten queues in turn" of `tests/compare` by 8 %, and with these by 4.5 %.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Delayed {
     messages: OrdMap<Slot, Waiting>,
