@@ -230,7 +230,7 @@ impl Machine {
     }
 
     /// How often the tasks of this machine have been polled.
-    pub(crate) fn polls(&self) -> u64 {
+    pub(crate) fn total_polls(&self) -> u64 {
         lock(&self.shared.progress).total
     }
 

@@ -250,7 +250,7 @@ impl Host {
     /// Returns how often a task of this host has woken since the world began.
     #[doc(hidden)]
     pub fn __wake_ups(&self) -> u64 {
-        self.inner.machine.polls()
+        self.inner.machine.total_polls()
     }
 
     /// Whether the host is up and not paused.
