@@ -27,7 +27,7 @@ use crate::{
 /// ```no_run
 /// use mosaik::testing::{Compared, Replay};
 ///
-/// #[mosaik::group(name = "till")]
+/// #[mosaik::group(name = "rehearsed till")]
 /// #[derive(Default)]
 /// struct Till {
 ///     takings: u64,

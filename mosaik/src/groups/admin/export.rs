@@ -61,7 +61,7 @@ pub(super) const KEEPS_FILES: &str = "a durable topic keeps its datums in files 
     `mosaik restore DIR` of a version that knows durable topics; without a quorum, the backup needs `--allow-stale`";
 /// Why the log of a topic is not recorded.
 const NO_RECORDING: &str =
-    "a durable topic has no recording, because `mosaik sub` can read its messages again";
+    "a durable topic has no recording, because a consumer can read its messages again";
 
 /// Why a member has no state to export.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
