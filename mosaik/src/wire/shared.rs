@@ -6,8 +6,8 @@
 //! `#[serde(deserialize_with = "Payload::decode")]` then refers to that buffer. The encoding is the
 //! same, and outside `sharing` such a field is copied as usual.
 //!
-//! Gain in `tests/compare`, row "appends, many in flight", without overlapping batches: 89,000 a second with the slices
-//! and the other saved copies, and 81,000 in a build without them.
+//! Gain in `tests/compare`, row "appends, many in flight", without overlapping batches: 82,000 a second with the slices
+//! and the other saved copies, and 78,000 in a build without them.
 
 use std::{cell::RefCell, fmt};
 
