@@ -13,7 +13,6 @@ use crate::{
             store::SnapshotStore,
         },
     },
-    id::MemberId,
     rt,
     transport::{CloseCode, Connection, Halves, Link, LinkError, within},
     wire::MAX_FRAME,
@@ -30,21 +29,10 @@ const STALL: Duration = Duration::from_secs(10);
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Sends a snapshot that covers the entry at `least`, and writes a new snapshot first if needed.
-pub(super) async fn serve(
-    replica: &Replica,
-    to: MemberId,
-    least: u64,
-    halves: Halves,
-) -> Result<(), LinkError> {
+pub(super) async fn serve(replica: &Replica, least: u64, halves: Halves) -> Result<(), LinkError> {
     let snapshot = rt::timeout(WRITING, covering(replica, least)).await;
     let snapshot = snapshot.or(Err(LinkError::TIMED_OUT))?;
     let snapshot = snapshot.ok_or(LinkError::Stream(CloseCode::NotFound))?;
-    // The receiver drops the unsettled records that the snapshot covers, so it must learn which of them are settled.
-    match replica.panics().inform(to).await {
-        // A member whose snapshot is damaged runs no replica that could take the records.
-        Ok(()) | Err(LinkError::Stream(CloseCode::NotFound)) => {}
-        Err(error) => return Err(error),
-    }
     let mut link = Link::<SnapshotHeader, ()>::resume(halves, MAX_FRAME);
     link.tx.send(snapshot.header()).await?;
     let mut link = link.cast::<Bytes, ()>(MAX_FRAME);
@@ -69,8 +57,6 @@ async fn covering(replica: &Replica, least: u64) -> Option<Snapshot> {
         if let Some(current) = current.filter(|snapshot| snapshot.header().last.index >= least) {
             return Some(current);
         }
-        // The receiver will answer callers from this state, so an unsettled record must not overrule it any more.
-        replica.panics().note_online();
         if !replica.comparison().recorder().gates().allows_snapshot() {
             return None;
         }

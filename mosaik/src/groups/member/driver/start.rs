@@ -23,7 +23,6 @@ use crate::{
         proto::{
             fencing,
             founding::charter::{Charter, CharterId},
-            panics::Panics,
             timing::Timing,
         },
         raft::{Config, MemberConnections, Node, OpenStreamError, Purpose, RaftLog, RaftMachine},
@@ -168,13 +167,9 @@ fn panic_poll(
         Some((session.serial, session.conn))
     });
     let comparison = review.comparison().clone();
-    if host.was_online(charter_id) {
-        // An earlier replica of this run has answered callers.
-        comparison.recorder().review_panics(Panics::note_online);
-    }
     PanicPoll::new(
         host.me(),
-        host.member().run(),
+        host.member().run().build,
         charter_id,
         host.log().clone(),
         comparison,

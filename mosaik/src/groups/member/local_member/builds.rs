@@ -32,29 +32,11 @@ impl LocalMember {
         }
     }
 
-    /// Records the run of a peer that has not announced it yet, because it may still be catching up.
-    pub(crate) fn note_run(&self, conn: &PeerConnection, run: Run) {
-        let mut core = self.core();
-        // The connection may have ended during the exchange.
-        if core.roster.member_on(&conn.connection).is_some() {
-            core.roster.note_run(conn, run);
-        }
-    }
-
-    /// Whether a connected member is known to run this member's build.
-    pub(crate) fn has_same_build(&self, member: MemberId) -> bool {
-        let run = self.core().roster.runs(&BTreeSet::from([member])).next();
-        run.is_some_and(|run| run.build == self.run.build)
-    }
-
     /// Returns the runs of the connected members, and the runs that have stopped since the last call.
     pub(crate) fn take_other_runs(&self, members: &BTreeSet<MemberId>) -> Announced {
         let mut core = self.core();
         let mut runs = Vec::from(std::mem::take(&mut core.stopped_runs));
-        // Only the next build on this disk can need a run of this build.
-        let is_needed = |run: &Run| run.build != self.run.build || core.resolved.durable;
-        let connected = core.roster.runs(members).filter(is_needed);
-        runs.extend(connected.map(|run| (run, End::Open)));
+        runs.extend(core.roster.runs(members).map(|run| (run, End::Open)));
         let has_unaware = core.roster.sessions().any(|session| {
             session.conn.protocol() < Protocol::V4 && members.contains(&session.member)
         });
@@ -72,15 +54,18 @@ impl MemberState {
         own_build: Build,
     ) -> bool {
         self.roster.connect(conn).run = None;
-        let is_needed = run.build != own_build || self.resolved.durable;
+        // Only the next build on this disk can need a run of this build.
+        if run.build == own_build && !self.resolved.durable {
+            return false;
+        }
         if end == End::Open {
             self.roster.note_run(conn, run);
-        } else if is_needed {
+        } else {
             if self.stopped_runs.len() == MAX_REMEMBERED {
                 self.stopped_runs.pop_front();
             }
             self.stopped_runs.push_back((run, end));
         }
-        is_needed
+        true
     }
 }

@@ -57,7 +57,7 @@ fn record(is_settled: bool) -> Panic {
 /// A replica that has started with `replay_end` entries, and has applied `count` entries without a panic.
 fn replica(replay_end: u64, count: u64) -> Panics {
     let mut panics = Panics::default();
-    panics.ask_members(OLD, replay_end);
+    panics.ask_members(replay_end);
     for index in 0..count {
         panics.applied(index, index);
     }
@@ -92,7 +92,6 @@ fn answers_of_three_voters_give_verdict() {
         (&[Panicked, Panicked], true, Some(Verdict::Store)),
         (&[Panicked, Panicked, Past], true, Some(Verdict::Store)),
         (&[Panicked, Panicked, Succeeded], true, overruled.clone()),
-        (&[Panicked, Stored, Succeeded], true, None),
         (&[Panicked, Behind, Past], true, overruled.clone()),
         (
             &[Panicked, Succeeded, Settled],
@@ -105,14 +104,15 @@ fn answers_of_three_voters_give_verdict() {
         (&[Stored, Stored], true, Some(Verdict::Settle)),
         (&[Stored, Stored, Succeeded], true, overruled),
     ] {
-        let round = Round::new(
-            member(0),
-            &membership,
-            (0..)
+        let round = Round {
+            me: member(0),
+            membership: &membership,
+            is_disputed: false,
+            replies: (0..)
                 .map(member)
                 .zip(answers.iter().map(|answer| reply(*answer, OLD)))
                 .collect(),
-        );
+        };
         assert_eq!(round.verdict(is_complete), expected, "{answers:?}");
     }
 }
@@ -143,11 +143,12 @@ fn verdict_needs_the_digests_of_an_unaware_member() {
         (vec![plain(), reader()], None),
         (vec![plain(), plain()], Some(Verdict::Store)),
     ] {
-        let round = Round::new(
-            member(0),
-            &membership,
-            (0..).map(member).zip(replies).collect(),
-        );
+        let round = Round {
+            me: member(0),
+            membership: &membership,
+            is_disputed: false,
+            replies: (0..).map(member).zip(replies).collect(),
+        };
         assert_eq!(round.verdict(true), expected, "{round:?}");
     }
 }
@@ -174,52 +175,21 @@ fn verdict_needs_the_result_of_each_other_build() {
         (9, None, None),
         (9, Some(reply(Past, OLD)), overruled),
         (9, Some(reply(Panicked, OLD)), None),
-        (9, Some(reply(Panicked, NEW)), stored),
-        (9, Some(reply(Stored, NEW)), None),
+        (9, Some(reply(Panicked, NEW)), stored.clone()),
+        (9, Some(reply(Stored, OLD)), stored),
     ] {
         let witness = Reply {
             others: vec![run(other, 0)],
             ..reply(Panicked, OLD)
         };
         let replies = [reply(Panicked, OLD), witness].into_iter().chain(third);
-        let round = Round::new(
-            member(0),
-            &membership,
-            (0..).map(member).zip(replies).collect(),
-        );
+        let round = Round {
+            me: member(0),
+            membership: &membership,
+            is_disputed: false,
+            replies: (0..).map(member).zip(replies).collect(),
+        };
         assert_eq!(round.verdict(true), expected, "{round:?}");
-    }
-}
-
-#[test]
-fn two_absent_members_delay_a_verdict_without_the_leader() {
-    let membership = three_voters();
-    // Member 9 is a learner, or has been removed since the entry.
-    for (further, only_leader, expected) in [
-        (None, None, Some(Verdict::Store)),
-        (Some(9), Some(1), Some(Verdict::Store)),
-        (Some(9), Some(2), None),
-        (Some(9), None, None),
-    ] {
-        let replies = [0, 1].map(|number| (member(number), reply(Panicked, OLD)));
-        let mut round = Round::new(member(0), &membership, replies.into());
-        round.members.extend(further.map(member));
-        round.only_leader = only_leader.map(member);
-        assert_eq!(round.verdict(true), expected, "{round:?}");
-    }
-}
-
-#[test]
-fn former_members_do_not_block_an_old_entry() {
-    let membership = three_voters();
-    for (other, expected) in [
-        (reply(Past, OLD), Verdict::Overrule(vec![member(1)])),
-        (Reply::inferred(Panicked), Verdict::Defer),
-    ] {
-        let replies = [(member(0), reply(Panicked, OLD)), (member(1), other)];
-        let mut round = Round::new(member(0), &membership, replies.into());
-        round.members.extend([8, 9].map(member));
-        assert_eq!(round.verdict(true), Some(expected), "{round:?}");
     }
 }
 
@@ -351,18 +321,6 @@ fn late_record_overrules_only_an_unconfirmed_success() {
 }
 
 #[test]
-fn replay_of_a_new_build_is_saved_only_after_contact() {
-    let mut panics = replica(9, 9);
-    assert!(panics.may_save_replay());
-    panics.runs.learn(run(0, 0), PLACE.index);
-    assert!(!panics.may_save_replay());
-    let mut online = panics.clone();
-    online.note_online();
-    panics.applied(9, 9);
-    assert!(online.may_save_replay() && panics.may_save_replay());
-}
-
-#[test]
 fn record_that_arrives_during_its_entry_overrules() {
     let mut panics = replica(0, PLACE.index);
     assert_eq!(panics.begin(PLACE.index), []);
@@ -401,12 +359,10 @@ fn disputed_panic_waits_although_no_run_is_known() {
     ] {
         let replies = [reply(Abstains, NEW), other];
         let round = Round {
+            me: member(0),
+            membership: &membership,
             is_disputed: panics.is_disputed(PLACE.index),
-            ..Round::new(
-                member(0),
-                &membership,
-                (0..).map(member).zip(replies).collect(),
-            )
+            replies: (0..).map(member).zip(replies).collect(),
         };
         assert_eq!(round.verdict(true), expected, "{round:?}");
     }

@@ -1,12 +1,12 @@
-//! A model of three durable voters and perhaps a learner that settle panics, with the shipped [`Panics`], [`Runs`] and [`Round`].
+//! A model of three durable voters that settle panics, with the shipped [`Panics`], [`Runs`] and [`Round`].
 //!
 //! All members hold the same committed log, with one command in each entry. Whether a command panics depends only on
 //! the build. The model takes the place of the applier and of `member/panic_poll.rs`, and tries each order in which
 //! the members can apply, ask, store, restart and repair. A round may end without the reply of any peer, which stands for
 //! lost messages and partitions.
 //!
-//! A member answers callers only after it has met one peer, as `PanicPoll::meet` ensures before any Raft stream. The model
-//! leaves out changes of the membership, observers, earlier versions, and the comparison of digests.
+//! The model assumes that a member answers callers only after it has exchanged records with one peer, and that peer has
+//! stored its run. It leaves out changes of the voters, observers, versions before 0.1.4, and the comparison of digests.
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -15,12 +15,13 @@ use stateright::{Model, Property};
 use super::{member, three_voters};
 use crate::{
     compact::VecMap,
-    groups::proto::{
-        membership::Membership,
-        panics::{Announced, Build, End, Panic, Panics, Place, Question, Reply, Round, Run, Runs},
+    groups::proto::panics::{
+        Announced, Build, End, Panic, Panics, Place, Question, Reply, Round, Run, Runs,
     },
     id::MemberId,
 };
+
+pub(super) const ONE_RESULT: &str = "callers get one result for each command";
 
 // Byte `n` of a build says whether the command in entry `n` panics.
 pub(super) const FIXED: Build = Build([0; 8]);
@@ -33,10 +34,8 @@ const VOTERS: usize = 3;
 /// The bounds of a search.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
-    /// The builds with which the members start. The first member leads, so only it knows all other runs.
+    /// The builds with which the members start. The first member leads, so only it knows both other runs.
     pub(super) builds: [Build; VOTERS],
-    /// The build of a fourth member, which does not vote. The model has no elections, so such a plan has no restarts.
-    pub(super) learner: Option<Build>,
     pub(super) entries: usize,
     /// The number of members that may be in a round at once.
     pub(super) rounds: usize,
@@ -85,7 +84,7 @@ enum Outcome {
 
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub(super) struct State {
-    nodes: Vec<Arc<Node>>,
+    nodes: [Arc<Node>; VOTERS],
     /// Each result that a caller may have got, with the index of its entry.
     answered: BTreeSet<(usize, Outcome)>,
     restarts: usize,
@@ -100,6 +99,8 @@ struct Node {
     results: Vec<Outcome>,
     round: Option<(Question, VecMap<MemberId, Reply>)>,
     is_online: bool,
+    /// Whether the member has met no peer since it changed its build, or declared that its last run had ended.
+    is_unannounced: bool,
     disk: Disk,
     /// Whether the version of the records has changed since they were stored.
     is_dirty: bool,
@@ -109,7 +110,6 @@ struct Node {
 struct Disk {
     snapshot: Vec<Outcome>,
     records: Vec<Panic>,
-    panicking: Vec<(Place, Build)>,
     runs: Runs,
 }
 
@@ -118,31 +118,28 @@ impl Model for Plan {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let builds = self.builds.into_iter().chain(self.learner);
-        let nodes = (0..).zip(builds).map(|(number, build)| {
+        let nodes = [0, 1, 2].map(|number| {
             let id = member(number);
             let run = Run {
                 peer: id.peer,
-                build,
+                build: self.builds[usize::from(number)],
                 started: 0,
             };
             Arc::new(Node::start(id, run, Disk::default(), 0, 0))
         });
         let mut state = State {
-            nodes: nodes.collect(),
+            nodes,
             answered: BTreeSet::new(),
             restarts: 0,
         };
-        for follower in 1..self.members() {
-            self.perform(&mut state, Action::Meet(0, follower));
-        }
+        self.perform(&mut state, Action::Meet(0, 1));
+        self.perform(&mut state, Action::Meet(0, 2));
         vec![state]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         for (at, node) in state.nodes.iter().enumerate() {
-            let turn = self.turn_of(at);
-            actions.extend(turn.filter(|action| self.allows(state, *action)));
+            actions.extend(turn_of(at).filter(|action| self.allows(state, *action)));
             if state.restarts == self.restarts {
                 continue;
             }
@@ -161,17 +158,23 @@ impl Model for Plan {
         (next != *state).then_some(next)
     }
 
+    /// Leaves out a fix that starts while a panic is being settled, for which `searches.rs` has a counterexample.
+    fn within_boundary(&self, state: &State) -> bool {
+        let is_deploying = state
+            .nodes
+            .iter()
+            .any(|node| node.is_unannounced && node.run.build == FIXED);
+        !is_deploying || !state.is_settling()
+    }
+
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(
-                "callers get one result for each command",
-                |plan: &Self, state: &State| {
-                    (0..plan.entries).all(|index| {
-                        !state.answered.contains(&(index, Outcome::Success))
-                            || !state.answered.contains(&(index, Outcome::Panic))
-                    })
-                },
-            ),
+            Property::always(ONE_RESULT, |plan: &Self, state: &State| {
+                (0..plan.entries).all(|index| {
+                    !state.answered.contains(&(index, Outcome::Success))
+                        || !state.answered.contains(&(index, Outcome::Panic))
+                })
+            }),
             Property::always(
                 "a majority has stored each answered panic",
                 |plan: &Self, state: &State| {
@@ -196,39 +199,27 @@ impl Model for Plan {
     }
 }
 
+/// The steps of one member, in the order that they have without faults.
+fn turn_of(at: usize) -> impl Iterator<Item = Action> {
+    let peers = [(at + 1) % VOTERS, (at + 2) % VOTERS];
+    let meetings = peers.map(|peer| Action::Meet(at, peer));
+    meetings
+        .into_iter()
+        .chain([Action::Apply(at), Action::BeginRound(at)])
+        .chain(peers.map(|to| Action::Ask { from: at, to }))
+        .chain([Action::EndRound(at)])
+        .chain(peers.map(|to| Action::Inform { from: at, to }))
+        .chain(peers.map(|source| Action::Repair { at, source }))
+}
+
 impl Plan {
     /// One entry, one round at a time, and no restart.
     pub(super) fn new(builds: [Build; VOTERS]) -> Self {
         Self {
             builds,
-            learner: None,
             entries: 1,
             rounds: 1,
             restarts: 0,
-        }
-    }
-
-    fn members(&self) -> usize {
-        VOTERS + usize::from(self.learner.is_some())
-    }
-
-    /// The steps of one member, in the order that they have without faults.
-    fn turn_of(&self, at: usize) -> impl Iterator<Item = Action> + use<> {
-        let members = self.members();
-        let peers = (1..members).map(move |step| (at + step) % members);
-        let meetings = peers.clone().map(move |peer| Action::Meet(at, peer));
-        meetings
-            .chain([Action::Apply(at), Action::BeginRound(at)])
-            .chain(peers.clone().map(move |to| Action::Ask { from: at, to }))
-            .chain([Action::EndRound(at)])
-            .chain(peers.clone().map(move |to| Action::Inform { from: at, to }))
-            .chain(peers.map(move |source| Action::Repair { at, source }))
-    }
-
-    fn membership(&self) -> Membership {
-        Membership {
-            learners: self.learner.iter().map(|_| member(3)).collect(),
-            ..three_voters()
         }
     }
 
@@ -259,10 +250,8 @@ impl Plan {
                 for (from, to) in [(one, other), (other, one)] {
                     self.announce(state, from, to, End::Open);
                     state.inform(from, to);
-                }
-                for at in [one, other] {
-                    state.node(at).is_online = true;
-                    state.node(at).panics.note_online();
+                    state.node(from).is_online = true;
+                    state.node(from).is_unannounced = false;
                 }
             }
             Action::Apply(at) => state.node(at).apply(),
@@ -272,16 +261,12 @@ impl Plan {
                 let peer = state.nodes[to].clone();
                 let (question, replies) = state.node(from).round.as_mut().unwrap();
                 replies.insert(peer.id, peer.reply(question));
-                let asker = state.node(from);
-                asker.panics.add_panicking(peer.panics.panicking());
-                asker.judge_round(&self.membership(), false);
+                state.node(from).judge_round(false);
             }
-            Action::EndRound(at) => state.node(at).judge_round(&self.membership(), true),
+            Action::EndRound(at) => state.node(at).judge_round(true),
             Action::Inform { from, to } => state.inform(from, to),
             Action::Store(at) => state.node(at).store(),
             Action::Repair { at, source } => {
-                state.node(source).panics.note_online();
-                state.inform(source, at);
                 let snapshot = state.nodes[source].results.clone();
                 state.node(at).repair(snapshot, self.entries);
             }
@@ -328,7 +313,10 @@ impl Plan {
             started: old.run.started + 1,
             ..old.run
         };
-        state.nodes[at] = Arc::new(Node::start(old.id, run, disk, committed, self.entries));
+        state.nodes[at] = Arc::new(Node {
+            is_unannounced: old.is_unannounced || build != old.run.build || stop == Stop::Orderly,
+            ..Node::start(old.id, run, disk, committed, self.entries)
+        });
         state.restarts += 1;
     }
 
@@ -348,7 +336,7 @@ impl Plan {
     fn converges(&self, mut state: State) -> bool {
         // An entry may take a turn each to be applied, for the two rounds, and for a repair. One more turn is for meeting.
         for _ in 0..=4 * self.entries {
-            for action in (0..self.members()).flat_map(|at| self.turn_of(at)) {
+            for action in (0..VOTERS).flat_map(turn_of) {
                 if self.allows(&state, action) {
                     self.perform(&mut state, action);
                 }
@@ -377,7 +365,17 @@ impl State {
             .count()
     }
 
-    /// The number of voters whose disks have a panic in this entry, as a record or in their snapshot.
+    /// Whether a member is in a round about a panic, or has its record, before a majority has stored that panic.
+    fn is_settling(&self) -> bool {
+        self.nodes.iter().any(|node| {
+            let asked = node.round.as_ref().map(|(question, _)| question.place);
+            let records = node.panics.shared(None);
+            let mut places = records.iter().map(|record| record.place).chain(asked);
+            places.any(|place| self.copies_of_panic(place.index as usize) <= VOTERS / 2)
+        })
+    }
+
+    /// The number of disks that have a panic in this entry, as a record or in their snapshot.
     fn copies_of_panic(&self, index: usize) -> usize {
         let has_panic = |disk: &Disk| {
             disk.snapshot.get(index) == Some(&Outcome::Panic)
@@ -386,7 +384,7 @@ impl State {
                     .iter()
                     .any(|record| record.place.index == index as u64)
         };
-        self.nodes[..VOTERS]
+        self.nodes
             .iter()
             .filter(|node| has_panic(&node.disk))
             .count()
@@ -395,12 +393,10 @@ impl State {
     fn inform(&mut self, from: usize, to: usize) {
         let sender = self.nodes[from].id;
         let records = self.nodes[from].panics.shared(None);
-        let panicking = self.nodes[from].panics.panicking();
         let receiver = self.node(to);
         for record in records {
             receiver.panics.adopt(record, sender);
         }
-        receiver.panics.add_panicking(panicking);
         receiver.store();
     }
 }
@@ -411,8 +407,7 @@ impl Node {
         disk.runs.begin(Some(run), disk.log(entries));
         let mut panics = Panics::default();
         panics.recall(disk.records.clone());
-        panics.add_panicking(disk.panicking.clone());
-        panics.ask_members(run.build, committed as u64);
+        panics.ask_members(committed as u64);
         panics.runs = disk.runs.clone();
         if let Some(last) = disk.snapshot.len().checked_sub(1) {
             panics.restored(last as u64, digest(&disk.snapshot));
@@ -424,6 +419,7 @@ impl Node {
             results: disk.snapshot.clone(),
             round: None,
             is_online: false,
+            is_unannounced: false,
             disk,
             is_dirty: false,
         };
@@ -465,18 +461,26 @@ impl Node {
     }
 
     fn reply(&self, question: &Question) -> Reply {
-        let answer = self.panics.answer(question, true);
-        self.panics.reply(self.run, question.place.index, answer)
+        Reply {
+            answer: self.panics.answer(question, true),
+            build: Some(self.run.build),
+            reads_from: None,
+            others: self.panics.runs.at(question.place.index),
+            stopped: self.panics.runs.stopped_before(question.place.index),
+        }
     }
 
     /// Ends the round if it has a verdict, or if `is_complete` says that no further reply comes.
-    fn judge_round(&mut self, membership: &Membership, is_complete: bool) {
+    fn judge_round(&mut self, is_complete: bool) {
         let (question, replies) = self.round.take().unwrap();
-        let mut round = Round::new(self.id, membership, replies);
-        round.only_leader = Some(member(0));
-        self.panics.complete(question.place, &mut round);
+        let round = Round {
+            me: self.id,
+            membership: &three_voters(),
+            is_disputed: false,
+            replies,
+        };
         match round.verdict(is_complete) {
-            Some(verdict) => self.panics.conclude(question.place, &round, verdict),
+            Some(verdict) => self.panics.decide(question.place, verdict),
             None if is_complete => self.panics.set_awaited(question.place, &round),
             None => self.round = Some((question, round.replies)),
         }
@@ -492,7 +496,6 @@ impl Node {
         self.note_changes();
         if std::mem::take(&mut self.is_dirty) {
             self.disk.records = self.panics.shared(None);
-            self.disk.panicking = self.panics.panicking();
             self.disk.runs = self.panics.runs.clone();
         }
     }
@@ -506,7 +509,7 @@ impl Node {
         is_source && !source.panics.is_in_doubt() && source.results.len() >= self.results.len()
     }
 
-    /// Starts the replica again from a peer's snapshot, without the unsettled records that the snapshot covers.
+    /// Starts the replica again from a peer's snapshot, without the records that the snapshot covers.
     fn repair(&mut self, snapshot: Vec<Outcome>, entries: usize) {
         let covered = snapshot.len();
         let mut disk = Disk {
@@ -514,12 +517,11 @@ impl Node {
             ..self.disk.clone()
         };
         disk.records
-            .retain(|record| record.is_settled || record.place.index >= covered as u64);
-        let has_served = self.panics.has_served();
-        *self = Self::start(self.id, self.run, disk, covered, entries);
-        if has_served {
-            self.panics.note_online();
-        }
+            .retain(|record| record.place.index >= covered as u64);
+        *self = Self {
+            is_unannounced: self.is_unannounced,
+            ..Self::start(self.id, self.run, disk, covered, entries)
+        };
     }
 }
 

@@ -1,10 +1,10 @@
-//! Searches through the model, and scripted runs with more restarts than a search can cover.
+//! Searches through the model, and the counterexamples that show the limits of the protocol.
 
 use stateright::{Checker, HasDiscoveries, Model};
 
 use super::model::{
     Action::{self, *},
-    BROKEN, FIRST_FIXED, FIXED, Plan, SECOND_FIXED, Stop,
+    BROKEN, FIRST_FIXED, FIXED, ONE_RESULT, Plan, SECOND_FIXED, Stop,
 };
 use crate::groups::proto::panics::Build;
 
@@ -30,19 +30,18 @@ fn check(plan: Plan) {
     checker.assert_properties();
 }
 
-/// Checks that the model allows these actions, and that its properties hold after each of them.
-fn check_run(plan: Plan, actions: &[Action]) {
+/// Checks that the model allows these actions, and that the last of them gives a command its second result.
+fn check_counterexample(plan: Plan, actions: &[Action]) {
+    let has_one_result = plan.property(ONE_RESULT).condition;
     let mut state = plan.init_states().remove(0);
     for action in actions {
+        assert!(has_one_result(&plan, &state), "before {action:?}");
         let mut allowed = Vec::new();
         plan.actions(&state, &mut allowed);
         assert!(allowed.contains(action), "{action:?} is not allowed");
-        state = plan.next_state(&state, *action).unwrap_or(state);
-        for property in plan.properties() {
-            let holds = (property.condition)(&plan, &state);
-            assert!(holds, "not `{}` after {action:?}", property.name);
-        }
+        state = plan.next_state(&state, *action).unwrap();
     }
+    assert!(!has_one_result(&plan, &state));
 }
 
 #[test]
@@ -88,18 +87,9 @@ fn second_panic_changes_no_result() {
     }
 }
 
-/// Only the leader knows the learner's build, and the two other voters are a majority without it.
+/// Only the first round waits for other builds, so it misses a build that starts later.
 #[test]
-#[ignore = "long"]
-fn learner_behind_the_leader_changes_no_result() {
-    check(Plan {
-        learner: Some(FIXED),
-        ..Plan::new([BROKEN; 3])
-    });
-}
-
-#[test]
-fn fix_between_the_rounds_changes_no_result() {
+fn fix_between_the_rounds_gives_two_results() {
     let plan = Plan {
         restarts: 1,
         ..Plan::new([BROKEN; 3])
@@ -114,16 +104,17 @@ fn fix_between_the_rounds_changes_no_result() {
         Restart(2, Stop::Orderly, FIXED),
         Meet(2, 0),
         Apply(2),
-        // The second round does not reach member 2, but learns of its build from member 0.
+        // The second round does not reach member 2, and settles the panic.
         BeginRound(1),
         Ask { from: 1, to: 0 },
         EndRound(1),
     ];
-    check_run(plan, &actions);
+    check_counterexample(plan, &actions);
 }
 
+/// A repair drops the records that its snapshot covers, so a majority can end up without the record of a settled panic.
 #[test]
-fn fix_after_a_repair_changes_no_result() {
+fn fix_after_a_repair_gives_two_results() {
     let plan = Plan {
         restarts: 2,
         ..Plan::new([BROKEN; 3])
@@ -141,48 +132,9 @@ fn fix_after_a_repair_changes_no_result() {
         Ask { from: 0, to: 1 },
         EndRound(0),
         Repair { at: 1, source: 0 },
-        // Member 2 reaches only member 1, which must have kept the record.
+        // Now only member 0 has the record, and member 2 comes online without it.
         Restart(2, Stop::Kill, FIXED),
         Meet(2, 1),
     ];
-    check_run(plan, &actions);
-}
-
-#[test]
-fn copy_of_a_replay_changes_no_result() {
-    let plan = Plan {
-        restarts: 1,
-        ..Plan::new([BROKEN; 3])
-    };
-    let actions = [
-        Apply(0),
-        Apply(1),
-        Apply(2),
-        BeginRound(1),
-        Ask { from: 1, to: 0 },
-        EndRound(1),
-        // Member 0 copies the replay of member 2, which has not been online, and answers its success.
-        Restart(2, Stop::Kill, FIXED),
-        BeginRound(0),
-        Ask { from: 0, to: 2 },
-        EndRound(0),
-        Repair { at: 0, source: 2 },
-        Meet(0, 1),
-        // Member 2 must not give up that success for the record.
-        BeginRound(1),
-        Ask { from: 1, to: 2 },
-        EndRound(1),
-    ];
-    check_run(plan, &actions);
-}
-
-#[test]
-#[ignore = "minutes in release"]
-fn longest_two_restarts_change_no_result() {
-    for builds in DEPLOYMENTS {
-        check(Plan {
-            restarts: 2,
-            ..Plan::new(builds)
-        });
-    }
+    check_counterexample(plan, &actions);
 }

@@ -68,9 +68,7 @@ fn success_of_the_first_fixed_member_lasts() {
                 office.work(0).await;
                 office.check().await;
             }
-            let fault = office.faults(1).remove(0);
-            assert!(fault.contains("has panicked on this member"), "{fault}");
-            assert!(!fault.contains("out of service"), "{fault}");
+            assert!(office.faults(1)[0].contains("has panicked on this member"));
             assert_eq!(office.faults(0), [""; 0]);
         });
     }
