@@ -116,7 +116,8 @@ impl Coverage {
     ) -> Result<(), ReplayError> {
         let next = self.next[what as usize];
         let first = match what {
-            // The digest of the events begins anew after each multiple. Entry 0 never has events.
+            // The digest of events is reset every `DIGEST_EVERY` entries, so it covers only the entries since that
+            // reset. The first window also includes entry 0, which never has events.
             Compared::Events if index > DIGEST_EVERY => {
                 next.max(index - (index - 1) % DIGEST_EVERY)
             }

@@ -336,7 +336,7 @@ impl Run {
             Err(ApplyError::Fatal(fatal)) => return Err(ReplayError::damaged(fatal)),
         };
         applier.settle();
-        // Nobody follows the events, so the journal need not keep them.
+        // A replay has no subscribers, so clear the journal of events to keep its memory constant.
         if let Some((journal, _)) = self.program.events() {
             lock(journal).shrink_to(0);
         }
