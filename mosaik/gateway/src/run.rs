@@ -172,8 +172,15 @@ fn raise_file_limit() {
     #[cfg(unix)]
     {
         use rustix::process::{Resource, getrlimit, setrlimit};
+        /// macOS has no hard limit, but rejects a soft limit above its `OPEN_MAX`.
+        const OPEN_MAX: u64 = 10_240;
+
         let mut limit = getrlimit(Resource::Nofile);
-        limit.current = limit.maximum;
+        let wanted = limit.maximum.unwrap_or(OPEN_MAX);
+        if limit.current.is_none_or(|current| current >= wanted) {
+            return;
+        }
+        limit.current = Some(wanted);
         if let Err(error) = setrlimit(Resource::Nofile, limit) {
             warn!(%error, "cannot raise the limit on open files");
         }

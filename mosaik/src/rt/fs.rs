@@ -255,14 +255,14 @@ pub(crate) fn space(dir: &Path) -> io::Result<Option<(u64, u64)>> {
     system_space(dir)
 }
 
-#[cfg(any(target_os = "linux", target_os = "android"))]
+#[cfg(unix)]
 fn system_space(dir: &Path) -> io::Result<Option<(u64, u64)>> {
     let found = rustix::fs::statvfs(dir)?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
     Ok((found.f_blocks > 0).then(|| (bytes(found.f_bavail), bytes(found.f_blocks))))
 }
 
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
+#[cfg(not(unix))]
 fn system_space(_: &Path) -> io::Result<Option<(u64, u64)>> {
     Ok(None)
 }
