@@ -13,6 +13,14 @@ use crate::{
 /// Adds conditions to a node's readiness, and leaves groups out of it. Returned by
 /// [`Network::readiness`](crate::Network::readiness).
 ///
+/// The keys of a keyed group count only while their host starts, and the clients of keys never count. A starting
+/// host is ready once all of this holds:
+///
+/// - The key directory and each of the host's keys have caught up, unless too few of their voters run for a quorum.
+/// - The key directory or at least one key is online.
+/// - Each key with a quorum has replaced its absent hosts. This applies only to a host that starts without keys,
+///   and can take `evict_after`.
+///
 /// ```no_run
 /// # async fn run(builder: mosaik::Builder) -> Result<(), mosaik::BuildError> {
 /// let network = builder.ready_after("cache is warm").build().await?;

@@ -164,6 +164,10 @@ impl Builder {
     /// Quotes, blanks and line ends around a value are ignored, except in the network's name and in a shared secret. There
     /// they cause a warning, and a risk in [`Network::health`]. An unknown `MOSAIK_*` variable causes a warning too.
     ///
+    /// `MOSAIK_DATA_DIR` keeps its quotes and blanks if a folder of exactly that name already holds a node's data.
+    /// `MOSAIK_RELAYS` or `MOSAIK_DHT_BOOTSTRAP` with only quotes means no relay, or no DHT. A shared secret that
+    /// consists only of quotes and blanks is a bad value.
+    ///
     /// A bad value makes [`build`](Self::build) fail with [`BuildError::Variable`]. A simulated node reads no variable.
     ///
     /// In process 1 of a container, this call also turns on [`catch_signals`](Self::catch_signals).
@@ -199,6 +203,10 @@ impl Builder {
     /// Default: none.
     ///
     /// A zone implies [`spread`](Self::spread), and groups then also spread their voters over the zones.
+    ///
+    /// A group's leader first gives all zones equally many voters, as far as their writers allow, and counts a node
+    /// without a zone as a zone of its own. Where that leaves a choice, it takes the writer with the higher
+    /// preference. A hash of the group and the peer breaks ties, so different groups choose different nodes.
     #[doc(alias("rack awareness", "failure domain"))]
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.zone = Some(zone.into());
@@ -209,6 +217,10 @@ impl Builder {
     ///
     /// A group spreads only if all its writers ask for that. Moves wait until the members have been caught up for a
     /// minute. A preference or an explicit transfer decides the lead first.
+    ///
+    /// A voter that has to give up its place becomes a learner and keeps its log, unless the group would have more
+    /// than `voters + 2` learners. The leader never loses its vote, so a group with `voters = 1` stays where it is.
+    /// A node transfers the leadership of one group at a time.
     pub fn spread(mut self, on: bool) -> Self {
         self.spread = on;
         self
@@ -225,6 +237,9 @@ impl Builder {
     ///
     /// The server is read-only, and has neither encryption nor authentication. It shows names, addresses and counters,
     /// but no message, key or token. With port 0, [`Network::http_addr`] tells the port.
+    ///
+    /// So that a probe doesn't succeed before your code has joined its groups, a node with this server is not ready
+    /// until it has a first handle, or 10 seconds have passed.
     ///
     /// **Requires the `http` feature.**
     #[cfg(feature = "http")]
@@ -375,6 +390,12 @@ impl Builder {
     /// This node then refuses such requests, and drains, unless the peer proves that it knows the secret. The node also proves
     /// the secret in its own requests. The secret itself is never sent.
     ///
+    /// A node without this secret accepts a drain from a peer without any credential, but then gives up only its
+    /// votes in groups that have neither a key nor a ticket, including those that it joins later, and stays ready.
+    /// It becomes unready if the peer proves the key or ticket of its groups. If it is a member of no such group,
+    /// the key of any group that it calls will do. Undoing a drain that has made the node unready takes a
+    /// credential too.
+    ///
     /// Give the same long random text to all members and to the operators, and not to clients. An empty secret makes
     /// [`build`](Self::build) fail.
     pub fn operator_secret(mut self, secret: impl Into<String>) -> Self {
@@ -441,6 +462,10 @@ impl Builder {
     /// A relay helps two nodes behind NATs establish a direct connection, and forwards their
     /// encrypted packets until then. The iroh project runs the public relays. They are meant for
     /// development: they are rate-limited and come with no guarantees.
+    ///
+    /// To detect failures, a node pings each relay that it uses over a second connection with a random public key,
+    /// so expect unknown keys in the relay's log. If a relay denies the node's own key, the node moves to another
+    /// relay, and tries the first again only if no other works.
     ///
     /// An invalid relay URL makes [`build`](Self::build) fail.
     #[doc(alias = "nat traversal")]

@@ -10,6 +10,8 @@ impl Network {
     /// The node then observes its groups, also those that it joins later. Its handles keep working, and it is no
     /// longer ready. After a restart, the node joins as a new member.
     ///
+    /// Calls to its groups pause while the node reloads their state as an observer.
+    ///
     /// Do not drain before a restart: [`shutdown`](Self::shutdown) alone hands over the leads, and keeps the votes.
     ///
     /// If a leader task calls this, the task ends with its lead, and the drain continues.

@@ -250,6 +250,9 @@ impl Network {
 
     /// The text of `/metrics`, for a program that has an HTTP server of its own.
     ///
+    /// A recorder that you install for the `metrics` facade gets the same values every 5 seconds. There, the gauges
+    /// of a dropped handle become NaN, so that they keep no alert firing.
+    ///
     /// **Requires the `http` feature.**
     #[doc(alias = "prometheus")]
     #[cfg(feature = "http")]
@@ -289,6 +292,11 @@ impl Network {
     /// to five seconds to receive buffered messages. The node then notifies its peers and
     /// frees sockets, files and tasks. Afterwards all handles of the node, its producers and its
     /// consumers are closed. Further calls wait for the first call.
+    ///
+    /// Work that is finishing can still use most of the node. Its queues serve its workers to the end, and a
+    /// handler can call the node's own services through existing clients, but a call that finds no server fails at
+    /// once. A leader task still sees the events of timers that have fired, and later timers are left to the next
+    /// leader. Open response streams delay neither the workers, nor the tasks, nor the transfer of leadership.
     ///
     /// A peer that does not confirm the close (for example, a killed peer) delays shutdown by three
     /// to four seconds, five at most. After that, the socket is freed in the background.
