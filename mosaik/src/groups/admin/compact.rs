@@ -51,15 +51,20 @@ pub enum CompactError {
 
 impl Groups {
     /// Lets the members of the named group replace their logs with snapshots, and rewrite their files, one after another.
-    /// Members also do that by themselves within hours.
+    ///
+    /// Members also do that by themselves, normally within four hours. A member waits an hour before the snapshot that
+    /// drops deleted data, or about 17 minutes for each second that its last snapshot took, if that is longer. For example, after
+    /// a snapshot of 10 seconds the wait is almost three hours, so allow seven in all.
     ///
     /// Data that was deleted before this call is then in no log, no snapshot and no freed page. It can remain in rescue copies.
     ///
     /// The results that the group caches for idle clients go too, and so do the saved events. A call that has been cut off from
-    /// its result for 2 s then fails with [`SessionExpired`](crate::groups::GroupError::SessionExpired).
+    /// its result for 2 s then fails with [`SessionExpired`](crate::groups::GroupError::SessionExpired). An event follower
+    /// that still needs the saved events gets a reset once all members have restarted.
     ///
     /// # Errors
-    /// See [`CompactError`]. A member that fails or is away is no error: see [`Compacted::is_complete`].
+    /// See [`CompactError`]. A member that fails or is away is no error: see [`Compacted::is_complete`]. A member also fails if
+    /// an export holds it up for ten minutes.
     pub async fn compact(
         &self,
         name: impl Into<String>,

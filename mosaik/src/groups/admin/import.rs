@@ -313,6 +313,10 @@ impl Groups {
     /// is set. The group keeps its own sessions, versions and charter. A command that the exported
     /// group received but did not answer is not applied again.
     ///
+    /// Event followers get a `Reset`, and a caller whose command got no response has to check the
+    /// state. An imported lock keeps its holder for the rest of its lease, and values with a time to
+    /// live expire at their original time.
+    ///
     /// # Errors
     /// See [`ImportError`]. The group of a durable topic refuses, because only `mosaik restore` brings its files.
     pub async fn import(
