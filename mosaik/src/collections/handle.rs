@@ -316,6 +316,10 @@ macro_rules! collection {
             ///
             /// The node records changes once a stream of them has been opened, and keeps the last 4096. A
             /// consumer that falls further behind receives another `Reset`.
+            ///
+            /// To resume, pass the last cursor that you have seen, and be prepared for a `Reset`.
+            /// You get one if you had stopped amid the changes of one write, such as an `extend`,
+            /// and you may get one if the cursor comes from another node.
             pub fn changes_from(
                 &self,
                 cursor: Cursor,

@@ -348,6 +348,11 @@ impl ServerBuilder {
     /// Sets the longest chain of calls from handler to handler that may end here. Default 128, at least 1.
     ///
     /// A call with more [hops](Caller::hops) is [refused](super::Cause::Refused), which ends a cycle of calls.
+    ///
+    /// A cycle that branches would make far too many calls before that. So from the ninth hop on,
+    /// the calls of a handler inherit its deadline even if it isn't idempotent. In a task that the
+    /// handler spawns, the count starts again, unless you make the call with
+    /// `on_behalf_of(caller)`.
     pub fn max_hops(mut self, hops: u32) -> Self {
         self.settings.rules.max_hops = hops.max(1);
         self

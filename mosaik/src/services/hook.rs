@@ -28,6 +28,10 @@ use crate::{
 ///
 /// A function `Fn(&mut CallInfo) -> Result<(), CallRefusal>` is a hook without `after`.
 ///
+/// The hooks in a service's attribute run before those that you give to a builder. A hook's
+/// `before` has to finish within the call's deadline, and on a server within `handler_timeout`. A
+/// server's hook occupies one of the `max_concurrent` places, as the handler does.
+///
 /// ```
 /// use mosaik::services::{CallEnd, CallInfo, CallRefusal, Hook};
 ///

@@ -179,6 +179,9 @@ impl Host {
 
     /// Simulates a power loss. Tasks are dropped, peers are not notified, and unsynced writes
     /// survive at random. Does nothing if the host is down.
+    ///
+    /// The last write may be torn. The data of a failed fsync is lost even if a later fsync has
+    /// succeeded.
     pub async fn crash(&self) {
         let process = lock(&self.inner.process).take();
         if let Some(process) = process {

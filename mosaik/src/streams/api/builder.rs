@@ -151,6 +151,14 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
     /// token closes the other producers of the topic, on any node. On one node, a smaller token is refused.
     ///
     /// A consumer that is older than the producer gets the messages from the first, or an event for the gap.
+    ///
+    /// That includes passive consumers, consumers with key filters, and consumer groups. If the
+    /// producer has closed by the time that such a consumer connects, and has another version of
+    /// the type, the consumer may get `Lagged` in place of the messages.
+    ///
+    /// A term is far below any real token. So if you roll back to a build that uses the term,
+    /// consumers ignore that build's producers. Recreate the consumers in that case, and call
+    /// `forget_fence()` on saved positions, which remember the greatest token too.
     pub fn fence(mut self, token: u64) -> Self {
         if let Ok(topic) = &mut self.topic {
             topic.fence = Some(token);
@@ -245,6 +253,13 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
     /// [`Producer::remove_share`], also in the node's next producer of the topic. A share cannot be
     /// combined with `keys`, `history`, `resume`, `mark_history_end` or `passive`.
     ///
+    /// A producer that has reached its limit of shares makes room for a new one by removing a share
+    /// that has neither workers nor jobs.
+    ///
+    /// Dropping a producer's last handle doesn't drop its jobs: the node keeps them until workers
+    /// have done them, for up to 256 dropped producers. The node's next producer of the topic
+    /// counts those jobs in its `flush`, and takes them over if it has the same type and options.
+    ///
     /// # Examples
     ///
     /// ```no_run
@@ -288,6 +303,14 @@ pub struct WorkerBuilder<T> {
 impl<T: DeserializeOwned + Send + 'static> WorkerBuilder<T> {
     /// The maximum number of unacknowledged jobs from each producer. Default 32, at least 1.
     /// [`run`](Self::run) raises it to at least twice its concurrency.
+    ///
+    /// With `run`, a worker gets at most `prefetch / concurrency` jobs of one key at a time, so
+    /// that a slow key can't fill the prefetch and leave the other handlers idle. If one key has
+    /// many quick jobs and the producer is far away, raise `prefetch`. The key's backlog still
+    /// counts against the producer's buffer.
+    ///
+    /// If a key's jobs hang, they can fill the prefetch until the first one times out. From then
+    /// on, that key gets only one job at a time while other keys succeed.
     pub fn prefetch(mut self, jobs: u32) -> Self {
         self.terms.prefetch = jobs;
         self
@@ -326,6 +349,9 @@ impl<T: DeserializeOwned + Send + 'static> WorkerBuilder<T> {
     /// **A handler is cancelled** at its next `.await` if it exceeds the [`ack_timeout`](Self::ack_timeout), or if the worker
     /// loses touch with the job's producer, because another worker may then get the job's key. When the node shuts down, the
     /// running handlers may finish within [`task_grace`](crate::Builder::task_grace), and then this call returns `Ok`.
+    ///
+    /// The timeout uses up a try. So does a lease that ends while the handler blocks its thread, so
+    /// move such work into `spawn_blocking`. The other cancellations use up none.
     ///
     /// # Errors
     ///

@@ -136,6 +136,9 @@ pub enum Event<T> {
     /// A message.
     Datum(T),
     /// The consumer missed messages from a producer at this point in the stream.
+    ///
+    /// The count covers the messages of all keys, so a consumer with a key filter may have missed
+    /// fewer.
     Lagged {
         /// The producer.
         producer: PeerId,
@@ -157,6 +160,18 @@ pub enum Event<T> {
     /// come since. Or a [fenced](crate::streams::ProducerBuilder::fence) producer is out of reach, and the consumer has
     /// not read its turn to the end, or cannot rule out a turn that it has never seen. The size of the gap is unknown,
     /// and may be zero.
+    ///
+    /// The event can arrive after a new leader's first messages, because the events of different
+    /// producers aren't ordered. If the consumer reaches the old producer after all, an event with
+    /// the exact number follows.
+    ///
+    /// A consumer can't rule out a whole turn if the fencing tokens skip a number, as they do after
+    /// an election without a winner, and at each hand-over of a lock, whose tokens come from a
+    /// clock. Nor can it if the previous leader's node becomes unreachable soon after its
+    /// leadership has ended.
+    ///
+    /// A consumer that started before the first leader gets this event before its first message,
+    /// unless you issue your own tokens from a counter that begins at no more than 2^20.
     Restarted(PeerId),
     /// A share has given up on a message after all tries. Only one [`Worker`](crate::streams::Worker) is notified.
     Abandoned {

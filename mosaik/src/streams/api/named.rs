@@ -41,6 +41,8 @@ impl Streams {
 ///
 /// The options start at their defaults. Of a declaration on `T`, only `#[key]` and `codec` apply. The
 /// producers of a topic on one node have the options of the first.
+///
+/// Set the options with methods, as in `topic.key(|price| &price.0).history(1).produce()`.
 #[derive(Debug)]
 pub struct NamedTopic<T> {
     streams: Streams,

@@ -73,6 +73,10 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// applies backpressure, by waiting while the slowest consumer is a full buffer behind. During
     /// that wait, a consumer that reads nothing for the topic's `stall` timeout is disconnected.
     ///
+    /// For a type that rejects the made-up values from which mosaik learns its schema, and for some
+    /// types with `#[serde(from = "…")]`, the call checks each message by decoding it again. It is
+    /// then slower, and fails if the message would decode to a different value.
+    ///
     /// # Errors
     ///
     /// Fails if the network is shut down, the producer was rejected or fenced, or the message
@@ -219,6 +223,9 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// producers of the topic on this node share a buffer, so their messages count too. Each message is reported once:
     /// the next `flush` of this producer or of a clone counts only later losses. The jobs of a dropped producer
     /// count too, unless a `flush` has reported them as abandoned.
+    ///
+    /// Acknowledgements lag behind the messages. So if a consumer is killed, the number may include
+    /// messages that it received in its last half second.
     ///
     /// [`SendError::Unacknowledged`] says how many jobs wait in a share without workers.
     ///
