@@ -66,12 +66,13 @@ pub(crate) async fn sweep(replica: &TopicReplica) {
         if let Err(error) = sweep_once(replica).await {
             warn!(topic = replica.access.topic(), %error, "dropped segments cannot be deleted now");
         }
-        rt::sleep(MIN_SURVEY_PAUSE).await;
+        let earliest = rt::now() + MIN_SURVEY_PAUSE;
         _ = rt::timeout(
             MAX_SURVEY_PAUSE,
             replica.until_work(move |log| (facts(log) != seen).then_some(())),
         )
         .await;
+        rt::sleep_until(earliest).await;
     }
 }
 

@@ -32,12 +32,12 @@ pub(crate) async fn run(replica: &TopicReplica) {
             fetch_all(replica, missing).await;
             missing = compare(replica).await;
         }
-        rt::sleep(if missing.is_empty() {
+        let pause = if missing.is_empty() {
             MIN_SURVEY_PAUSE
         } else {
             RECHECK
-        })
-        .await;
+        };
+        let earliest = rt::now() + pause;
         if replica.holdings.borrow().is_complete {
             tokio::select! {
                 biased;
@@ -46,6 +46,7 @@ pub(crate) async fn run(replica: &TopicReplica) {
                 () = rt::sleep(if missing.is_empty() { MAX_SURVEY_PAUSE } else { RECHECK }) => {}
             }
         }
+        rt::sleep_until(earliest).await;
     }
 }
 
