@@ -165,7 +165,7 @@ fn serves(survey: &Survey, server: &Status, service: &str) -> bool {
 /// Why a group needs the peer, as the rest of a sentence.
 fn objection(views: &[View<'_>], peer: PeerId, unfounded: &Unfounded) -> Option<&'static str> {
     let own = view_of(views, peer).map(|(_, group)| group);
-    let mut groups = views.iter().map(|(_, group)| *group);
+    let groups = views.iter().map(|(_, group)| *group);
     // A voter that has just started may not have joined yet.
     if own.is_none() && !groups.clone().any(|group| votes(group, peer)) {
         return None;
@@ -177,8 +177,18 @@ fn objection(views: &[View<'_>], peer: PeerId, unfounded: &Unfounded) -> Option<
     if leaders.next().is_some() {
         return Some("has several leaders");
     }
-    if groups.any(|group| group.differs) {
-        return Some("has replicas that differ, and a restart may change their results");
+    // The results of such a member count for nothing, and a restart with the correct build is the remedy.
+    let is_wrong = |group: &Group| group.was_outvoted || group.is_contradicted;
+    if groups.clone().any(|group| group.differs) && !own.is_some_and(is_wrong) {
+        return Some(match groups.clone().any(is_wrong) {
+            true => {
+                "has replicas that differ, and a restart may change their results, so first restart the member that \
+                 was outvoted or changed by its restart"
+            }
+            false => {
+                "has replicas that differ, and a restart may change their results, so first choose a state by a repair"
+            }
+        });
     }
     if led.is_changing
         || own.is_some_and(|own| !own.voters.is_empty() && !has_same_voters(own, led))

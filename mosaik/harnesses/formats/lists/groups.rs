@@ -18,7 +18,7 @@ use crate::{
             declaration::Voters,
             founding::{self, charter::CharterId},
             journal::{Bookmark, Page},
-            panics::{Panic, Reply, Runs},
+            panics::{Build, Panic, Place, Reply, Runs},
             versions::StoredVersions,
         },
         schema::Count,
@@ -53,6 +53,7 @@ pin_types! {
     "metadata/round trips": VecMap<PeerId, Duration>,
     "metadata/panics": (CharterId, Vec<Panic>),
     "metadata/runs": (CharterId, Runs),
+    "metadata/builds that panic": (CharterId, Vec<(Place, Build)>),
     "metadata/declarations": Voters,
     "metadata/purged terms": (CharterId, Vec<LogId>),
 }

@@ -66,6 +66,7 @@ fn render(me: MemberId, facts: &GroupFacts) -> MemberReport {
             .as_ref()
             .map(|replica| replica.charter)
             .or(status.held)
+            .or(status.abandoned)
             .map(|charter| *charter.as_bytes()),
         version,
         behind: match facts.position().and_then(|position| position.committed) {

@@ -74,6 +74,8 @@ pub(crate) struct GroupStatus {
     pub(crate) awaits_files: bool,
     /// The charter that this writer has held, while no replica runs.
     pub(crate) held: Option<CharterId>,
+    /// The unfinished charter that this founder has pledged against, while it waits for further pledges.
+    pub(crate) abandoned: Option<CharterId>,
     /// Whether this writer founds nothing because another writer remembers a charter.
     pub(crate) is_held_elsewhere: bool,
     /// Whether this writer waits for a founding that `founded_by` restricts.
@@ -121,6 +123,8 @@ pub(crate) struct GroupStatus {
     pub(crate) harmful_differences: (u32, String),
     /// Whether a majority has outvoted this member in such a difference.
     pub(crate) was_outvoted: bool,
+    /// Whether the replay has given other results than the earlier run.
+    pub(crate) is_contradicted: bool,
     /// Describes a difference that lasts while this member serves.
     pub(crate) open_difference: Option<String>,
     /// The number of times that a damaged snapshot has kept the replica from starting.

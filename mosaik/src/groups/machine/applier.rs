@@ -235,7 +235,11 @@ impl Applier {
     /// Loads the panics that an earlier replica has stored in `log`.
     pub(crate) fn recall_panics(&self, log: &GroupLog) -> Result<(), FatalError> {
         let stored = stored_panics::read(log, self.charter_id)?;
-        self.recorder.change_panics(|panics| panics.recall(stored));
+        let panicking = stored_panics::read_panicking(log, self.charter_id)?;
+        self.recorder.change_panics(|panics| {
+            panics.recall(stored);
+            panics.add_panicking(panicking);
+        });
         Ok(())
     }
 

@@ -10,11 +10,11 @@ use crate::{
         proto::{
             founding::charter::CharterId,
             log_id::LogId,
-            panics::{Panic, Run, Runs},
+            panics::{Build, Panic, Place, Run, Runs},
         },
         storage::{
             GroupLog, Op,
-            log_metadata::{PANICS_KEY, RUNS_KEY},
+            log_metadata::{PANICKING_KEY, PANICS_KEY, RUNS_KEY},
         },
     },
     wire,
@@ -40,6 +40,22 @@ pub(crate) fn write(charter_id: CharterId, mut panics: Vec<Panic>) -> Result<Op,
         panic.text = "unknown".into();
     }
     write_list(PANICS_KEY, charter_id, &panics)
+}
+
+/// Like [`read`], for the builds that are known to have each undecided panic.
+pub(crate) fn read_panicking(
+    log: &GroupLog,
+    charter_id: CharterId,
+) -> Result<Vec<(Place, Build)>, FatalError> {
+    read_list(log, PANICKING_KEY, charter_id)
+}
+
+/// Like [`write()`], for those builds.
+pub(crate) fn write_panicking(
+    charter_id: CharterId,
+    known: &[(Place, Build)],
+) -> Result<Op, FatalError> {
+    write_list(PANICKING_KEY, charter_id, &known)
 }
 
 /// Like [`read`], for the runs that may have answered entries.

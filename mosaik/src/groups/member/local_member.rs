@@ -467,12 +467,19 @@ impl LocalMember {
         (session.conn.protocol() >= Protocol::V2).then(|| core.roster.health(member, charter_id))
     }
 
-    /// Whether a member is this member, or is connected and announces no charter but `charter_id`.
+    /// Whether a member is this member, or is connected and may take part in `charter_id`: it announces no other charter,
+    /// and has not pledged against this one.
     pub(crate) fn is_live(&self, member: &MemberId, charter_id: Option<CharterId>) -> bool {
         let core = self.core();
         let announced = core.roster.session_with(member).map(PeerSession::announces);
         *member == core.me
-            || announced.is_some_and(|theirs| theirs.is_none() || theirs == charter_id)
+            || (announced.is_some_and(|theirs| theirs.is_none() || theirs == charter_id)
+                && !core.has_pledged(member))
+    }
+
+    /// See [`Founding::has_pledged`].
+    pub(crate) fn has_pledged(&self, founder: &MemberId) -> bool {
+        self.core().has_pledged(founder)
     }
 
     pub(crate) fn is_connected(&self, member: &MemberId) -> bool {
@@ -732,6 +739,11 @@ impl MemberState {
             founding.handle(input, &mut out);
             self.outputs.extend(out);
         }
+    }
+
+    fn has_pledged(&self, founder: &MemberId) -> bool {
+        let founding = self.founding.as_ref();
+        founding.is_some_and(|founding| founding.has_pledged(founder))
     }
 
     /// Adds a connected member to the founding protocol if both members are writers with the same

@@ -25,10 +25,11 @@ use crate::{
             founding::charter::CharterId,
             log_id::LogId,
             panics::{
-                Announced, Answer, Build, Panic, Panics, Place, Question, Reply, Round, Verdict,
+                Announced, Answer, Build, Panic, Panics, Place, Question, Reply, Round, Run,
+                Verdict,
             },
         },
-        storage::GroupLog,
+        storage::{GroupLog, Vote},
     },
     id::{MemberId, PeerId},
     rt::{self, join_all, lock},
@@ -50,10 +51,13 @@ const SLOW_RETRY: Duration = Duration::from_millis(500);
 /// Returns the serial number and the connection of the session with a member.
 pub(crate) type FindSession = Box<dyn Fn(&MemberId) -> Option<(u64, PeerConnection)> + Send + Sync>;
 
+/// Records a peer's run for as long as its connection lasts, which may be longer than this replica runs.
+pub(crate) type NoteRun<'a> = &'a (dyn Fn(Run) + Sync);
+
 /// The driver for the panics of one replica.
 pub(crate) struct PanicPoll {
     me: MemberId,
-    build: Build,
+    run: Run,
     charter_id: CharterId,
     log: GroupLog,
     comparison: Arc<Comparison>,
@@ -71,9 +75,26 @@ struct Peer {
     version: Option<u64>,
     /// Whether the last exchange has timed out. A round does not wait for such a peer.
     is_silent: bool,
+    /// Whether the two members have stored each other's runs.
+    has_met: bool,
 }
 
-/// The peer replies with an `Option<Reply>`, once it has stored the records.
+/// One direction of an exchange. It is followed by an `Option<Question>`, or in the response by an `Option<Reply>`.
+/// The peer responds once it has stored the content.
+#[derive(Default, Serialize, Deserialize)]
+struct Update {
+    records: Vec<Panic>,
+    /// See [`Panics::panicking`].
+    panicking: Vec<(Place, Build)>,
+    /// The sender's run, if the two members are about to exchange entries or votes.
+    run: Option<Run>,
+    /// The sender's term in Raft.
+    term: u64,
+}
+
+type Response = (Update, Option<Reply>);
+
+/// The request in version 0.1.4. The peer responds with an `Option<Reply>`.
 #[derive(Serialize, Deserialize)]
 struct Request {
     records: Vec<Panic>,
@@ -87,7 +108,7 @@ impl PanicPoll {
     /// Fails if the stored runs cannot be decoded.
     pub(crate) fn new(
         me: MemberId,
-        build: Build,
+        run: Run,
         charter_id: CharterId,
         log: GroupLog,
         comparison: Arc<Comparison>,
@@ -97,12 +118,12 @@ impl PanicPoll {
         let recorder = comparison.recorder();
         let runs = stored_panics::read_runs(&log, charter_id)?;
         recorder.change_panics(|panics| {
-            panics.ask_members(replay_end);
+            panics.ask_members(run.build, replay_end);
             panics.runs = runs;
         });
         Ok(Arc::new(Self {
             me,
-            build,
+            run,
             charter_id,
             log,
             comparison,
@@ -117,6 +138,13 @@ impl PanicPoll {
         let entries = stored_panics::entries(&self.log);
         self.recorder()
             .review_panics(|panics| panics.update_runs(announced, entries));
+    }
+
+    /// Call this before callers can see that the member is online, and before a peer copies its state.
+    pub(crate) fn note_online(&self) {
+        if !self.recorder().panics(Panics::has_served) {
+            self.recorder().change_panics(Panics::note_online);
+        }
     }
 
     /// Runs until the replica stops, or its storage fails.
@@ -148,7 +176,7 @@ impl PanicPoll {
                 continue;
             };
             match Box::pin(self.poll(question)).await {
-                Some(verdict) => self.decide(question.place, verdict),
+                Some(()) => {}
                 None if recorder
                     .panics(|panics| panics.awaited.is_some() && panics.withholds()) =>
                 {
@@ -164,35 +192,107 @@ impl PanicPoll {
         if self.recorder().panics(Panics::is_empty) {
             return Ok(());
         }
-        Box::pin(self.exchange(peer, None)).await.map(drop)
+        Box::pin(self.exchange(peer, None, None)).await.map(drop)
+    }
+
+    /// Like `inform`, for a peer that may have another build. Also waits until both members have stored each other's
+    /// runs and records. Each then either skips a failed command, or is awaited by the rounds that the other takes part in.
+    pub(crate) async fn meet(&self, member: MemberId, note: NoteRun<'_>) -> Result<(), LinkError> {
+        let (peer, conn) = self.peer(&member).ok_or(LinkError::Truncated)?;
+        if peer.has_met || conn.protocol() < Protocol::V5 {
+            return self.inform(member).await;
+        }
+        let (update, _) = Box::pin(self.exchange(member, None, Some(self.run))).await?;
+        note(update.run.ok_or(LinkError::Truncated)?);
+        self.take(member, update);
+        Box::pin(self.store()).await?;
+        if let Some(known) = lock(&self.peers).get_mut(&member) {
+            known.has_met = known.serial == peer.serial;
+        }
+        // A round may have brought a record before this member knew the peer's run.
+        self.inform(member).await
     }
 
     /// Serves a stream on which a peer sends its records, or asks.
-    pub(crate) async fn serve(&self, from: MemberId, halves: Halves) -> Result<(), LinkError> {
-        let mut link = Link::<Option<Reply>, Request>::resume(halves, wire::MAX_FRAME);
-        let request = within(PATIENCE, link.rx.answer()).await?;
-        self.recorder().change_panics(|panics| {
-            for panic in request.records {
-                panics.adopt(panic, from);
+    pub(crate) async fn serve(
+        &self,
+        from: MemberId,
+        protocol: Protocol,
+        halves: Halves,
+        note: NoteRun<'_>,
+    ) -> Result<(), LinkError> {
+        if protocol < Protocol::V5 {
+            let mut link = Link::<Option<Reply>, Request>::resume(halves, wire::MAX_FRAME);
+            let Request { records, question } = within(PATIENCE, link.rx.answer()).await?;
+            let update = Update {
+                records,
+                ..Update::default()
+            };
+            let (_, mut reply) = self.respond(from, update, question).await?;
+            // The peer couldn't decode the newer answer.
+            if let Some(reply) = &mut reply
+                && reply.answer == Answer::Yields
+            {
+                reply.answer = Answer::Abstains;
             }
-        });
-        let reply = match request.question {
+            return within(PATIENCE, link.tx.reply(&reply)).await;
+        }
+        let mut link =
+            Link::<Response, (Update, Option<Question>)>::resume(halves, wire::MAX_FRAME);
+        let (update, question) = within(PATIENCE, link.rx.answer()).await?;
+        if let Some(run) = update.run {
+            note(run);
+        }
+        let response = self.respond(from, update, question).await?;
+        within(PATIENCE, link.tx.reply(&response)).await
+    }
+
+    async fn respond(
+        &self,
+        from: MemberId,
+        update: Update,
+        question: Option<Question>,
+    ) -> Result<Response, LinkError> {
+        let is_meeting = update.run.is_some();
+        self.take(from, update);
+        let reply = match question {
             Some(question) => Some(self.reply(&question, self.answer_soon(&question).await)),
             None => None,
         };
+        // The peer's run is known by now, so the round about any later record waits for that run.
+        let records = match is_meeting {
+            true => self.recorder().panics(|panics| panics.shared(None)),
+            false => Vec::new(),
+        };
+        let update = self.update(records, is_meeting.then_some(self.run));
         self.store().await?;
-        within(PATIENCE, link.tx.reply(&reply)).await
+        Ok((update, reply))
+    }
+
+    fn update(&self, records: Vec<Panic>, run: Option<Run>) -> Update {
+        Update {
+            records,
+            panicking: self.recorder().panics(Panics::panicking),
+            run,
+            term: self.log.vote().map_or(0, |vote| vote.term),
+        }
+    }
+
+    fn take(&self, from: MemberId, update: Update) {
+        self.recorder().change_panics(|panics| {
+            if let Some(run) = update.run {
+                panics.meet(run);
+            }
+            for panic in update.records {
+                panics.adopt(panic, from);
+            }
+            panics.add_panicking(update.panicking);
+        });
     }
 
     async fn has_work_after(&self, version: u64) {
         let has_work = |panics: &Panics| panics.version() != version || panics.question().is_some();
         self.recorder().until_panics(&has_work).await;
-    }
-
-    fn decide(&self, place: Place, verdict: Verdict) {
-        debug!(?place, ?verdict, "the members have answered");
-        self.recorder()
-            .change_panics(|panics| panics.decide(place, verdict));
     }
 
     /// Warns if the first round lets a panic stand without the result of a version that may have answered its entry.
@@ -210,43 +310,63 @@ impl PanicPoll {
         }
     }
 
-    /// Runs one round.
-    async fn poll(&self, question: Question) -> Option<Verdict> {
+    /// Runs one round, and carries out its verdict. Returns `None` if there is no verdict yet.
+    async fn poll(&self, question: Question) -> Option<()> {
         let membership = self.comparison.membership()?;
-        let mut round = Round {
-            me: self.me,
-            membership: &membership,
-            is_disputed: self
-                .recorder()
-                .panics(|panics| panics.is_disputed(question.place.index)),
-            replies: [(self.me, self.reply(&question, self.answer(&question)))].into(),
-        };
+        let place = question.place;
+        let own = self.reply(&question, self.answer(&question));
+        let mut round = Round::new(self.me, &membership, [(self.me, own)].into());
+        round.is_disputed = self
+            .recorder()
+            .panics(|panics| panics.is_disputed(place.index));
         self.store().await.ok()?;
+        let vote = self.vote_of_entry(place.index).await;
+        round.only_leader = vote.map(|vote| vote.candidate);
         let mut awaited = BTreeSet::new();
         let mut exchanges = FuturesUnordered::new();
         for member in membership.members() {
             if let Some((peer, _)) = self.peer(&member) {
                 awaited.extend((!peer.is_silent).then_some(member));
-                exchanges
-                    .push(async move { (member, self.exchange(member, Some(question)).await) });
+                let exchange = self.exchange(member, Some(question), None);
+                exchanges.push(async move { (member, exchange.await) });
             }
         }
         loop {
+            self.recorder()
+                .panics(|panics| panics.complete(place, &mut round));
             if let Some(verdict) = round.verdict(awaited.is_empty()) {
-                self.warn_if_unproved(question.place, &round, &verdict);
-                return Some(verdict);
+                self.warn_if_unproved(place, &round, &verdict);
+                debug!(?place, ?verdict, "the members have answered");
+                self.recorder()
+                    .change_panics(|panics| panics.conclude(place, &round, verdict));
+                return Some(());
             }
             if awaited.is_empty() {
                 self.recorder()
-                    .change_panics(|panics| panics.set_awaited(question.place, &round));
+                    .change_panics(|panics| panics.set_awaited(place, &round));
             }
             let (member, reply) = exchanges.next().await?;
             awaited.remove(&member);
             match reply {
-                Ok(reply) => round.replies.extend(reply.map(|reply| (member, reply))),
+                Ok((update, reply)) => {
+                    if vote.is_some_and(|vote| vote.term < update.term) {
+                        round.only_leader = None;
+                    }
+                    self.take(member, update);
+                    round.replies.extend(reply.map(|reply| (member, reply)));
+                }
                 Err(error) => debug!(%member, %error, "a member does not answer about a panic"),
             }
         }
+    }
+
+    /// The vote for the current leader, if that leader has written the entry at `index`.
+    async fn vote_of_entry(&self, index: u64) -> Option<Vote> {
+        let records = self.log.read(index..index + 1, 1).await;
+        let records = records.inspect_err(|error| debug!(%error, "a panic's term is unknown"));
+        let term = records.ok()?.first()?.id.term;
+        let vote = self.log.vote()?;
+        (vote.committed && vote.term == term).then_some(vote)
     }
 
     async fn inform_members(&self) {
@@ -261,26 +381,27 @@ impl PanicPoll {
         }
     }
 
-    /// Sends the records that a member lacks, and returns its answer to the question.
+    /// Sends the records that a member lacks, and returns its answer to the question. With a `run`, the two members meet.
     async fn exchange(
         &self,
         member: MemberId,
         question: Option<Question>,
-    ) -> Result<Option<Reply>, LinkError> {
+        run: Option<Run>,
+    ) -> Result<Response, LinkError> {
         let (peer, conn) = self.peer(&member).ok_or(LinkError::Truncated)?;
         let limit = PATIENCE + conn.connection.rtt().unwrap_or_default() * 4;
         if conn.protocol() < Protocol::V4 {
             let Some(question) = question else {
-                return Ok(None);
+                return Ok(Response::default());
             };
             let index = question.place.index;
             let answer = self.comparison.infer_answer(member, index, limit).await;
-            return Ok(Some(Reply::inferred(answer)));
+            return Ok((Update::default(), Some(Reply::inferred(answer))));
         }
         let news = |panics: &Panics| (panics.version(), panics.shared(peer.version));
         let (version, records) = self.recorder().panics(news);
-        if records.is_empty() && question.is_none() {
-            return Ok(None);
+        if records.is_empty() && question.is_none() && run.is_none() {
+            return Ok(Response::default());
         }
         let header = Header::Group(GroupHeader {
             group: self.log.group(),
@@ -291,15 +412,21 @@ impl PanicPoll {
         });
         let asked = async {
             let halves = header.open(&conn.connection).await?;
-            let mut link = Link::<Request, Option<Reply>>::resume(halves, wire::MAX_FRAME);
-            link.tx.send(&Request { records, question }).await?;
+            if conn.protocol() < Protocol::V5 {
+                let mut link = Link::<Request, Option<Reply>>::resume(halves, wire::MAX_FRAME);
+                link.tx.send(&Request { records, question }).await?;
+                return Ok((Update::default(), link.rx.answer().await?));
+            }
+            let mut link =
+                Link::<(Update, Option<Question>), Response>::resume(halves, wire::MAX_FRAME);
+            link.tx.send(&(self.update(records, run), question)).await?;
             link.rx.answer().await
         };
         let answer = rt::timeout(limit, asked).await;
         let updated = Peer {
-            serial: peer.serial,
             version: matches!(answer, Ok(Ok(_))).then_some(version),
             is_silent: answer.is_err(),
+            ..peer
         };
         self.set_peer(member, updated);
         answer.unwrap_or(Err(LinkError::TIMED_OUT))
@@ -350,11 +477,8 @@ impl PanicPoll {
     fn reply(&self, question: &Question, answer: Answer) -> Reply {
         let unaware = self.find_unaware();
         self.recorder().panics(|panics| Reply {
-            answer,
-            build: Some(self.build),
             reads_from: unaware.filter(|_| panics.is_open(question.place)),
-            others: panics.runs.at(question.place.index),
-            stopped: panics.runs.stopped_before(question.place.index),
+            ..panics.reply(self.run, question.place.index, answer)
         })
     }
 
@@ -385,7 +509,8 @@ impl PanicPoll {
         let encode = |panics: &Panics| -> Result<_, FatalError> {
             let records = stored_panics::write(self.charter_id, panics.shared(None))?;
             let runs = stored_panics::write_runs(self.charter_id, &panics.runs)?;
-            Ok((panics.version(), vec![records, runs]))
+            let panicking = stored_panics::write_panicking(self.charter_id, &panics.panicking())?;
+            Ok((panics.version(), vec![records, runs, panicking]))
         };
         let (version, writes) = recorder.panics(encode).map_err(|error| {
             tracing::error!(%error, "the records of panics were not stored");
@@ -412,4 +537,7 @@ impl fmt::Debug for PanicPoll {
 }
 
 #[cfg(test)]
-crate::fuzz::formats::pin_types!("groups/poll of panics": Request);
+crate::fuzz::formats::pin_types!(
+    "groups/poll of panics": Request,
+    "groups/update about panics": Update,
+);

@@ -55,10 +55,15 @@ pub(super) async fn serve(
             return Ok(());
         }
     };
+    let note_run = |run| member.note_run(conn, run);
     // Boxed, so that the Raft streams of an idle group do not reserve the memory of the other kinds.
     match (kind, replica.node()) {
         (Kind::Raft(purpose), Some(node)) => {
-            replica.panics().inform(from).await?;
+            if member.has_same_build(from) {
+                replica.panics().inform(from).await?;
+            } else {
+                replica.panics().meet(from, &note_run).await?;
+            }
             if let Err(error) = raft::serve(node, purpose, from, halves).await {
                 debug!(%from, %error, "Raft stream ended");
             }
@@ -88,9 +93,14 @@ pub(super) async fn serve(
             member.while_served(&replica, served).await
         }
         (Kind::Digests, _) => Box::pin(replica.comparison().serve(from, halves)).await,
-        (Kind::Panics, _) => Box::pin(replica.panics().serve(from, halves)).await,
+        (Kind::Panics, _) => {
+            let panics = replica.panics();
+            Box::pin(panics.serve(from, conn.protocol(), halves, &note_run)).await
+        }
         (Kind::Snapshot { least }, _) => {
-            let served = Box::pin(snapshot_copy::serve(&replica, least, halves));
+            let served = Box::pin(snapshot_copy::serve(
+                &replica, from, &note_run, least, halves,
+            ));
             member.while_served(&replica, served).await
         }
         (Kind::Witness, _) => {

@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use bytes::Bytes;
 
-use super::replica::Replica;
+use super::{panic_poll::NoteRun, replica::Replica};
 use crate::{
     groups::{
         message::peer::{GroupHeader, Header},
@@ -13,6 +13,7 @@ use crate::{
             store::SnapshotStore,
         },
     },
+    id::MemberId,
     rt,
     transport::{CloseCode, Connection, Halves, Link, LinkError, within},
     wire::MAX_FRAME,
@@ -29,10 +30,28 @@ const STALL: Duration = Duration::from_secs(10);
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Sends a snapshot that covers the entry at `least`, and writes a new snapshot first if needed.
-pub(super) async fn serve(replica: &Replica, least: u64, halves: Halves) -> Result<(), LinkError> {
-    let snapshot = rt::timeout(WRITING, covering(replica, least)).await;
+pub(super) async fn serve(
+    replica: &Replica,
+    to: MemberId,
+    note: NoteRun<'_>,
+    least: u64,
+    halves: Halves,
+) -> Result<(), LinkError> {
+    // The receiver drops the unsettled records that the snapshot covers. Such a record must first get its chance to
+    // overrule this replica, or else the rounds that count on the record must learn of this replica's build.
+    let has_met = match replica.panics().meet(to, note).await {
+        Ok(()) => true,
+        // A member whose snapshot is damaged runs no replica that could exchange records.
+        Err(LinkError::Stream(CloseCode::NotFound)) => false,
+        Err(error) => return Err(error),
+    };
+    let snapshot = rt::timeout(WRITING, covering(replica, least, has_met)).await;
     let snapshot = snapshot.or(Err(LinkError::TIMED_OUT))?;
     let snapshot = snapshot.ok_or(LinkError::Stream(CloseCode::NotFound))?;
+    if has_met {
+        // The receiver keeps the records that were settled meanwhile.
+        replica.panics().inform(to).await?;
+    }
     let mut link = Link::<SnapshotHeader, ()>::resume(halves, MAX_FRAME);
     link.tx.send(snapshot.header()).await?;
     let mut link = link.cast::<Bytes, ()>(MAX_FRAME);
@@ -46,7 +65,7 @@ pub(super) async fn serve(replica: &Replica, least: u64, halves: Halves) -> Resu
     link.tx.finish().await
 }
 
-async fn covering(replica: &Replica, least: u64) -> Option<Snapshot> {
+async fn covering(replica: &Replica, least: u64, has_met: bool) -> Option<Snapshot> {
     let node = replica.node()?;
     let applied = replica.progress().wait_for(least);
     rt::timeout(CATCHING_UP, applied).await.ok()?;
@@ -56,6 +75,10 @@ async fn covering(replica: &Replica, least: u64) -> Option<Snapshot> {
         let current = replica.store().current();
         if let Some(current) = current.filter(|snapshot| snapshot.header().last.index >= least) {
             return Some(current);
+        }
+        if has_met {
+            // The receiver will answer callers from this state, so an unsettled record must not overrule it any more.
+            replica.panics().note_online();
         }
         if !replica.comparison().recorder().gates().allows_snapshot() {
             return None;

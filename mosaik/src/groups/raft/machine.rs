@@ -28,9 +28,12 @@ use crate::{
             Applier, FatalError, ItemReply, Machine, Superseded, applied_index,
             local_results::LocalResult, replay, stored_panics,
         },
-        proto::{panics::Build, session::Holder},
+        proto::{
+            panics::{Build, Panics},
+            session::Holder,
+        },
         snapshot::{format::Snapshot, image::Image, store::SnapshotStore},
-        storage::{GroupLog, LogId, Op, Record, log_metadata},
+        storage::{GroupLog, Kind, LogId, Op, Record, log_metadata},
     },
     id::MemberId,
     rt::{self, Instant},
@@ -282,11 +285,30 @@ impl RaftMachine {
         }
         let applied = replay::apply(&mut self.applier, record, &self.store, &self.log).await;
         let items = applied.inspect_err(|halt| drop(self.halt(halt.clone())))?;
+        if self.applier.has_panicked() || (self.awaits_verdict && record.kind == Kind::Membership) {
+            self.note_members();
+        }
         if self.applier.has_panicked() {
             self.awaits_verdict = true;
             Box::pin(self.applier.recorder().await_verdicts()).await;
         }
         Ok(items)
+    }
+
+    /// Tells the rounds about an undecided panic which members may have received its entry.
+    fn note_members(&self) {
+        let (membership, Some(at)) = self.applier.membership() else {
+            return;
+        };
+        match types::decode_membership(membership) {
+            Ok(decoded) => {
+                let members = types::committed_membership(&decoded, at).members();
+                let recorder = self.applier.recorder();
+                recorder.review_panics(|panics| panics.add_members(members));
+            }
+            // Unexpected: the membership came from openraft, or was already decoded for it.
+            Err(error) => tracing::error!(%error, "cannot decode the applied membership"),
+        }
     }
 
     /// Restores the stored snapshot, and applies the entries of the log before `end`. Notifies no
@@ -509,6 +531,8 @@ impl Drop for RaftMachine {
             && !self.halted
             && recorder.is_at_rest()
             && recorder.is_certain()
+            // A record can still overrule a replay that has met no peer, but it could not overrule a snapshot.
+            && recorder.panics(Panics::may_have_answered)
             && recorder.gates().allows_extra_snapshot()
             && !self.applier.has_early_values()
             && let Some(image) = self.applier.freeze()

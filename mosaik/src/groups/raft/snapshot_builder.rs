@@ -20,6 +20,7 @@ use crate::{
             StateImage, Unencodable,
             recorder::{Gates, HeldCopy},
         },
+        proto::panics::Panics,
         snapshot::{
             format::{Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
             store::SnapshotStore,
@@ -98,7 +99,9 @@ impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = Snapshot;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Snapshot>> {
-        self.applied.recorder().until(Gates::allows_snapshot).await;
+        let recorder = self.applied.recorder();
+        recorder.until_applied(&Panics::may_save_replay).await;
+        recorder.until(Gates::allows_snapshot).await;
         if let Some(snapshot) = self.build().await? {
             return raft_snapshot(snapshot);
         }

@@ -40,6 +40,8 @@ pub(crate) const PANICS_KEY: u8 = 32;
 pub(crate) const CONTRADICTED_KEY: u8 = 33;
 /// The builds that may have answered entries.
 pub(crate) const RUNS_KEY: u8 = 35;
+/// The builds that are known to have each undecided panic.
+pub(crate) const PANICKING_KEY: u8 = 36;
 /// The last [declaration](crate::groups::proto::declaration) of each voter.
 pub(crate) const DECLARATIONS_KEY: u8 = 44;
 /// The first entries of purged terms.
@@ -116,6 +118,7 @@ mod tests {
             PANICS_KEY,
             CONTRADICTED_KEY,
             RUNS_KEY,
+            PANICKING_KEY,
             DECLARATIONS_KEY,
             TERMS_KEY,
         ];

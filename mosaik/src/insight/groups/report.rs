@@ -423,6 +423,7 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
             .is_some_and(|membership| membership.leaving.is_some() || !membership.committed),
         differs: status.open_difference.is_some(),
         was_outvoted: status.was_outvoted,
+        is_contradicted: status.is_contradicted,
         switches: replica.map_or(0, |replica| replica.switches),
         log_bytes: replica.map_or(0, |replica| replica.log_bytes),
         timers: replica.map_or(0, |replica| replica.timers),
@@ -587,7 +588,7 @@ fn remedy(status: &GroupStatus, group: &Group, obstacle: Obstacle) -> String {
         (Some(Unavailable::NoQuorum { .. }), _) => {
             &format!("bring the missing voters back, or see {recover} if they are lost")
         }
-        _ if status.held.is_some() || status.is_held_elsewhere => {
+        _ if status.held.is_some() || status.abandoned.is_some() || status.is_held_elsewhere => {
             &format!("bring the voters back, or see {recover} and {end} if they are lost")
         }
         _ if status.awaits_named_founders && status.refusals.is_empty() => {

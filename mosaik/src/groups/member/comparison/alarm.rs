@@ -1,4 +1,6 @@
 //! Describes differences, and reports each of them once.
+//!
+//! The status quotes an alarm long after the repair, so its text must not say what the member is doing now.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -86,9 +88,7 @@ pub(super) fn describe(difference: &Difference, commands: &[String]) -> String {
         commands => format!(" (commands: `{}`)", commands.join("`, `")),
     };
     let consequence = match difference.is_outvoted {
-        true => {
-            "These members are a majority, so this member is out of service until it has their state"
-        }
+        true => "These members are a majority, so their state counts",
         false if aspect == Aspect::Events => "Their event followers get different events",
         false => {
             "A member that a majority outvotes repairs itself. If no majority agrees, all members \
@@ -141,8 +141,8 @@ pub(super) fn describe_overruled(overruled: &Overruled) -> String {
         false => "has succeeded on this member, and has panicked on",
     };
     format!(
-        "the results differ: a command in entry {} {outcome} {}. This member is out of service until it has \
-         their state. If a deployment fixes that panic, finish the deployment",
+        "the results differ: a command in entry {} {outcome} {}, whose state counts. If a \
+         deployment fixes that panic, finish the deployment",
         overruled.index,
         peers.join(", ")
     )
@@ -150,8 +150,12 @@ pub(super) fn describe_overruled(overruled: &Overruled) -> String {
 
 /// Describes a panic whose verdict waits for a member with another build.
 pub(super) fn describe_awaited(group: &str, lacking: Lacking) -> String {
-    let peer = match lacking {
-        Lacking::Build(peer) => peer,
+    let (who, remedy) = match lacking {
+        Lacking::Build(peer) => (peer.short(), "Start that build again, member by member"),
+        Lacking::Members([one, other]) => (
+            format!("{} or {}", one.short(), other.short()),
+            "Bring the absent members back",
+        ),
         Lacking::Digest(peer) => {
             return format!(
                 "a command has panicked on this member, and {} may still acknowledge it with a version before 0.1.4. \
@@ -162,10 +166,8 @@ pub(super) fn describe_awaited(group: &str, lacking: Lacking) -> String {
     };
     let repair = suggest("group repair --from PEER {}", &[group]);
     format!(
-        "a command has panicked on this member, and {} may have acknowledged it with another build. Start that \
-         build again, member by member, until the group answers. Or accept the panic, and give up any such \
-         success: run {repair} with a waiting member",
-        peer.short()
+        "a command has panicked on this member, and {who} may have acknowledged it with another build. {remedy}, \
+         until the group answers. Or accept the panic, and give up any such success: run {repair} with a waiting member"
     )
 }
 

@@ -92,16 +92,18 @@ pub(crate) struct Review {
     small: Mutex<Option<FrozenState>>,
 }
 
-/// Returns the writes that make a member forget its digests and panics, because it takes another member's snapshot.
-/// If an operator has chosen that state, the member needs no confirmation.
+/// Returns the writes that make a member forget its digests and unsettled panics, because it takes another member's snapshot.
+/// If an operator has chosen that state, the member needs no confirmation, and forgets the settled panics too.
 pub(crate) fn forget_past(
     log: &GroupLog,
     snapshot: &Header,
     is_chosen: bool,
 ) -> Result<Vec<Op>, FatalError> {
     let mut panics = stored_panics::read(log, snapshot.charter_id)?;
-    // The replay of the later entries still needs its records.
-    panics.retain(|panic| panic.place.index > snapshot.last.index);
+    // The replay of the later entries still needs its records, and a member that was away may need the settled ones.
+    panics.retain(|panic| {
+        panic.place.index > snapshot.last.index || (panic.is_settled && !is_chosen)
+    });
     Ok(vec![
         store(snapshot.charter_id, &Memory::new(!is_chosen)),
         stored_panics::write(snapshot.charter_id, panics)?,
@@ -493,7 +495,7 @@ impl Review {
                     self.missed_switches += 1;
                     self.alarms.raise(self.out.insert(format!(
                         "the states differ: the switch in entry {index} failed on this member, and succeeded on \
-                         others. This member is out of service until it has their state"
+                         others, whose state counts"
                     )));
                 }
                 Some(sources)
@@ -577,6 +579,7 @@ impl Review {
         let finding = Finding {
             missed_switches: self.missed_switches,
             open_difference: self.open_difference(peers).filter(|_| !is_out).cloned(),
+            is_contradicted: self.contradiction.is_some(),
             withheld: self.out.clone().or_else(|| self.doubt()),
             sources: is_out.then_some(sources),
             notes: notes.into_iter().flatten().cloned().collect(),

@@ -136,7 +136,8 @@ fn judge(host: &Host, rivals: &Rivals, ordered: &QueuedRequest) -> RequestAction
             .map(|charter| charter.charter_id)
             .or_else(|| host.held());
         let is_spare = held == Some(ordered.charter) && !host.member().record().is_bound();
-        return match is_spare && ordered.order == CharterRequest::End {
+        let has_abandoned = host.abandoned() == Some(ordered.charter);
+        return match (is_spare || has_abandoned) && ordered.order == CharterRequest::End {
             true if host.is_online() => refuse(CharterError::JustLost),
             true => RequestAction::GivesUp,
             false => refuse(CharterError::NotMember),

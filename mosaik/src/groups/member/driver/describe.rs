@@ -64,6 +64,7 @@ pub(super) fn begin(
         membership,
         refusals: host.member().refusals(),
         founders: host.resolved().founders,
+        abandoned: host.abandoned(),
         durable: host.resolved().durable,
         recovery: waits_for_charter(host),
         rebuilds: host.rebuilds(),
@@ -107,7 +108,7 @@ fn phase(host: &Host, data_loss: &DataLoss, votes: bool) -> Phase {
         Some(Founding::Established { .. } | Founding::Joining { .. }) | None => {}
         Some(status) => {
             let ban = host.founding_ban().or_else(|| host.parts().name_ban());
-            return Phase::Founding(ban.unwrap_or_else(|| status.to_string()));
+            return Phase::Founding(ban.unwrap_or_else(|| describe_founding(host, &status)));
         }
     }
     match host.phase() {
@@ -122,6 +123,24 @@ fn phase(host: &Host, data_loss: &DataLoss, votes: bool) -> Phase {
         // A member keeps its place in the group while its replica is suspended or damaged.
         _ if votes => Phase::Voter,
         _ => Phase::Learner,
+    }
+}
+
+/// Names the way out of the waits that never end if a founder has lost its disk.
+fn describe_founding(host: &Host, status: &Founding) -> String {
+    let recover = || suggest("group recover --at PEER {}", &[host.shared().name()]);
+    let end = || suggest("group end --charter ID {}", &[host.shared().name()]);
+    match status {
+        Founding::Sealed { unreachable, .. } if !unreachable.is_empty() => format!(
+            "{status}. If they are lost for good and no leader is elected, run {} with this node",
+            recover()
+        ),
+        Founding::Pledged { .. } => format!(
+            "{status}. If founders are lost for good, run {} with one that is electing a leader, or {} if there is none",
+            recover(),
+            end()
+        ),
+        _ => status.to_string(),
     }
 }
 

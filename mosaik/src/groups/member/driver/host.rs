@@ -27,6 +27,7 @@ use crate::{
             founding::{
                 charter::{Charter, CharterId},
                 message::Record,
+                status::Status as FoundingStatus,
                 verdict::Claim,
             },
             health::Health,
@@ -545,6 +546,14 @@ impl Host {
     pub(super) fn note_online(&mut self, charter_id: CharterId) {
         self.served = Some(charter_id);
         self.keep(self.served);
+    }
+
+    /// The unfinished charter that this founder has pledged against, and from which it is not released yet.
+    pub(super) fn abandoned(&self) -> Option<CharterId> {
+        match self.member.status()? {
+            FoundingStatus::Pledged { charter, .. } => Some(charter),
+            _ => None,
+        }
     }
 
     pub(super) fn was_online(&self, charter_id: CharterId) -> bool {

@@ -55,7 +55,7 @@ use crate::{
                 message::{Binding, Record},
                 verdict::Rival,
             },
-            membership::{Loss, Membership, RecoveryBlocked, Replica, refound},
+            membership::{Death, Loss, Membership, RecoveryBlocked, Replica, refound},
         },
         storage::{GroupState, Op, log_metadata},
     },
@@ -336,16 +336,26 @@ impl Recovery {
         });
         let voters = lost.membership.configs().flatten();
         let dead = voters.filter_map(|voter| Some((*voter, host.member().departure(voter).1?)));
-        let dead: VecMap<MemberId, _> = dead.collect();
+        let mut dead: VecMap<MemberId, _> = dead.collect();
         let last_membership = |(member, _): (&MemberId, _)| {
             let last_membership = host.member().last_membership(member)?;
             (last_membership.charter_id == lost.charter.charter_id)
                 .then_some((*member, last_membership.membership))
         };
+        let mut last_memberships: VecMap<_, _> = dead.iter().filter_map(last_membership).collect();
+        // Without a leader's entry, the founders that have pledged may be released, and found another charter.
+        let has_entry = lost.replica.last.term > 0;
+        for voter in lost.membership.configs().flatten() {
+            // Such a founder has left the charter for good, and has never held a later membership.
+            if has_entry && host.member().has_pledged(voter) {
+                dead.insert(*voter, Death::Departed);
+                last_memberships.insert(*voter, lost.membership.log_id);
+            }
+        }
         Loss {
             membership: lost.membership.clone(),
             survivors: others.chain([(host.me(), lost.replica)]).collect(),
-            last_memberships: dead.iter().filter_map(last_membership).collect(),
+            last_memberships,
             evidence: dead,
             newcomers: BTreeSet::new(),
             lost_for: rt::now().duration_since(since),

@@ -195,6 +195,7 @@ impl Repair {
             history.harmful.0 > 0 && (history.outvoted.is_some() || self.finding.sources.is_some());
         status.damaged_snapshots = history.damages;
         status.open_difference = self.finding.open_difference.clone();
+        status.is_contradicted = self.finding.is_contradicted;
 
         let notes = &mut status.membership_notes;
         if let Some(why) = &history.outvoted {
@@ -244,8 +245,11 @@ impl Repair {
                 why: format!("{why}; this member waits for the snapshot of a peer"),
             });
         }
-        let withheld = self.finding.withheld.clone();
-        withheld.map(Unavailable::Differs)
+        let mut why = self.finding.withheld.clone()?;
+        if self.finding.sources.is_some() {
+            why.push_str(". This member is out of service until it is repaired");
+        }
+        Some(Unavailable::Differs(why))
     }
 
     /// Reads the comparison's finding. Returns whether a repair is needed.

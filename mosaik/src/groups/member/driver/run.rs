@@ -847,6 +847,9 @@ impl Driver {
             .map(|running| self.measured.timing(running.charter()));
         if let Some(charter_id) = host.charter_id().filter(|_| status.online) {
             self.host.note_online(charter_id);
+            if let Some(replica) = self.host.replica() {
+                replica.panics().note_online();
+            }
         }
         restore::describe(&self.host, &mut status);
         if status.online {

@@ -23,6 +23,7 @@ use crate::{
         proto::{
             fencing,
             founding::charter::{Charter, CharterId},
+            panics::Panics,
             timing::Timing,
         },
         raft::{Config, MemberConnections, Node, OpenStreamError, Purpose, RaftLog, RaftMachine},
@@ -167,9 +168,13 @@ fn panic_poll(
         Some((session.serial, session.conn))
     });
     let comparison = review.comparison().clone();
+    if host.was_online(charter_id) {
+        // An earlier replica of this run has answered callers.
+        comparison.recorder().review_panics(Panics::note_online);
+    }
     PanicPoll::new(
         host.me(),
-        host.member().run().build,
+        host.member().run(),
         charter_id,
         host.log().clone(),
         comparison,

@@ -7,7 +7,7 @@ use crate::{
     groups::{
         member::peers::PeerConnection,
         message::peer::Control,
-        proto::panics::{Announced, Build, End, Run},
+        proto::panics::{Announced, End, Run},
     },
     id::MemberId,
     wire::Protocol,
@@ -32,6 +32,21 @@ impl LocalMember {
         }
     }
 
+    /// Records the run of a peer that has not announced it yet, because it may still be catching up.
+    pub(crate) fn note_run(&self, conn: &PeerConnection, run: Run) {
+        let mut core = self.core();
+        // The connection may have ended during the exchange.
+        if core.roster.member_on(&conn.connection).is_some() {
+            core.roster.note_run(conn, run);
+        }
+    }
+
+    /// Whether a connected member is known to run this member's build.
+    pub(crate) fn has_same_build(&self, member: MemberId) -> bool {
+        let run = self.core().roster.runs(&BTreeSet::from([member])).next();
+        run.is_some_and(|run| run.build == self.run.build)
+    }
+
     /// Returns the runs of the connected members, and the runs that have stopped since the last call.
     pub(crate) fn take_other_runs(&self, members: &BTreeSet<MemberId>) -> Announced {
         let mut core = self.core();
@@ -45,27 +60,16 @@ impl LocalMember {
 }
 
 impl MemberState {
-    /// Records a peer's run, and returns whether the driver needs it. With tickets, the session may open only afterwards.
-    pub(super) fn on_run(
-        &mut self,
-        conn: &PeerConnection,
-        run: Run,
-        end: End,
-        own_build: Build,
-    ) -> bool {
+    /// Records a peer's run. With tickets, the session may open only afterwards.
+    pub(super) fn on_run(&mut self, conn: &PeerConnection, run: Run, end: End) {
         self.roster.connect(conn).run = None;
-        // Only the next build on this disk can need a run of this build.
-        if run.build == own_build && !self.resolved.durable {
-            return false;
-        }
         if end == End::Open {
             self.roster.note_run(conn, run);
-        } else {
-            if self.stopped_runs.len() == MAX_REMEMBERED {
-                self.stopped_runs.pop_front();
-            }
-            self.stopped_runs.push_back((run, end));
+            return;
         }
-        true
+        if self.stopped_runs.len() == MAX_REMEMBERED {
+            self.stopped_runs.pop_front();
+        }
+        self.stopped_runs.push_back((run, end));
     }
 }

@@ -13,7 +13,7 @@ use crate::{
         proto::{
             founding::message::{Input, Message},
             membership::Death,
-            panics::{Build, Run},
+            panics::Run,
             rollback::Rollback,
         },
     },
@@ -55,7 +55,7 @@ impl LocalMember {
             }
             _ => {}
         }
-        let has_news = self.core().handle(conn, message, self.run.build);
+        let has_news = self.core().handle(conn, message);
         if has_news {
             self.wake_driver();
         }
@@ -84,7 +84,7 @@ impl LocalMember {
 
 impl MemberState {
     /// Returns whether the driver needs a turn, as do the handlers below that can ignore their message.
-    fn handle(&mut self, conn: &PeerConnection, message: Control, own_build: Build) -> bool {
+    fn handle(&mut self, conn: &PeerConnection, message: Control) -> bool {
         let peer = conn.connection.peer();
         match message {
             Control::Absent {
@@ -157,7 +157,7 @@ impl MemberState {
                     build,
                     started,
                 };
-                return self.on_run(conn, run, end, own_build);
+                self.on_run(conn, run, end);
             }
             // The peer table holds the reason.
             Control::Sick { .. } | Control::HasValues { .. } => {

@@ -26,21 +26,8 @@ pub(super) struct AcceptedCharter {
     pub(super) started: bool,
     /// Whether this member's log holds an entry from a leader of the charter.
     pub(super) entry: bool,
-    /// Whether `Timer::Recover` is set.
-    pub(super) recovering: bool,
     /// The parent charter, if this member founded this charter to recover it.
     pub(super) recovers: Option<CharterId>,
-}
-
-/// Whether the other founders' pledges and deaths release this member from its charter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Release {
-    /// The charter may still be established.
-    No,
-    /// Forget the charter: it can never be established, or a majority of its founders is gone.
-    Free,
-    /// Recover the charter: this member is the last founder that can hold an entry.
-    Recover,
 }
 
 impl AcceptedCharter {
@@ -69,7 +56,6 @@ impl AcceptedCharter {
             sealed: binding.sealed,
             started: false,
             entry: false,
-            recovering: false,
             recovers: None,
         }
     }
@@ -93,7 +79,6 @@ impl AcceptedCharter {
             !self.sealed || self.accepted == self.charter.founders,
             "sealed before all founders have accepted"
         );
-        debug_assert!(!self.recovering || self.entry, "no entry to recover");
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -118,25 +103,25 @@ impl AcceptedCharter {
         }
     }
 
-    /// Decides whether `me` is released from the charter.
+    /// Whether `me` may forget the charter.
     ///
-    /// A blocking set of pledges proves that no majority can ever hold an entry. A member that
-    /// holds an entry can never see such a set, so this rule never releases it.
+    /// A blocking set of pledges proves that no majority can ever hold an entry. An in-memory founder is also released
+    /// when it is the last one, because without an entry it knows no more than if it had restarted too.
     ///
-    /// The second rule is for volatile members, and applies when all other founders have pledged or
-    /// are dead. Then either no majority held an entry, or all of that majority are dead, except
-    /// perhaps this member.
-    pub(super) fn release(&self, me: MemberId) -> Release {
+    /// A founder with an entry is never released. The charter may be established, and may have other voters by now, so
+    /// only the rules for a lost quorum can replace it.
+    pub(super) fn is_released(&self, me: MemberId) -> bool {
+        !self.entry && (self.pledges.len() >= self.charter.blocking() || self.is_last(me))
+    }
+
+    /// Whether there were other founders than `me`, and all of them have pledged or are dead.
+    pub(super) fn is_last(&self, me: MemberId) -> bool {
         let founders = &self.charter.founders;
-        if !self.entry && self.pledges.len() >= self.charter.blocking() {
-            return Release::Free;
-        }
-        let out = |member: &MemberId| self.pledges.contains(member) || self.gone.contains(member);
-        let alone = founders.iter().all(|member| *member == me || out(member));
-        match (founders.len() > 1 && alone, self.entry) {
-            (false, _) => Release::No,
-            (true, false) => Release::Free,
-            (true, true) => Release::Recover,
-        }
+        let is_out =
+            |member: &MemberId| self.pledges.contains(member) || self.gone.contains(member);
+        founders.len() > 1
+            && founders
+                .iter()
+                .all(|member| *member == me || is_out(member))
     }
 }

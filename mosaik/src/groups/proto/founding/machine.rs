@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
-    accepted_charter::{AcceptedCharter, Release},
+    accepted_charter::AcceptedCharter,
     assent::{Candidacy, Tie},
     charter::{Charter, CharterId, MAX_FOUNDERS, Terms},
     message::{AnnouncedCharter, Awaited, Config, Input, Message, Output, Peer, Record, Timer},
@@ -222,6 +222,12 @@ impl Founding {
             .or(bound.map(|_| Tie::Bound))
     }
 
+    /// Whether a founder has pledged against the unfinished charter that this member runs, and so will never vote in it.
+    pub(crate) fn has_pledged(&self, founder: &MemberId) -> bool {
+        let bound = self.bound.as_ref();
+        bound.is_some_and(|bound| bound.sealed && bound.pledges.contains(founder))
+    }
+
     /// Whether the established charter has ended.
     pub(crate) fn is_superseded(&self) -> bool {
         self.superseded.is_some()
@@ -311,7 +317,7 @@ impl Founding {
             && bound.charter.founders.contains(&member)
         {
             bound.gone.insert(member);
-            self.release(out);
+            self.release();
         }
     }
 
@@ -419,7 +425,7 @@ impl Founding {
                 ours.pledges.insert(from);
                 self.changed |= ours.is_open();
                 ours.pledge(me);
-                self.release(out);
+                self.release();
             }
             Some(ours) if ours.charter == charter => {}
             _ if bound => self.refuse(from, charter, out),
@@ -464,7 +470,7 @@ impl Founding {
                     && !announced.yields_to(&claim) => {}
             _ => self.select_announced(from, claim, out),
         }
-        self.release(out);
+        self.release();
     }
 
     /// Switches to the charter that the driver prefers, if this member is joining a different one.
@@ -610,7 +616,7 @@ impl Founding {
                 {
                     bound.pledge(self.config.me);
                     self.changed = true;
-                    self.release(out);
+                    self.release();
                 }
             }
             Timer::Resend => {
@@ -627,7 +633,6 @@ impl Founding {
                     self.changed = true;
                 }
             }
-            Timer::Recover => self.recover(fresh.charter_id, out),
         }
     }
 
@@ -692,17 +697,6 @@ impl Founding {
         }
     }
 
-    /// Founds a descendant alone, because this member is the last that can hold an entry of its
-    /// accepted charter.
-    fn recover(&mut self, charter_id: CharterId, out: &mut Vec<Output>) {
-        let me = self.config.me;
-        let Some(bound) = self.bound.take_if(|bound| bound.recovering) else {
-            return;
-        };
-        let round = self.round.saturating_add(1);
-        self.found_alone(bound.charter.descendant(charter_id, me, round), out);
-    }
-
     /// Switches from the running charter to a descendant whose only founder is this member.
     fn on_refounded(&mut self, charter: Charter, out: &mut Vec<Output>) {
         let me = self.config.me;
@@ -720,42 +714,23 @@ impl Founding {
         }
         self.established = None;
         self.announced = None;
-        self.found_alone(charter, out);
+        self.bind(charter, out);
+        if let Some(bound) = &mut self.bound {
+            bound.recovers = parent;
+            bound.accept(&BTreeSet::from([me]));
+        }
         self.changed = true;
     }
 
-    /// Accepts and seals a descendant whose only founder is this member.
-    fn found_alone(&mut self, charter: Charter, out: &mut Vec<Output>) {
-        let recovers = charter.parent;
-        self.bind(charter, out);
-        if let Some(bound) = &mut self.bound {
-            bound.recovers = recovers;
-            bound.accept(&BTreeSet::from([self.config.me]));
-        }
-    }
-
-    fn release(&mut self, out: &mut Vec<Output>) {
-        let Some(bound) = &mut self.bound else {
-            return;
-        };
-        if self.established.is_some() {
-            return;
-        }
-        match bound.release(self.config.me) {
-            Release::No => {}
-            Release::Free => {
-                debug_assert!(!bound.entry, "a founder with an entry keeps its log");
-                if bound.started {
-                    self.stopping = Some(bound.charter.charter_id);
-                }
-                self.bound = None;
-                self.changed = true;
+    fn release(&mut self) {
+        let me = self.config.me;
+        if self.established.is_none()
+            && let Some(bound) = self.bound.take_if(|bound| bound.is_released(me))
+        {
+            if bound.started {
+                self.stopping = Some(bound.charter.charter_id);
             }
-            Release::Recover => {
-                if !std::mem::replace(&mut bound.recovering, true) {
-                    out.push(Output::SetTimer(Duration::ZERO, Timer::Recover));
-                }
-            }
+            self.changed = true;
         }
     }
 

@@ -74,9 +74,6 @@ pub(crate) enum Timer {
     Resend,
     /// The charter being joined has had no announcer for the founding timeout.
     Forget,
-    /// Starts recovery immediately. This is a timer because `Input::TimerFired` supplies the random
-    /// id that recovery needs.
-    Recover,
 }
 
 /// The founding state that a durable member persists.

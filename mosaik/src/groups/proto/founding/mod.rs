@@ -14,9 +14,9 @@
 //!   when it receives another pledge, or immediately if it is bound elsewhere. A founder never
 //!   pledges after sealing.
 //! - **Seal** when all founders have accepted, and run Raft.
-//! - **Release** the member when the pledges leave no majority (a *blocking set*), or when no other
-//!   founder is left. If the last founder holds an entry, it keeps its log and recovers by founding
-//!   a descendant alone.
+//! - **Release** a member without an entry when the pledges leave no majority (a *blocking set*), or
+//!   when no other founder is left. A founder that holds an entry stays, and is subject to the usual
+//!   [rules for a lost quorum](super::membership). To those rules, a founder that has pledged is dead.
 //!
 //! The first committed entry *establishes* the charter. A majority holds that entry, so no blocking
 //! set has pledged and a release by pledges is impossible. All founders have accepted, and each
@@ -37,7 +37,7 @@
 //! - *A founder that has pledged joins as a new incarnation.* Counterexample with three founders:
 //!   `a` and `c` establish the charter, and `b`, which had pledged, joins as the voter `b`. Then
 //!   `a` and `b` acknowledge commands, and `a` restarts. `c` holds only the first entry, and sees
-//!   one pledge and one dead incarnation. So `c` believes it is the last founder, and founds
+//!   one pledge and one dead incarnation. So `c` believes it is the last founder, and recovers
 //!   without the commands.
 //! - *A free member still answers a pledge.* Counterexample with three founders: `b` and `c`
 //!   pledge, but `b`'s pledge is lost. `b` receives `c`'s pledge, becomes free and sends only
@@ -51,7 +51,8 @@
 //! One wait remains. If one founder has pledged and another stays silent, a sealed founder keeps
 //! waiting, because the silent founder may have sealed too. The wait ends when the silent founder
 //! returns. In an in-memory group, it also ends when that founder restarts as a new incarnation, or
-//! departs. A durable founder that has lost its disk does not end it.
+//! departs. If a durable founder has lost its disk, an operator recovers at a founder that has sealed, or
+//! ends the charter if only founders that have pledged are left.
 
 mod accepted_charter;
 pub(crate) mod assent;

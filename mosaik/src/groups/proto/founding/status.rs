@@ -51,7 +51,7 @@ pub(crate) enum Status {
         /// Founders that are not connected.
         unreachable: Vec<MemberId>,
     },
-    /// This member is the last that can hold an entry of the charter, and founds a descendant.
+    /// This member founds this descendant of a charter that has lost its quorum.
     Recovering { charter: CharterId },
     /// This member is joining an announced, established charter.
     Joining {
@@ -113,7 +113,7 @@ impl Founding {
 
     fn sealed(&self, bound: &AcceptedCharter) -> Status {
         let charter = bound.charter.charter_id;
-        if bound.recovering || bound.recovers.is_some() {
+        if bound.recovers.is_some() {
             return Status::Recovering { charter };
         }
         let founders = bound.charter.founders.iter().copied();

@@ -30,8 +30,8 @@ pub(crate) enum End {
     /// The contact has ended while the local log had this many entries.
     ///
     /// A leader commits an entry through a majority, and a follower gets it from the leader. So a member that
-    /// has answered an entry was connected to a holder of that entry. The module's "Limits" say what happens if
-    /// that holder takes no part in the round.
+    /// has answered an entry was connected to a holder of that entry, and a round makes sure that it hears from
+    /// such a holder: see [`Round::absent`](super::Round::absent).
     Lost(u64),
     /// The run has stopped in order, with final results for this many entries.
     Stopped(u64),
@@ -148,6 +148,17 @@ impl Runs {
             }
         }
         has_changed
+    }
+
+    /// Takes one connected run, and leaves the others as they are. Returns whether that is new.
+    pub(crate) fn open(&mut self, run: Run) -> bool {
+        match self.others.iter_mut().find(|(known, _)| *known == run) {
+            Some((_, end)) => std::mem::replace(end, End::Open) != End::Open,
+            None => {
+                self.others.push((run, End::Open));
+                true
+            }
+        }
     }
 
     /// Like `update`, for the members before 0.1.4.

@@ -9,8 +9,12 @@
 //!
 //! A success needs no round, so a member with a corrected build may have acknowledged the command already.
 //! Its success *overrules* an unsettled panic, and the other members copy its state.
-//! So the first round also needs the result of each other build that may have answered, even if its members are away.
-//! That includes a member's own earlier build, because a new build can bring a panic as well as fix one.
+//! So both rounds also need the result of each other build that may have answered, even if its members are away.
+//! That includes a member's own earlier build, because a new build can bring a panic as well as fix one, and a build
+//! that starts between the rounds.
+//!
+//! A round can only wait for the builds that it knows of. So two members store each other's [`Run`] before they exchange
+//! entries or votes, and a round waits while two [absent](Round::absent) members may have served the entry by themselves.
 //!
 //! A version before 0.1.4 takes no questions, so its digests show its result. The first round waits for those digests while the
 //! member is connected. If it is away, no result can ever arrive, and an unchanged program must not stop at its old panics.
@@ -18,19 +22,8 @@
 //!
 //! A member that was away gets the records before any entry, and so never runs the failed command.
 //!
-//! # Limits
-//! The model in `tests` checks that callers get one result for each command, with three voters and either one restart or two
-//! panics. It also has two counterexamples, in which a corrected build answers a success although the panic is settled. Both
-//! need a member that starts with that build, and reaches no member with the record:
-//!
-//! - The member starts after the first round has asked, and the second round does not reach it.
-//! - The member comes online through a peer that has dropped the record in a repair.
-//!
-//! The model is too small to show a third such case. Runs are announced only over direct connections, and passed on only in
-//! replies. So the first round can miss a corrected member that has answered a success, if that member and all its contacts
-//! are cut off before they reply.
-//!
-//! A voter that abstains also counts towards the majority of the second round, although it has stored no record.
+//! The model in `tests` checks that callers get one result for each command. It assumes that a command has one result in one
+//! build, and that the replicas were equal before the entry. The success of a replica that has diverged counts for nothing.
 
 mod builds;
 mod records;

@@ -1,12 +1,15 @@
 //! The panics that one replica knows, and how far each is decided.
 
-use std::{collections::VecDeque, ops::Range};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    ops::Range,
+};
 
 use serde::{Deserialize, Serialize};
 
 use super::{
-    builds::{Announced, Build, Runs},
-    verdict::{Answer, Round, Verdict},
+    builds::{Announced, Build, End, Run, Runs},
+    verdict::{Answer, Reply, Round, Verdict},
 };
 use crate::{
     groups::proto::comparison::Report,
@@ -66,6 +69,14 @@ pub(crate) struct Panics {
     digests: VecDeque<u64>,
     /// One past the committed log at the start. `None` if the replica has nobody to ask.
     replay_end: Option<u64>,
+    /// The build that applies the entries. `None` if the replica has nobody to ask.
+    build: Option<Build>,
+    /// Whether this run has been online, so that callers may have seen the results of its replay.
+    has_served: bool,
+    /// The runs that this member has met since the last call of [`update_runs`](Self::update_runs).
+    just_met: Vec<Run>,
+    /// All members that the log has named since the first entry in doubt, even if they have been removed by now.
+    members: BTreeSet<MemberId>,
     /// The replica waits for no verdict on the entries before this index.
     passed: u64,
     /// See [`run_ahead`](Self::run_ahead).
@@ -88,6 +99,8 @@ pub(crate) enum Lacking {
     Build(PeerId),
     /// The next digest of a connected member before 0.1.4.
     Digest(PeerId),
+    /// The reply of one of these absent members, of which either may have led the other.
+    Members([PeerId; 2]),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -97,6 +110,8 @@ struct Record {
     stage: Stage,
     /// Whether the local state has this panic as the command's result.
     is_applied: bool,
+    /// The builds in which the command is known to panic.
+    panicking: Vec<Build>,
     /// The member that has sent the record.
     sender: Option<MemberId>,
     /// The version of the last change.
@@ -120,7 +135,10 @@ enum Stage {
 impl Panics {
     /// Returns the commands to skip in the entry at `index`, in the order of the log.
     pub(crate) fn begin(&mut self, index: u64) -> Vec<Panic> {
-        self.is_ahead = self.is_ahead && self.is_in_doubt();
+        if !self.is_in_doubt() {
+            self.is_ahead = false;
+            self.members.clear();
+        }
         // An undo must repeat an earlier entry exactly.
         let is_new = index >= self.next;
         let mut skipped = Vec::new();
@@ -143,6 +161,12 @@ impl Panics {
             false => Stage::Private,
         };
         self.insert(place, text, stage).is_applied = true;
+        self.add_panicking(self.build.map(|build| (place, build)));
+    }
+
+    /// Records the members as of an entry with a panic, or of a later entry while that panic is undecided.
+    pub(crate) fn add_members(&mut self, members: BTreeSet<MemberId>) {
+        self.members.extend(members);
     }
 
     /// Records that a new entry is applied. `replies` is the digest of all replies.
@@ -220,16 +244,56 @@ impl Panics {
     }
 
     /// Lets the members decide each panic. No member can be asked before the replay reaches `replay_end`.
-    pub(crate) fn ask_members(&mut self, replay_end: u64) {
+    pub(crate) fn ask_members(&mut self, build: Build, replay_end: u64) {
+        self.build = Some(build);
         self.replay_end = Some(replay_end);
         self.passed = replay_end;
     }
 
+    /// Records that callers can see this replica's results. From now on, only a settled panic overrules its successes.
+    pub(crate) fn note_online(&mut self) {
+        self.has_served = true;
+    }
+
+    pub(crate) fn has_served(&self) -> bool {
+        self.has_served
+    }
+
+    /// Whether this run may have answered a caller. A leader can apply new entries before it counts as online.
+    pub(crate) fn may_have_answered(&self) -> bool {
+        self.has_served || !self.is_replayed(self.next.saturating_sub(1))
+    }
+
+    /// Whether a snapshot may hold the replay. A peer may have a record for a command that has panicked in an earlier
+    /// build, and that record could not overrule a snapshot.
+    pub(crate) fn may_save_replay(&self) -> bool {
+        let is_own = |run: &Run| Some(run.build) == self.build;
+        self.may_have_answered() || self.runs.at(self.first).iter().all(is_own)
+    }
+
+    /// Takes the run of a peer with which this member is about to exchange entries or votes.
+    pub(crate) fn meet(&mut self, run: Run) {
+        let is_new = self.runs.open(run);
+        // On disk, the own run stands for all runs of its build.
+        self.version += u64::from(is_new && Some(run.build) != self.build);
+        self.just_met.push(run);
+    }
+
     /// Takes the runs that are connected now or have just stopped. The local log has these `entries`.
     pub(crate) fn update_runs(&mut self, announced: &Announced, entries: Range<u64>) {
-        self.version += u64::from(self.runs.update(&announced.runs, entries.end));
+        // The caller may have listed the runs just before a meeting, so a run that was met since counts as connected.
+        let mut runs = announced.runs.clone();
+        for run in self.just_met.drain(..) {
+            if runs.iter().all(|(listed, _)| *listed != run) {
+                runs.push((run, End::Open));
+            }
+        }
+        self.version += u64::from(self.runs.update(&runs, entries.end));
         self.version += u64::from(self.runs.update_unaware(announced.has_unaware, entries.end));
-        self.runs.forget(self.decided());
+        // Until then, a record can still overrule the replay, and its round must learn of the earlier runs.
+        if self.has_served {
+            self.runs.forget(self.decided());
+        }
         self.log_start = entries.start;
     }
 
@@ -259,7 +323,8 @@ impl Panics {
         let awaited = round.awaited();
         let own = round.is_disputed.then_some(round.me.peer);
         let build = awaited.map(|run| run.peer).or(own).map(Lacking::Build);
-        self.awaited = round.late_unaware().map(Lacking::Digest).or(build);
+        let digest = round.late_unaware().map(Lacking::Digest);
+        self.awaited = digest.or(build).or(round.absent().map(Lacking::Members));
         // The only peer that knows of this member may be absent in the next round.
         let is_new = awaited.is_some_and(|run| self.runs.learn(run, place.index));
         self.version += u64::from(is_new);
@@ -304,7 +369,11 @@ impl Panics {
             None if index >= self.next => Answer::Behind,
             // An asker without evidence of the success must wait too.
             Some(Stage::Open) if self.is_disputed(index) => Answer::Behind,
-            _ if is_overruled || !is_sound => Answer::Abstains,
+            // This replica may have acknowledged the entry before it was overruled, and will testify after its repair.
+            _ if is_overruled && !self.is_overruled_by(index) => Answer::Behind,
+            // The repair may need a snapshot from the asker, so the asker's verdict must not wait for it.
+            _ if is_overruled => Answer::Yields,
+            _ if !is_sound => Answer::Abstains,
             // This result depends on the verdict for an earlier panic.
             _ if is_waiting => Answer::Behind,
             Some(Stage::Open | Stage::Deferred) => Answer::Panicked,
@@ -313,6 +382,59 @@ impl Panics {
             None if differs => Answer::Abstains,
             None if index < self.first => Answer::Past,
             None => Answer::Succeeded,
+        }
+    }
+
+    /// Adds the runs that bear on the entry at `index` to the answer of the run `own`.
+    pub(crate) fn reply(&self, own: Run, index: u64, answer: Answer) -> Reply {
+        let mut stopped = self.runs.stopped_before(index);
+        let has_no_success = match answer {
+            // A run takes an unsettled record only if no caller has got a success from it.
+            Answer::Stored => true,
+            // The group must not wait for a member that still catches up. The second round deals with it.
+            Answer::Behind => !self.has_served && index >= self.next,
+            _ => false,
+        };
+        stopped.extend(has_no_success.then_some(own));
+        Reply {
+            answer,
+            build: Some(own.build),
+            reads_from: None,
+            others: self.runs.at(index),
+            stopped,
+        }
+    }
+
+    /// Adds this replica's knowledge about the panic at `place` to a round.
+    pub(crate) fn complete(&self, place: Place, round: &mut Round<'_>) {
+        round.members.extend(&self.members);
+        if let Ok(at) = self.find(place) {
+            round.panicking.clone_from(&self.records[at].panicking);
+        }
+    }
+
+    /// The builds that are known to have each undecided panic. They are stored and sent together with the records.
+    pub(crate) fn panicking(&self) -> Vec<(Place, Build)> {
+        let mut known = Vec::new();
+        for record in &self.records {
+            if record.stage.is_undecided() {
+                known.extend(record.panicking.iter().map(|build| (record.place, *build)));
+            }
+        }
+        known
+    }
+
+    /// Records that these builds have the panics at these places. Places without a record are ignored.
+    pub(crate) fn add_panicking(&mut self, known: impl IntoIterator<Item = (Place, Build)>) {
+        for (place, build) in known {
+            let Ok(at) = self.find(place) else {
+                continue;
+            };
+            let record = &mut self.records[at];
+            if !record.panicking.contains(&build) {
+                record.panicking.push(build);
+                self.version += u64::from(record.stage == Stage::Stored);
+            }
         }
     }
 
@@ -340,8 +462,14 @@ impl Panics {
         Answer::Behind
     }
 
+    /// Carries out the verdict of a round. The second round must remember which builds the first has heard.
+    pub(crate) fn conclude(&mut self, place: Place, round: &Round<'_>, verdict: Verdict) {
+        self.add_panicking(round.panicking_builds().map(|build| (place, build)));
+        self.decide(place, verdict);
+    }
+
     /// Carries out a verdict, unless a peer's record has settled the panic meanwhile.
-    pub(crate) fn decide(&mut self, place: Place, verdict: Verdict) {
+    pub(super) fn decide(&mut self, place: Place, verdict: Verdict) {
         self.awaited = None;
         if !self.stage(place).is_some_and(Stage::is_undecided) {
             return;
@@ -370,12 +498,14 @@ impl Panics {
             Some(_) => {}
             // The entry is still to come, and `begin` will skip the command.
             None if place.index >= self.next => {}
+            // A repair will replace the local result.
+            None if self.is_overruled_by(place.index) => {}
             // A snapshot covers the entry here, but another member may still need the record for its replay.
             None if place.index < self.first && panic.is_settled => {}
             // The local result comes from a snapshot or is confirmed by a majority, so it stands.
             None if place.index < self.first.max(self.confirmed) => return,
             // This replica may have acknowledged its success, and no majority is known to have the panic.
-            None if !panic.is_settled && !self.is_replayed(self.next - 1) => return,
+            None if !panic.is_settled && self.may_have_answered() => return,
             None => self.overrule(place.index, vec![sender], false),
         }
         self.insert(place, panic.text, stage).sender = Some(sender);
@@ -473,6 +603,12 @@ impl Panics {
         Some(first.place)
     }
 
+    /// Whether the replica is overruled in the entry at `index`, or in an earlier one.
+    fn is_overruled_by(&self, index: u64) -> bool {
+        let overruled = self.overruled.as_ref();
+        overruled.is_some_and(|overruled| overruled.index <= index)
+    }
+
     fn overrule(&mut self, index: u64, by: Vec<MemberId>, has_panicked: bool) {
         self.overruled.get_or_insert(Overruled {
             index,
@@ -512,6 +648,7 @@ impl Panics {
                 text,
                 stage,
                 is_applied: false,
+                panicking: Vec::new(),
                 sender: None,
                 version: 0,
             };
@@ -543,6 +680,10 @@ impl Panics {
         self.awaited = None;
         for record in &mut self.records {
             record.version = 0;
+            record.panicking.sort_by_key(|build| build.0);
+            if !record.stage.is_undecided() {
+                record.panicking.clear();
+            }
             if record.is_applied {
                 record.sender = None;
             }

@@ -1,5 +1,7 @@
 //! Decides a panic from the answers of the members.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::builds::{Build, Run};
@@ -26,6 +28,9 @@ pub(crate) enum Answer {
     Past,
     /// The member's result proves nothing, because its state differs or is in doubt.
     Abstains,
+    /// The member was overruled before the panic, so it has no result of its own, and will store the asker's record.
+    /// Version 0.1.4 doesn't know this answer.
+    Yields,
 }
 
 /// An answer, and the builds that bear on it. The encoding is part of the protocol.
@@ -38,7 +43,7 @@ pub(crate) struct Reply {
     pub(crate) reads_from: Option<PeerId>,
     /// The runs that may have answered the entry.
     pub(crate) others: Vec<Run>,
-    /// The runs that have stopped in order before the entry.
+    /// The runs that have certainly not answered the entry, above all those that have stopped in order before it.
     pub(crate) stopped: Vec<Run>,
 }
 
@@ -74,11 +79,33 @@ pub(crate) struct Round<'a> {
     pub(crate) membership: &'a Membership,
     /// Whether the local member has evidence that the entry may have succeeded before its restart.
     pub(crate) is_disputed: bool,
+    /// All members since the entry. The leader may have removed an absent member that has answered it.
+    pub(crate) members: BTreeSet<MemberId>,
+    /// The leader that has written the entry, unless a member of the round knows of a later term.
+    pub(crate) only_leader: Option<MemberId>,
+    /// The builds that were known to have the panic apart from these replies.
+    pub(crate) panicking: Vec<Build>,
     /// Includes the reply of the local member.
     pub(crate) replies: VecMap<MemberId, Reply>,
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
+    pub(crate) fn new(
+        me: MemberId,
+        membership: &'a Membership,
+        replies: VecMap<MemberId, Reply>,
+    ) -> Self {
+        Self {
+            me,
+            membership,
+            is_disputed: false,
+            members: membership.members(),
+            only_leader: None,
+            panicking: Vec::new(),
+            replies,
+        }
+    }
+
     /// Returns `None` if the answers do not suffice. `is_complete` says that no further answer is expected.
     pub(crate) fn verdict(&self, is_complete: bool) -> Option<Verdict> {
         debug_assert!(
@@ -92,24 +119,31 @@ impl Round<'_> {
         if !is_complete {
             return None;
         }
+        // An observer may reach only some members, so it must not decide for the group.
+        let is_member = self.membership.members().contains(&self.me);
+        let is_first_round = self.answer(&self.me) != Some(Answer::Stored);
+        // The panic may be settled already, which only a majority can rule out.
+        if is_member && !self.is_majority(|_| true) {
+            return None;
+        }
         // A success needs no round, so a caller may have it already. It wins even against a majority.
         if self.has(Answer::Succeeded) {
-            return Some(self.overrule(Answer::Succeeded));
+            // The success may be a mere replay, which yields once its member has seen the record.
+            let may_yield = is_first_round && self.has(Answer::Stored);
+            return (!may_yield).then(|| self.overrule(Answer::Succeeded));
         }
-        // The snapshot may hold the success of another build, which no replay shows any more.
-        if self.has(Answer::Past) && self.unheard().next().is_some() {
+        // The snapshot may hold a success, and its member has forgotten which builds have served the entries before it.
+        if self.has(Answer::Past) {
             return Some(self.overrule(Answer::Past));
         }
-        if self.awaited().is_some() || self.late_unaware().is_some() {
+        let lacks_members = is_member && self.absent().is_some();
+        if lacks_members || self.awaited().is_some() || self.late_unaware().is_some() {
             return None;
         }
         if self.is_majority(|answer| answer == Answer::Stored) {
             return Some(Verdict::Settle);
         }
-        // An observer may reach only some members, so it must not decide for the group.
-        let is_member = self.membership.members().contains(&self.me);
-        let is_first_round = self.answer(&self.me) != Some(Answer::Stored);
-        let agrees = |answer| matches!(answer, Answer::Panicked | Answer::Stored);
+        let agrees = |answer| matches!(answer, Answer::Panicked | Answer::Stored | Answer::Yields);
         // A member before 0.1.4 stores no record, and may have sent no digests.
         let has_unaware = self.unaware().next().is_some();
         let is_agreed = self.is_majority(agrees) && !has_unaware;
@@ -119,10 +153,6 @@ impl Round<'_> {
                 "a record must not undo a success that a caller may have got"
             );
             return Some(Verdict::Store);
-        }
-        // The panic has no majority, and a member with a later snapshot will never run the entry.
-        if self.has(Answer::Past) {
-            return Some(self.overrule(Answer::Past));
         }
         // No run names a version before 0.1.4, or a build whose panic depends on its environment.
         if self.is_disputed && is_first_round {
@@ -147,6 +177,38 @@ impl Round<'_> {
     /// A run that may have acknowledged a success, and whose result the round lacks.
     pub(crate) fn awaited(&self) -> Option<Run> {
         self.unheard().find(|run| !self.has_result_of(run)).copied()
+    }
+
+    /// Two absent members that may hide a success from this round.
+    ///
+    /// A member gets an entry from a leader, and that leader may be the only one to know the member's build. So the
+    /// round must hear from one of the two. That is certain if it has the only possible leader, or lacks only one member.
+    pub(crate) fn absent(&self) -> Option<[PeerId; 2]> {
+        let has_replied = |member: &MemberId| self.replies.contains_key(member);
+        if self.only_leader.as_ref().is_some_and(has_replied) {
+            return None;
+        }
+        // A version before 0.1.4 stores no builds, and the members of its old panics may be gone for good.
+        if self.unaware().next().is_some() {
+            return None;
+        }
+        let mut absent = self.members.iter().filter(|member| !has_replied(member));
+        Some([absent.next()?.peer, absent.next()?.peer])
+    }
+
+    /// The builds in which the command is known to panic.
+    pub(crate) fn panicking_builds(&self) -> impl Iterator<Item = Build> {
+        let replied = self.replies.iter().filter_map(|(member, reply)| {
+            let has_panicked = match reply.answer {
+                Answer::Panicked => true,
+                // A member with the record may have skipped the command.
+                Answer::Stored => false,
+                // The asker has the panic, even if it abstains.
+                _ => *member == self.me,
+            };
+            reply.build.filter(|_| has_panicked)
+        });
+        replied.chain(self.panicking.iter().copied())
     }
 
     /// A connected member before 0.1.4 that has yet to show its result. However late it is, it can acknowledge a success.
@@ -180,17 +242,7 @@ impl Round<'_> {
 
     /// The runs that may have answered the entry, with a build that is not known to panic there.
     fn unheard(&self) -> impl Iterator<Item = &Run> {
-        let panics = |build: Build| {
-            self.replies
-                .iter()
-                .any(|(member, reply)| match reply.answer {
-                    Answer::Panicked => reply.build == Some(build),
-                    // A first round has had the results of all builds.
-                    Answer::Stored => true,
-                    // The asker has the panic, even if it abstains.
-                    _ => *member == self.me && reply.build == Some(build),
-                })
-        };
+        let panics = |build: Build| self.panicking_builds().any(|known| known == build);
         let has_stopped = |run: &Run| {
             self.replies
                 .values()
@@ -200,12 +252,12 @@ impl Round<'_> {
         others.filter(move |run| !panics(run.build) && !has_stopped(run))
     }
 
-    /// A member that has another build by now cannot tell the result of this run.
+    /// A member that has another build by now cannot tell the result of this run, and neither can one that skips the command.
     fn has_result_of(&self, run: &Run) -> bool {
         self.replies.iter().any(|(member, reply)| {
             member.peer == run.peer
                 && reply.build == Some(run.build)
-                && reply.answer != Answer::Behind
+                && !matches!(reply.answer, Answer::Behind | Answer::Stored)
         })
     }
 

@@ -81,7 +81,6 @@ fn any_timer() -> impl Strategy<Value = Timer> {
         Just(Timer::Patience),
         Just(Timer::Resend),
         Just(Timer::Forget),
-        Just(Timer::Recover),
         (0..6u64).prop_map(|round| Timer::Acceptances { round }),
     ]
 }

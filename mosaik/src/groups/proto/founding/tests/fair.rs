@@ -14,6 +14,7 @@ use super::{
     },
     charter_id, fired,
     model::{Plan, State},
+    recovery,
 };
 use crate::{compact::VecMap, id::MemberId};
 
@@ -91,13 +92,7 @@ impl Run {
         let config = &self.nodes[at].config;
         let timeout = config.founding_timeout;
         let resend = config.resend;
-        let mut due: Vec<(Timer, Duration)> = timers
-            .iter()
-            .map(|timer| match timer {
-                Timer::Recover => (*timer, Duration::ZERO),
-                _ => (*timer, timeout),
-            })
-            .collect();
+        let mut due: Vec<_> = timers.iter().map(|timer| (*timer, timeout)).collect();
         due.extend([(Timer::Resend, resend), (Timer::Settle, config.settle)]);
         due.push((Timer::Late, timeout));
         for (timer, after) in due {
@@ -123,6 +118,7 @@ impl Run {
                     }
                 }
                 Event::Raft => {
+                    self.recover();
                     self.raft();
                     self.post(Duration::from_millis(20), Event::Raft);
                 }
@@ -174,6 +170,15 @@ impl Run {
                     self.holds[at].remove(&charter_id);
                 }
                 _ => {}
+            }
+        }
+    }
+
+    fn recover(&mut self) {
+        for at in 0..self.nodes.len() {
+            if let Some(input) = recovery(&self.nodes[at], charter_id(self.next_charter)) {
+                self.next_charter += 1;
+                self.feed(at, input);
             }
         }
     }

@@ -14,6 +14,7 @@ mod verdicts;
 use std::time::Duration;
 
 use super::{
+    Founding,
     charter::{CharterId, Terms},
     message::{Config, Input, Timer},
 };
@@ -41,6 +42,17 @@ fn fired(timer: Timer, charter_id: CharterId) -> Input {
         charter_id,
         timing: Timing::default(),
     }
+}
+
+/// Stands in for the rules for a lost quorum, or for an operator: the last founder with an entry founds a descendant.
+fn recovery(founding: &Founding, charter_id: CharterId) -> Option<Input> {
+    let me = founding.config.me;
+    let bound = founding.bound.as_ref()?;
+    if !bound.entry || !bound.is_last(me) {
+        return None;
+    }
+    let descendant = bound.charter.descendant(charter_id, me, founding.round + 1);
+    Some(Input::Refounded(descendant))
 }
 
 fn config(me: MemberId, founders: usize, durable: bool) -> Config {

@@ -27,7 +27,7 @@ use super::{
         message::{Config, Input, Message, Output, Record, Timer},
         verdict::Claim,
     },
-    charter_id, config, fair, fired, member,
+    charter_id, config, fair, fired, member, recovery,
 };
 use crate::id::MemberId;
 
@@ -109,6 +109,7 @@ pub(super) enum Action {
     Call(usize, usize),
     Append(usize, usize),
     Commit(usize, usize),
+    Recover(usize),
 }
 
 /// One machine.
@@ -546,6 +547,10 @@ impl Plan {
                 let charter_id = state.charters[charter].charter_id;
                 self.feed(state, at, Input::Committed(charter_id));
             }
+            Action::Recover(at) => {
+                let input = recovery(&state.nodes[at].founding, charter_id(state.charters.len()));
+                self.feed(state, at, input.unwrap());
+            }
         }
     }
 
@@ -562,6 +567,9 @@ impl Plan {
                 .any(|(of, member)| *of == charter && *member != me)
         {
             actions.push(Action::Call(at, charter));
+        }
+        if recovery(&node.founding, charter_id(state.charters.len())).is_some() {
+            actions.push(Action::Recover(at));
         }
         for charter_id in &node.runs {
             let Some(charter) = state.position(*charter_id) else {

@@ -263,35 +263,21 @@ fn only_first_entry_is_awaited() {
     assert!(!second.founding.awaits_entry(charter_id(1)));
 }
 
+/// The dead founders may have promoted other voters, which a descendant would split off.
 #[test]
-fn last_founder_forgets_or_recovers() {
-    let charter = charter(1, 1);
+fn last_founder_forgets_only_without_an_entry() {
     for entry in [false, true] {
         let mut second = Member::of_three(1);
-        second.seal(&charter);
+        second.seal(&charter(1, 1));
         if entry {
             second.feed(Input::Appended(charter_id(1)));
         }
-        second.receive(2, Message::Pledged(charter.clone()));
+        second.feed(Input::Gone(member(2, 0)));
         let out = second.feed(Input::PeerConnected(member(0, 7)));
-        let recover = Output::SetTimer(Duration::ZERO, Timer::Recover);
         assert_eq!(out.contains(&Output::StopRaft(charter_id(1))), !entry);
-        assert_eq!(out.contains(&recover), entry);
-        if entry {
-            let out = second.fire(Timer::Recover, 2);
-            let started = out.iter().find_map(|output| match output {
-                Output::StartRaft { charter, recovers } => Some((charter, *recovers)),
-                _ => None,
-            });
-            let (child, recovers) = started.unwrap();
-            assert_eq!(
-                (child.parent, recovers),
-                (Some(charter_id(1)), Some(charter_id(1)))
-            );
-            assert_eq!(child.founders, BTreeSet::from([member(1, 0)]));
-            let out = second.receive(2, Message::Pledged(charter.clone()));
-            assert!(sent(&out).is_empty(), "a pledge would be false");
-        }
+        assert_eq!(second.founding.may_answer_raft(charter_id(1)), entry);
+        let is_sealed = matches!(second.founding.status(), Status::Sealed { .. });
+        assert_eq!(is_sealed, entry);
     }
 }
 

@@ -57,7 +57,7 @@ fn record(is_settled: bool) -> Panic {
 /// A replica that has started with `replay_end` entries, and has applied `count` entries without a panic.
 fn replica(replay_end: u64, count: u64) -> Panics {
     let mut panics = Panics::default();
-    panics.ask_members(replay_end);
+    panics.ask_members(OLD, replay_end);
     for index in 0..count {
         panics.applied(index, index);
     }
@@ -90,8 +90,10 @@ fn answers_of_three_voters_give_verdict() {
         (&[Panicked, Behind, Behind], true, None),
         (&[Panicked, Panicked], false, None),
         (&[Panicked, Panicked], true, Some(Verdict::Store)),
-        (&[Panicked, Panicked, Past], true, Some(Verdict::Store)),
+        (&[Panicked, Panicked, Past], true, overruled.clone()),
+        (&[Panicked, Yields], true, Some(Verdict::Store)),
         (&[Panicked, Panicked, Succeeded], true, overruled.clone()),
+        (&[Panicked, Stored, Succeeded], true, None),
         (&[Panicked, Behind, Past], true, overruled.clone()),
         (
             &[Panicked, Succeeded, Settled],
@@ -104,15 +106,14 @@ fn answers_of_three_voters_give_verdict() {
         (&[Stored, Stored], true, Some(Verdict::Settle)),
         (&[Stored, Stored, Succeeded], true, overruled),
     ] {
-        let round = Round {
-            me: member(0),
-            membership: &membership,
-            is_disputed: false,
-            replies: (0..)
+        let round = Round::new(
+            member(0),
+            &membership,
+            (0..)
                 .map(member)
                 .zip(answers.iter().map(|answer| reply(*answer, OLD)))
                 .collect(),
-        };
+        );
         assert_eq!(round.verdict(is_complete), expected, "{answers:?}");
     }
 }
@@ -143,12 +144,11 @@ fn verdict_needs_the_digests_of_an_unaware_member() {
         (vec![plain(), reader()], None),
         (vec![plain(), plain()], Some(Verdict::Store)),
     ] {
-        let round = Round {
-            me: member(0),
-            membership: &membership,
-            is_disputed: false,
-            replies: (0..).map(member).zip(replies).collect(),
-        };
+        let round = Round::new(
+            member(0),
+            &membership,
+            (0..).map(member).zip(replies).collect(),
+        );
         assert_eq!(round.verdict(true), expected, "{round:?}");
     }
 }
@@ -175,21 +175,52 @@ fn verdict_needs_the_result_of_each_other_build() {
         (9, None, None),
         (9, Some(reply(Past, OLD)), overruled),
         (9, Some(reply(Panicked, OLD)), None),
-        (9, Some(reply(Panicked, NEW)), stored.clone()),
-        (9, Some(reply(Stored, OLD)), stored),
+        (9, Some(reply(Panicked, NEW)), stored),
+        (9, Some(reply(Stored, NEW)), None),
     ] {
         let witness = Reply {
             others: vec![run(other, 0)],
             ..reply(Panicked, OLD)
         };
         let replies = [reply(Panicked, OLD), witness].into_iter().chain(third);
-        let round = Round {
-            me: member(0),
-            membership: &membership,
-            is_disputed: false,
-            replies: (0..).map(member).zip(replies).collect(),
-        };
+        let round = Round::new(
+            member(0),
+            &membership,
+            (0..).map(member).zip(replies).collect(),
+        );
         assert_eq!(round.verdict(true), expected, "{round:?}");
+    }
+}
+
+#[test]
+fn two_absent_members_delay_a_verdict_without_the_leader() {
+    let membership = three_voters();
+    // Member 9 is a learner, or has been removed since the entry.
+    for (further, only_leader, expected) in [
+        (None, None, Some(Verdict::Store)),
+        (Some(9), Some(1), Some(Verdict::Store)),
+        (Some(9), Some(2), None),
+        (Some(9), None, None),
+    ] {
+        let replies = [0, 1].map(|number| (member(number), reply(Panicked, OLD)));
+        let mut round = Round::new(member(0), &membership, replies.into());
+        round.members.extend(further.map(member));
+        round.only_leader = only_leader.map(member);
+        assert_eq!(round.verdict(true), expected, "{round:?}");
+    }
+}
+
+#[test]
+fn former_members_do_not_block_an_old_entry() {
+    let membership = three_voters();
+    for (other, expected) in [
+        (reply(Past, OLD), Verdict::Overrule(vec![member(1)])),
+        (Reply::inferred(Panicked), Verdict::Defer),
+    ] {
+        let replies = [(member(0), reply(Panicked, OLD)), (member(1), other)];
+        let mut round = Round::new(member(0), &membership, replies.into());
+        round.members.extend([8, 9].map(member));
+        assert_eq!(round.verdict(true), Some(expected), "{round:?}");
     }
 }
 
@@ -301,7 +332,32 @@ fn second_panic_waits_for_the_first_but_not_for_a_repair() {
     assert_eq!(old.answer(&question, true), Behind);
     assert_eq!(fixed.answer(&old.question().unwrap(), true), Succeeded);
     old.decide(PLACE, Verdict::Overrule(vec![member(1)]));
-    assert_eq!(old.answer(&question, true), Abstains);
+    assert_eq!(old.answer(&question, false), Yields);
+}
+
+#[test]
+fn overruled_replica_withholds_an_earlier_result() {
+    let question = panicked(0).question().unwrap();
+    let mut panics = replica(0, 7);
+    let later = Place { index: 7, ..PLACE };
+    panics.raise(later, String::new());
+    panics.applied(7, 99);
+    panics.decide(later, Verdict::Overrule(vec![member(1)]));
+    assert_eq!(panics.answer(&question, false), Behind);
+}
+
+#[test]
+fn met_run_survives_one_stale_list_of_connections() {
+    let nobody = Announced {
+        runs: Vec::new(),
+        has_unaware: false,
+    };
+    let mut panics = replica(0, 0);
+    panics.meet(run(1, 0));
+    panics.update_runs(&nobody, 0..3);
+    assert_eq!(panics.runs.at(9), [run(1, 0)]);
+    panics.update_runs(&nobody, 0..3);
+    assert_eq!(panics.runs.at(9), []);
 }
 
 #[test]
@@ -318,6 +374,18 @@ fn late_record_overrules_only_an_unconfirmed_success() {
         assert_eq!(panics.withholds(), is_overruled);
         assert_eq!(panics.begin(PLACE.index), []);
     }
+}
+
+#[test]
+fn replay_of_a_new_build_is_saved_only_after_contact() {
+    let mut panics = replica(9, 9);
+    assert!(panics.may_save_replay());
+    panics.runs.learn(run(0, 0), PLACE.index);
+    assert!(!panics.may_save_replay());
+    let mut online = panics.clone();
+    online.note_online();
+    panics.applied(9, 9);
+    assert!(online.may_save_replay() && panics.may_save_replay());
 }
 
 #[test]
@@ -359,10 +427,12 @@ fn disputed_panic_waits_although_no_run_is_known() {
     ] {
         let replies = [reply(Abstains, NEW), other];
         let round = Round {
-            me: member(0),
-            membership: &membership,
             is_disputed: panics.is_disputed(PLACE.index),
-            replies: (0..).map(member).zip(replies).collect(),
+            ..Round::new(
+                member(0),
+                &membership,
+                (0..).map(member).zip(replies).collect(),
+            )
         };
         assert_eq!(round.verdict(true), expected, "{round:?}");
     }

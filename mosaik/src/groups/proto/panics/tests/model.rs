@@ -1,12 +1,12 @@
-//! A model of three durable voters that settle panics, with the shipped [`Panics`], [`Runs`] and [`Round`].
+//! A model of three durable voters and perhaps a learner that settle panics, with the shipped [`Panics`], [`Runs`] and [`Round`].
 //!
 //! All members hold the same committed log, with one command in each entry. Whether a command panics depends only on
 //! the build. The model takes the place of the applier and of `member/panic_poll.rs`, and tries each order in which
 //! the members can apply, ask, store, restart and repair. A round may end without the reply of any peer, which stands for
 //! lost messages and partitions.
 //!
-//! The model assumes that a member answers callers only after it has exchanged records with one peer, and that peer has
-//! stored its run. It leaves out changes of the voters, observers, versions before 0.1.4, and the comparison of digests.
+//! A member answers callers only after it has met one peer, as `PanicPoll::meet` ensures before any Raft stream. The model
+//! leaves out changes of the membership, observers, earlier versions, and the comparison of digests.
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -15,27 +15,29 @@ use stateright::{Model, Property};
 use super::{member, three_voters};
 use crate::{
     compact::VecMap,
-    groups::proto::panics::{
-        Announced, Build, End, Panic, Panics, Place, Question, Reply, Round, Run, Runs,
+    groups::proto::{
+        membership::Membership,
+        panics::{Announced, Build, End, Panic, Panics, Place, Question, Reply, Round, Run, Runs},
     },
     id::MemberId,
 };
-
-pub(super) const ONE_RESULT: &str = "callers get one result for each command";
 
 // Byte `n` of a build says whether the command in entry `n` panics.
 pub(super) const FIXED: Build = Build([0; 8]);
 pub(super) const BROKEN: Build = Build([1; 8]);
 pub(super) const FIRST_FIXED: Build = Build([0, 1, 0, 0, 0, 0, 0, 0]);
 pub(super) const SECOND_FIXED: Build = Build([1, 0, 0, 0, 0, 0, 0, 0]);
+pub(super) const BUILDS: [Build; 4] = [BROKEN, FIXED, FIRST_FIXED, SECOND_FIXED];
 
 const VOTERS: usize = 3;
 
 /// The bounds of a search.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
-    /// The builds with which the members start. The first member leads, so only it knows both other runs.
+    /// The builds with which the members start. The first member leads, so only it knows all other runs.
     pub(super) builds: [Build; VOTERS],
+    /// The build of a fourth member, which does not vote. The model has no elections, so such a plan has no restarts.
+    pub(super) learner: Option<Build>,
     pub(super) entries: usize,
     /// The number of members that may be in a round at once.
     pub(super) rounds: usize,
@@ -84,7 +86,7 @@ enum Outcome {
 
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub(super) struct State {
-    nodes: [Arc<Node>; VOTERS],
+    nodes: Vec<Arc<Node>>,
     /// Each result that a caller may have got, with the index of its entry.
     answered: BTreeSet<(usize, Outcome)>,
     restarts: usize,
@@ -99,8 +101,6 @@ struct Node {
     results: Vec<Outcome>,
     round: Option<(Question, VecMap<MemberId, Reply>)>,
     is_online: bool,
-    /// Whether the member has met no peer since it changed its build, or declared that its last run had ended.
-    is_unannounced: bool,
     disk: Disk,
     /// Whether the version of the records has changed since they were stored.
     is_dirty: bool,
@@ -110,6 +110,7 @@ struct Node {
 struct Disk {
     snapshot: Vec<Outcome>,
     records: Vec<Panic>,
+    panicking: Vec<(Place, Build)>,
     runs: Runs,
 }
 
@@ -118,28 +119,31 @@ impl Model for Plan {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let nodes = [0, 1, 2].map(|number| {
+        let builds = self.builds.into_iter().chain(self.learner);
+        let nodes = (0..).zip(builds).map(|(number, build)| {
             let id = member(number);
             let run = Run {
                 peer: id.peer,
-                build: self.builds[usize::from(number)],
+                build,
                 started: 0,
             };
             Arc::new(Node::start(id, run, Disk::default(), 0, 0))
         });
         let mut state = State {
-            nodes,
+            nodes: nodes.collect(),
             answered: BTreeSet::new(),
             restarts: 0,
         };
-        self.perform(&mut state, Action::Meet(0, 1));
-        self.perform(&mut state, Action::Meet(0, 2));
+        for follower in 1..self.members() {
+            self.perform(&mut state, Action::Meet(0, follower));
+        }
         vec![state]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         for (at, node) in state.nodes.iter().enumerate() {
-            actions.extend(turn_of(at).filter(|action| self.allows(state, *action)));
+            let turn = self.turn_of(at);
+            actions.extend(turn.filter(|action| self.allows(state, *action)));
             if state.restarts == self.restarts {
                 continue;
             }
@@ -147,7 +151,9 @@ impl Model for Plan {
                 actions.push(Action::Store(at));
             }
             for stop in [Stop::Orderly, Stop::Kill, Stop::PowerCut] {
-                actions.extend([BROKEN, FIXED].map(|build| Action::Restart(at, stop, build)));
+                // With one entry, the last two builds behave as the first two do.
+                let builds = BUILDS.into_iter().take(1 << self.entries);
+                actions.extend(builds.map(|build| Action::Restart(at, stop, build)));
             }
         }
     }
@@ -158,39 +164,32 @@ impl Model for Plan {
         (next != *state).then_some(next)
     }
 
-    /// Leaves out a fix that starts while a panic is being settled, for which `searches.rs` has a counterexample.
-    fn within_boundary(&self, state: &State) -> bool {
-        let is_deploying = state
-            .nodes
-            .iter()
-            .any(|node| node.is_unannounced && node.run.build == FIXED);
-        !is_deploying || !state.is_settling()
-    }
-
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(ONE_RESULT, |plan: &Self, state: &State| {
-                (0..plan.entries).all(|index| {
-                    !state.answered.contains(&(index, Outcome::Success))
-                        || !state.answered.contains(&(index, Outcome::Panic))
-                })
-            }),
+            Property::always(
+                "callers get one result for each command",
+                |plan: &Self, state: &State| {
+                    (0..plan.entries).all(|index| {
+                        !state.answered.contains(&(index, Outcome::Success))
+                            || !state.answered.contains(&(index, Outcome::Panic))
+                    })
+                },
+            ),
             Property::always(
                 "a majority has stored each answered panic",
-                |plan: &Self, state: &State| {
-                    // A member that is overruled in one entry abstains about the next, and a round then ends with fewer records.
-                    plan.entries > 1
-                        || state.answered.iter().all(|(index, outcome)| {
-                            *outcome == Outcome::Success
-                                || state.copies_of_panic(*index) > VOTERS / 2
-                        })
+                |_, state: &State| {
+                    state.answered.iter().all(|(index, outcome)| {
+                        *outcome == Outcome::Success || state.copies_of_panic(*index) > VOTERS / 2
+                    })
                 },
             ),
             Property::always(
                 "the members agree once the faults end",
                 |plan: &Self, state: &State| {
                     // Each round can end, so the states between rounds stand for all. A group waits for a lost build by design.
+                    // With two entries, a build also counts as lost while all of its members wait for a repair.
                     state.rounds() > 0
+                        || (plan.entries > 1 && state.restarts > 0)
                         || plan.has_lost_build(state)
                         || plan.converges(state.clone())
                 },
@@ -199,27 +198,39 @@ impl Model for Plan {
     }
 }
 
-/// The steps of one member, in the order that they have without faults.
-fn turn_of(at: usize) -> impl Iterator<Item = Action> {
-    let peers = [(at + 1) % VOTERS, (at + 2) % VOTERS];
-    let meetings = peers.map(|peer| Action::Meet(at, peer));
-    meetings
-        .into_iter()
-        .chain([Action::Apply(at), Action::BeginRound(at)])
-        .chain(peers.map(|to| Action::Ask { from: at, to }))
-        .chain([Action::EndRound(at)])
-        .chain(peers.map(|to| Action::Inform { from: at, to }))
-        .chain(peers.map(|source| Action::Repair { at, source }))
-}
-
 impl Plan {
     /// One entry, one round at a time, and no restart.
     pub(super) fn new(builds: [Build; VOTERS]) -> Self {
         Self {
             builds,
+            learner: None,
             entries: 1,
             rounds: 1,
             restarts: 0,
+        }
+    }
+
+    fn members(&self) -> usize {
+        VOTERS + usize::from(self.learner.is_some())
+    }
+
+    /// The steps of one member, in the order that they have without faults.
+    fn turn_of(&self, at: usize) -> impl Iterator<Item = Action> + use<> {
+        let members = self.members();
+        let peers = (1..members).map(move |step| (at + step) % members);
+        let meetings = peers.clone().map(move |peer| Action::Meet(at, peer));
+        meetings
+            .chain([Action::Apply(at), Action::BeginRound(at)])
+            .chain(peers.clone().map(move |to| Action::Ask { from: at, to }))
+            .chain([Action::EndRound(at)])
+            .chain(peers.clone().map(move |to| Action::Inform { from: at, to }))
+            .chain(peers.map(move |source| Action::Repair { at, source }))
+    }
+
+    fn membership(&self) -> Membership {
+        Membership {
+            learners: self.learner.iter().map(|_| member(3)).collect(),
+            ..three_voters()
         }
     }
 
@@ -247,11 +258,10 @@ impl Plan {
     fn perform(&self, state: &mut State, action: Action) {
         match action {
             Action::Meet(one, other) => {
-                for (from, to) in [(one, other), (other, one)] {
-                    self.announce(state, from, to, End::Open);
-                    state.inform(from, to);
-                    state.node(from).is_online = true;
-                    state.node(from).is_unannounced = false;
+                self.meet(state, one, other);
+                for at in [one, other] {
+                    state.node(at).is_online = true;
+                    state.node(at).panics.note_online();
                 }
             }
             Action::Apply(at) => state.node(at).apply(),
@@ -261,14 +271,21 @@ impl Plan {
                 let peer = state.nodes[to].clone();
                 let (question, replies) = state.node(from).round.as_mut().unwrap();
                 replies.insert(peer.id, peer.reply(question));
-                state.node(from).judge_round(false);
+                let asker = state.node(from);
+                asker.panics.add_panicking(peer.panics.panicking());
+                asker.judge_round(&self.membership(), false);
             }
-            Action::EndRound(at) => state.node(at).judge_round(true),
+            Action::EndRound(at) => state.node(at).judge_round(&self.membership(), true),
             Action::Inform { from, to } => state.inform(from, to),
             Action::Store(at) => state.node(at).store(),
             Action::Repair { at, source } => {
-                let snapshot = state.nodes[source].results.clone();
-                state.node(at).repair(snapshot, self.entries);
+                self.meet(state, at, source);
+                // A record of the receiver may have overruled the source's replay.
+                if self.allows(state, action) {
+                    state.node(source).panics.note_online();
+                    let snapshot = state.nodes[source].results.clone();
+                    state.node(at).repair(snapshot, self.entries);
+                }
             }
             Action::Restart(at, stop, build) => self.restart(state, at, stop, build),
         }
@@ -278,6 +295,13 @@ impl Plan {
                 let decided = node.results.iter().take(node.panics.decided() as usize);
                 state.answered.extend(decided.copied().enumerate());
             }
+        }
+    }
+
+    fn meet(&self, state: &mut State, one: usize, other: usize) {
+        for (from, to) in [(one, other), (other, one)] {
+            self.announce(state, from, to, End::Open);
+            state.inform(from, to);
         }
     }
 
@@ -313,22 +337,31 @@ impl Plan {
             started: old.run.started + 1,
             ..old.run
         };
-        state.nodes[at] = Arc::new(Node {
-            is_unannounced: old.is_unannounced || build != old.run.build || stop == Stop::Orderly,
-            ..Node::start(old.id, run, disk, committed, self.entries)
-        });
+        state.nodes[at] = Arc::new(Node::start(old.id, run, disk, committed, self.entries));
         state.restarts += 1;
     }
 
-    /// Whether a member knows of a run that may have answered a success, and no member has that build any more.
+    /// Whether a member knows of a run that may have answered a success, and nobody can show that success any more.
+    /// Either no member has that build, or a record exists, for which the build's next run would skip the command.
     fn has_lost_build(&self, state: &State) -> bool {
-        let is_running = |build| state.nodes.iter().any(|node| node.run.build == build);
         (0..self.entries).any(|index| {
+            let has_record = |node: &Arc<Node>| {
+                let records = node.panics.shared(None);
+                records
+                    .iter()
+                    .any(|record| record.place.index == index as u64)
+            };
+            let is_skipped = state.nodes.iter().any(has_record);
+            let can_show = |run: &Run| {
+                let is_running = state.nodes.iter().any(|node| node.run == *run);
+                let has_build = state.nodes.iter().any(|node| node.run.build == run.build);
+                is_running || (has_build && (panics_at(run.build, index) || !is_skipped))
+            };
             let mut runs = state
                 .nodes
                 .iter()
                 .flat_map(|node| node.panics.runs.at(index as u64));
-            runs.any(|run| !panics_at(run.build, index) && !is_running(run.build))
+            runs.any(|run| !can_show(&run))
         })
     }
 
@@ -336,7 +369,7 @@ impl Plan {
     fn converges(&self, mut state: State) -> bool {
         // An entry may take a turn each to be applied, for the two rounds, and for a repair. One more turn is for meeting.
         for _ in 0..=4 * self.entries {
-            for action in (0..VOTERS).flat_map(turn_of) {
+            for action in (0..self.members()).flat_map(|at| self.turn_of(at)) {
                 if self.allows(&state, action) {
                     self.perform(&mut state, action);
                 }
@@ -365,17 +398,7 @@ impl State {
             .count()
     }
 
-    /// Whether a member is in a round about a panic, or has its record, before a majority has stored that panic.
-    fn is_settling(&self) -> bool {
-        self.nodes.iter().any(|node| {
-            let asked = node.round.as_ref().map(|(question, _)| question.place);
-            let records = node.panics.shared(None);
-            let mut places = records.iter().map(|record| record.place).chain(asked);
-            places.any(|place| self.copies_of_panic(place.index as usize) <= VOTERS / 2)
-        })
-    }
-
-    /// The number of disks that have a panic in this entry, as a record or in their snapshot.
+    /// The number of voters whose disks have a panic in this entry, as a record or in their snapshot.
     fn copies_of_panic(&self, index: usize) -> usize {
         let has_panic = |disk: &Disk| {
             disk.snapshot.get(index) == Some(&Outcome::Panic)
@@ -384,7 +407,7 @@ impl State {
                     .iter()
                     .any(|record| record.place.index == index as u64)
         };
-        self.nodes
+        self.nodes[..VOTERS]
             .iter()
             .filter(|node| has_panic(&node.disk))
             .count()
@@ -393,10 +416,12 @@ impl State {
     fn inform(&mut self, from: usize, to: usize) {
         let sender = self.nodes[from].id;
         let records = self.nodes[from].panics.shared(None);
+        let panicking = self.nodes[from].panics.panicking();
         let receiver = self.node(to);
         for record in records {
             receiver.panics.adopt(record, sender);
         }
+        receiver.panics.add_panicking(panicking);
         receiver.store();
     }
 }
@@ -407,7 +432,8 @@ impl Node {
         disk.runs.begin(Some(run), disk.log(entries));
         let mut panics = Panics::default();
         panics.recall(disk.records.clone());
-        panics.ask_members(committed as u64);
+        panics.add_panicking(disk.panicking.clone());
+        panics.ask_members(run.build, committed as u64);
         panics.runs = disk.runs.clone();
         if let Some(last) = disk.snapshot.len().checked_sub(1) {
             panics.restored(last as u64, digest(&disk.snapshot));
@@ -419,7 +445,6 @@ impl Node {
             results: disk.snapshot.clone(),
             round: None,
             is_online: false,
-            is_unannounced: false,
             disk,
             is_dirty: false,
         };
@@ -461,26 +486,20 @@ impl Node {
     }
 
     fn reply(&self, question: &Question) -> Reply {
-        Reply {
-            answer: self.panics.answer(question, true),
-            build: Some(self.run.build),
-            reads_from: None,
-            others: self.panics.runs.at(question.place.index),
-            stopped: self.panics.runs.stopped_before(question.place.index),
-        }
+        // The comparison takes an overruled replica out of service.
+        let is_sound = self.panics.overruled().is_none();
+        let answer = self.panics.answer(question, is_sound);
+        self.panics.reply(self.run, question.place.index, answer)
     }
 
     /// Ends the round if it has a verdict, or if `is_complete` says that no further reply comes.
-    fn judge_round(&mut self, is_complete: bool) {
+    fn judge_round(&mut self, membership: &Membership, is_complete: bool) {
         let (question, replies) = self.round.take().unwrap();
-        let round = Round {
-            me: self.id,
-            membership: &three_voters(),
-            is_disputed: false,
-            replies,
-        };
+        let mut round = Round::new(self.id, membership, replies);
+        round.only_leader = Some(member(0));
+        self.panics.complete(question.place, &mut round);
         match round.verdict(is_complete) {
-            Some(verdict) => self.panics.decide(question.place, verdict),
+            Some(verdict) => self.panics.conclude(question.place, &round, verdict),
             None if is_complete => self.panics.set_awaited(question.place, &round),
             None => self.round = Some((question, round.replies)),
         }
@@ -496,6 +515,7 @@ impl Node {
         self.note_changes();
         if std::mem::take(&mut self.is_dirty) {
             self.disk.records = self.panics.shared(None);
+            self.disk.panicking = self.panics.panicking();
             self.disk.runs = self.panics.runs.clone();
         }
     }
@@ -509,7 +529,7 @@ impl Node {
         is_source && !source.panics.is_in_doubt() && source.results.len() >= self.results.len()
     }
 
-    /// Starts the replica again from a peer's snapshot, without the records that the snapshot covers.
+    /// Starts the replica again from a peer's snapshot, without the unsettled records that the snapshot covers.
     fn repair(&mut self, snapshot: Vec<Outcome>, entries: usize) {
         let covered = snapshot.len();
         let mut disk = Disk {
@@ -517,11 +537,12 @@ impl Node {
             ..self.disk.clone()
         };
         disk.records
-            .retain(|record| record.place.index >= covered as u64);
-        *self = Self {
-            is_unannounced: self.is_unannounced,
-            ..Self::start(self.id, self.run, disk, covered, entries)
-        };
+            .retain(|record| record.is_settled || record.place.index >= covered as u64);
+        let has_served = self.panics.has_served();
+        *self = Self::start(self.id, self.run, disk, covered, entries);
+        if has_served {
+            self.panics.note_online();
+        }
     }
 }
 

@@ -1,10 +1,11 @@
-//! Searches through the model, and the counterexamples that show the limits of the protocol.
+//! Searches through the model, and random and scripted runs with more restarts than a search can cover.
 
+use rand::{RngExt as _, SeedableRng as _, rngs::ChaCha8Rng, seq::IndexedRandom as _};
 use stateright::{Checker, HasDiscoveries, Model};
 
 use super::model::{
     Action::{self, *},
-    BROKEN, FIRST_FIXED, FIXED, ONE_RESULT, Plan, SECOND_FIXED, Stop,
+    BROKEN, BUILDS, FIRST_FIXED, FIXED, Plan, SECOND_FIXED, Stop,
 };
 use crate::groups::proto::panics::Build;
 
@@ -30,18 +31,63 @@ fn check(plan: Plan) {
     checker.assert_properties();
 }
 
-/// Checks that the model allows these actions, and that the last of them gives a command its second result.
-fn check_counterexample(plan: Plan, actions: &[Action]) {
-    let has_one_result = plan.property(ONE_RESULT).condition;
+/// Checks that the model allows these actions, and that its properties hold after each of them.
+fn check_run(plan: Plan, actions: &[Action]) {
     let mut state = plan.init_states().remove(0);
     for action in actions {
-        assert!(has_one_result(&plan, &state), "before {action:?}");
         let mut allowed = Vec::new();
         plan.actions(&state, &mut allowed);
         assert!(allowed.contains(action), "{action:?} is not allowed");
-        state = plan.next_state(&state, *action).unwrap();
+        state = plan.next_state(&state, *action).unwrap_or(state);
+        for property in plan.properties() {
+            let holds = (property.condition)(&plan, &state);
+            assert!(holds, "not `{}` after {action:?}", property.name);
+        }
     }
-    assert!(!has_one_result(&plan, &state));
+}
+
+/// Takes up to 100 random steps, with random builds and up to four restarts, and checks the properties after each step.
+fn check_random_run(entries: usize, seed: u64) {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let builds = [(); 3].map(|()| match rng.random_bool(0.5) {
+        true => BROKEN,
+        false => BUILDS[rng.random_range(0..1 << entries)],
+    });
+    let plan = Plan {
+        entries,
+        rounds: 3,
+        restarts: 4,
+        ..Plan::new(builds)
+    };
+    let properties = plan.properties();
+    let mut state = plan.init_states().remove(0);
+    let mut taken = Vec::new();
+    for _ in 0..100 {
+        let mut allowed = Vec::new();
+        plan.actions(&state, &mut allowed);
+        // Most allowed actions are restarts, which would otherwise all happen in the first steps.
+        let may_restart = rng.random_bool(0.1);
+        allowed.retain(|action| may_restart || !matches!(action, Restart(..)));
+        let chosen = allowed.choose(&mut rng);
+        let Some(next) = chosen.and_then(|action| plan.next_state(&state, *action)) else {
+            continue;
+        };
+        state = next;
+        taken.extend(chosen.copied());
+        for property in &properties {
+            let holds = (property.condition)(&plan, &state);
+            assert!(holds, "not `{}` in {plan:?}: {taken:?}", property.name);
+        }
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn random_restarts_change_no_result() {
+    for seed in 0..100_000 {
+        check_random_run(1, seed);
+        check_random_run(2, seed);
+    }
 }
 
 #[test]
@@ -87,9 +133,18 @@ fn second_panic_changes_no_result() {
     }
 }
 
-/// Only the first round waits for other builds, so it misses a build that starts later.
+/// Only the leader knows the learner's build, and the two other voters are a majority without it.
 #[test]
-fn fix_between_the_rounds_gives_two_results() {
+#[ignore = "long"]
+fn learner_behind_the_leader_changes_no_result() {
+    check(Plan {
+        learner: Some(FIXED),
+        ..Plan::new([BROKEN; 3])
+    });
+}
+
+#[test]
+fn fix_between_the_rounds_changes_no_result() {
     let plan = Plan {
         restarts: 1,
         ..Plan::new([BROKEN; 3])
@@ -104,17 +159,16 @@ fn fix_between_the_rounds_gives_two_results() {
         Restart(2, Stop::Orderly, FIXED),
         Meet(2, 0),
         Apply(2),
-        // The second round does not reach member 2, and settles the panic.
+        // The second round does not reach member 2, but learns of its build from member 0.
         BeginRound(1),
         Ask { from: 1, to: 0 },
         EndRound(1),
     ];
-    check_counterexample(plan, &actions);
+    check_run(plan, &actions);
 }
 
-/// A repair drops the records that its snapshot covers, so a majority can end up without the record of a settled panic.
 #[test]
-fn fix_after_a_repair_gives_two_results() {
+fn fix_after_a_repair_changes_no_result() {
     let plan = Plan {
         restarts: 2,
         ..Plan::new([BROKEN; 3])
@@ -132,9 +186,78 @@ fn fix_after_a_repair_gives_two_results() {
         Ask { from: 0, to: 1 },
         EndRound(0),
         Repair { at: 1, source: 0 },
-        // Now only member 0 has the record, and member 2 comes online without it.
+        // Member 2 reaches only member 1, which must have kept the record.
         Restart(2, Stop::Kill, FIXED),
         Meet(2, 1),
     ];
-    check_counterexample(plan, &actions);
+    check_run(plan, &actions);
+}
+
+#[test]
+fn copy_of_a_replay_changes_no_result() {
+    let plan = Plan {
+        restarts: 1,
+        ..Plan::new([BROKEN; 3])
+    };
+    let actions = [
+        Apply(0),
+        Apply(1),
+        Apply(2),
+        BeginRound(1),
+        Ask { from: 1, to: 0 },
+        EndRound(1),
+        // Member 0 copies the replay of member 2, which has not been online, and answers its success.
+        Restart(2, Stop::Kill, FIXED),
+        BeginRound(0),
+        Ask { from: 0, to: 2 },
+        EndRound(0),
+        Repair { at: 0, source: 2 },
+        Meet(0, 1),
+        // Member 2 must not give up that success for the record.
+        BeginRound(1),
+        Ask { from: 1, to: 2 },
+        EndRound(1),
+    ];
+    check_run(plan, &actions);
+}
+
+#[test]
+fn fix_after_two_panics_changes_no_result() {
+    let plan = Plan {
+        entries: 2,
+        restarts: 1,
+        ..Plan::new([BROKEN, BROKEN, FIRST_FIXED])
+    };
+    let actions = [
+        Apply(0),
+        Apply(0),
+        Apply(2),
+        Apply(2),
+        BeginRound(0),
+        Ask { from: 0, to: 2 },
+        EndRound(0),
+        // Member 0 is overruled in the first entry. Member 2 must still leave it a record of the second entry's panic.
+        BeginRound(2),
+        Ask { from: 2, to: 0 },
+        EndRound(2),
+        BeginRound(2),
+        Ask { from: 2, to: 0 },
+        EndRound(2),
+        Restart(1, Stop::Orderly, FIXED),
+        Meet(1, 0),
+        Apply(1),
+        Apply(1),
+    ];
+    check_run(plan, &actions);
+}
+
+#[test]
+#[ignore = "minutes in release"]
+fn longest_two_restarts_change_no_result() {
+    for builds in DEPLOYMENTS {
+        check(Plan {
+            restarts: 2,
+            ..Plan::new(builds)
+        });
+    }
 }

@@ -8,6 +8,7 @@ mod names;
 mod rivals;
 mod sick_holders;
 mod timing;
+mod unfinished;
 mod votes;
 
 use std::{collections::BTreeMap, time::Duration};

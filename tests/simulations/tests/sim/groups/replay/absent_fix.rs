@@ -24,6 +24,56 @@ fn success_lasts_until_its_member_returns() {
     });
 }
 
+/// The member with the fix is a learner beside three voters, or one of five voters.
+#[test]
+#[ignore = "long"]
+fn success_outlasts_the_loss_of_its_only_contact() {
+    for count in [4, 5] {
+        Simulation::DEFAULT.hosts(count).run(async |world| {
+            let office = Office::open(world, buggy::join).await;
+            for at in 3..count {
+                office.add(at, buggy::join).await;
+            }
+            office.work(0).await;
+            office.until_confirmed().await;
+            if office.leader() != Some(0) {
+                office.give_lead(0).await;
+            }
+            let last = count - 1;
+            let others = Vec::from_iter(1..last);
+            office.stop(last, Stop::Orderly).await;
+            for at in &others {
+                world.cut(&office.host(*at), &office.host(last));
+            }
+            office.start(last, fixed::join).await;
+            assert_eq!(office.settle(last, 0).await, Some(true));
+            join_all([0, last].map(|at| office.stop(at, Stop::Kill))).await;
+
+            // These members are a majority, and none of them has heard of the fix.
+            until_faults(&office, &others, "Bring the absent members back").await;
+            world.heal_all();
+            office.start(last, fixed::join).await;
+            office.check().await;
+            office.work(1).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn two_absent_followers_do_not_delay_a_panic() {
+    Simulation::DEFAULT.hosts(5).run(async |world| {
+        let office = Office::open(world, buggy::join).await;
+        join_all([3, 4].map(|at| office.add(at, buggy::join))).await;
+        office.work(0).await;
+        office.until_confirmed().await;
+        join_all([3, 4].map(|at| office.stop(at, Stop::Kill))).await;
+        assert_eq!(office.settle(0, 0).await, Some(false));
+        office.work(0).await;
+        office.check().await;
+    });
+}
+
 #[test]
 #[ignore = "long"]
 fn success_outlasts_a_restart_of_the_other_members() {

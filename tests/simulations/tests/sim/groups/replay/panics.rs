@@ -68,7 +68,9 @@ fn success_of_the_first_fixed_member_lasts() {
                 office.work(0).await;
                 office.check().await;
             }
-            assert!(office.faults(1)[0].contains("has panicked on this member"));
+            let fault = office.faults(1).remove(0);
+            assert!(fault.contains("has panicked on this member"), "{fault}");
+            assert!(!fault.contains("out of service"), "{fault}");
             assert_eq!(office.faults(0), [""; 0]);
         });
     }

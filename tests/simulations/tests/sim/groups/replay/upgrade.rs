@@ -1,4 +1,4 @@
-//! A deployment upgrades mosaik, and the last earlier member takes no questions about panics.
+//! A deployment upgrades mosaik, and the last earlier member takes no questions about panics, or only in its old format.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use mosaik::sim::World;
 use mosaik_tests::Simulation;
 
 use super::{
-    builds::{buggy, fixed},
+    builds::{buggy, changed, fixed},
     office::{Office, Stop},
 };
 
@@ -74,6 +74,29 @@ fn panic_without_the_earlier_member_keeps_the_log() {
         office.check_healthy().await;
         office.check_newcomers(1).await;
     });
+}
+
+#[test]
+#[ignore = "long"]
+fn member_of_protocol_4_takes_part_in_the_rounds() {
+    for leader in [0, 1] {
+        THREE.run(async |world| {
+            world.hosts()[0].__limit_protocol(4);
+            let office = Office::open(world, buggy::join).await;
+            // The two builds agree on all later invoices.
+            office.work(0).await;
+            office.deploy(&[0], Stop::Orderly, changed::join).await;
+            if office.leader() != Some(leader) {
+                office.give_lead(leader).await;
+            }
+            for caller in [0, 1] {
+                assert_eq!(office.settle(caller, 0).await, Some(false));
+            }
+            office.deploy(&[0], Stop::Orderly, fixed::join).await;
+            assert_eq!(office.settle(0, 0).await, Some(true));
+            office.check().await;
+        });
+    }
 }
 
 /// The first member runs a sound build with the earlier version. The other members run a build with a new panic.
