@@ -314,7 +314,11 @@ impl PanicPoll {
     async fn poll(&self, question: Question) -> Option<()> {
         let membership = self.comparison.membership()?;
         let place = question.place;
-        let own = self.reply(&question, self.answer(&question));
+        let is_sound = self.recorder().gates().may_testify();
+        let mut answer = Answer::Behind;
+        self.recorder()
+            .review_panics(|panics| answer = panics.begin_round(&question, is_sound));
+        let own = self.reply(&question, answer);
         let mut round = Round::new(self.me, &membership, [(self.me, own)].into());
         round.is_disputed = self
             .recorder()

@@ -59,11 +59,7 @@ pub(super) async fn serve(
     // Boxed, so that the Raft streams of an idle group do not reserve the memory of the other kinds.
     match (kind, replica.node()) {
         (Kind::Raft(purpose), Some(node)) => {
-            if member.has_same_build(from) {
-                replica.panics().inform(from).await?;
-            } else {
-                replica.panics().meet(from, &note_run).await?;
-            }
+            replica.panics().meet(from, &note_run).await?;
             if let Err(error) = raft::serve(node, purpose, from, halves).await {
                 debug!(%from, %error, "Raft stream ended");
             }

@@ -39,19 +39,15 @@ pub(super) async fn serve(
 ) -> Result<(), LinkError> {
     // The receiver drops the unsettled records that the snapshot covers. Such a record must first get its chance to
     // overrule this replica, or else the rounds that count on the record must learn of this replica's build.
-    let has_met = match replica.panics().meet(to, note).await {
-        Ok(()) => true,
-        // A member whose snapshot is damaged runs no replica that could exchange records.
-        Err(LinkError::Stream(CloseCode::NotFound)) => false,
-        Err(error) => return Err(error),
-    };
+    // No round asks an observer, so none may wait for an observer's build either.
+    let membership = replica.comparison().membership();
+    let is_member = membership.is_some_and(|membership| membership.members().contains(&to));
+    let has_met = is_member && has_reached(replica.panics().meet(to, note).await)?;
     let snapshot = rt::timeout(WRITING, covering(replica, least, has_met)).await;
     let snapshot = snapshot.or(Err(LinkError::TIMED_OUT))?;
     let snapshot = snapshot.ok_or(LinkError::Stream(CloseCode::NotFound))?;
-    if has_met {
-        // The receiver keeps the records that were settled meanwhile.
-        replica.panics().inform(to).await?;
-    }
+    // The receiver keeps the records that are settled by now.
+    has_reached(replica.panics().inform(to).await)?;
     let mut link = Link::<SnapshotHeader, ()>::resume(halves, MAX_FRAME);
     link.tx.send(snapshot.header()).await?;
     let mut link = link.cast::<Bytes, ()>(MAX_FRAME);
@@ -63,6 +59,15 @@ pub(super) async fn serve(
         within(STALL, link.tx.send(&chunk)).await?;
     }
     link.tx.finish().await
+}
+
+/// Whether an exchange of records has taken place. A member whose snapshot is damaged runs no replica that could take part.
+fn has_reached(exchange: Result<(), LinkError>) -> Result<bool, LinkError> {
+    match exchange {
+        Ok(()) => Ok(true),
+        Err(LinkError::Stream(CloseCode::NotFound)) => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 async fn covering(replica: &Replica, least: u64, has_met: bool) -> Option<Snapshot> {

@@ -33,7 +33,7 @@ use crate::{
             session::Holder,
         },
         snapshot::{format::Snapshot, image::Image, store::SnapshotStore},
-        storage::{GroupLog, Kind, LogId, Op, Record, log_metadata},
+        storage::{GroupLog, LogId, Op, Record, log_metadata},
     },
     id::MemberId,
     rt::{self, Instant},
@@ -64,6 +64,8 @@ pub(crate) struct RaftMachine {
     halted: bool,
     /// Whether a panic may still lack its verdict.
     awaits_verdict: bool,
+    /// The entry of the last membership that [`note_members`](Self::note_members) has passed on.
+    noted_membership: Option<LogId>,
     checkpoint_due: Option<Instant>,
 }
 
@@ -147,6 +149,7 @@ impl RaftMachine {
             unpublished_results: UnpublishedResults::default(),
             halted: false,
             awaits_verdict: false,
+            noted_membership: None,
             checkpoint_due: None,
         };
         Ok((machine, applied))
@@ -283,11 +286,10 @@ impl RaftMachine {
         if self.awaits_verdict {
             self.applied.visible().mark_tentative(record.id.index);
         }
+        // A round begins as soon as a command panics, which is before its undo.
+        self.note_members();
         let applied = replay::apply(&mut self.applier, record, &self.store, &self.log).await;
         let items = applied.inspect_err(|halt| drop(self.halt(halt.clone())))?;
-        if self.applier.has_panicked() || (self.awaits_verdict && record.kind == Kind::Membership) {
-            self.note_members();
-        }
         if self.applier.has_panicked() {
             self.awaits_verdict = true;
             Box::pin(self.applier.recorder().await_verdicts()).await;
@@ -295,16 +297,19 @@ impl RaftMachine {
         Ok(items)
     }
 
-    /// Tells the rounds about an undecided panic which members may have received its entry.
-    fn note_members(&self) {
+    /// Tells the rounds about panics which members may receive the next entry.
+    fn note_members(&mut self) {
         let (membership, Some(at)) = self.applier.membership() else {
             return;
         };
+        if self.noted_membership.replace(at) == Some(at) {
+            return;
+        }
         match types::decode_membership(membership) {
             Ok(decoded) => {
                 let members = types::committed_membership(&decoded, at).members();
                 let recorder = self.applier.recorder();
-                recorder.review_panics(|panics| panics.add_members(members));
+                recorder.review_panics(|panics| panics.set_members(members));
             }
             // Unexpected: the membership came from openraft, or was already decoded for it.
             Err(error) => tracing::error!(%error, "cannot decode the applied membership"),

@@ -154,7 +154,7 @@ pub(super) fn describe_awaited(group: &str, lacking: Lacking) -> String {
         Lacking::Build(peer) => (peer.short(), "Start that build again, member by member"),
         Lacking::Members([one, other]) => (
             format!("{} or {}", one.short(), other.short()),
-            "Bring the absent members back",
+            "Bring the absent members back if they still have their logs",
         ),
         Lacking::Digest(peer) => {
             return format!(

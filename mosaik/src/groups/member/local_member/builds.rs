@@ -41,12 +41,6 @@ impl LocalMember {
         }
     }
 
-    /// Whether a connected member is known to run this member's build.
-    pub(crate) fn has_same_build(&self, member: MemberId) -> bool {
-        let run = self.core().roster.runs(&BTreeSet::from([member])).next();
-        run.is_some_and(|run| run.build == self.run.build)
-    }
-
     /// Returns the runs of the connected members, and the runs that have stopped since the last call.
     pub(crate) fn take_other_runs(&self, members: &BTreeSet<MemberId>) -> Announced {
         let mut core = self.core();

@@ -75,8 +75,10 @@ pub(crate) struct Panics {
     has_served: bool,
     /// The runs that this member has met since the last call of [`update_runs`](Self::update_runs).
     just_met: Vec<Run>,
-    /// All members that the log has named since the first entry in doubt, even if they have been removed by now.
+    /// The members as of the last applied entry.
     members: BTreeSet<MemberId>,
+    /// The earlier members since the first entry in doubt, which may have served that entry before their removal.
+    former_members: BTreeSet<MemberId>,
     /// The replica waits for no verdict on the entries before this index.
     passed: u64,
     /// See [`run_ahead`](Self::run_ahead).
@@ -137,7 +139,7 @@ impl Panics {
     pub(crate) fn begin(&mut self, index: u64) -> Vec<Panic> {
         if !self.is_in_doubt() {
             self.is_ahead = false;
-            self.members.clear();
+            self.former_members.clear();
         }
         // An undo must repeat an earlier entry exactly.
         let is_new = index >= self.next;
@@ -161,12 +163,12 @@ impl Panics {
             false => Stage::Private,
         };
         self.insert(place, text, stage).is_applied = true;
-        self.add_panicking(self.build.map(|build| (place, build)));
     }
 
-    /// Records the members as of an entry with a panic, or of a later entry while that panic is undecided.
-    pub(crate) fn add_members(&mut self, members: BTreeSet<MemberId>) {
-        self.members.extend(members);
+    /// Records the members as of the last applied entry.
+    pub(crate) fn set_members(&mut self, members: BTreeSet<MemberId>) {
+        let former = std::mem::replace(&mut self.members, members);
+        self.former_members.extend(former);
     }
 
     /// Records that a new entry is applied. `replies` is the digest of all replies.
@@ -385,6 +387,18 @@ impl Panics {
         }
     }
 
+    /// Returns this replica's answer to its own question, at the start of a round.
+    ///
+    /// Only now does a panic show anything about the build. Before, the state may have depended on an undecided
+    /// result, and a replay may have lacked the records of its peers.
+    pub(crate) fn begin_round(&mut self, question: &Question, is_sound: bool) -> Answer {
+        let answer = self.answer(question, is_sound);
+        if answer == Answer::Panicked && self.may_have_answered() {
+            self.add_panicking(self.build.map(|build| (question.place, build)));
+        }
+        answer
+    }
+
     /// Adds the runs that bear on the entry at `index` to the answer of the run `own`.
     pub(crate) fn reply(&self, own: Run, index: u64, answer: Answer) -> Reply {
         let mut stopped = self.runs.stopped_before(index);
@@ -407,7 +421,12 @@ impl Panics {
 
     /// Adds this replica's knowledge about the panic at `place` to a round.
     pub(crate) fn complete(&self, place: Place, round: &mut Round<'_>) {
-        round.members.extend(&self.members);
+        // Versions before 0.1.4 store no builds, and the members of their old panics may be gone for good.
+        if !self.runs.has_unaware(place.index) {
+            round
+                .members
+                .extend(self.members.union(&self.former_members));
+        }
         if let Ok(at) = self.find(place) {
             round.panicking.clone_from(&self.records[at].panicking);
         }

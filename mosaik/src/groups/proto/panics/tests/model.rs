@@ -1,7 +1,7 @@
 //! A model of three durable voters and perhaps a learner that settle panics, with the shipped [`Panics`], [`Runs`] and [`Round`].
 //!
-//! All members hold the same committed log, with one command in each entry. Whether a command panics depends only on
-//! the build. The model takes the place of the applier and of `member/panic_poll.rs`, and tries each order in which
+//! All members hold the same committed log, with one command in each entry. Whether a command panics depends on
+//! the build and on the earlier results. The model takes the place of the applier and of `member/panic_poll.rs`, and tries each order in which
 //! the members can apply, ask, store, restart and repair. A round may end without the reply of any peer, which stands for
 //! lost messages and partitions.
 //!
@@ -22,12 +22,29 @@ use crate::{
     id::MemberId,
 };
 
-// Byte `n` of a build says whether the command in entry `n` panics.
+// Byte `n` of a build says whether the command in entry `n` panics: 0 for never, 1 for always, 2 if the command
+// before it has panicked, and 3 if that command has succeeded.
 pub(super) const FIXED: Build = Build([0; 8]);
 pub(super) const BROKEN: Build = Build([1; 8]);
 pub(super) const FIRST_FIXED: Build = Build([0, 1, 0, 0, 0, 0, 0, 0]);
 pub(super) const SECOND_FIXED: Build = Build([1, 0, 0, 0, 0, 0, 0, 0]);
-pub(super) const BUILDS: [Build; 4] = [BROKEN, FIXED, FIRST_FIXED, SECOND_FIXED];
+pub(super) const CASCADING: Build = Build([1, 2, 0, 0, 0, 0, 0, 0]);
+const HALF_FIXED: Build = Build([0, 3, 0, 0, 0, 0, 0, 0]);
+
+/// The builds that behave differently in a log of this length.
+pub(super) fn builds_for(entries: usize) -> &'static [Build] {
+    match entries {
+        1 => &[BROKEN, FIXED],
+        _ => &[
+            BROKEN,
+            FIXED,
+            FIRST_FIXED,
+            SECOND_FIXED,
+            CASCADING,
+            HALF_FIXED,
+        ],
+    }
+}
 
 const VOTERS: usize = 3;
 
@@ -151,9 +168,8 @@ impl Model for Plan {
                 actions.push(Action::Store(at));
             }
             for stop in [Stop::Orderly, Stop::Kill, Stop::PowerCut] {
-                // With one entry, the last two builds behave as the first two do.
-                let builds = BUILDS.into_iter().take(1 << self.entries);
-                actions.extend(builds.map(|build| Action::Restart(at, stop, build)));
+                let builds = builds_for(self.entries).iter();
+                actions.extend(builds.map(|build| Action::Restart(at, stop, *build)));
             }
         }
     }
@@ -355,7 +371,7 @@ impl Plan {
             let can_show = |run: &Run| {
                 let is_running = state.nodes.iter().any(|node| node.run == *run);
                 let has_build = state.nodes.iter().any(|node| node.run.build == run.build);
-                is_running || (has_build && (panics_at(run.build, index) || !is_skipped))
+                is_running || (has_build && (run.build.0[index] == 1 || !is_skipped))
             };
             let mut runs = state
                 .nodes
@@ -463,7 +479,7 @@ impl Node {
         let is_skipped = !self.panics.begin(index).is_empty();
         let outcome = if is_skipped {
             Outcome::Panic
-        } else if panics_at(self.run.build, self.results.len()) {
+        } else if panics_after(self.run.build, &self.results) {
             let place = Place {
                 index,
                 item: 0,
@@ -481,7 +497,9 @@ impl Node {
 
     fn begin_round(&mut self) {
         let question = self.panics.question().unwrap();
-        self.round = Some((question, [(self.id, self.reply(&question))].into()));
+        let answer = self.panics.begin_round(&question, true);
+        let own = self.panics.reply(self.run, question.place.index, answer);
+        self.round = Some((question, [(self.id, own)].into()));
         self.store();
     }
 
@@ -553,8 +571,14 @@ impl Disk {
     }
 }
 
-fn panics_at(build: Build, index: usize) -> bool {
-    build.0[index] == 1
+/// Whether the next command panics in a state with these results.
+fn panics_after(build: Build, results: &[Outcome]) -> bool {
+    match build.0[results.len()] {
+        0 => false,
+        1 => true,
+        2 => results.last() == Some(&Outcome::Panic),
+        _ => results.last() == Some(&Outcome::Success),
+    }
 }
 
 fn digest(results: &[Outcome]) -> u64 {

@@ -5,7 +5,7 @@ use stateright::{Checker, HasDiscoveries, Model};
 
 use super::model::{
     Action::{self, *},
-    BROKEN, BUILDS, FIRST_FIXED, FIXED, Plan, SECOND_FIXED, Stop,
+    BROKEN, CASCADING, FIRST_FIXED, FIXED, Plan, SECOND_FIXED, Stop, builds_for,
 };
 use crate::groups::proto::panics::Build;
 
@@ -51,7 +51,7 @@ fn check_random_run(entries: usize, seed: u64) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let builds = [(); 3].map(|()| match rng.random_bool(0.5) {
         true => BROKEN,
-        false => BUILDS[rng.random_range(0..1 << entries)],
+        false => *builds_for(entries).choose(&mut rng).unwrap(),
     });
     let plan = Plan {
         entries,
@@ -125,6 +125,7 @@ fn second_panic_changes_no_result() {
     for builds in [
         [BROKEN, BROKEN, FIRST_FIXED],
         [BROKEN, FIRST_FIXED, SECOND_FIXED],
+        [CASCADING, CASCADING, FIRST_FIXED],
     ] {
         check(Plan {
             entries: 2,
