@@ -8,6 +8,11 @@
 //! If the old copy still has readers, or its missing writes are unknown, a fresh clone replaces it.
 //! The clone shares all unchanged nodes. Over time the two copies come to share only values.
 //!
+//! Each snapshot and each digest holds a copy, and so causes such a replacement. Freeing the old copy
+//! then takes time for each node that it shares with no other, so another thread does that. Gain in
+//! `tests/compare`, row "routine snapshot: longest write" of a store with 300 MB: 45 ms with this,
+//! and 108 ms without (medians of three and six snapshots).
+//!
 //! Based on P. Ramalhete and A. Correia, *Left-Right: A Concurrency Control Technique with
 //! Wait-Free Population Oblivious Reads* (2015). Unlike in the paper, the writer never waits for
 //! readers.
@@ -30,11 +35,17 @@ pub(super) struct DoubleBuffer {
     now: SharedState,
     /// The contents of `now` at the start of its journal.
     before: Option<SharedState>,
+    /// A replaced copy that may still be published. Without this reference, the next publication would free it.
+    replaced: Option<SharedState>,
 }
 
 impl DoubleBuffer {
     pub(super) fn new(now: SharedState) -> Self {
-        Self { now, before: None }
+        Self {
+            now,
+            before: None,
+            replaced: None,
+        }
     }
 
     pub(super) fn get(&self) -> &dyn AnyState {
@@ -51,6 +62,9 @@ impl DoubleBuffer {
         if Arc::strong_count(&self.now) > 1 {
             let next = self.caught_up();
             let next = next.unwrap_or_else(|| self.now.copy());
+            if let Some(unused) = self.before.take() {
+                free(self.replaced.replace(unused));
+            }
             self.before = Some(mem::replace(&mut self.now, next));
         }
         Arc::get_mut(&mut self.now).expect("no weak reference to a state exists")
@@ -62,6 +76,7 @@ impl DoubleBuffer {
         if let Some(next) = self.caught_up() {
             self.before = Some(mem::replace(&mut self.now, next));
         }
+        free(self.replaced.take());
     }
 
     /// Takes the old copy and brings it up to date, unless it is still shared.
@@ -72,16 +87,22 @@ impl DoubleBuffer {
             rt::drop_aside(Box::new(before));
             return None;
         }
-        let steps = self.now.journal_len()?;
-        match Arc::get_mut(&mut before) {
-            Some(behind) => {
+        match (self.now.journal_len(), Arc::get_mut(&mut before)) {
+            (Some(_), Some(behind)) => {
                 behind.catch_up(&*self.now);
                 return Some(before);
             }
-            None if steps <= MAX_RETAINED_LAG => self.before = Some(before),
-            None => {}
+            (Some(steps), None) if steps <= MAX_RETAINED_LAG => self.before = Some(before),
+            _ => free(self.replaced.replace(before)),
         }
         None
+    }
+}
+
+/// Drops a copy, on another thread if that may take long.
+fn free(copy: Option<SharedState>) {
+    if let Some(large) = copy.filter(|copy| copy.item_count() >= FREED_ASIDE) {
+        rt::drop_aside(Box::new(large));
     }
 }
 
@@ -249,6 +270,36 @@ mod tests {
         check_freed_aside::<VecState<Traced>>(push, VecWrite::Truncate(10));
         let queue = |key, value| QueueWrite::Insert(key, key, value);
         check_freed_aside::<QueueState<u16, u16, Traced>>(queue, QueueWrite::Clear);
+    }
+
+    #[tokio::test]
+    async fn copy_that_a_snapshot_replaces_is_freed_aside() {
+        let (freed, threads) = mpsc::sync_channel(1);
+        let mut buffer = TypedBuffer::<MapState<u16, Traced>>::default();
+        let mut stamps = Stamps::default();
+        let mut published = buffer.share();
+        let mut write = |buffer: &mut TypedBuffer<MapState<_, _>>, key, freed| {
+            let insert = MapWrite::Insert(key, Traced { freed });
+            let ignored = &mut Changes::ignored();
+            buffer.write().write(insert, &mut ignored.edit(&mut stamps));
+        };
+        write(&mut buffer, 0, Some(freed));
+        for key in 1..1000 {
+            write(&mut buffer, key, None);
+            published = buffer.share();
+            buffer.reconcile();
+        }
+        // The first snapshot replaces the published copy. The second makes the other copy give up the first value.
+        let snapshot = buffer.share();
+        write(&mut buffer, 0, None);
+        drop(snapshot);
+        let snapshot = buffer.share();
+        write(&mut buffer, 1, None);
+        drop(snapshot);
+        drop(mem::replace(&mut published, buffer.share()));
+        buffer.reconcile();
+        let freed_on = threads.recv_timeout(Duration::from_secs(30)).unwrap();
+        assert_ne!(freed_on, thread::current().id());
     }
 
     #[test]
