@@ -1,5 +1,7 @@
 //! Searches through the model, and random and scripted runs with more restarts than a search can cover.
 
+#![cfg(test)]
+
 use rand::{RngExt as _, SeedableRng as _, rngs::ChaCha8Rng, seq::IndexedRandom as _};
 use stateright::{Checker, HasDiscoveries, Model};
 
