@@ -261,8 +261,8 @@ pub fn group(args: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// # Options
 ///
-/// The options are the same as for [`group`](macro@group) on a state, except that there is no
-/// `derive`.
+/// The options are the same as for [`group`](macro@group) on a state, except for `derive` and those
+/// that are marked "not for stores" there.
 ///
 /// # What it makes
 ///

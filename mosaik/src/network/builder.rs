@@ -434,7 +434,7 @@ impl Builder {
     /// directly. Default: yes.
     ///
     /// If TCP is blocked or fails, a stream continues over QUIC. If TCP stops silently, the stream
-    /// first pauses for about 0.6 s. TCP is faster on a good network. QUIC recovers sooner from a
+    /// first pauses for up to a second. TCP is faster on a good network. QUIC recovers sooner from a
     /// lost packet.
     pub fn tcp(mut self, on: bool) -> Self {
         self.tcp = on;
