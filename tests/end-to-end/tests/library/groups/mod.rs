@@ -27,10 +27,6 @@ async fn three(name: &str) -> [Network; 3] {
     [first, second, third]
 }
 
-fn counter(network: &Network) -> Group<Counter> {
-    network.groups().builder("counter").founders(3).join()
-}
-
 fn ask(member: &mut Member, command: &str, answer: &str) {
     assert_eq!(member.ask(command), answer, "to `{command}`");
 }

@@ -3,13 +3,17 @@
 use std::{fs, net::TcpListener};
 
 use futures::future::join_all;
-use mosaik::Network;
+use mosaik::{Group, Network};
 use mosaik_tests::{loopback, machines::Counter, unique, within};
 
-use super::{counter, three};
+use super::three;
 
 /// The writes between two reads of the socket table. Only a busy stream gets a socket, and such a read is slow.
 const BURST: usize = 32;
+
+fn counter(network: &Network) -> Group<Counter> {
+    network.groups().builder("counter").founders(3).join()
+}
 
 /// The number of established connections whose local address fits. The kernel writes that address in hexadecimal.
 fn sockets(fits: impl Fn(&str) -> bool) -> usize {
