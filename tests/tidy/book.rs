@@ -157,7 +157,11 @@ fn book_lists_exactly_the_problem_codes() {
     let listed = book
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.split('`').next());
-    assert_eq!(Vec::from_iter(declared), Vec::from_iter(listed));
+    let mut declared = Vec::from_iter(declared);
+    let mut listed = Vec::from_iter(listed);
+    declared.sort_unstable();
+    listed.sort_unstable();
+    assert_eq!(declared, listed);
 }
 
 fn page(name: &str) -> PathBuf {

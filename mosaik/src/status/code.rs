@@ -1,11 +1,13 @@
 //! The kinds of problems. A released code never changes.
+//!
+//! Add a new code at the end of the list, because programs can cast a code to its number.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 macro_rules! codes {
-    ($($kind:ident = $code:literal,)*) => {
+    ($($kind:ident $(($number:literal))? = $code:literal,)*) => {
         /// The kind of a [`Problem`](super::Problem). It prints as its stable code, which the book's "Problem codes" explains.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[non_exhaustive]
@@ -13,12 +15,12 @@ macro_rules! codes {
             $(
                 #[doc = concat!("The code `", $code, "`.")]
                 #[serde(rename = $code)]
-                $kind,
+                $kind $(= $number)?,
             )*
             /// The reporting node sends no code, or a code of a later version.
             #[default]
             #[serde(other, rename = "unknown")]
-            Unknown,
+            Unknown = 80,
         }
 
         impl fmt::Display for Code {
@@ -74,7 +76,6 @@ codes! {
     SessionsFilling = "sessions_filling",
     SnapshotFailed = "snapshot_failed",
     CloneSlow = "clone_slow",
-    CallsRejected = "calls_rejected",
     SwitchFailed = "switch_failed",
     TaskFailed = "task_failed",
     TimerLoop = "timer_loop",
@@ -96,13 +97,9 @@ codes! {
     TableFilling = "table_filling",
     NoCounterpart = "no_counterpart",
     ConsumerLags = "consumer_lags",
-    DatumsUndecodable = "datums_undecodable",
     NoWorker = "no_worker",
     JobsFail = "jobs_fail",
     JobsAbandoned = "jobs_abandoned",
-    JobsSuspected = "jobs_suspected",
-    QueuePaused = "queue_paused",
-    DelayedOverdue = "delayed_overdue",
     DeadLetters = "dead_letters",
     TopicFull = "topic_full",
     TopicThrottled = "topic_throttled",
@@ -118,4 +115,10 @@ codes! {
     ServerPaused = "server_paused",
     CallsFail = "calls_fail",
     ArgumentsUnknown = "arguments_unknown",
+    // `Unknown` has the number 80.
+    CallsRejected(81) = "calls_rejected",
+    DatumsUndecodable = "datums_undecodable",
+    JobsSuspected = "jobs_suspected",
+    QueuePaused = "queue_paused",
+    DelayedOverdue = "delayed_overdue",
 }
