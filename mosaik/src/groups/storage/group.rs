@@ -220,16 +220,28 @@ impl GroupLog {
 
     /// Reads all existing entries in `range`.
     pub(crate) async fn read_all(&self, range: Range<u64>) -> Result<Vec<Record>, ReadError> {
+        self.read_up_to(range, usize::MAX).await
+    }
+
+    /// Like [`read`](Self::read), but continues where the cache begins.
+    pub(crate) async fn read_up_to(
+        &self,
+        range: Range<u64>,
+        max_bytes: usize,
+    ) -> Result<Vec<Record>, ReadError> {
         let mut records = Vec::new();
         let mut next = range.start;
-        loop {
-            let more = self.read(next..range.end, usize::MAX).await?;
+        let mut room = max_bytes;
+        while room > 0 {
+            let more = self.read(next..range.end, room).await?;
             let Some(last) = more.last() else {
-                return Ok(records);
+                break;
             };
             next = last.id.index + 1;
+            room = room.saturating_sub(more.iter().map(Record::size).sum());
             records.extend(more);
         }
+        Ok(records)
     }
 
     fn read_engine(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Record>, ReadError> {

@@ -189,7 +189,7 @@ pub(super) async fn commands(
     let end = difference.last + 1;
     let oldest = log.ends().0.map_or(0, |purged| purged.index + 1);
     let first = (difference.first.max(oldest)).max(end.saturating_sub(MAX_SEARCHED.0));
-    let records = log.read(first..end.max(first), MAX_SEARCHED.1).await;
+    let records = log.read_up_to(first..end.max(first), MAX_SEARCHED.1).await;
     let records = records.inspect_err(|error| debug!(%error, "cannot name the commands"));
     let records = records.unwrap_or_default();
     let checker = checker.clone();

@@ -339,6 +339,8 @@ fn long_logs_are_read_from_memory_and_disk() {
         let all: Vec<_> = (0..4000).map(blank).collect();
         assert_eq!(log.read_all(0..u64::MAX).await.unwrap(), all);
         assert_eq!(log.read_all(17..3999).await.unwrap(), all[17..3999]);
+        let bytes = all[..3990].iter().map(Record::size).sum();
+        assert_eq!(log.read_up_to(0..4000, bytes).await.unwrap(), all[..3990]);
         log.write(vec![Op::Purge(LogId { term: 1, index: 99 })])
             .await
             .unwrap();
