@@ -10,8 +10,8 @@
 //!
 //! Each snapshot and each digest holds a copy, and so causes such a replacement. Freeing the old copy
 //! then takes time for each node that it shares with no other, so another thread does that. Gain in
-//! `tests/compare`, row "routine snapshot: longest write" of a store with 300 MB: 45 ms with this,
-//! and 108 ms without (medians of three and six snapshots).
+//! `tests/compare`, row "routine snapshot: longest write" of a store with 300 MB: 47 ms with this,
+//! and 87 ms without (medians of four and seven snapshots).
 //!
 //! Based on P. Ramalhete and A. Correia, *Left-Right: A Concurrency Control Technique with
 //! Wait-Free Population Oblivious Reads* (2015). Unlike in the paper, the writer never waits for
