@@ -32,12 +32,6 @@ const RESERVE_SEGMENTS: u64 = 32;
 const MAX_READS: usize = 8;
 /// The interval at which a task looks at the state without a new entry, because a repair replaces the state unannounced.
 pub(crate) const RECHECK: Duration = Duration::from_secs(1);
-/// The same interval for the chores of an idle topic.
-const IDLE_RECHECK: Duration = Duration::from_secs(10);
-/// A topic is idle after this number of checks without an entry. The copier needs them to see that a queue stands still.
-const CHECKS_UNTIL_IDLE: u32 = 2;
-/// A topic whose tail takes more memory is never idle, because the growth of other tails can make it spill: 64 KiB.
-const MAX_IDLE_TAIL: u64 = 64 << 10;
 
 pub(crate) struct TopicReplica {
     pub(crate) group: Group<Log>,
@@ -116,28 +110,13 @@ impl TopicReplica {
         }
     }
 
-    /// Checks the conditions of [`until_work`](Self::until_work) after each applied entry, and when the held files change.
+    /// Checks the conditions of [`until_work`](Self::until_work) after each applied entry.
     pub(crate) async fn wake_chores(&self) -> Infallible {
-        let progress = self.group.joined().shared.progress();
-        let mut held = self.held.subscribe();
-        let mut quiet_checks = 0_u32;
-        loop {
-            let next = progress.get().map_or(0, |applied| applied + 1);
-            let check = |log: &Log| {
-                self.chores.check(log);
-                log.tail.memory()
-            };
-            let tail_memory = self.look(check).await;
-            let is_idle = quiet_checks >= CHECKS_UNTIL_IDLE && tail_memory <= MAX_IDLE_TAIL;
-            let pause = if is_idle { IDLE_RECHECK } else { RECHECK };
-            quiet_checks = tokio::select! {
-                biased;
-                () = progress.wait_for(next) => 0,
-                // A sealed segment whose file is lost must be written again. `self` keeps the channel open.
-                _ = held.changed() => 0,
-                () = rt::sleep(pause) => quiet_checks.saturating_add(1),
-            };
-        }
+        self.until(|log| {
+            self.chores.check(log);
+            None
+        })
+        .await
     }
 
     /// Reads the local state, once it is not being restored.
