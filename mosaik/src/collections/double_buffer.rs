@@ -84,7 +84,7 @@ impl DoubleBuffer {
         let mut before = self.before.take()?;
         if before.item_count() >= self.now.item_count() + FREED_ASIDE {
             // The old copy is the last owner of the removed values.
-            rt::drop_aside(Box::new(before));
+            free(Some(before));
             return None;
         }
         match (self.now.journal_len(), Arc::get_mut(&mut before)) {
