@@ -48,8 +48,8 @@ impl Groups {
     /// After the quorum is lost, that node founds the group again from its replica. If the group
     /// has a key, this node proves that it knows the key.
     ///
-    /// **A majority that is only unreachable may keep running, and loses every command that it
-    /// acknowledges from then on.** Make sure that the majority is gone.
+    /// **A majority that is only unreachable keeps running. You must then end one of the two clusters,
+    /// and lose the commands that only it has.** Make sure that the majority is gone.
     ///
     /// # Errors
     /// See [`RecoverAtError`].
