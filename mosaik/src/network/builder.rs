@@ -361,6 +361,9 @@ impl Builder {
     /// Sets a secret that peers must prove they know before they can connect. Default: none, so the
     /// network id is enough to join.
     ///
+    /// Every byte of the secret counts, including the newline that often ends a secret from a file. The
+    /// node warns you about such a newline.
+    ///
     /// An empty secret makes [`build`](Self::build) fail, so that an unset environment variable
     /// cannot open the network.
     #[doc(alias("authentication", "psk"))]
@@ -537,6 +540,10 @@ impl Builder {
     /// Adds bootstrap nodes (`host:port`) of a private DHT, to use instead of the public nodes.
     /// This enables the DHT even with [`offline`](Self::offline), unless `dht(false)` is called.
     ///
+    /// In a DHT of fewer than 500 nodes, each of them sees most requests, and libtorrent soon bans an
+    /// address that sends many. So mosaik sends slowly enough for six nodes to share one IP address,
+    /// and a lookup takes about 30 seconds for each secret that the node accepts.
+    ///
     /// **Requires the `dht` feature,** which is on by default.
     #[cfg(feature = "dht")]
     pub fn dht_bootstrap<T: ToString>(mut self, nodes: impl IntoIterator<Item = T>) -> Self {
@@ -550,6 +557,9 @@ impl Builder {
     ///
     /// Announcements are encrypted. Outsiders on the LAN see that a node exists, but not its
     /// network or peer id.
+    ///
+    /// The network has to pass multicast, but needs no router or default route, and an interface may
+    /// come up after the node has started. IPv6 works, except for link-local addresses.
     ///
     /// **Requires the `lan` feature,** which is on by default.
     #[doc(alias = "mdns")]

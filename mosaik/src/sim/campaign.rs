@@ -71,6 +71,10 @@ impl Campaign {
     }
 
     /// Adds failed syncs and damaged files to each schedule. Default: none.
+    ///
+    /// Disk faults can make a node's `build` fail, which [`Host::try_start`](super::Host::try_start)
+    /// would count as a failed test. So use [`Host::start`](super::Host::start) with them, and let your
+    /// program retry.
     #[must_use]
     pub fn disk_nemesis(mut self, disks: DiskNemesis) -> Self {
         self.disks = disks;

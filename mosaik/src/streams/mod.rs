@@ -68,6 +68,24 @@
 //! after the last handle was dropped. Undelivered messages of an earlier process are lost. Within the
 //! same process, an earlier epoch is still served for `stall`, after which only its length is
 //! remembered.
+//!
+//! # Skipped variants and fields
+//!
+//! Because postcard writes no field names, a value that serde leaves out could make the consumer
+//! misread the rest. In the types of a message's fields, serde's skipping attributes therefore work as
+//! follows:
+//!
+//! - With `skip`, a field arrives with its default value. A skipped variant can't be sent, but the
+//!   other variants can.
+//! - `skip_serializing` or `skip_deserializing` alone keeps a variant from being sent. On a field, it
+//!   makes mosaik reject the handle, so use `skip`.
+//! - `skip_serializing_if` works if it skips only one value, and that value encodes as one byte:
+//!   `None`, an empty string or collection, `false`, the integer 0, or an enum's first variant.
+//!   Otherwise the message can't be sent.
+//!
+//! mosaik can't see the value of a skipped field, so it tests your predicate in advance with a few
+//! values, such as `" "` and -1. That test can miss a predicate that skips other values too, and JSON
+//! has no such test. So use simple predicates, such as `Option::is_none` and `is_empty`.
 
 // Each part uses only the parts below it.
 //

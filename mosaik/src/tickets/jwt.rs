@@ -48,6 +48,8 @@ const LEEWAY: Duration = Duration::from_secs(5);
 /// [`claim`](Self::claim), [`claim_contains`](Self::claim_contains), [`scope`](Self::scope) and
 /// [`token_type`](Self::token_type).
 ///
+/// A newline after a token, as from a file, is ignored.
+///
 /// A nested claim is named by a JSON Pointer, such as `/realm_access/roles`.
 #[derive(Clone)]
 pub struct Jwt {

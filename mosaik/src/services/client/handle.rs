@@ -227,6 +227,9 @@ impl Client {
 
     /// Calls a method that answers with a stream, or else with the service's own error. The builder declares it with
     /// [`stream`](ClientBuilder::stream). The timeout ends when the stream is open.
+    ///
+    /// On the wire and in the shell, such a method is a stream of `Result<Item, E>`. So a client and a
+    /// server can each use either form.
     pub fn fallible_stream<Req: Message, Item: Message, E: Message>(
         &self,
         method: Method<Req, Result<Item, E>>,

@@ -63,6 +63,10 @@ pub trait DurableTopic: Serialize + DeserializeOwned + Send + Sync + 'static {
 /// The options of a durable topic, from its attribute. `Trade::topic_builder(&network)` returns this builder.
 ///
 /// Use it for a name, a key or tickets that are known only at run time. The options of groups apply to the topic's group.
+///
+/// An `#[outbox(topic)]` always publishes to the topic's declared name. Options that you set here, such
+/// as a group secret, apply to the outbox only if its own node stores the topic. Otherwise the outbox
+/// uses the declared options.
 #[must_use = "call `join`, `producer` or `consumer_builder`"]
 pub struct TopicBuilder<T> {
     groups: Groups,
@@ -127,6 +131,10 @@ impl<T: DurableTopic> TopicBuilder<T> {
     ///
     /// Dead letters live in the memory of each member. So do the copies that keep postponed jobs from filling the topic,
     /// which may take half as much room again.
+    ///
+    /// The leader copies such a job once it is older than `retain`, or holds back half of
+    /// `retain_bytes`. The job keeps its offset, its tries, its delay and its place in its key. If the
+    /// open jobs of the oldest segment don't all fit into that room, the topic fills up.
     pub fn max_dead_letters(mut self, count: u64) -> Self {
         self.queues.letters.count = count;
         self
