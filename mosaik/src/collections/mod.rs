@@ -47,6 +47,10 @@
 //! Every write is a command of the store's group, so
 //! [Errors and retries](crate::groups#errors-and-retries) applies to it. In particular, a write
 //! that has timed out, or whose future you have dropped, may still be applied once.
+//!
+//! A write is encoded at once, but sent only when you poll its future. That future doesn't borrow the handle,
+//! so you can spawn it. A value that couldn't be read back as written makes the write fail with
+//! `GroupError::Encoding`.
 
 mod any_state;
 mod builder;

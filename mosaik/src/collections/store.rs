@@ -15,6 +15,9 @@ use crate::{
 
 /// A handle to a store as a whole. Every handle of a collection, or of a struct of collections,
 /// dereferences to this type. Clones refer to the same store.
+///
+/// All handles of a store on one node share one replica, so they must have the same options and types. If a
+/// handle differs from the node's first one, all its calls fail with `Refusal::Declared`.
 pub struct Store {
     group: Opaque<Group<()>>,
     published: Opaque<Arc<Published>>,

@@ -303,6 +303,12 @@ macro_rules! map {
             /// of the leaders. The clock ignores wall-clock jumps of more than 10 s, and keeps
             /// running while there is no quorum.
             ///
+            /// Time also passes while all nodes are down, because they catch up with their wall clocks when
+            /// they start. So keys can expire early if most of the voters' clocks are set forward, and a node
+            /// that has started with such a clock becomes the leader.
+            ///
+            /// An expiring key needs extra memory, for its deadline and another copy of the key.
+            ///
             /// `Ok` means that a majority of the voters has stored the write, and that reads on
             /// this node see it.
             ///
@@ -376,6 +382,8 @@ macro_rules! map {
             /// `Ok(Ok(previous))` means that the exchange is committed, and `Ok(Err(actual))` that
             /// the value differed and nothing was written. To compute the new value from the old
             /// one, prefer [`update`](Self::update), which retries for you.
+            ///
+            /// Values are compared with `PartialEq`, so an expected `NaN` never matches.
             ///
             /// # Errors
             ///

@@ -112,6 +112,9 @@ impl<T: Value> OnceWriter<T> {
     /// `Ok(Ok(()))` means that a majority of the voters has stored your value. `Ok(Err(value))`
     /// gives it back, because another write came first.
     ///
+    /// In either case, `get` on this node then returns the winning value. There is no `get_or_init`, because
+    /// each node would run the closure and send its result anyway.
+    ///
     /// # Errors
     ///
     /// If [`GroupError::is_transient`] is true, nothing was written, and you can retry. After

@@ -17,6 +17,12 @@
 //! take up to another `command_timeout`, because its result must be awaited. After a conflict, the
 //! transactions of one node that read and change the same keys take turns.
 //!
+//! Between nodes, the leader wins most conflicts, because it learns of each commit first.
+//!
+//! Each attempt costs as much as one write, and takes space in the log. A transaction that only reads, or
+//! that aborts, costs as much as a query. For a single value, `compare_exchange` and `update` need less
+//! traffic.
+//!
 //! # What counts as read
 //! | a transaction that | is applied if |
 //! |---|---|
