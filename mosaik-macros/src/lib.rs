@@ -144,6 +144,8 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// Some options have a second spelling. Prefer the spelling in the table: `recover = after("…")` means `recover_after`,
 /// `leader` means `preference`, and `fail_fast = true` means `fail_fast`.
 ///
+/// A generic type can't have `join` or `observe`, and those of a `previous` type are ignored.
+///
 /// A `HashMap` or `HashSet` iterates in a different order on each replica. In a field or a command
 /// argument, these types are errors unless marked with `#[nondeterministic_ok]`. In a command's
 /// return type, they are always errors.
@@ -155,6 +157,18 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// With `strict = types`, `ctx.emit(…)` compiles only with the type of `event`. This check covers the functions of the
 /// `impl` block. It skips the arguments of macros, and a function that shadows `ctx`.
+///
+/// # Limits of schema evolution
+///
+/// Until a group switches to the types of a new release, its upgraded members translate each value to and
+/// from the old types. That has these limits:
+///
+/// - A translated value can nest 1,024 levels deep. A deeper value in the log stops the upgraded members.
+/// - Each member computes a new field's default, so it must be a constant. mosaik rejects a default that
+///   differs between two calls, but misses one that changes slowly, such as today's date.
+/// - If you move a field past a large one, snapshots hold the large field twice until the switch.
+/// - A result type with a `#[serde(skip)]` variant before other variants can change only with `previous`.
+/// - `previous` needs this attribute on a type without parameters.
 ///
 /// # On the `impl` block
 ///
@@ -216,11 +230,19 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// `to` names a `#[command(inbox)]`, which takes one message and returns nothing.
 ///
+/// The function of `run` takes up to four resources. A `&mosaik::collections::Hold` among them gives it the
+/// leader's fencing `token()` and `network()`, and counts towards that limit, as `&Try` and `&NextTry` do.
+/// With a `concurrency` above 1, later messages overtake one that is waiting for its retry, until about 1,000
+/// messages wait.
+///
 /// A `#[command(once = field[key])]` does not run for an idempotency key that the `Seen` field has, and returns the first answer. That key
 /// is an expression of the borrowed arguments, such as `order.id` or `(customer, request)`.
 ///
 /// With `compare = (account, cents), mismatch = Err(…)`, a known key gets the answer `mismatch` if the command or that
 /// expression differs from the first call. The field is then a `Seen<K, Compared<C, V>>`, where `C` is the type of `compare`.
+///
+/// Changing the expression of the key or of `compare` needs `previous`. Renaming an argument doesn't, unless
+/// the key's expression uses it inside a macro such as `format!`.
 ///
 /// # What it makes
 ///
@@ -238,6 +260,12 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// A command or query cannot share its name with a method that all handles have, or with another
 /// command's `…_many` method.
+///
+/// Don't name a command or query `follow`, `follow_from` or `with_cursor` either, because it would hide the
+/// handle's method for events.
+///
+/// `local()` blocks while the member undoes a command that has panicked. While the member loads a snapshot,
+/// `local()` reads the previous state, which right after a start is the `Default` value.
 ///
 /// [postcard]: https://postcard.jamesmunns.com
 #[proc_macro_attribute]
@@ -258,6 +286,8 @@ pub fn group(args: TokenStream, item: TokenStream) -> TokenStream {
 ///   the collection of a newtype, or of a builder such as `Map::builder`.
 /// - `#[collection(retired)]` removes the field from the handles. A node with this release comes online
 ///   only if the collection is empty. After that switch, its types may become `()`, as in `Map<(), ()>`.
+///
+/// For retiring, a counter counts as empty at zero, and a lock when it is free.
 ///
 /// # Options
 ///
@@ -280,6 +310,9 @@ pub fn group(args: TokenStream, item: TokenStream) -> TokenStream {
 /// For a newtype such as `struct Prices(Map<String, u64>);`, no types are generated. The store uses
 /// the collection's own writer and reader, as if the name and options were passed to
 /// `Map::builder`.
+///
+/// Other nodes can therefore open such a store by name with `Map::builder`, unless the declaration states a
+/// `schema`. Don't mix the two forms on one node.
 ///
 /// # Generic types
 ///

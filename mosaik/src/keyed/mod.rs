@@ -37,6 +37,9 @@
 //! - Each key has all guarantees of a group. None holds across keys.
 //! - A key whose hosts are gone is unavailable, and is never founded again empty.
 //! - Existing keys work while the key directory is down.
+//!
+//! If you control a schema migration from code, with `Groups::upgrade`, hold the key directory before the
+//! keys, and switch it after them.
 
 mod access;
 mod deletion;

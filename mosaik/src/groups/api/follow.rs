@@ -64,6 +64,15 @@ pub enum Followed<E> {
     },
     /// Events up to this version are not available, or the group has another charter now. Read the
     /// state again, with [`Group::with_cursor`]. The events after this version follow.
+    ///
+    /// The usual cause is a reader that has fallen so far behind that no member has its next events any more.
+    /// A reader also gets a reset in these cases:
+    ///
+    /// - The events were saved by an earlier release, and this release can't read their type.
+    /// - An emitted value doesn't fit the declared type, like `-1` for a `u64`.
+    /// - One log entry has emitted more than 8 MiB.
+    /// - The group has lost acknowledged commands whose events the reader has seen.
+    /// - The state was imported, or the group has formed a new cluster.
     Reset(Version),
 }
 
@@ -101,6 +110,12 @@ impl<M: Emits> Group<M> {
     /// its log, with at most 64 MiB from before its snapshot. A slow [`Follower`] never delays the group,
     /// and gets [`Followed::Reset`] instead. If only other members have the events, the event follower takes
     /// them from there.
+    ///
+    /// The events in memory count towards the node's `Builder::event_memory`. Those that are saved with a
+    /// snapshot cover at most the last 10,000 log entries.
+    ///
+    /// If a release can't read the event type of its `previous` state, following fails on events from before
+    /// the schema migration. Read the state with [`with_cursor`](Self::with_cursor), and follow from there.
     ///
     /// # Examples
     ///

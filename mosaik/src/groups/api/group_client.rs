@@ -26,6 +26,10 @@ use crate::{
 /// the connection. After the last clone is dropped, the node keeps the connection for ten seconds, so
 /// a `connect` for each request is cheap.
 ///
+/// The client talks to one member at a time, so one reachable member is enough. If that member falls silent
+/// or knows no leader, the client soon changes to another. The client's session closes shortly after its last
+/// handle and its last pending command are gone.
+///
 /// A command is acknowledged once a majority of the voters has it, on disk if the group is durable.
 /// Each command is applied exactly once, whichever members forward it. A query sees every command
 /// that was acknowledged to any caller before the query began.

@@ -513,6 +513,10 @@ impl<M: Application> GroupBuilder<M> {
     }
 
     /// Joins the group as a writer, which may be chosen as a voter.
+    ///
+    /// A node has only one member of each group, so joining again with the same options returns another
+    /// handle to that member. If the options differ, or if the node already observes the group, all calls of
+    /// the new handle fail with `Refusal::Declared`.
     pub fn join(self) -> Group<M> {
         Group::typed(self.cast().enter(const { StateType::of::<M>() }, true))
     }

@@ -143,6 +143,16 @@ impl<M: Leadable> Group<M> {
     /// the lead moves to a member whose tasks have not failed. If there is none, the voters take turns.
     /// [`Lead::control`] changes how failures and shutdowns treat the task.
     ///
+    /// A restore or a recovery also starts a new turn, but a schema migration doesn't. A new turn of the same
+    /// leader usually has the same fencing token, although an import or a recovery can raise it.
+    ///
+    /// Cancellation doesn't reach the threads and tasks that the task has spawned, so let them watch
+    /// [`Lead::is_held`] or [`Lead::lost`]. A task that calls `drain`, `transfer` or `shutdown` is cancelled
+    /// once the leadership moves. That call completes, but the code after it doesn't run.
+    ///
+    /// A closure that captures a `Network` keeps the node running until `shutdown`, so use `lead.network()`
+    /// instead.
+    ///
     /// # Examples
     ///
     /// ```no_run

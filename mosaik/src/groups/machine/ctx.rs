@@ -67,6 +67,9 @@ impl Ctx {
     /// used instead. The time never decreases. If the clocks are set back, it advances at 90% speed
     /// until they catch up. It jumps ahead only as far as the clocks of a majority of the voters have reached.
     ///
+    /// The time also slows down if a new leader's clock is behind. While no majority agrees on the time, the
+    /// group counts on from the last log entry, so timers are then late by as long as all members were down.
+    ///
     /// Use this in a command instead of `SystemTime::now`, which would differ on each replica.
     ///
     /// # Examples
@@ -155,6 +158,10 @@ impl Ctx {
     /// ```
     ///
     /// After the switch, a later program can drop the old branch and declare `revision = 2`.
+    ///
+    /// A member or observer rejects a group or a log whose revision is outside its declared range. To test
+    /// both branches without a node, use `start_at_revision` and `switch_to_revision` of
+    /// `mosaik::testing::Lab`.
     ///
     /// If a method in the group's `impl` block calls this although no revision above 1 is declared, the member logs a
     /// warning when it joins.

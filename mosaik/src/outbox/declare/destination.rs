@@ -14,6 +14,9 @@ type Configure<R> = dyn Fn(&str, GroupBuilder<R>) -> GroupBuilder<R> + Send + Sy
 ///
 /// Without it, an outbox uses the receiver's declared name. It uses the options of this node's member of that group, or else the
 /// declared options. Give the resource to each writer of the sender if the receiver gets its name, key or tickets at run time.
+///
+/// Even `to = Self::command` goes by the declared name. So without this resource, a group that you have
+/// joined under another name with `named` doesn't receive its own messages.
 pub struct Destination<R>(Box<Configure<R>>);
 
 impl<R> Destination<R> {

@@ -19,6 +19,9 @@ const MAX_NAMED_DELAY: u64 = 24 * 3_600_000;
 /// The number of an effect's call. An effect takes it like a resource, as `&Try`.
 ///
 /// If the outbox declares `tries` or `give_up_after`, the group stores the count. Otherwise each leader begins with 1.
+///
+/// A call that is cut short by a change of leader doesn't count, and a failed batch counts for all its
+/// messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Try(pub(crate) u32);
 
@@ -88,6 +91,17 @@ pub(crate) struct FailedCall {
 }
 
 /// Tells the `otherwise` method of an outbox why it gets a message.
+///
+/// # The last error
+///
+/// For an effect, `otherwise` can take an `Option<String>` after this value. The text is the last attempt's
+/// error as `{:#}` prints it, or describes its panic or timeout, and is cut off after 1 KiB. It is written to
+/// the group's log, so keep secrets out of your errors.
+///
+/// The argument is `None` if an operator has skipped the message. It can also be `None` after a change of
+/// leader or a blocked outbox, because the text is only in the leader's memory until the message is given up.
+///
+/// Removing the argument from a running group takes `previous`, so it is easier to keep it and ignore it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum GivenUp {
@@ -96,9 +110,19 @@ pub enum GivenUp {
     /// The effect has failed once its message was older than `give_up_after`.
     TooOld,
     /// An operator has skipped the message.
+    ///
+    /// A message of a `KeyedOutbox` can also get this reason after you restore the sender. The restore undoes
+    /// the calls of `otherwise` since its backup, and puts those messages back into the outbox. If the
+    /// receiver has applied later messages meanwhile, it knows which ones it never got, and they reach
+    /// `otherwise` again. It remembers only seven such gaps, so after more skips or returns, the lane waits
+    /// for an operator.
     Skipped,
     /// The key of a [`KeyedOutbox`](crate::outbox::KeyedOutbox) did not exist, or was deleted before it got the message.
     /// No key has applied the message, and none will.
+    ///
+    /// If a deleted key is created again, the messages that were queued for it still come back. So can one
+    /// that is sent in the first seconds afterwards, depending on how well the clocks of the key's hosts
+    /// agree.
     UnknownKey,
 }
 

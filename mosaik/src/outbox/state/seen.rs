@@ -51,6 +51,9 @@ impl<K: Ord, V> Seen<K, V> {
     }
 
     /// Converts keys and answers, for the `From` of a `previous` type. Different keys must stay different.
+    ///
+    /// The conversion has to keep the remembered keys, or the switch fails. If you are adding `compare` to
+    /// the command, wrap each stored result with [`Compared::for_any_call`].
     pub fn map<L: Ord, W>(
         self,
         key: impl Fn(K) -> L,
@@ -98,6 +101,8 @@ impl<K, V> Default for Seen<K, V> {
 /// The first answer for a key, with the call that has caused it. A command with `compare` needs a table `Seen<K, Compared<C, V>>`.
 ///
 /// `C` is the type of the compared expression, and `V` is the command's return type.
+///
+/// Commands that share a table must therefore compare values of one type.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compared<C, V> {
     /// The number of the command, and its compared value.

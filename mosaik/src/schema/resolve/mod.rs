@@ -55,6 +55,16 @@ use crate::compact::VecSet;
 /// assert!(Resolver::<Old>::new(&Schema::trace::<New>()?).is_err());
 /// # Ok::<(), mosaik::declare::SchemaError>(())
 /// ```
+///
+/// # Limits
+///
+/// These limits also apply to the consumers of a topic:
+///
+/// - Two versions of a struct or enum must share the name of at least one field or variant.
+/// - A unit or tuple variant can't gain fields.
+/// - If a message contains two different structs with equal names and fields, only the first is checked
+///   for defaults. If the second lacks a default, consumers miss those messages.
+/// - A translated message can nest 128 levels deep, and consumers miss a deeper one.
 pub struct Resolver<T> {
     /// `None` for datums that travel as JSON.
     plan: Option<Plan>,

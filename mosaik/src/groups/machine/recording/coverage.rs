@@ -71,10 +71,15 @@ pub struct Unchecked {
 #[non_exhaustive]
 pub enum Compared {
     /// The values that commands return, and which timers fire.
+    ///
+    /// Results are always comparable. A recording has their digests for the member's last 1,024 entries, and
+    /// for nearly every later entry if it was made with `--follow`. Events and states have fewer digests.
     Results,
     /// The emitted events. Both builds must have the same type of event.
     Events,
     /// The whole state, with its timers. Both builds must have the same type of state.
+    ///
+    /// The state must also hold nothing like a `HashSet`, whose encoding differs between replicas.
     ///
     /// A digest cannot show a difference that a later command has overwritten. An import overwrites
     /// everything, so a digest after an import covers no entry before it.

@@ -8,6 +8,16 @@ use crate::groups::proto::{group_time::MAX_TIME, timers::AnyKey};
 /// One timer of a group: a `#[timer]` method and a key. `Self::timers(ctx).method(key)` returns it.
 ///
 /// The timer is part of the replicated state. If the command panics, its changes to timers are undone.
+///
+/// A periodic timer's first period begins when the group gets the method. After an election or an import, due
+/// timers wait up to 5 seconds for the leader tasks to start, so that the tasks see their events.
+///
+/// # Loops
+///
+/// A timer may set another that is already due. If such a loop lasts for 10 seconds, or its due times come no
+/// closer to the present, the leader reports the problem `timer_loop`, and protects the other timers. Until
+/// none is due any more, a past time that a timer sets counts as [`Ctx::now`](crate::Ctx::now), which puts
+/// the loop behind the timers that are already waiting.
 #[derive(Debug)]
 #[must_use = "call `after`, `at` or `cancel`"]
 pub struct Timer<'a> {
