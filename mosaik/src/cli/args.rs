@@ -550,8 +550,8 @@ pub(super) struct Recover {
     pub(super) at: String,
     #[command(flatten)]
     pub(super) key: GroupKey,
-    /// Confirm the recovery: if the majority is only unreachable, the commands that it acknowledges
-    /// from now on are lost
+    /// Confirm the recovery, which loses the commands that no running member has. A majority that is
+    /// only unreachable keeps running: you must then end one of the two clusters, and lose its writes
     #[arg(long)]
     pub(super) yes: bool,
     #[command(flatten)]
