@@ -84,7 +84,7 @@ pub(in crate::cli) struct Graph {
     /// Notation to print
     #[arg(long, value_enum, default_value_t = Format::Dot)]
     format: Format,
-    /// Print the boxes and edges as one JSON object
+    /// Print one JSON object with `boxes` and `edges`; the `from` and `to` of an edge are indices into `boxes`
     #[arg(long, conflicts_with = "format")]
     json: bool,
     #[command(flatten)]
