@@ -3,8 +3,8 @@
 //! A topic has about ten such tasks, and most entries concern none of them. So they do not each wake after each entry.
 //! They leave their conditions here, and one task checks them all in a single look at the state.
 //!
-//! In the simulation `topics::idle`, three nodes with an idle queue wake 317 times a second. They woke 340 times without
-//! this, and without the longer pauses between the checks of an idle topic. An idle group needs 308.
+//! In the simulation `topics::idle`, three nodes with an idle queue wake 319 times a second, and 340 times without
+//! this. An idle group needs 308.
 
 use std::sync::Mutex;
 
