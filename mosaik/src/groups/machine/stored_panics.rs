@@ -68,7 +68,7 @@ pub(crate) fn write_runs(charter_id: CharterId, runs: &Runs) -> Result<Op, Fatal
     write_list(RUNS_KEY, charter_id, runs)
 }
 
-/// Returns the write that must precede the start of a replica, if there is one.
+/// Returns the write that must precede the start of a replica, if there is one. `met` are the peers' runs that continue.
 ///
 /// # Errors
 /// Fails if the stored runs cannot be decoded.
@@ -76,11 +76,15 @@ pub(crate) fn begin_run(
     log: &GroupLog,
     charter_id: CharterId,
     own: Option<Run>,
+    met: Vec<Run>,
 ) -> Result<Option<Op>, FatalError> {
     let stored = read_runs(log, charter_id)?;
     let mut runs = stored.clone();
     // No other build ever reads a volatile log.
     runs.begin(own.filter(|_| !log.is_volatile()), entries(log));
+    for run in met {
+        runs.open(run);
+    }
     (runs != stored)
         .then(|| write_runs(charter_id, &runs))
         .transpose()

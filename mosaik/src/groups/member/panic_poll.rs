@@ -90,6 +90,8 @@ struct Update {
     run: Option<Run>,
     /// The sender's term in Raft.
     term: u64,
+    /// [`Reply::before`] of the reply that follows.
+    before: Option<u64>,
 }
 
 type Response = (Update, Option<Reply>);
@@ -134,7 +136,7 @@ impl PanicPoll {
     }
 
     /// Takes the runs that are connected now or have just stopped.
-    pub(crate) fn update_runs(&self, announced: &Announced) {
+    pub(crate) fn update_runs(&self, announced: Announced) {
         let entries = stored_panics::entries(&self.log);
         self.recorder()
             .review_panics(|panics| panics.update_runs(announced, entries));
@@ -264,7 +266,10 @@ impl PanicPoll {
             true => self.recorder().panics(|panics| panics.shared(None)),
             false => Vec::new(),
         };
-        let update = self.update(records, is_meeting.then_some(self.run));
+        let update = Update {
+            before: reply.as_ref().and_then(|reply| reply.before),
+            ..self.update(records, is_meeting.then_some(self.run))
+        };
         self.store().await?;
         Ok((update, reply))
     }
@@ -275,6 +280,7 @@ impl PanicPoll {
             panicking: self.recorder().panics(Panics::panicking),
             run,
             term: self.log.vote().map_or(0, |vote| vote.term),
+            before: None,
         }
     }
 
@@ -314,11 +320,7 @@ impl PanicPoll {
     async fn poll(&self, question: Question) -> Option<()> {
         let membership = self.comparison.membership()?;
         let place = question.place;
-        let is_sound = self.recorder().gates().may_testify();
-        let mut answer = Answer::Behind;
-        self.recorder()
-            .review_panics(|panics| answer = panics.begin_round(&question, is_sound));
-        let own = self.reply(&question, answer);
+        let own = self.reply(&question, self.answer(&question));
         let mut round = Round::new(self.me, &membership, [(self.me, own)].into());
         round.is_disputed = self
             .recorder()
@@ -356,8 +358,11 @@ impl PanicPoll {
                     if vote.is_some_and(|vote| vote.term < update.term) {
                         round.only_leader = None;
                     }
+                    if let Some(reply) = reply {
+                        let before = update.before;
+                        round.replies.insert(member, Reply { before, ..reply });
+                    }
                     self.take(member, update);
-                    round.replies.extend(reply.map(|reply| (member, reply)));
                 }
                 Err(error) => debug!(%member, %error, "a member does not answer about a panic"),
             }
@@ -482,7 +487,7 @@ impl PanicPoll {
         let unaware = self.find_unaware();
         self.recorder().panics(|panics| Reply {
             reads_from: unaware.filter(|_| panics.is_open(question.place)),
-            ..panics.reply(self.run, question.place.index, answer)
+            ..panics.reply(self.run, question.place, answer)
         })
     }
 

@@ -55,7 +55,7 @@ pub(super) async fn serve(
             return Ok(());
         }
     };
-    let note_run = |run| member.note_run(conn, run);
+    let note_run = |run| member.note_meeting(conn, charter_id, run);
     // Boxed, so that the Raft streams of an idle group do not reserve the memory of the other kinds.
     match (kind, replica.node()) {
         (Kind::Raft(purpose), Some(node)) => {

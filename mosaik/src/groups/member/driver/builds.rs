@@ -1,7 +1,5 @@
 //! Announces and stores this member's run, and passes the runs of its peers to the poll about panics.
 
-use std::collections::BTreeSet;
-
 use super::{host::Host, parts::DriverExit};
 use crate::groups::{
     machine::stored_panics,
@@ -45,8 +43,11 @@ impl Builds {
         let members = membership
             .map(|membership| membership.members())
             .unwrap_or_default();
-        let announced = host.member().take_other_runs(&members);
-        running.replica().panics().update_runs(&announced);
+        let replica = running.replica();
+        let announced = host
+            .member()
+            .take_other_runs(replica.charter_id(), &members);
+        replica.panics().update_runs(announced);
     }
 
     /// Records how far a replica has answered. The replica must have stopped.
@@ -101,8 +102,7 @@ impl Builds {
         if !runs.stop(host.member().run(), answered, log_end) {
             return Ok(());
         }
-        let last_stops = host.member().take_other_runs(&BTreeSet::new());
-        runs.update(&last_stops.runs, log_end);
+        runs.update(&host.member().take_stopped_runs(), log_end);
         let write = stored_panics::write_runs(charter_id, &runs).map_err(DriverExit::halted)?;
         log.write(vec![write]).await.map_err(DriverExit::storage)
     }

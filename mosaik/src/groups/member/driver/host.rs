@@ -603,7 +603,12 @@ impl Host {
     ) -> Result<(), DriverExit> {
         let name = charter_id.as_bytes().to_vec().into();
         let mut ops = vec![Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name))];
-        let runs = stored_panics::begin_run(&self.log, charter_id, run);
+        // An observer would never record the end of its peers' runs.
+        let met = match run {
+            Some(_) => self.member.met_runs(charter_id),
+            None => Vec::new(),
+        };
+        let runs = stored_panics::begin_run(&self.log, charter_id, run, met);
         ops.extend(runs.map_err(DriverExit::halted)?);
         if self.parts.resolved.durable {
             let group = self.shared().name().to_owned().into();

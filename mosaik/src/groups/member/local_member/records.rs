@@ -37,6 +37,8 @@ pub(super) struct ConnectedPeer {
     pub(super) base_check: Option<BaseCheck>,
     /// The run with which the peer answers calls.
     pub(super) run: Option<Run>,
+    /// The charter and the incarnation with which the peer has begun to exchange entries or votes in that run.
+    pub(super) met_as: Option<(CharterId, MemberId)>,
 }
 
 impl ConnectedPeer {
@@ -48,11 +50,17 @@ impl ConnectedPeer {
             stranger: None,
             base_check: None,
             run: None,
+            met_as: None,
         }
     }
 
     pub(super) fn session(&self) -> Option<&PeerSession> {
         self.admission.as_ref()?.session()
+    }
+
+    pub(super) fn forget_run(&mut self) {
+        self.run = None;
+        self.met_as = None;
     }
 }
 

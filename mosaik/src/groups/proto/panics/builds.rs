@@ -129,8 +129,6 @@ impl Runs {
 
     /// Takes the runs that are connected now or have just stopped. Returns whether the disk must learn of a change.
     pub(crate) fn update(&mut self, announced: &[(Run, End)], log_end: u64) -> bool {
-        // Until an orderly stop, the stored own run stands for all runs of its build.
-        let own_build = self.own.map(|(run, _)| run.build);
         let mut has_changed = false;
         for (known, end) in &mut self.others {
             let before = *end;
@@ -138,13 +136,13 @@ impl Runs {
                 Some((_, announced_end)) => *end = *announced_end,
                 None => end.lose(log_end),
             }
-            has_changed |= *end != before && Some(known.build) != own_build;
+            has_changed |= *end != before;
         }
         for (run, end) in announced {
             // An unknown run that stops may belong to another charter.
             if *end == End::Open && self.others.iter().all(|(known, _)| known != run) {
                 self.others.push((*run, *end));
-                has_changed |= Some(run.build) != own_build;
+                has_changed = true;
             }
         }
         has_changed
@@ -174,6 +172,10 @@ impl Runs {
     /// Whether a version before 0.1.4 may have answered the entry at `index`.
     pub(crate) fn has_unaware(&self, index: u64) -> bool {
         self.unaware.covers(index)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.others.len()
     }
 
     /// Drops the runs that bear only on the first `decided` entries.

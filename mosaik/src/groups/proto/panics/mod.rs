@@ -23,7 +23,7 @@
 //! A member that was away gets the records before any entry, and so never runs the failed command.
 //!
 //! The model in `tests` checks that callers get one result for each command. It assumes that a command has one result in one
-//! build, and that the replicas were equal before the entry. The success of a replica that has diverged counts for nothing.
+//! build, given the same earlier results. A minority of the voters may have diverged, and their successes count for nothing.
 
 mod builds;
 mod records;

@@ -20,6 +20,9 @@ use crate::{
 const KEPT_RECORDS: usize = 256;
 /// The number of entries whose digests show whether two replicas were equal before a panic.
 const KEPT_DIGESTS: usize = 1024;
+/// With this many known runs, a replica forgets the ended ones without waiting for a comparison, which never confirms it
+/// if all replicas differ.
+const MAX_RUNS: usize = 64;
 
 /// The position of a command or a timer in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -112,6 +115,8 @@ struct Record {
     stage: Stage,
     /// Whether the local state has this panic as the command's result.
     is_applied: bool,
+    /// The digest of all replies before the entry. The replica may apply any number of entries before the verdict.
+    before: Option<u64>,
     /// The builds in which the command is known to panic.
     panicking: Vec<Build>,
     /// The member that has sent the record.
@@ -173,6 +178,10 @@ impl Panics {
 
     /// Records that a new entry is applied. `replies` is the digest of all replies.
     pub(crate) fn applied(&mut self, index: u64, replies: u64) {
+        let before = self.digests.back().copied();
+        for record in self.of_entry(index) {
+            record.before = before;
+        }
         if self.digests.len() == KEPT_DIGESTS {
             self.digests.pop_front();
         }
@@ -275,16 +284,14 @@ impl Panics {
 
     /// Takes the run of a peer with which this member is about to exchange entries or votes.
     pub(crate) fn meet(&mut self, run: Run) {
-        let is_new = self.runs.open(run);
-        // On disk, the own run stands for all runs of its build.
-        self.version += u64::from(is_new && Some(run.build) != self.build);
+        self.version += u64::from(self.runs.open(run));
         self.just_met.push(run);
     }
 
     /// Takes the runs that are connected now or have just stopped. The local log has these `entries`.
-    pub(crate) fn update_runs(&mut self, announced: &Announced, entries: Range<u64>) {
+    pub(crate) fn update_runs(&mut self, announced: Announced, entries: Range<u64>) {
         // The caller may have listed the runs just before a meeting, so a run that was met since counts as connected.
-        let mut runs = announced.runs.clone();
+        let mut runs = announced.runs;
         for run in self.just_met.drain(..) {
             if runs.iter().all(|(listed, _)| *listed != run) {
                 runs.push((run, End::Open));
@@ -294,7 +301,12 @@ impl Panics {
         self.version += u64::from(self.runs.update_unaware(announced.has_unaware, entries.end));
         // Until then, a record can still overrule the replay, and its round must learn of the earlier runs.
         if self.has_served {
-            self.runs.forget(self.decided());
+            // A replica that has diverged goes on with its own result, and may be the only one to know a run.
+            let end = match self.runs.len() < MAX_RUNS {
+                true => self.decided().min(self.confirmed),
+                false => self.decided(),
+            };
+            self.runs.forget(end);
         }
         self.log_start = entries.start;
     }
@@ -345,7 +357,7 @@ impl Panics {
     /// The question about the first panic that needs a verdict.
     pub(crate) fn question(&self) -> Option<Question> {
         let place = self.undecided().filter(|_| self.overruled.is_none())?;
-        let before = self.digest_before(place.index);
+        let before = self.digest_before_panic(place);
         Some(Question { place, before })
     }
 
@@ -361,7 +373,9 @@ impl Panics {
         let is_waiting = self
             .question()
             .is_some_and(|own| own.place < question.place);
-        let before = self.digest_before(index).zip(question.before);
+        let before = self
+            .digest_before_panic(question.place)
+            .zip(question.before);
         let differs = before.is_some_and(|(own, theirs)| own != theirs);
         match self.stage(question.place) {
             Some(Stage::Settled) => Answer::Settled,
@@ -387,24 +401,15 @@ impl Panics {
         }
     }
 
-    /// Returns this replica's answer to its own question, at the start of a round.
-    ///
-    /// Only now does a panic show anything about the build. Before, the state may have depended on an undecided
-    /// result, and a replay may have lacked the records of its peers.
-    pub(crate) fn begin_round(&mut self, question: &Question, is_sound: bool) -> Answer {
-        let answer = self.answer(question, is_sound);
-        if answer == Answer::Panicked && self.may_have_answered() {
-            self.add_panicking(self.build.map(|build| (question.place, build)));
-        }
-        answer
-    }
-
-    /// Adds the runs that bear on the entry at `index` to the answer of the run `own`.
-    pub(crate) fn reply(&self, own: Run, index: u64, answer: Answer) -> Reply {
+    /// Adds the runs that bear on the panic at `place` to the answer of the run `own`.
+    pub(crate) fn reply(&self, own: Run, place: Place, answer: Answer) -> Reply {
+        let index = place.index;
         let mut stopped = self.runs.stopped_before(index);
         let has_no_success = match answer {
             // A run takes an unsettled record only if no caller has got a success from it.
             Answer::Stored => true,
+            // The replay has panicked, so the success in dispute was not this build's.
+            Answer::Behind if self.is_open(place) && self.is_disputed(index) => true,
             // The group must not wait for a member that still catches up. The second round deals with it.
             Answer::Behind => !self.has_served && index >= self.next,
             _ => false,
@@ -416,6 +421,7 @@ impl Panics {
             reads_from: None,
             others: self.runs.at(index),
             stopped,
+            before: self.digest_before_panic(place),
         }
     }
 
@@ -496,6 +502,8 @@ impl Panics {
         let stage = match verdict {
             Verdict::Store => Stage::Stored,
             Verdict::Settle => Stage::Settled,
+            // A peer's record has arrived during the round, and that peer counts on this replica to keep it.
+            Verdict::Defer if !self.is_open(place) => return,
             Verdict::Defer => Stage::Deferred,
             Verdict::Overrule(by) => {
                 self.overrule(place.index, by, true);
@@ -642,6 +650,11 @@ impl Panics {
         self.digests.iter().nth_back(age).copied()
     }
 
+    fn digest_before_panic(&self, place: Place) -> Option<u64> {
+        let kept = self.find(place).ok().and_then(|at| self.records[at].before);
+        kept.or_else(|| self.digest_before(place.index))
+    }
+
     fn of_entry(&mut self, index: u64) -> impl Iterator<Item = &mut Record> {
         let first = self
             .records
@@ -667,6 +680,7 @@ impl Panics {
                 text,
                 stage,
                 is_applied: false,
+                before: None,
                 panicking: Vec::new(),
                 sender: None,
                 version: 0,
@@ -693,6 +707,11 @@ impl Panics {
 
 #[cfg(test)]
 impl Panics {
+    /// Stands for the entries before the model's first entry.
+    pub(super) fn set_first_digest(&mut self, replies: u64) {
+        self.digests = [replies].into();
+    }
+
     /// Clears the fields on which no further decision depends, so that the model sees equivalent states as equal.
     pub(super) fn normalize(&mut self) {
         self.version = 0;
@@ -733,7 +752,7 @@ impl Stage {
         match next {
             Self::Open => false,
             Self::Stored => !matches!(self, Self::Settled | Self::Private),
-            Self::Deferred => self.is_undecided(),
+            Self::Deferred => self == Self::Open,
             // An operator may choose the local result at any stage.
             Self::Settled | Self::Private => true,
         }

@@ -33,6 +33,13 @@ pub(crate) enum Answer {
     Yields,
 }
 
+impl Answer {
+    /// Whether the member would store a record of the panic, or has done so.
+    fn agrees(self) -> bool {
+        matches!(self, Self::Panicked | Self::Stored | Self::Yields)
+    }
+}
+
 /// An answer, and the builds that bear on it. The encoding is part of the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Reply {
@@ -45,6 +52,9 @@ pub(crate) struct Reply {
     pub(crate) others: Vec<Run>,
     /// The runs that have certainly not answered the entry, above all those that have stopped in order before it.
     pub(crate) stopped: Vec<Run>,
+    /// The digest of the member's results before the entry. It travels beside the reply, because version 0.1.4 sends none.
+    #[serde(skip)]
+    pub(crate) before: Option<u64>,
 }
 
 impl Reply {
@@ -56,7 +66,14 @@ impl Reply {
             reads_from: None,
             others: Vec::new(),
             stopped: Vec::new(),
+            before: None,
         }
+    }
+
+    /// Whether the two members are known to have had different results before the entry.
+    fn differs_from(&self, other: &Self) -> bool {
+        let digests = self.before.zip(other.before);
+        digests.is_some_and(|(own, theirs)| own != theirs)
     }
 }
 
@@ -108,10 +125,6 @@ impl<'a> Round<'a> {
 
     /// Returns `None` if the answers do not suffice. `is_complete` says that no further answer is expected.
     pub(crate) fn verdict(&self, is_complete: bool) -> Option<Verdict> {
-        debug_assert!(
-            self.replies.contains_key(&self.me),
-            "the local reply tells the two rounds apart"
-        );
         if self.has(Answer::Settled) {
             return Some(Verdict::Settle);
         }
@@ -121,7 +134,7 @@ impl<'a> Round<'a> {
         }
         // An observer may reach only some members, so it must not decide for the group.
         let is_member = self.membership.members().contains(&self.me);
-        let is_first_round = self.answer(&self.me) != Some(Answer::Stored);
+        let is_first_round = self.is_first();
         // The panic may be settled already, which only a majority can rule out.
         if is_member && !self.is_majority(|_| true) {
             return None;
@@ -143,10 +156,9 @@ impl<'a> Round<'a> {
         if self.is_majority(|answer| answer == Answer::Stored) {
             return Some(Verdict::Settle);
         }
-        let agrees = |answer| matches!(answer, Answer::Panicked | Answer::Stored | Answer::Yields);
         // A member before 0.1.4 stores no record, and may have sent no digests.
         let has_unaware = self.unaware().next().is_some();
-        let is_agreed = self.is_majority(agrees) && !has_unaware;
+        let is_agreed = self.is_majority(Answer::agrees) && !has_unaware;
         if is_member && is_first_round && is_agreed {
             debug_assert!(
                 !self.has(Answer::Succeeded) && self.awaited().is_none(),
@@ -164,10 +176,11 @@ impl<'a> Round<'a> {
             .values()
             .filter(|reply| has_result(reply.answer));
         let is_final = match is_member {
-            true => has_unaware || self.is_majority(has_result),
+            // The second round can't count on a voter that abstains. It has no record to pass on to a member with a new build.
+            true => has_unaware || (is_first_round && self.is_majority(has_result)),
             false => results.count() > 1,
         };
-        // In the second round, a majority has had the panic, and no member objects.
+        // A record shows that a majority has had the panic, and no member objects.
         is_final.then_some(match is_first_round {
             true => Verdict::Defer,
             false => Verdict::Settle,
@@ -197,18 +210,21 @@ impl<'a> Round<'a> {
     }
 
     /// The builds in which the command is known to panic.
+    ///
+    /// One member's panic may be due to a state that has diverged, while a sound member with the same build has succeeded.
+    /// So a majority of the voters must have the panic, either after the same results as that member, or with the same build.
     pub(crate) fn panicking_builds(&self) -> impl Iterator<Item = Build> {
-        let replied = self.replies.iter().filter_map(|(member, reply)| {
-            let has_panicked = match reply.answer {
-                Answer::Panicked => true,
-                // A member with the record may have skipped the command.
-                Answer::Stored => false,
-                // The asker has the panic, even if it abstains.
-                _ => *member == self.me,
-            };
-            reply.build.filter(|_| has_panicked)
+        let has_panicked = |reply: &Reply| reply.answer == Answer::Panicked;
+        let panicked = self
+            .replies
+            .values()
+            .filter(move |reply| has_panicked(reply));
+        let confirmed = panicked.filter(move |reply| {
+            self.is_majority_of(|other| has_panicked(other) && !other.differs_from(reply))
+                || self.is_majority_of(|other| has_panicked(other) && other.build == reply.build)
         });
-        replied.chain(self.panicking.iter().copied())
+        let builds = confirmed.filter_map(|reply| reply.build);
+        builds.chain(self.panicking.iter().copied())
     }
 
     /// A connected member before 0.1.4 that has yet to show its result. However late it is, it can acknowledge a success.
@@ -225,7 +241,7 @@ impl<'a> Round<'a> {
 
     /// A member before 0.1.4 that only other members reach. A reader waits for no other reader, so no cycle forms.
     fn read_by_others(&self) -> Option<PeerId> {
-        if self.replies.get(&self.me)?.reads_from.is_some() {
+        if self.own().reads_from.is_some() {
             return None;
         }
         self.replies.values().find_map(|reply| reply.reads_from)
@@ -242,7 +258,11 @@ impl<'a> Round<'a> {
 
     /// The runs that may have answered the entry, with a build that is not known to panic there.
     fn unheard(&self) -> impl Iterator<Item = &Run> {
-        let panics = |build: Build| self.panicking_builds().any(|known| known == build);
+        let panicking = Vec::from_iter(self.panicking_builds());
+        let may_record = self.may_record();
+        let panics = move |build: Build| {
+            panicking.contains(&build) || (!may_record && self.panics_in_own_state(build))
+        };
         let has_stopped = |run: &Run| {
             self.replies
                 .values()
@@ -252,17 +272,60 @@ impl<'a> Round<'a> {
         others.filter(move |run| !panics(run.build) && !has_stopped(run))
     }
 
+    /// Whether the round can store or settle a record, which binds all members.
+    ///
+    /// Otherwise the asker can only continue by itself. That overrules nobody, so the asker need not prove its state sound.
+    fn may_record(&self) -> bool {
+        !self.is_first() || self.is_majority(Answer::agrees)
+    }
+
+    /// Whether the command panics with this build in the asker's state, even if that state has diverged.
+    fn panics_in_own_state(&self, build: Build) -> bool {
+        let own = self.own();
+        let shows_it = |reply: &Reply| {
+            reply.build == Some(build)
+                && reply.answer == Answer::Panicked
+                && !reply.differs_from(own)
+        };
+        own.build == Some(build) || self.replies.values().any(shows_it)
+    }
+
+    /// Whether the run's own member shows that it has no success that counts.
+    ///
     /// A member that has another build by now cannot tell the result of this run, and neither can one that skips the command.
     fn has_result_of(&self, run: &Run) -> bool {
         self.replies.iter().any(|(member, reply)| {
-            member.peer == run.peer
-                && reply.build == Some(run.build)
-                && !matches!(reply.answer, Answer::Behind | Answer::Stored)
+            let has_result = match reply.answer {
+                Answer::Behind | Answer::Stored => false,
+                // This is an earlier run of a member that will skip the command, so the second round could never clear it.
+                Answer::Panicked | Answer::Yields if reply.others.contains(run) => {
+                    !self.may_record()
+                }
+                // The member may have a success, and abstain only because the asker has diverged.
+                Answer::Abstains if reply.differs_from(self.own()) => {
+                    !self.may_record() || self.is_outvoted(reply)
+                }
+                _ => true,
+            };
+            member.peer == run.peer && reply.build == Some(run.build) && has_result
         })
     }
 
-    fn answer(&self, member: &MemberId) -> Option<Answer> {
-        self.replies.get(member).map(|reply| reply.answer)
+    /// Whether a majority of the voters agree on other results before the entry than this reply has.
+    fn is_outvoted(&self, reply: &Reply) -> bool {
+        let mut rivals = self
+            .replies
+            .values()
+            .filter(|rival| rival.differs_from(reply));
+        rivals.any(|rival| self.is_majority_of(|other| other.before == rival.before))
+    }
+
+    fn is_first(&self) -> bool {
+        self.own().answer != Answer::Stored
+    }
+
+    fn own(&self) -> &Reply {
+        &self.replies[&self.me]
     }
 
     fn has(&self, wanted: Answer) -> bool {
@@ -270,8 +333,12 @@ impl<'a> Round<'a> {
     }
 
     fn is_majority(&self, counts: fn(Answer) -> bool) -> bool {
+        self.is_majority_of(|reply| counts(reply.answer))
+    }
+
+    fn is_majority_of(&self, counts: impl Fn(&Reply) -> bool) -> bool {
         self.membership
-            .is_quorum(|voter| self.answer(voter).is_some_and(counts))
+            .is_quorum(|voter| self.replies.get(voter).is_some_and(&counts))
     }
 
     fn overrule(&self, wanted: Answer) -> Verdict {

@@ -29,6 +29,7 @@ fn reply(answer: Answer, build: Build) -> Reply {
         reads_from: None,
         others: Vec::new(),
         stopped: Vec::new(),
+        before: None,
     }
 }
 
@@ -71,6 +72,13 @@ fn panicked(replay_end: u64) -> Panics {
     panics
 }
 
+fn nobody() -> Announced {
+    Announced {
+        runs: Vec::new(),
+        has_unaware: false,
+    }
+}
+
 fn three_voters() -> Membership {
     Membership {
         log_id: LogId { term: 0, index: 0 },
@@ -101,7 +109,7 @@ fn answers_of_three_voters_give_verdict() {
             Some(Verdict::Settle),
         ),
         (&[Panicked, Abstains], true, Some(Verdict::Defer)),
-        (&[Stored, Abstains], true, Some(Verdict::Settle)),
+        (&[Stored, Abstains], true, None),
         (&[Stored, Behind], true, None),
         (&[Stored, Stored], true, Some(Verdict::Settle)),
         (&[Stored, Stored, Succeeded], true, overruled),
@@ -193,6 +201,83 @@ fn verdict_needs_the_result_of_each_other_build() {
 }
 
 #[test]
+fn diverged_member_speaks_for_no_absent_build() {
+    let membership = three_voters();
+    let stored = || Some(Verdict::Store);
+    let deferred = || Some(Verdict::Defer);
+    // Each reply has its build and its earlier results. The third voter is away, and has the new build.
+    for (own, other, expected) in [
+        ((Panicked, OLD, 1), (Panicked, NEW, 1), stored()),
+        ((Panicked, OLD, 1), (Panicked, NEW, 2), None),
+        ((Panicked, NEW, 2), (Panicked, OLD, 1), None),
+        ((Panicked, NEW, 2), (Panicked, NEW, 1), stored()),
+        ((Panicked, NEW, 2), (Stored, OLD, 1), None),
+        ((Panicked, OLD, 1), (Abstains, NEW, 2), None),
+        ((Abstains, NEW, 2), (Panicked, OLD, 1), deferred()),
+        ((Abstains, NEW, 2), (Abstains, NEW, 2), deferred()),
+    ] {
+        let replies = [own, other].map(|(answer, build, before)| Reply {
+            others: vec![run(2, 0)],
+            before: Some(before),
+            ..reply(answer, build)
+        });
+        let replies = (0..).map(member).zip(replies).collect();
+        let round = Round::new(member(0), &membership, replies);
+        assert_eq!(round.verdict(true), expected, "{round:?}");
+    }
+}
+
+#[test]
+fn digest_before_a_panic_outlasts_a_long_backlog() {
+    let mut panics = panicked(0);
+    let question = panics.question();
+    panics.pass();
+    for index in PLACE.index + 1..5000 {
+        panics.applied(index, index);
+    }
+    assert_eq!(panics.question(), question);
+    let reply = panics.reply(run(0, 0), PLACE, Panicked);
+    assert_eq!(reply.before, Some(PLACE.index - 1));
+}
+
+#[test]
+fn disputed_replay_does_not_hold_up_a_sound_majority() {
+    let mut panics = panicked(9);
+    panics.note_online();
+    panics.distrust_replay(0..9);
+    let answer = panics.answer(&panics.question().unwrap(), false);
+    let disputed = panics.reply(run(2, 0), PLACE, answer);
+    let sound = || Reply {
+        others: vec![run(2, 0)],
+        ..reply(Panicked, OLD)
+    };
+    let membership = three_voters();
+    let replies = (0..).map(member).zip([sound(), sound(), disputed]);
+    let round = Round::new(member(0), &membership, replies.collect());
+    assert_eq!(round.verdict(true), Some(Verdict::Store));
+}
+
+#[test]
+fn record_outlasts_the_round_in_which_it_arrives() {
+    let mut panics = panicked(0);
+    panics.adopt(record(false), member(1));
+    panics.decide(PLACE, Verdict::Defer);
+    assert_eq!(panics.shared(None), [record(false)]);
+}
+
+#[test]
+fn lost_run_is_kept_until_its_entries_are_confirmed() {
+    let mut panics = replica(0, 9);
+    panics.note_online();
+    panics.runs.learn(run(1, 0), PLACE.index);
+    panics.update_runs(nobody(), 0..9);
+    assert_eq!(panics.runs.at(PLACE.index), [run(1, 0)]);
+    panics.set_confirmed(9);
+    panics.update_runs(nobody(), 0..9);
+    assert_eq!(panics.runs.at(PLACE.index), []);
+}
+
+#[test]
 fn two_absent_members_delay_a_verdict_without_the_leader() {
     let membership = three_voters();
     // Member 9 is a learner, or has been removed since the entry.
@@ -278,7 +363,7 @@ fn restarts_leave_few_earlier_runs() {
 fn peer_of_the_same_build_outlasts_an_orderly_stop() {
     let mut runs = Runs::default();
     runs.begin(Some(run(0, 0)), 0..0);
-    assert!(!runs.update(&[(run(1, 0), End::Open)], 3));
+    assert!(runs.update(&[(run(1, 0), End::Open)], 3));
     assert!(runs.stop(run(0, 0), PLACE.index, PLACE.index + 1));
     runs.begin(None, 0..PLACE.index + 1);
     assert_eq!(runs.at(PLACE.index), [run(1, 0)]);
@@ -348,15 +433,11 @@ fn overruled_replica_withholds_an_earlier_result() {
 
 #[test]
 fn met_run_survives_one_stale_list_of_connections() {
-    let nobody = Announced {
-        runs: Vec::new(),
-        has_unaware: false,
-    };
     let mut panics = replica(0, 0);
     panics.meet(run(1, 0));
-    panics.update_runs(&nobody, 0..3);
+    panics.update_runs(nobody(), 0..3);
     assert_eq!(panics.runs.at(9), [run(1, 0)]);
-    panics.update_runs(&nobody, 0..3);
+    panics.update_runs(nobody(), 0..3);
     assert_eq!(panics.runs.at(9), []);
 }
 

@@ -5,8 +5,11 @@
 //! the members can apply, ask, store, restart and repair. A round may end without the reply of any peer, which stands for
 //! lost messages and partitions.
 //!
-//! A member answers callers only after it has met one peer, as `PanicPoll::meet` ensures before any Raft stream. The model
-//! leaves out changes of the membership, observers, earlier versions, and the comparison of digests.
+//! A member answers callers only after it has met one peer, as `PanicPoll::meet` ensures before any Raft stream. One member
+//! may have [diverged](Divergence) before the first entry. Its own results count for nothing, but it must not spoil the others'.
+//!
+//! The model leaves out changes of the membership, observers, earlier versions, and the comparison of digests. So a run ends
+//! when a sound member leaves a panic to that comparison, or copies the diverged state.
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -17,7 +20,9 @@ use crate::{
     compact::VecMap,
     groups::proto::{
         membership::Membership,
-        panics::{Announced, Build, End, Panic, Panics, Place, Question, Reply, Round, Run, Runs},
+        panics::{
+            Announced, Build, End, Panic, Panics, Place, Question, Reply, Round, Run, Runs, Verdict,
+        },
     },
     id::MemberId,
 };
@@ -55,10 +60,21 @@ pub(super) struct Plan {
     pub(super) builds: [Build; VOTERS],
     /// The build of a fourth member, which does not vote. The model has no elections, so such a plan has no restarts.
     pub(super) learner: Option<Build>,
+    /// A member whose earlier results differ from those of the others.
+    pub(super) diverged: Option<(usize, Divergence)>,
     pub(super) entries: usize,
     /// The number of members that may be in a round at once.
     pub(super) rounds: usize,
     pub(super) restarts: usize,
+}
+
+/// The effects of a state that has diverged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Divergence {
+    /// The build that the member behaves like, whichever build it runs.
+    pub(super) acts_like: Build,
+    /// Whether the member knows that it has diverged. It can't find out while one of its two peers is away.
+    pub(super) is_noticed: bool,
 }
 
 /// How a run ends.
@@ -107,6 +123,10 @@ pub(super) struct State {
     /// Each result that a caller may have got, with the index of its entry.
     answered: BTreeSet<(usize, Outcome)>,
     restarts: usize,
+    /// Whether more than one build has run so far.
+    has_mixed_builds: bool,
+    /// Whether the outcome depends on the comparison of digests from now on, which ends the run.
+    is_out_of_scope: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Hash)]
@@ -126,6 +146,7 @@ struct Node {
 #[derive(Clone, Debug, Default, PartialEq, Hash)]
 struct Disk {
     snapshot: Vec<Outcome>,
+    divergence: Option<Divergence>,
     records: Vec<Panic>,
     panicking: Vec<(Place, Build)>,
     runs: Runs,
@@ -144,12 +165,19 @@ impl Model for Plan {
                 build,
                 started: 0,
             };
-            Arc::new(Node::start(id, run, Disk::default(), 0, 0))
+            let diverged = self.diverged.filter(|(at, _)| *at == usize::from(number));
+            let disk = Disk {
+                divergence: diverged.map(|(_, divergence)| divergence),
+                ..Disk::default()
+            };
+            Arc::new(Node::start(id, run, disk, 0, 0))
         });
         let mut state = State {
             nodes: nodes.collect(),
             answered: BTreeSet::new(),
             restarts: 0,
+            has_mixed_builds: self.builds != [self.builds[0]; VOTERS],
+            is_out_of_scope: false,
         };
         for follower in 1..self.members() {
             self.perform(&mut state, Action::Meet(0, follower));
@@ -158,6 +186,9 @@ impl Model for Plan {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        if state.is_out_of_scope {
+            return;
+        }
         for (at, node) in state.nodes.iter().enumerate() {
             let turn = self.turn_of(at);
             actions.extend(turn.filter(|action| self.allows(state, *action)));
@@ -205,7 +236,9 @@ impl Model for Plan {
                     // Each round can end, so the states between rounds stand for all. A group waits for a lost build by design.
                     // With two entries, a build also counts as lost while all of its members wait for a repair.
                     state.rounds() > 0
+                        || state.is_out_of_scope
                         || (plan.entries > 1 && state.restarts > 0)
+                        || plan.may_stop_for_divergence(state)
                         || plan.has_lost_build(state)
                         || plan.converges(state.clone())
                 },
@@ -220,6 +253,7 @@ impl Plan {
         Self {
             builds,
             learner: None,
+            diverged: None,
             entries: 1,
             rounds: 1,
             restarts: 0,
@@ -291,7 +325,15 @@ impl Plan {
                 asker.panics.add_panicking(peer.panics.panicking());
                 asker.judge_round(&self.membership(), false);
             }
-            Action::EndRound(at) => state.node(at).judge_round(&self.membership(), true),
+            Action::EndRound(at) => {
+                let (question, _) = state.nodes[at].round.as_ref().unwrap();
+                let may_defer = self.may_defer(state, question.place.index as usize);
+                let verdict = state.node(at).judge_round(&self.membership(), true);
+                if verdict == Some(Verdict::Defer) && state.nodes[at].is_sound() && may_defer {
+                    state.is_out_of_scope = true;
+                    return;
+                }
+            }
             Action::Inform { from, to } => state.inform(from, to),
             Action::Store(at) => state.node(at).store(),
             Action::Repair { at, source } => {
@@ -299,6 +341,10 @@ impl Plan {
                 // A record of the receiver may have overruled the source's replay.
                 if self.allows(state, action) {
                     state.node(source).panics.note_online();
+                    if !state.nodes[source].is_sound() {
+                        state.is_out_of_scope = true;
+                        return;
+                    }
                     let snapshot = state.nodes[source].results.clone();
                     state.node(at).repair(snapshot, self.entries);
                 }
@@ -307,11 +353,18 @@ impl Plan {
         }
         // An answer changes no member, so the worst case is that each member answers as early as it may.
         for node in &state.nodes {
-            if node.is_online && !node.panics.withholds() {
+            if node.is_online && node.is_sound() && !node.panics.withholds() {
                 let decided = node.results.iter().take(node.panics.decided() as usize);
                 state.answered.extend(decided.copied().enumerate());
             }
         }
+    }
+
+    /// Whether a sound member may continue without a record. If it does so otherwise, its result breaks a property.
+    fn may_defer(&self, state: &State, index: usize) -> bool {
+        let has_success = state.answered.contains(&(index, Outcome::Success));
+        // Only a record keeps a build that starts during or after the round from running the command.
+        self.diverged.is_some() && (!has_success || state.restarts > 0)
     }
 
     fn meet(&self, state: &mut State, one: usize, other: usize) {
@@ -329,7 +382,11 @@ impl Plan {
         };
         let peer = state.node(to);
         peer.panics
-            .update_runs(&announced, peer.disk.log(self.entries));
+            .update_runs(announced, peer.disk.log(self.entries));
+        // A comparison can confirm a sound member's results at any time.
+        if peer.is_sound() && peer.panics.has_served() {
+            peer.panics.runs.forget(peer.panics.decided());
+        }
         peer.store();
     }
 
@@ -355,6 +412,14 @@ impl Plan {
         };
         state.nodes[at] = Arc::new(Node::start(old.id, run, disk, committed, self.entries));
         state.restarts += 1;
+        state.has_mixed_builds |= build != old.run.build;
+    }
+
+    /// Whether a diverged member coincides with several builds, and with a restart or a second panic. The members may then
+    /// be unable to tell whose result counts, and stop for an operator.
+    fn may_stop_for_divergence(&self, state: &State) -> bool {
+        let has_further_fault = self.entries > 1 || state.restarts > 0;
+        self.diverged.is_some() && state.has_mixed_builds && has_further_fault
     }
 
     /// Whether a member knows of a run that may have answered a success, and nobody can show that success any more.
@@ -381,7 +446,7 @@ impl Plan {
         })
     }
 
-    /// Runs the members in turn and without faults. Returns whether they end with the same final results.
+    /// Runs the members in turn and without faults. Returns whether the sound ones end with the same final results.
     fn converges(&self, mut state: State) -> bool {
         // An entry may take a turn each to be applied, for the two rounds, and for a repair. One more turn is for meeting.
         for _ in 0..=4 * self.entries {
@@ -389,12 +454,15 @@ impl Plan {
                 if self.allows(&state, action) {
                     self.perform(&mut state, action);
                 }
+                if state.is_out_of_scope {
+                    return true;
+                }
             }
-            let is_final = |node: &Arc<Node>| {
-                node.panics.decided() == self.entries as u64
-                    && node.results == state.nodes[0].results
+            let sound = Vec::from_iter(state.nodes.iter().filter(|node| node.is_sound()));
+            let is_final = |node: &&Arc<Node>| {
+                node.panics.decided() == self.entries as u64 && node.results == sound[0].results
             };
-            if state.nodes.iter().all(is_final) {
+            if sound.iter().all(is_final) {
                 return true;
             }
         }
@@ -451,8 +519,9 @@ impl Node {
         panics.add_panicking(disk.panicking.clone());
         panics.ask_members(run.build, committed as u64);
         panics.runs = disk.runs.clone();
-        if let Some(last) = disk.snapshot.len().checked_sub(1) {
-            panics.restored(last as u64, digest(&disk.snapshot));
+        match disk.snapshot.len().checked_sub(1) {
+            Some(last) => panics.restored(last as u64, disk.digest(&disk.snapshot)),
+            None => panics.set_first_digest(disk.digest(&[])),
         }
         let mut node = Self {
             id,
@@ -470,6 +539,16 @@ impl Node {
         node
     }
 
+    fn is_sound(&self) -> bool {
+        self.disk.divergence.is_none()
+    }
+
+    /// Whether the comparison lets this member's result count.
+    fn may_testify(&self) -> bool {
+        let divergence = self.disk.divergence;
+        self.panics.overruled().is_none() && !divergence.is_some_and(|known| known.is_noticed)
+    }
+
     fn apply(&mut self) {
         if self.panics.is_in_doubt() {
             // The wait for the verdict has timed out.
@@ -477,9 +556,13 @@ impl Node {
         }
         let index = self.results.len() as u64;
         let is_skipped = !self.panics.begin(index).is_empty();
+        let behaviour = match self.disk.divergence {
+            Some(divergence) => divergence.acts_like,
+            None => self.run.build,
+        };
         let outcome = if is_skipped {
             Outcome::Panic
-        } else if panics_after(self.run.build, &self.results) {
+        } else if panics_after(behaviour, &self.results) {
             let place = Place {
                 index,
                 item: 0,
@@ -491,37 +574,35 @@ impl Node {
             Outcome::Success
         };
         self.results.push(outcome);
-        self.panics.applied(index, digest(&self.results));
+        self.panics.applied(index, self.disk.digest(&self.results));
         self.note_changes();
     }
 
     fn begin_round(&mut self) {
         let question = self.panics.question().unwrap();
-        let answer = self.panics.begin_round(&question, true);
-        let own = self.panics.reply(self.run, question.place.index, answer);
-        self.round = Some((question, [(self.id, own)].into()));
+        self.round = Some((question, [(self.id, self.reply(&question))].into()));
         self.store();
     }
 
     fn reply(&self, question: &Question) -> Reply {
-        // The comparison takes an overruled replica out of service.
-        let is_sound = self.panics.overruled().is_none();
-        let answer = self.panics.answer(question, is_sound);
-        self.panics.reply(self.run, question.place.index, answer)
+        let answer = self.panics.answer(question, self.may_testify());
+        self.panics.reply(self.run, question.place, answer)
     }
 
     /// Ends the round if it has a verdict, or if `is_complete` says that no further reply comes.
-    fn judge_round(&mut self, membership: &Membership, is_complete: bool) {
+    fn judge_round(&mut self, membership: &Membership, is_complete: bool) -> Option<Verdict> {
         let (question, replies) = self.round.take().unwrap();
         let mut round = Round::new(self.id, membership, replies);
         round.only_leader = Some(member(0));
         self.panics.complete(question.place, &mut round);
-        match round.verdict(is_complete) {
+        let verdict = round.verdict(is_complete);
+        match verdict.clone() {
             Some(verdict) => self.panics.conclude(question.place, &round, verdict),
             None if is_complete => self.panics.set_awaited(question.place, &round),
             None => self.round = Some((question, round.replies)),
         }
         self.note_changes();
+        verdict
     }
 
     fn note_changes(&mut self) {
@@ -552,6 +633,7 @@ impl Node {
         let covered = snapshot.len();
         let mut disk = Disk {
             snapshot,
+            divergence: None,
             ..self.disk.clone()
         };
         disk.records
@@ -569,6 +651,14 @@ impl Disk {
     fn log(&self, entries: usize) -> Range<u64> {
         self.snapshot.len() as u64..entries as u64
     }
+
+    /// The digest of these results, which follow the earlier ones in which a diverged member differs.
+    fn digest(&self, results: &[Outcome]) -> u64 {
+        let earlier = 2 + u64::from(self.divergence.is_some());
+        results.iter().fold(earlier, |digest, outcome| {
+            digest * 2 + u64::from(*outcome == Outcome::Panic)
+        })
+    }
 }
 
 /// Whether the next command panics in a state with these results.
@@ -579,10 +669,4 @@ fn panics_after(build: Build, results: &[Outcome]) -> bool {
         2 => results.last() == Some(&Outcome::Panic),
         _ => results.last() == Some(&Outcome::Success),
     }
-}
-
-fn digest(results: &[Outcome]) -> u64 {
-    results.iter().fold(1, |digest, outcome| {
-        digest * 2 + u64::from(*outcome == Outcome::Panic)
-    })
 }

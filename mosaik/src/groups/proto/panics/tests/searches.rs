@@ -7,7 +7,7 @@ use stateright::{Checker, HasDiscoveries, Model};
 
 use super::model::{
     Action::{self, *},
-    BROKEN, CASCADING, FIRST_FIXED, FIXED, Plan, SECOND_FIXED, Stop, builds_for,
+    BROKEN, CASCADING, Divergence, FIRST_FIXED, FIXED, Plan, SECOND_FIXED, Stop, builds_for,
 };
 use crate::groups::proto::panics::Build;
 
@@ -49,13 +49,21 @@ fn check_run(plan: Plan, actions: &[Action]) {
 }
 
 /// Takes up to 100 random steps, with random builds and up to four restarts, and checks the properties after each step.
-fn check_random_run(entries: usize, seed: u64) {
+fn check_random_run(entries: usize, has_diverged: bool, seed: u64) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let builds = [(); 3].map(|()| match rng.random_bool(0.5) {
         true => BROKEN,
         false => *builds_for(entries).choose(&mut rng).unwrap(),
     });
+    let diverged = has_diverged.then(|| {
+        let divergence = Divergence {
+            acts_like: *builds_for(entries).choose(&mut rng).unwrap(),
+            is_noticed: rng.random_bool(0.5),
+        };
+        (rng.random_range(0..builds.len()), divergence)
+    });
     let plan = Plan {
+        diverged,
         entries,
         rounds: 3,
         restarts: 4,
@@ -87,8 +95,17 @@ fn check_random_run(entries: usize, seed: u64) {
 #[ignore = "long"]
 fn random_restarts_change_no_result() {
     for seed in 0..100_000 {
-        check_random_run(1, seed);
-        check_random_run(2, seed);
+        check_random_run(1, false, seed);
+        check_random_run(2, false, seed);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn random_restarts_beside_divergence_change_no_result() {
+    for seed in 0..100_000 {
+        check_random_run(1, true, seed);
+        check_random_run(2, true, seed);
     }
 }
 
@@ -144,6 +161,34 @@ fn learner_behind_the_leader_changes_no_result() {
         learner: Some(FIXED),
         ..Plan::new([BROKEN; 3])
     });
+}
+
+/// Each member of each deployment in turn has diverged, in each way.
+fn plans_with_divergence() -> Vec<Plan> {
+    let mut plans = Vec::new();
+    let later = [[BROKEN, FIXED, FIXED], [FIXED, FIXED, BROKEN], [FIXED; 3]];
+    for builds in DEPLOYMENTS.into_iter().chain(later) {
+        for at in 0..builds.len() {
+            for acts_like in [BROKEN, FIXED] {
+                plans.extend([false, true].map(|is_noticed| {
+                    let divergence = Divergence {
+                        acts_like,
+                        is_noticed,
+                    };
+                    Plan {
+                        diverged: Some((at, divergence)),
+                        ..Plan::new(builds)
+                    }
+                }));
+            }
+        }
+    }
+    plans
+}
+
+#[test]
+fn diverged_member_changes_no_result() {
+    plans_with_divergence().into_iter().for_each(check);
 }
 
 #[test]
@@ -261,6 +306,17 @@ fn longest_two_restarts_change_no_result() {
         check(Plan {
             restarts: 2,
             ..Plan::new(builds)
+        });
+    }
+}
+
+#[test]
+#[ignore = "minutes in release"]
+fn longest_restart_beside_divergence_changes_no_result() {
+    for plan in plans_with_divergence() {
+        check(Plan {
+            restarts: 1,
+            ..plan
         });
     }
 }

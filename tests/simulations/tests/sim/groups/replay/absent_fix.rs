@@ -7,7 +7,7 @@ use mosaik::sim::World;
 use mosaik_tests::{Observed as _, Simulation};
 
 use super::{
-    builds::{buggy, changed, fixed},
+    builds::{IS_MOODY, buggy, changed, fixed, moody},
     office::{Office, Stop},
 };
 
@@ -57,6 +57,36 @@ fn success_outlasts_the_loss_of_its_only_contact() {
             office.work(1).await;
         });
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn success_outlasts_a_diverged_member_with_its_build() {
+    FOUR.run(async |world| {
+        IS_MOODY.set(false);
+        let office = Office::open(world, buggy::join).await;
+        for at in [0, 1] {
+            office.deploy(&[at], Stop::Orderly, moody::join).await;
+        }
+        office.work(0).await;
+        office.give_lead(0).await;
+        office.work(0).await;
+        for at in [0, 2] {
+            world.cut(&office.host(1), &office.host(at));
+        }
+        assert_eq!(office.settle(0, 1).await, Some(true));
+        assert_eq!(office.settle(0, 0).await, Some(true));
+        office.stop(0, Stop::Kill).await;
+
+        // The second member diverges in the first of the two calls, and panics in the other one.
+        IS_MOODY.set(true);
+        world.heal_all();
+        until_waiting(&office, &[1, 2]).await;
+        IS_MOODY.set(false);
+        office.start(0, moody::join).await;
+        office.check().await;
+        office.work(1).await;
+    });
 }
 
 #[test]

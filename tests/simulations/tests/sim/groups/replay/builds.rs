@@ -1,6 +1,7 @@
 //! The builds of a group that pays invoices through an effect.
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
     time::Duration,
@@ -11,6 +12,11 @@ use mosaik::{
     Ctx, GroupError, Network, PeerId, Version,
     outbox::{EffectKey, Outbox},
 };
+
+thread_local! {
+    /// Makes the build `moody` diverge. A simulation runs on one thread.
+    pub(super) static IS_MOODY: Cell<bool> = const { Cell::new(false) };
+}
 
 /// The keys under which each invoice was paid.
 #[derive(Clone, Default)]
@@ -144,6 +150,15 @@ macro_rules! build {
 // Panics for an invoice in no parts.
 build!(buggy, |parts, _| 100 / parts, |_| true);
 build!(fixed, |parts, _| 100 / parts.max(1), |_| true);
+// Has the fix, unless the member applies the call while `IS_MOODY` is set. Its results then differ too.
+build!(
+    moody,
+    |parts, _| match IS_MOODY.get() {
+        true => 200 / parts,
+        false => 100 / parts.max(1),
+    },
+    |_| true
+);
 // An unmarked change, which shows in no result: the first invoice is not paid.
 build!(changed, |parts, _| 100 / parts, |invoice| invoice != 0);
 // An unmarked change of each result.
