@@ -228,6 +228,31 @@ fn diverged_member_speaks_for_no_absent_build() {
 }
 
 #[test]
+fn killed_run_of_a_replier_holds_back_only_a_record() {
+    let membership = three_voters();
+    // Member 1 was killed, and has returned with the same new build. Its earlier run may have acknowledged a success.
+    for (own, (answer, before), expected) in [
+        (Panicked, (Panicked, 1), Some(Verdict::Store)),
+        (Panicked, (Panicked, 2), None),
+        (Panicked, (Yields, 1), None),
+        (Abstains, (Panicked, 2), Some(Verdict::Defer)),
+    ] {
+        let asker = Reply {
+            before: Some(1),
+            ..reply(own, OLD)
+        };
+        let restarted = Reply {
+            others: vec![run(1, 0)],
+            before: Some(before),
+            ..reply(answer, NEW)
+        };
+        let replies = [(member(0), asker), (member(1), restarted)];
+        let round = Round::new(member(0), &membership, replies.into());
+        assert_eq!(round.verdict(true), expected, "{round:?}");
+    }
+}
+
+#[test]
 fn digest_before_a_panic_outlasts_a_long_backlog() {
     let mut panics = panicked(0);
     let question = panics.question();
