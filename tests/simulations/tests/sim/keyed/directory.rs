@@ -228,6 +228,10 @@ fn new_nodes_that_are_cut_off_found_no_key() {
         new.create(7).await.unwrap();
         assert_eq!(new.get(7).orders().await.unwrap(), [7]);
         engines.until_directory().await;
+        // The desk offers the directory only the hosts that it has found again since the partition.
+        let has_found_all = || engines.desk.discovery().catalog().len() == hosts.len();
+        let found = async || require(has_found_all(), "too few peers");
+        engines.until_ok("all hosts", found).await;
         engines.open(8).await;
         // The directory's choice overrides `founded_by`.
         assert_eq!(engines.check(8, &[8]).await[0].name(), "n4");
