@@ -148,13 +148,23 @@ pub(super) fn describe_overruled(overruled: &Overruled) -> String {
     )
 }
 
-/// Describes a panic whose verdict waits for a member with another build.
+/// Describes a panic whose verdict waits for a member that may have a success.
 pub(super) fn describe_awaited(group: &str, lacking: Lacking) -> String {
-    let (who, remedy) = match lacking {
-        Lacking::Build(peer) => (peer.short(), "Start that build again, member by member"),
+    let (who, how, remedy) = match lacking {
+        Lacking::Build(peer) => (
+            peer.short(),
+            "with another build",
+            "Start that build again, member by member, until the group answers",
+        ),
+        Lacking::SameBuild(peer) => (
+            peer.short(),
+            "with the same build, for example because the replicas differ",
+            "Bring that member back if it is down",
+        ),
         Lacking::Members([one, other]) => (
             format!("{} or {}", one.short(), other.short()),
-            "Bring the absent members back if they still have their logs",
+            "with another build",
+            "Bring the absent members back if they still have their logs, until the group answers",
         ),
         Lacking::Digest(peer) => {
             return format!(
@@ -166,8 +176,8 @@ pub(super) fn describe_awaited(group: &str, lacking: Lacking) -> String {
     };
     let repair = suggest("group repair --from PEER {}", &[group]);
     format!(
-        "a command has panicked on this member, and {who} may have acknowledged it with another build. {remedy}, \
-         until the group answers. Or accept the panic, and give up any such success: run {repair} with a waiting member"
+        "a command has panicked on this member, and {who} may have acknowledged it {how}. {remedy}. \
+         Or accept the panic, and give up any such success: run {repair} with a waiting member"
     )
 }
 

@@ -102,6 +102,8 @@ pub(crate) struct Panics {
 pub(crate) enum Lacking {
     /// The result of another build that has run on this peer.
     Build(PeerId),
+    /// The result of the local build on this peer, for example because the panics so far may be due to a wrong state.
+    SameBuild(PeerId),
     /// The next digest of a connected member before 0.1.4.
     Digest(PeerId),
     /// The reply of one of these absent members, of which either may have led the other.
@@ -335,8 +337,11 @@ impl Panics {
     /// Records the member whose result a round about `place` lacks.
     pub(crate) fn set_awaited(&mut self, place: Place, round: &Round<'_>) {
         let awaited = round.awaited();
-        let own = round.is_disputed.then_some(round.me.peer);
-        let build = awaited.map(|run| run.peer).or(own).map(Lacking::Build);
+        let build = match awaited {
+            Some(run) if Some(run.build) == self.build => Some(Lacking::SameBuild(run.peer)),
+            Some(run) => Some(Lacking::Build(run.peer)),
+            None => round.is_disputed.then_some(Lacking::Build(round.me.peer)),
+        };
         let digest = round.late_unaware().map(Lacking::Digest);
         self.awaited = digest.or(build).or(round.absent().map(Lacking::Members));
         // The only peer that knows of this member may be absent in the next round.

@@ -81,7 +81,8 @@ fn success_outlasts_a_diverged_member_with_its_build() {
         // The second member diverges in the first of the two calls, and panics in the other one.
         IS_MOODY.set(true);
         world.heal_all();
-        until_waiting(&office, &[1, 2]).await;
+        until_faults(&office, &[1], "acknowledged it with the same build").await;
+        until_faults(&office, &[2], "acknowledged it with another build").await;
         IS_MOODY.set(false);
         office.start(0, moody::join).await;
         office.check().await;
