@@ -231,9 +231,9 @@ impl PanicPoll {
                 ..Update::default()
             };
             let (_, mut reply) = self.respond(from, update, question).await?;
-            // The peer couldn't decode the newer answer.
+            // The peer couldn't decode the newer answers.
             if let Some(reply) = &mut reply
-                && reply.answer == Answer::Yields
+                && matches!(reply.answer, Answer::Yields | Answer::Differs)
             {
                 reply.answer = Answer::Abstains;
             }

@@ -15,6 +15,8 @@ pub(crate) enum Cause {
     FailedSwitch,
     /// The replica has passed a panic without a verdict, or its peers have overruled it.
     UnsettledPanic,
+    /// That panic can get no verdict, because a member with other results has a success.
+    ContestedPanic,
     /// The replica applies further entries while it waits for the verdict on a panic.
     RunsAhead,
     /// The replay has yet to be compared with the stored digests and the logged completions.
@@ -67,6 +69,8 @@ const FORBIDDEN: &[(Cause, &[Action])] = {
         (Cause::FailedSwitch,   &[Answer, Publish, Snapshot, ExtraSnapshot, RunTasks, Testify]),
         // The replica must still testify, because the verdict needs the members that have panicked.
         (Cause::UnsettledPanic, &[Answer, Publish, Snapshot, ExtraSnapshot, RunTasks]),
+        // Unlike in other waits for a verdict, the member with the success can serve the group.
+        (Cause::ContestedPanic, &[Lead]),
         // The answers are queued until the verdict, which may still overrule them.
         (Cause::RunsAhead,      &[Publish, Snapshot, ExtraSnapshot]),
         // A task's effects outside the group could not be taken back if the replay proved wrong.

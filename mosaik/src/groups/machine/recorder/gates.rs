@@ -180,6 +180,7 @@ impl Inner {
         if self.panics.withholds() {
             gates.set(Cause::UnsettledPanic, true);
         }
+        gates.set(Cause::ContestedPanic, self.panics.is_contested());
         gates.delays_from = gates.delays_from.or(self.panics.delays_from());
         gates.set(Cause::UnawarePanic, self.panics.has_unaware_panic());
         if self.stray_completion.is_some() {

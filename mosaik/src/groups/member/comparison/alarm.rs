@@ -166,6 +166,14 @@ pub(super) fn describe_awaited(group: &str, lacking: Lacking) -> String {
             "with another build",
             "Bring the absent members back if they still have their logs, until the group answers",
         ),
+        Lacking::Comparison(peer) => {
+            return format!(
+                "a command has panicked on this member, and has succeeded on {} after other results. This member \
+                 waits until a majority agrees on one state. Bring any absent voter back, or choose a state with {}",
+                peer.short(),
+                suggest("group repair --from PEER {}", &[group])
+            );
+        }
         Lacking::Digest(peer) => {
             return format!(
                 "a command has panicked on this member, and {} may still acknowledge it with a version before 0.1.4. \

@@ -108,6 +108,8 @@ pub(crate) enum Lacking {
     Digest(PeerId),
     /// The reply of one of these absent members, of which either may have led the other.
     Members([PeerId; 2]),
+    /// The decision between the local state and that of this member, which has a success after other results.
+    Comparison(PeerId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -337,16 +339,25 @@ impl Panics {
     /// Records the member whose result a round about `place` lacks.
     pub(crate) fn set_awaited(&mut self, place: Place, round: &Round<'_>) {
         let awaited = round.awaited();
+        let comparison = round.differing_success().map(Lacking::Comparison);
         let build = match awaited {
             Some(run) if Some(run.build) == self.build => Some(Lacking::SameBuild(run.peer)),
             Some(run) => Some(Lacking::Build(run.peer)),
+            // The evidence of a success comes from the differing member, and not from an earlier run.
+            None if comparison.is_some() && !self.is_replayed(place.index) => None,
             None => round.is_disputed.then_some(Lacking::Build(round.me.peer)),
         };
         let digest = round.late_unaware().map(Lacking::Digest);
-        self.awaited = digest.or(build).or(round.absent().map(Lacking::Members));
+        let members = round.absent().map(Lacking::Members);
+        self.awaited = digest.or(build).or(members).or(comparison);
         // The only peer that knows of this member may be absent in the next round.
         let is_new = awaited.is_some_and(|run| self.runs.learn(run, place.index));
         self.version += u64::from(is_new);
+    }
+
+    /// Whether the replica is withheld until the comparison decides between it and a member with a success.
+    pub(crate) fn is_contested(&self) -> bool {
+        self.withholds() && matches!(self.awaited, Some(Lacking::Comparison(_)))
     }
 
     /// Whether an earlier run may have applied the entry.
@@ -399,8 +410,8 @@ impl Panics {
             _ if is_waiting => Answer::Behind,
             Some(Stage::Open | Stage::Deferred) => Answer::Panicked,
             Some(Stage::Private) => Answer::Abstains,
-            // The replicas have differed before the entry, so a success here says nothing about the command.
-            None if differs => Answer::Abstains,
+            // The replicas have differed before the entry, so a success here can't overrule the asker.
+            None if differs => Answer::Differs,
             None if index < self.first => Answer::Past,
             None => Answer::Succeeded,
         }

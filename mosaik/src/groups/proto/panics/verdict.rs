@@ -26,11 +26,14 @@ pub(crate) enum Answer {
     Succeeded,
     /// The member's state comes from a later snapshot, and the member knows no such panic.
     Past,
-    /// The member's result proves nothing, because its state differs or is in doubt.
+    /// The member's result proves nothing, because its state is in doubt.
     Abstains,
     /// The member was overruled before the panic, so it has no result of its own, and will store the asker's record.
     /// Version 0.1.4 doesn't know this answer.
     Yields,
+    /// The member has applied the entry without the panic, but after other results than the asker's. So one of the two has
+    /// diverged. Version 0.1.4 doesn't know this answer.
+    Differs,
 }
 
 impl Answer {
@@ -170,6 +173,10 @@ impl<'a> Round<'a> {
         if self.is_disputed && is_first_round {
             return None;
         }
+        // If the comparison outvotes the asker, that success counts. So no caller may hear that the command has failed.
+        if self.differing_success().is_some() {
+            return None;
+        }
         let has_result = |answer| answer != Answer::Behind;
         let results = self
             .replies
@@ -207,6 +214,13 @@ impl<'a> Round<'a> {
         }
         let mut absent = self.members.iter().filter(|member| !has_replied(member));
         Some([absent.next()?.peer, absent.next()?.peer])
+    }
+
+    /// A member that has a success after other results, and so keeps the asker from continuing without a record.
+    pub(crate) fn differing_success(&self) -> Option<PeerId> {
+        let mut replies = self.replies.iter();
+        let (member, _) = replies.find(|(_, reply)| reply.answer == Answer::Differs)?;
+        self.is_first().then_some(member.peer)
     }
 
     /// The builds in which the command is known to panic.
@@ -301,8 +315,8 @@ impl<'a> Round<'a> {
                 Answer::Panicked | Answer::Yields if reply.others.contains(run) => {
                     !self.may_record()
                 }
-                // The member may have a success, and abstain only because the asker has diverged.
-                Answer::Abstains if reply.differs_from(self.own()) => {
+                // The member may have a success, and differ only because the asker has diverged.
+                Answer::Abstains | Answer::Differs if reply.differs_from(self.own()) => {
                     !self.may_record() || self.is_outvoted(reply)
                 }
                 _ => true,

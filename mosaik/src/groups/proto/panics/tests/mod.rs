@@ -109,6 +109,10 @@ fn answers_of_three_voters_give_verdict() {
             Some(Verdict::Settle),
         ),
         (&[Panicked, Abstains], true, Some(Verdict::Defer)),
+        (&[Panicked, Differs], true, None),
+        (&[Panicked, Differs, Differs], true, None),
+        (&[Panicked, Panicked, Differs], true, Some(Verdict::Store)),
+        (&[Stored, Stored, Differs], true, Some(Verdict::Settle)),
         (&[Stored, Abstains], true, None),
         (&[Stored, Behind], true, None),
         (&[Stored, Stored], true, Some(Verdict::Settle)),
@@ -213,6 +217,7 @@ fn diverged_member_speaks_for_no_absent_build() {
         ((Panicked, NEW, 2), (Panicked, NEW, 1), stored()),
         ((Panicked, NEW, 2), (Stored, OLD, 1), None),
         ((Panicked, OLD, 1), (Abstains, NEW, 2), None),
+        ((Panicked, NEW, 2), (Differs, NEW, 1), None),
         ((Abstains, NEW, 2), (Panicked, OLD, 1), deferred()),
         ((Abstains, NEW, 2), (Abstains, NEW, 2), deferred()),
     ] {
@@ -425,7 +430,8 @@ fn success_counts_only_from_an_equal_and_sound_replica() {
     let mut odd = replica(0, 4);
     odd.applied(4, 77);
     odd.applied(5, 78);
-    assert_eq!(odd.answer(&question, true), Abstains);
+    assert_eq!(odd.answer(&question, true), Differs);
+    assert_eq!(odd.answer(&question, false), Abstains);
 }
 
 #[test]

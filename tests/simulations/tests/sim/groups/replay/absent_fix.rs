@@ -7,7 +7,7 @@ use mosaik::sim::World;
 use mosaik_tests::{Observed as _, Simulation};
 
 use super::{
-    builds::{IS_MOODY, buggy, changed, fixed, moody},
+    builds::{IS_MOODY, buggy, changed, dearer, fixed, moody},
     office::{Office, Stop},
 };
 
@@ -88,6 +88,47 @@ fn success_outlasts_a_diverged_member_with_its_build() {
         office.check().await;
         office.work(1).await;
     });
+}
+
+#[test]
+#[ignore = "long"]
+fn diverged_member_returns_no_panic_that_others_lack() {
+    for leader in [0, 1] {
+        FOUR.run(async |world| {
+            let office = with_diverging_member(world, leader).await;
+            assert_eq!(office.settle(1, 1).await, Some(true));
+            assert_ne!(office.settle(0, 0).await, Some(false));
+            until_faults(&office, &[0], "differ").await;
+            office.check().await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn diverged_member_waits_for_the_voter_that_decides() {
+    FOUR.run(async |world| {
+        let office = with_diverging_member(world, 0).await;
+        office.stop(2, Stop::Orderly).await;
+        assert_eq!(office.settle(1, 1).await, Some(true));
+        assert_eq!(office.settle(0, 0).await, None);
+        until_faults(&office, &[0], "waits until a majority agrees").await;
+        // The other member keeps serving.
+        assert_eq!(office.settle(1, 1).await, Some(true));
+        office.start(2, fixed::join).await;
+        office.check().await;
+    });
+}
+
+/// The first member computes other results than its peers, and only it has the panic.
+async fn with_diverging_member(world: &World, leader: usize) -> Arc<Office> {
+    let office = Office::open(world, fixed::join).await;
+    office.deploy(&[0], Stop::Orderly, dearer::join).await;
+    office.until_confirmed().await;
+    if office.leader() != Some(leader) {
+        office.give_lead(leader).await;
+    }
+    office
 }
 
 #[test]
