@@ -484,6 +484,10 @@ impl PanicPoll {
     }
 
     fn reply(&self, question: &Question, answer: Answer) -> Reply {
+        if answer == Answer::Differs {
+            self.recorder()
+                .review_panics(|panics| panics.pin_digest(question.place.index));
+        }
         let unaware = self.find_unaware();
         self.recorder().panics(|panics| Reply {
             reads_from: unaware.filter(|_| panics.is_open(question.place)),

@@ -169,7 +169,8 @@ pub(super) fn describe_awaited(group: &str, lacking: Lacking) -> String {
         Lacking::Comparison(peer) => {
             return format!(
                 "a command has panicked on this member, and has succeeded on {} after other results. This member \
-                 waits until a majority agrees on one state. Bring any absent voter back, or choose a state with {}",
+                 waits until a majority agrees on one state. Bring any absent voter back, or choose a state with {}. \
+                 Choosing this member's state gives up that success",
                 peer.short(),
                 suggest("group repair --from PEER {}", &[group])
             );

@@ -20,6 +20,8 @@ use crate::{
 const KEPT_RECORDS: usize = 256;
 /// The number of entries whose digests show whether two replicas were equal before a panic.
 const KEPT_DIGESTS: usize = 1024;
+/// The number of further digests that are kept because a peer waits at their entries. Each peer waits at only one entry.
+const PINNED_DIGESTS: usize = 16;
 /// With this many known runs, a replica forgets the ended ones without waiting for a comparison, which never confirms it
 /// if all replicas differ.
 const MAX_RUNS: usize = 64;
@@ -70,6 +72,8 @@ pub(crate) struct Panics {
     next: u64,
     /// The digests of all replies, after each of the last entries.
     digests: VecDeque<u64>,
+    /// See [`pin_digest`](Self::pin_digest). Each item has an entry's index, and the digest before that entry.
+    pinned: VecDeque<(u64, u64)>,
     /// One past the committed log at the start. `None` if the replica has nobody to ask.
     replay_end: Option<u64>,
     /// The build that applies the entries. `None` if the replica has nobody to ask.
@@ -95,6 +99,8 @@ pub(crate) struct Panics {
     overruled: Option<Overruled>,
     pub(crate) runs: Runs,
     pub(crate) awaited: Option<Lacking>,
+    /// Whether the last round has found a success after other results.
+    has_differing_success: bool,
 }
 
 /// The result that the last round has lacked.
@@ -203,6 +209,7 @@ impl Panics {
         self.first = index + 1;
         self.next = index + 1;
         self.digests = [replies].into();
+        self.pinned.clear();
         self.records
             .retain(|record| record.place.index > index || record.stage == Stage::Settled);
     }
@@ -350,6 +357,7 @@ impl Panics {
         let digest = round.late_unaware().map(Lacking::Digest);
         let members = round.absent().map(Lacking::Members);
         self.awaited = digest.or(build).or(members).or(comparison);
+        self.has_differing_success = comparison.is_some();
         // The only peer that knows of this member may be absent in the next round.
         let is_new = awaited.is_some_and(|run| self.runs.learn(run, place.index));
         self.version += u64::from(is_new);
@@ -357,7 +365,7 @@ impl Panics {
 
     /// Whether the replica is withheld until the comparison decides between it and a member with a success.
     pub(crate) fn is_contested(&self) -> bool {
-        self.withholds() && matches!(self.awaited, Some(Lacking::Comparison(_)))
+        self.withholds() && self.has_differing_success
     }
 
     /// Whether an earlier run may have applied the entry.
@@ -512,6 +520,7 @@ impl Panics {
     /// Carries out a verdict, unless a peer's record has settled the panic meanwhile.
     pub(super) fn decide(&mut self, place: Place, verdict: Verdict) {
         self.awaited = None;
+        self.has_differing_success = false;
         if !self.stage(place).is_some_and(Stage::is_undecided) {
             return;
         }
@@ -666,9 +675,26 @@ impl Panics {
         self.digests.iter().nth_back(age).copied()
     }
 
+    /// Keeps the digest before an entry at which a peer with other results waits.
+    ///
+    /// Once that digest was forgotten, the local success would overrule the peer, although this replica may be the wrong one.
+    pub(crate) fn pin_digest(&mut self, index: u64) {
+        let is_pinned = self.pinned.iter().any(|(pinned, _)| *pinned == index);
+        let Some(digest) = self.digest_before(index).filter(|_| !is_pinned) else {
+            return;
+        };
+        if self.pinned.len() == PINNED_DIGESTS {
+            self.pinned.pop_front();
+        }
+        self.pinned.push_back((index, digest));
+    }
+
     fn digest_before_panic(&self, place: Place) -> Option<u64> {
-        let kept = self.find(place).ok().and_then(|at| self.records[at].before);
-        kept.or_else(|| self.digest_before(place.index))
+        let recorded = self.find(place).ok().and_then(|at| self.records[at].before);
+        let pinned = self.pinned.iter().find(|(index, _)| *index == place.index);
+        recorded
+            .or(pinned.map(|(_, digest)| *digest))
+            .or_else(|| self.digest_before(place.index))
     }
 
     fn of_entry(&mut self, index: u64) -> impl Iterator<Item = &mut Record> {
@@ -732,6 +758,7 @@ impl Panics {
     pub(super) fn normalize(&mut self) {
         self.version = 0;
         self.awaited = None;
+        self.has_differing_success = false;
         for record in &mut self.records {
             record.version = 0;
             record.panicking.sort_by_key(|build| build.0);

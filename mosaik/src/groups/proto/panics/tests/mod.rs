@@ -271,6 +271,35 @@ fn digest_before_a_panic_outlasts_a_long_backlog() {
 }
 
 #[test]
+fn differing_success_holds_up_a_panic_under_any_load() {
+    let mut waiting = panicked(0);
+    let question = waiting.question().unwrap();
+    let mut differing = replica(0, 4);
+    differing.applied(4, 77);
+    differing.applied(5, 78);
+    differing.pin_digest(PLACE.index);
+    for index in PLACE.index + 1..5000 {
+        differing.applied(index, index);
+    }
+    let answer = differing.answer(&question, true);
+    assert_eq!(answer, Differs);
+
+    let membership = three_voters();
+    let replies = [reply(Panicked, OLD), reply(answer, OLD)];
+    let replies = (0..).map(member).zip(replies).collect();
+    let mut round = Round::new(member(0), &membership, replies);
+    waiting.pass();
+    waiting.set_awaited(PLACE, &round);
+    assert_eq!(waiting.awaited, Some(Lacking::Comparison(member(1).peer)));
+    assert!(waiting.is_contested());
+    // Two absent members change the alarm, but must not make the replica fit to lead again.
+    round.members.insert(member(9));
+    waiting.set_awaited(PLACE, &round);
+    assert!(matches!(waiting.awaited, Some(Lacking::Members(_))));
+    assert!(waiting.is_contested());
+}
+
+#[test]
 fn disputed_replay_does_not_hold_up_a_sound_majority() {
     let mut panics = panicked(9);
     panics.note_online();

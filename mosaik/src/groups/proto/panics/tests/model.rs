@@ -6,7 +6,7 @@
 //! lost messages and partitions.
 //!
 //! A member answers callers only after it has met one peer, as `PanicPoll::meet` ensures before any Raft stream. One member
-//! may have [diverged](Divergence) before the first entry. Its own results count for nothing, but it must not spoil the others'.
+//! may have [diverged](Divergence) before the first entry. Its own successes count for nothing, but it must not spoil the others'.
 //!
 //! The model leaves out changes of the membership, observers, earlier versions, and the comparison of digests. So a run ends
 //! when a sound member leaves a panic to that comparison, or copies the diverged state.
@@ -353,9 +353,13 @@ impl Plan {
         }
         // An answer changes no member, so the worst case is that each member answers as early as it may.
         for node in &state.nodes {
-            if node.is_online && node.is_sound() && !node.panics.withholds() {
+            if node.is_online && node.may_testify() && !node.panics.withholds() {
                 let decided = node.results.iter().take(node.panics.decided() as usize);
-                state.answered.extend(decided.copied().enumerate());
+                let results = decided.copied().enumerate();
+                // A panic tells the caller that it may send the call again, so even a diverged member must be right about it.
+                let binding =
+                    results.filter(|(_, outcome)| node.is_sound() || *outcome == Outcome::Panic);
+                state.answered.extend(binding);
             }
         }
     }

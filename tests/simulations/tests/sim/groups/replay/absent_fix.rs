@@ -97,8 +97,8 @@ fn diverged_member_returns_no_panic_that_others_lack() {
         FOUR.run(async |world| {
             let office = with_diverging_member(world, leader).await;
             assert_eq!(office.settle(1, 1).await, Some(true));
-            assert_ne!(office.settle(0, 0).await, Some(false));
-            until_faults(&office, &[0], "differ").await;
+            assert_eq!(office.settle(0, 0).await, Some(true));
+            until_faults(&office, &[0], "These members are a majority").await;
             office.check().await;
         });
     }
@@ -113,8 +113,12 @@ fn diverged_member_waits_for_the_voter_that_decides() {
         assert_eq!(office.settle(1, 1).await, Some(true));
         assert_eq!(office.settle(0, 0).await, None);
         until_faults(&office, &[0], "waits until a majority agrees").await;
-        // The other member keeps serving.
-        assert_eq!(office.settle(1, 1).await, Some(true));
+        // The other member keeps serving, for more entries than it keeps digests.
+        for _ in 0..1100 {
+            assert_eq!(office.settle(1, 1).await, Some(true));
+        }
+        assert_eq!(office.leader(), Some(1));
+        assert_eq!(office.settle(0, 1).await, None);
         office.start(2, fixed::join).await;
         office.check().await;
     });
