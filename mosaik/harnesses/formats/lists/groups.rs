@@ -18,7 +18,7 @@ use crate::{
             declaration::Voters,
             founding::{self, charter::CharterId},
             journal::{Bookmark, Page},
-            panics::{Build, Panic, Place, Reply, Runs},
+            panics::{Panic, Panicking, Place, Reply, Runs},
             versions::StoredVersions,
         },
         schema::Count,
@@ -53,7 +53,7 @@ pin_types! {
     "metadata/round trips": VecMap<PeerId, Duration>,
     "metadata/panics": (CharterId, Vec<Panic>),
     "metadata/runs": (CharterId, Runs),
-    "metadata/builds that panic": (CharterId, Vec<(Place, Build)>),
+    "metadata/builds that panic": (CharterId, Vec<(Place, Panicking)>),
     "metadata/declarations": Voters,
     "metadata/purged terms": (CharterId, Vec<LogId>),
 }

@@ -10,7 +10,7 @@ use crate::{
         proto::{
             founding::charter::CharterId,
             log_id::LogId,
-            panics::{Build, Panic, Place, Run, Runs},
+            panics::{Panic, Panicking, Place, Run, Runs},
         },
         storage::{
             GroupLog, Op,
@@ -42,18 +42,18 @@ pub(crate) fn write(charter_id: CharterId, mut panics: Vec<Panic>) -> Result<Op,
     write_list(PANICS_KEY, charter_id, &panics)
 }
 
-/// Like [`read`], for the builds that are known to have each undecided panic.
+/// Like [`read`], for the runs that are known to have each undecided panic.
 pub(crate) fn read_panicking(
     log: &GroupLog,
     charter_id: CharterId,
-) -> Result<Vec<(Place, Build)>, FatalError> {
+) -> Result<Vec<(Place, Panicking)>, FatalError> {
     read_list(log, PANICKING_KEY, charter_id)
 }
 
-/// Like [`write()`], for those builds.
+/// Like [`write()`], for the runs that are known to panic.
 pub(crate) fn write_panicking(
     charter_id: CharterId,
-    known: &[(Place, Build)],
+    known: &[(Place, Panicking)],
 ) -> Result<Op, FatalError> {
     write_list(PANICKING_KEY, charter_id, &known)
 }

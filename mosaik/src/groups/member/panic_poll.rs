@@ -25,7 +25,7 @@ use crate::{
             founding::charter::CharterId,
             log_id::LogId,
             panics::{
-                Announced, Answer, Build, Panic, Panics, Place, Question, Reply, Round, Run,
+                Announced, Answer, Panic, Panicking, Panics, Place, Question, Reply, Round, Run,
                 Verdict,
             },
         },
@@ -85,7 +85,7 @@ struct Peer {
 struct Update {
     records: Vec<Panic>,
     /// See [`Panics::panicking`].
-    panicking: Vec<(Place, Build)>,
+    panicking: Vec<(Place, Panicking)>,
     /// The sender's run, if the two members are about to exchange entries or votes.
     run: Option<Run>,
     /// The sender's term in Raft.

@@ -40,7 +40,7 @@ pub(crate) const PANICS_KEY: u8 = 32;
 pub(crate) const CONTRADICTED_KEY: u8 = 33;
 /// The builds that may have answered entries.
 pub(crate) const RUNS_KEY: u8 = 35;
-/// The builds that are known to have each undecided panic.
+/// The runs that are known to have each undecided panic.
 pub(crate) const PANICKING_KEY: u8 = 36;
 /// The last [declaration](crate::groups::proto::declaration) of each voter.
 pub(crate) const DECLARATIONS_KEY: u8 = 44;

@@ -158,14 +158,23 @@ pub(super) fn describe_awaited(group: &str, lacking: Lacking) -> String {
         ),
         Lacking::SameBuild(peer) => (
             peer.short(),
-            "with the same build, for example because the replicas differ",
-            "Bring that member back if it is down",
+            "with the same build, which no majority has shown to panic",
+            "Start this build again on that member, or on a majority of the voters",
         ),
         Lacking::Members([one, other]) => (
             format!("{} or {}", one.short(), other.short()),
             "with another build",
             "Bring the absent members back if they still have their logs, until the group answers",
         ),
+        Lacking::Settler(peer) => {
+            return format!(
+                "a command has panicked on this member, and has succeeded on another one. This member waits for \
+                 the results of its peers, because {} may have returned the panic to the caller. Bring that member \
+                 back. Or accept the panic, and give up that success: run {} with this member",
+                peer.short(),
+                suggest("group repair --from PEER {}", &[group])
+            );
+        }
         Lacking::Comparison(peer) => {
             return format!(
                 "a command has panicked on this member, and has succeeded on {} after other results. This member \

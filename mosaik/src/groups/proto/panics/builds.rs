@@ -22,6 +22,21 @@ pub(crate) struct Run {
     pub(crate) started: u64,
 }
 
+/// The runs in which a command is known to panic, so that a round need not wait for their result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Panicking {
+    /// All runs of this build, because a majority of the voters has had the panic with it.
+    Build(Build),
+    /// Only this peer's runs of the build. Its panic may be due to a wrong state, so it says nothing about other members.
+    Member(PeerId, Build),
+}
+
+impl Panicking {
+    pub(super) fn covers(self, peer: PeerId, build: Build) -> bool {
+        self == Self::Build(build) || self == Self::Member(peer, build)
+    }
+}
+
 /// The limit of the entries that a run may have answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum End {

@@ -8,7 +8,7 @@
 //! 2. The member sends its record. A majority of the voters must store it.
 //!
 //! A success needs no round, so a member with a corrected build may have acknowledged the command already.
-//! Its success *overrules* an unsettled panic, and the other members copy its state.
+//! Unless that member has diverged, its success *overrules* an unsettled panic, and the other members copy its state.
 //! So both rounds also need the result of each other build that may have answered, even if its members are away.
 //! That includes a member's own earlier build, because a new build can bring a panic as well as fix one, and a build
 //! that starts between the rounds.
@@ -22,8 +22,8 @@
 //!
 //! A member that was away gets the records before any entry, and so never runs the failed command.
 //!
-//! The model in `tests` checks that callers get one result for each command. It assumes that a command has one result in one
-//! build, given the same earlier results. A minority of the voters may have diverged, and their successes count for nothing.
+//! The model in `tests` checks that callers get one result for each command. A minority of the voters may have diverged, even
+//! without any result showing it, and their successes count for nothing. On the others, a command has one result in one build.
 
 mod builds;
 mod records;
@@ -31,6 +31,6 @@ mod records;
 mod tests;
 mod verdict;
 
-pub(crate) use builds::{Announced, Build, End, Run, Runs};
+pub(crate) use builds::{Announced, Build, End, Panicking, Run, Runs};
 pub(crate) use records::{Lacking, Overruled, Panic, Panics, Place, Question};
 pub(crate) use verdict::{Answer, Reply, Round, Verdict};

@@ -8,7 +8,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    builds::{Announced, Build, End, Run, Runs},
+    builds::{Announced, Build, End, Panicking, Run, Runs},
     verdict::{Answer, Reply, Round, Verdict},
 };
 use crate::{
@@ -108,12 +108,14 @@ pub(crate) struct Panics {
 pub(crate) enum Lacking {
     /// The result of another build that has run on this peer.
     Build(PeerId),
-    /// The result of the local build on this peer, for example because the panics so far may be due to a wrong state.
+    /// The result of the local build on this peer, because the panics with that build may be due to a wrong state.
     SameBuild(PeerId),
     /// The next digest of a connected member before 0.1.4.
     Digest(PeerId),
     /// The reply of one of these absent members, of which either may have led the other.
     Members([PeerId; 2]),
+    /// The reply of this absent member, which may have returned the panic although another member has a success.
+    Settler(PeerId),
     /// The decision between the local state and that of this member, which has a success after other results.
     Comparison(PeerId),
 }
@@ -127,8 +129,8 @@ struct Record {
     is_applied: bool,
     /// The digest of all replies before the entry. The replica may apply any number of entries before the verdict.
     before: Option<u64>,
-    /// The builds in which the command is known to panic.
-    panicking: Vec<Build>,
+    /// The runs in which the command is known to panic.
+    panicking: Vec<Panicking>,
     /// The member that has sent the record.
     sender: Option<MemberId>,
     /// The version of the last change.
@@ -356,8 +358,11 @@ impl Panics {
         };
         let digest = round.late_unaware().map(Lacking::Digest);
         let members = round.absent().map(Lacking::Members);
-        self.awaited = digest.or(build).or(members).or(comparison);
+        let settler = round.absent_settler().map(Lacking::Settler);
+        self.awaited = digest.or(build).or(members).or(settler).or(comparison);
         self.has_differing_success = comparison.is_some();
+        // The members may have to change to the awaited build, and then can't show again that their last one panics.
+        self.add_panicking(round.known_panicking().map(|runs| (place, runs)));
         // The only peer that knows of this member may be absent in the next round.
         let is_new = awaited.is_some_and(|run| self.runs.learn(run, place.index));
         self.version += u64::from(is_new);
@@ -462,26 +467,26 @@ impl Panics {
         }
     }
 
-    /// The builds that are known to have each undecided panic. They are stored and sent together with the records.
-    pub(crate) fn panicking(&self) -> Vec<(Place, Build)> {
+    /// The runs that are known to have each undecided panic. They are stored and sent together with the records.
+    pub(crate) fn panicking(&self) -> Vec<(Place, Panicking)> {
         let mut known = Vec::new();
         for record in &self.records {
             if record.stage.is_undecided() {
-                known.extend(record.panicking.iter().map(|build| (record.place, *build)));
+                known.extend(record.panicking.iter().map(|runs| (record.place, *runs)));
             }
         }
         known
     }
 
-    /// Records that these builds have the panics at these places. Places without a record are ignored.
-    pub(crate) fn add_panicking(&mut self, known: impl IntoIterator<Item = (Place, Build)>) {
-        for (place, build) in known {
+    /// Records that these runs have the panics at these places. Places without a record are ignored.
+    pub(crate) fn add_panicking(&mut self, known: impl IntoIterator<Item = (Place, Panicking)>) {
+        for (place, runs) in known {
             let Ok(at) = self.find(place) else {
                 continue;
             };
             let record = &mut self.records[at];
-            if !record.panicking.contains(&build) {
-                record.panicking.push(build);
+            if !record.panicking.contains(&runs) {
+                record.panicking.push(runs);
                 self.version += u64::from(record.stage == Stage::Stored);
             }
         }
@@ -513,8 +518,13 @@ impl Panics {
 
     /// Carries out the verdict of a round. The second round must remember which builds the first has heard.
     pub(crate) fn conclude(&mut self, place: Place, round: &Round<'_>, verdict: Verdict) {
-        self.add_panicking(round.panicking_builds().map(|build| (place, build)));
-        self.decide(place, verdict);
+        self.add_panicking(round.known_panicking().map(|runs| (place, runs)));
+        // If a peer's record has arrived during the first round, that peer counts on this replica to keep it.
+        // Only a second round can tell whether it is safe to drop.
+        let is_outdated = round.is_first() && !self.is_open(place);
+        if !is_outdated || verdict == Verdict::Settle {
+            self.decide(place, verdict);
+        }
     }
 
     /// Carries out a verdict, unless a peer's record has settled the panic meanwhile.
@@ -527,8 +537,6 @@ impl Panics {
         let stage = match verdict {
             Verdict::Store => Stage::Stored,
             Verdict::Settle => Stage::Settled,
-            // A peer's record has arrived during the round, and that peer counts on this replica to keep it.
-            Verdict::Defer if !self.is_open(place) => return,
             Verdict::Defer => Stage::Deferred,
             Verdict::Overrule(by) => {
                 self.overrule(place.index, by, true);
@@ -761,7 +769,10 @@ impl Panics {
         self.has_differing_success = false;
         for record in &mut self.records {
             record.version = 0;
-            record.panicking.sort_by_key(|build| build.0);
+            record.panicking.sort_by_key(|known| match *known {
+                Panicking::Build(build) => (build.0, None),
+                Panicking::Member(peer, build) => (build.0, Some(peer)),
+            });
             if !record.stage.is_undecided() {
                 record.panicking.clear();
             }

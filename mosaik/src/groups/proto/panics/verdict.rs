@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::builds::{Build, Run};
+use super::builds::{Build, Panicking, Run};
 use crate::{
     compact::VecMap,
     groups::proto::membership::Membership,
@@ -103,8 +103,8 @@ pub(crate) struct Round<'a> {
     pub(crate) members: BTreeSet<MemberId>,
     /// The leader that has written the entry, unless a member of the round knows of a later term.
     pub(crate) only_leader: Option<MemberId>,
-    /// The builds that were known to have the panic apart from these replies.
-    pub(crate) panicking: Vec<Build>,
+    /// The runs that were known to have the panic apart from these replies.
+    pub(crate) panicking: Vec<Panicking>,
     /// Includes the reply of the local member.
     pub(crate) replies: VecMap<MemberId, Reply>,
 }
@@ -142,15 +142,18 @@ impl<'a> Round<'a> {
         if is_member && !self.is_majority(|_| true) {
             return None;
         }
-        // A success needs no round, so a caller may have it already. It wins even against a majority.
-        if self.has(Answer::Succeeded) {
+        // A success needs no round, so a caller may have it already. It wins even against a majority, unless its run has diverged.
+        let successes = self.objectors(Answer::Succeeded);
+        if !successes.is_empty() {
             // The success may be a mere replay, which yields once its member has seen the record.
             let may_yield = is_first_round && self.has(Answer::Stored);
-            return (!may_yield).then(|| self.overrule(Answer::Succeeded));
+            return (!may_yield).then_some(Verdict::Overrule(successes));
         }
         // The snapshot may hold a success, and its member has forgotten which builds have served the entries before it.
         if self.has(Answer::Past) {
-            return Some(self.overrule(Answer::Past));
+            let may_be_false =
+                self.objectors(Answer::Past).is_empty() && self.absent_settler().is_some();
+            return (!may_be_false).then(|| Verdict::Overrule(self.members_with(Answer::Past)));
         }
         let lacks_members = is_member && self.absent().is_some();
         if lacks_members || self.awaited().is_some() || self.late_unaware().is_some() {
@@ -204,15 +207,15 @@ impl<'a> Round<'a> {
     /// A member gets an entry from a leader, and that leader may be the only one to know the member's build. So the
     /// round must hear from one of the two. That is certain if it has the only possible leader, or lacks only one member.
     pub(crate) fn absent(&self) -> Option<[PeerId; 2]> {
-        let has_replied = |member: &MemberId| self.replies.contains_key(member);
-        if self.only_leader.as_ref().is_some_and(has_replied) {
+        let has_replied = |member: MemberId| self.replies.contains_key(&member);
+        if self.only_leader.is_some_and(has_replied) {
             return None;
         }
         // A version before 0.1.4 stores no builds, and the members of its old panics may be gone for good.
         if self.unaware().next().is_some() {
             return None;
         }
-        let mut absent = self.members.iter().filter(|member| !has_replied(member));
+        let mut absent = self.absent_members();
         Some([absent.next()?.peer, absent.next()?.peer])
     }
 
@@ -223,22 +226,73 @@ impl<'a> Round<'a> {
         self.is_first().then_some(member.peer)
     }
 
-    /// The builds in which the command is known to panic.
-    ///
-    /// One member's panic may be due to a state that has diverged, while a sound member with the same build has succeeded.
-    /// So a majority of the voters must have the panic, either after the same results as that member, or with the same build.
-    pub(crate) fn panicking_builds(&self) -> impl Iterator<Item = Build> {
-        let has_panicked = |reply: &Reply| reply.answer == Answer::Panicked;
-        let panicked = self
+    /// An absent member that may have settled the asker's record and returned the panic, although another member has a success.
+    pub(crate) fn absent_settler(&self) -> Option<PeerId> {
+        let has_success = self.has(Answer::Succeeded) || self.has(Answer::Past);
+        let absent = self.absent_members().next()?;
+        (has_success && self.may_be_settled()).then_some(absent.peer)
+    }
+
+    /// The runs in which the command is known to panic.
+    pub(crate) fn known_panicking(&self) -> impl Iterator<Item = Panicking> {
+        let shown = self
             .replies
-            .values()
-            .filter(move |reply| has_panicked(reply));
-        let confirmed = panicked.filter(move |reply| {
-            self.is_majority_of(|other| has_panicked(other) && !other.differs_from(reply))
-                || self.is_majority_of(|other| has_panicked(other) && other.build == reply.build)
+            .iter()
+            .filter_map(|(member, reply)| self.panicking_shown_by(member.peer, reply));
+        shown.chain(self.panicking.iter().copied())
+    }
+
+    /// The runs for which one member's panic speaks.
+    fn panicking_shown_by(&self, peer: PeerId, reply: &Reply) -> Option<Panicking> {
+        let has_panicked = |reply: &Reply| reply.answer == Answer::Panicked;
+        let build = reply.build.filter(|_| has_panicked(reply))?;
+        // A state can be wrong before any result shows it. Only a majority is certain to include a sound member.
+        if self.is_majority_of(|other| has_panicked(other) && other.build == Some(build)) {
+            return Some(Panicking::Build(build));
+        }
+        // A killed member has repeated its last run, unless its replay has diverged from the others.
+        let is_in_step =
+            self.is_majority_of(|other| has_panicked(other) && !other.differs_from(reply));
+        is_in_step.then_some(Panicking::Member(peer, build))
+    }
+
+    /// The members with this answer whose success can overrule the asker without contradicting a settled record.
+    fn objectors(&self, answer: Answer) -> Vec<MemberId> {
+        let mut members = self.members_with(answer);
+        if !self.may_be_settled() {
+            return members;
+        }
+        // No round waits for a run that is known to panic, so a peer may have told the caller that the command has failed.
+        // That must stay true, and such a run can only succeed if it has diverged.
+        members.retain(|member| {
+            let build = self.replies[member].build;
+            !build.is_some_and(|build| self.is_known_to_panic(member.peer, build))
         });
-        let builds = confirmed.filter_map(|reply| reply.build);
-        builds.chain(self.panicking.iter().copied())
+        members
+    }
+
+    /// Whether a majority may have stored the asker's record. The question carries the record, so a member with another answer has rejected it.
+    fn may_be_settled(&self) -> bool {
+        let may_have_stored = |voter: &MemberId| {
+            let reply = self.replies.get(voter);
+            reply.is_none_or(|reply| reply.answer == Answer::Stored)
+        };
+        // The majority may have included a voter that was removed since.
+        let current = self.membership.members();
+        let lacks_former = self
+            .absent_members()
+            .any(|member| !current.contains(member));
+        !self.is_first() && (lacks_former || self.membership.is_quorum(may_have_stored))
+    }
+
+    fn absent_members(&self) -> impl Iterator<Item = &MemberId> {
+        let members = self.members.iter();
+        members.filter(|member| !self.replies.contains_key(member))
+    }
+
+    fn is_known_to_panic(&self, peer: PeerId, build: Build) -> bool {
+        self.known_panicking()
+            .any(|known| known.covers(peer, build))
     }
 
     /// A connected member before 0.1.4 that has yet to show its result. However late it is, it can acknowledge a success.
@@ -272,10 +326,10 @@ impl<'a> Round<'a> {
 
     /// The runs that may have answered the entry, with a build that is not known to panic there.
     fn unheard(&self) -> impl Iterator<Item = &Run> {
-        let panicking = Vec::from_iter(self.panicking_builds());
         let may_record = self.may_record();
-        let panics = move |build: Build| {
-            panicking.contains(&build) || (!may_record && self.panics_in_own_state(build))
+        let panics = move |run: &Run| {
+            self.is_known_to_panic(run.peer, run.build)
+                || (!may_record && self.panics_in_own_state(run.build))
         };
         let has_stopped = |run: &Run| {
             self.replies
@@ -283,7 +337,7 @@ impl<'a> Round<'a> {
                 .any(|reply| reply.stopped.contains(run))
         };
         let others = self.replies.values().flat_map(|reply| &reply.others);
-        others.filter(move |run| !panics(run.build) && !has_stopped(run))
+        others.filter(move |run| !panics(run) && !has_stopped(run))
     }
 
     /// Whether the round can store or settle a record, which binds all members.
@@ -334,7 +388,7 @@ impl<'a> Round<'a> {
         rivals.any(|rival| self.is_majority_of(|other| other.before == rival.before))
     }
 
-    fn is_first(&self) -> bool {
+    pub(super) fn is_first(&self) -> bool {
         self.own().answer != Answer::Stored
     }
 
@@ -355,11 +409,11 @@ impl<'a> Round<'a> {
             .is_quorum(|voter| self.replies.get(voter).is_some_and(&counts))
     }
 
-    fn overrule(&self, wanted: Answer) -> Verdict {
-        let sources = self
+    fn members_with(&self, wanted: Answer) -> Vec<MemberId> {
+        let members = self
             .replies
             .iter()
             .filter(|(_, reply)| reply.answer == wanted);
-        Verdict::Overrule(sources.map(|(member, _)| *member).collect())
+        members.map(|(member, _)| *member).collect()
     }
 }

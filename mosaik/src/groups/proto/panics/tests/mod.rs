@@ -187,7 +187,8 @@ fn verdict_needs_the_result_of_each_other_build() {
         (9, None, None),
         (9, Some(reply(Past, OLD)), overruled),
         (9, Some(reply(Panicked, OLD)), None),
-        (9, Some(reply(Panicked, NEW)), stored),
+        (2, Some(reply(Panicked, NEW)), stored),
+        (9, Some(reply(Panicked, NEW)), None),
         (9, Some(reply(Stored, NEW)), None),
     ] {
         let witness = Reply {
@@ -211,7 +212,7 @@ fn diverged_member_speaks_for_no_absent_build() {
     let deferred = || Some(Verdict::Defer);
     // Each reply has its build and its earlier results. The third voter is away, and has the new build.
     for (own, other, expected) in [
-        ((Panicked, OLD, 1), (Panicked, NEW, 1), stored()),
+        ((Panicked, OLD, 1), (Panicked, NEW, 1), None),
         ((Panicked, OLD, 1), (Panicked, NEW, 2), None),
         ((Panicked, NEW, 2), (Panicked, OLD, 1), None),
         ((Panicked, NEW, 2), (Panicked, NEW, 1), stored()),
@@ -254,6 +255,51 @@ fn killed_run_of_a_replier_holds_back_only_a_record() {
         let replies = [(member(0), asker), (member(1), restarted)];
         let round = Round::new(member(0), &membership, replies.into());
         assert_eq!(round.verdict(true), expected, "{round:?}");
+    }
+}
+
+#[test]
+fn record_that_may_be_settled_yields_only_to_an_awaited_success() {
+    let membership = three_voters();
+    let overruled = || Some(Verdict::Overrule(vec![member(2)]));
+    for (known, expected) in [
+        (Panicking::Build(OLD), overruled()),
+        (Panicking::Member(member(1).peer, NEW), overruled()),
+        (Panicking::Member(member(2).peer, NEW), None),
+        (Panicking::Build(NEW), None),
+    ] {
+        // The absent member may have settled the record.
+        let replies = [
+            (member(0), reply(Stored, OLD)),
+            (member(2), reply(Succeeded, NEW)),
+        ];
+        let mut round = Round::new(member(0), &membership, replies.into());
+        round.panicking.push(known);
+        assert_eq!(round.verdict(true), expected, "{round:?}");
+        // If that member has rejected the record, any success counts.
+        round.replies.insert(member(1), reply(Behind, OLD));
+        assert_eq!(round.verdict(true), overruled(), "{round:?}");
+    }
+}
+
+#[test]
+fn record_waits_for_a_member_that_may_have_settled_it() {
+    let mut without_second = three_voters();
+    without_second.voters.remove(&member(1));
+    for membership in [three_voters(), without_second] {
+        for answer in [Succeeded, Past] {
+            let replies = [
+                (member(0), reply(Stored, OLD)),
+                (member(2), reply(answer, OLD)),
+            ];
+            let mut round = Round::new(member(0), &membership, replies.into());
+            round.members.insert(member(1));
+            round.panicking.push(Panicking::Build(OLD));
+            assert_eq!(round.verdict(true), None, "{round:?}");
+            let mut waiting = panicked(0);
+            waiting.set_awaited(PLACE, &round);
+            assert_eq!(waiting.awaited, Some(Lacking::Settler(member(1).peer)));
+        }
     }
 }
 
@@ -318,10 +364,15 @@ fn disputed_replay_does_not_hold_up_a_sound_majority() {
 
 #[test]
 fn record_outlasts_the_round_in_which_it_arrives() {
-    let mut panics = panicked(0);
-    panics.adopt(record(false), member(1));
-    panics.decide(PLACE, Verdict::Defer);
-    assert_eq!(panics.shared(None), [record(false)]);
+    let membership = three_voters();
+    let replies = [(member(0), reply(Panicked, OLD))];
+    let round = Round::new(member(0), &membership, replies.into());
+    for verdict in [Verdict::Defer, Verdict::Overrule(vec![member(2)])] {
+        let mut panics = panicked(0);
+        panics.adopt(record(false), member(1));
+        panics.conclude(PLACE, &round, verdict);
+        assert_eq!(panics.shared(None), [record(false)]);
+    }
 }
 
 #[test]

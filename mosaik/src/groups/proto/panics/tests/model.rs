@@ -21,7 +21,8 @@ use crate::{
     groups::proto::{
         membership::Membership,
         panics::{
-            Announced, Build, End, Panic, Panics, Place, Question, Reply, Round, Run, Runs, Verdict,
+            Announced, Build, End, Panic, Panicking, Panics, Place, Question, Reply, Round, Run,
+            Runs, Verdict,
         },
     },
     id::MemberId,
@@ -60,7 +61,7 @@ pub(super) struct Plan {
     pub(super) builds: [Build; VOTERS],
     /// The build of a fourth member, which does not vote. The model has no elections, so such a plan has no restarts.
     pub(super) learner: Option<Build>,
-    /// A member whose earlier results differ from those of the others.
+    /// A member whose state differs from that of the others.
     pub(super) diverged: Option<(usize, Divergence)>,
     pub(super) entries: usize,
     /// The number of members that may be in a round at once.
@@ -73,8 +74,22 @@ pub(super) struct Plan {
 pub(super) struct Divergence {
     /// The build that the member behaves like, whichever build it runs.
     pub(super) acts_like: Build,
-    /// Whether the member knows that it has diverged. It can't find out while one of its two peers is away.
-    pub(super) is_noticed: bool,
+    pub(super) evidence: Evidence,
+}
+
+/// How much the members can know of a divergence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Evidence {
+    /// Only the state is wrong so far, or the command depends on the machine.
+    Hidden,
+    /// The earlier results differ. The member can't find out that it is the wrong one while one of its two peers is away.
+    Results,
+    /// The member knows that it has diverged.
+    Outvoted,
+}
+
+impl Evidence {
+    pub(super) const ALL: [Self; 3] = [Self::Hidden, Self::Results, Self::Outvoted];
 }
 
 /// How a run ends.
@@ -148,7 +163,7 @@ struct Disk {
     snapshot: Vec<Outcome>,
     divergence: Option<Divergence>,
     records: Vec<Panic>,
-    panicking: Vec<(Place, Build)>,
+    panicking: Vec<(Place, Panicking)>,
     runs: Runs,
 }
 
@@ -199,7 +214,9 @@ impl Model for Plan {
                 actions.push(Action::Store(at));
             }
             for stop in [Stop::Orderly, Stop::Kill, Stop::PowerCut] {
-                let builds = builds_for(self.entries).iter();
+                let builds = builds_for(self.entries);
+                let planned = self.builds.iter().filter(|build| !builds.contains(build));
+                let builds = builds.iter().chain(planned);
                 actions.extend(builds.map(|build| Action::Restart(at, stop, *build)));
             }
         }
@@ -422,12 +439,21 @@ impl Plan {
     /// Whether a diverged member coincides with several builds, and with a restart or a second panic. The members may then
     /// be unable to tell whose result counts, and stop for an operator.
     fn may_stop_for_divergence(&self, state: &State) -> bool {
-        let has_further_fault = self.entries > 1 || state.restarts > 0;
-        self.diverged.is_some() && state.has_mixed_builds && has_further_fault
+        let Some((at, divergence)) = self.diverged else {
+            return false;
+        };
+        // The peers take such a member for another build, and a restart can make it give up the success that they await.
+        let passes_for_a_build =
+            divergence.evidence == Evidence::Hidden && divergence.acts_like != self.builds[at];
+        match state.restarts {
+            0 => state.has_mixed_builds && self.entries > 1,
+            _ => state.has_mixed_builds || passes_for_a_build,
+        }
     }
 
     /// Whether a member knows of a run that may have answered a success, and nobody can show that success any more.
     /// Either no member has that build, or a record exists, for which the build's next run would skip the command.
+    /// If the build panics, only the run's own member or a majority can show that, unless a success decides the matter.
     fn has_lost_build(&self, state: &State) -> bool {
         (0..self.entries).any(|index| {
             let has_record = |node: &Arc<Node>| {
@@ -439,8 +465,12 @@ impl Plan {
             let is_skipped = state.nodes.iter().any(has_record);
             let can_show = |run: &Run| {
                 let is_running = state.nodes.iter().any(|node| node.run == *run);
-                let has_build = state.nodes.iter().any(|node| node.run.build == run.build);
-                is_running || (has_build && (run.build.0[index] == 1 || !is_skipped))
+                let current = Vec::from_iter(state.nodes.iter().map(|node| node.run));
+                let same = Vec::from_iter(current.iter().filter(|now| now.build == run.build));
+                let shows_panic = run.build.0[index] == 1
+                    && (same.len() > VOTERS / 2 || same.iter().any(|now| now.peer == run.peer));
+                let has_fix = current.iter().any(|now| now.build.0[index] == 0);
+                is_running || shows_panic || (!same.is_empty() && has_fix && !is_skipped)
             };
             let mut runs = state
                 .nodes
@@ -549,8 +579,7 @@ impl Node {
 
     /// Whether the comparison lets this member's result count.
     fn may_testify(&self) -> bool {
-        let divergence = self.disk.divergence;
-        self.panics.overruled().is_none() && !divergence.is_some_and(|known| known.is_noticed)
+        self.panics.overruled().is_none() && self.disk.evidence() != Some(Evidence::Outvoted)
     }
 
     fn apply(&mut self) {
@@ -656,9 +685,16 @@ impl Disk {
         self.snapshot.len() as u64..entries as u64
     }
 
-    /// The digest of these results, which follow the earlier ones in which a diverged member differs.
+    fn evidence(&self) -> Option<Evidence> {
+        self.divergence.map(|divergence| divergence.evidence)
+    }
+
+    /// The digest of these results, which follow the earlier ones in which a diverged member may differ.
     fn digest(&self, results: &[Outcome]) -> u64 {
-        let earlier = 2 + u64::from(self.divergence.is_some());
+        let earlier = match self.evidence() {
+            None | Some(Evidence::Hidden) => 2,
+            Some(Evidence::Results | Evidence::Outvoted) => 3,
+        };
         results.iter().fold(earlier, |digest, outcome| {
             digest * 2 + u64::from(*outcome == Outcome::Panic)
         })

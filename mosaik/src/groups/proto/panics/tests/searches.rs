@@ -7,7 +7,8 @@ use stateright::{Checker, HasDiscoveries, Model};
 
 use super::model::{
     Action::{self, *},
-    BROKEN, CASCADING, Divergence, FIRST_FIXED, FIXED, Plan, SECOND_FIXED, Stop, builds_for,
+    BROKEN, CASCADING, Divergence, Evidence, FIRST_FIXED, FIXED, Plan, SECOND_FIXED, Stop,
+    builds_for,
 };
 use crate::groups::proto::panics::Build;
 
@@ -58,7 +59,7 @@ fn check_random_run(entries: usize, has_diverged: bool, seed: u64) {
     let diverged = has_diverged.then(|| {
         let divergence = Divergence {
             acts_like: *builds_for(entries).choose(&mut rng).unwrap(),
-            is_noticed: rng.random_bool(0.5),
+            evidence: *Evidence::ALL.choose(&mut rng).unwrap(),
         };
         (rng.random_range(0..builds.len()), divergence)
     });
@@ -138,6 +139,16 @@ fn restart_with_either_build_changes_no_result() {
     }
 }
 
+/// A killed member's own replay must end the wait for its last run, although no majority has its build.
+#[test]
+#[ignore = "long"]
+fn restart_between_two_broken_builds_changes_no_result() {
+    check(Plan {
+        restarts: 1,
+        ..Plan::new([BROKEN, BROKEN, SECOND_FIXED])
+    });
+}
+
 #[test]
 #[ignore = "long"]
 fn second_panic_changes_no_result() {
@@ -170,10 +181,10 @@ fn plans_with_divergence() -> Vec<Plan> {
     for builds in DEPLOYMENTS.into_iter().chain(later) {
         for at in 0..builds.len() {
             for acts_like in [BROKEN, FIXED] {
-                plans.extend([false, true].map(|is_noticed| {
+                plans.extend(Evidence::ALL.map(|evidence| {
                     let divergence = Divergence {
                         acts_like,
-                        is_noticed,
+                        evidence,
                     };
                     Plan {
                         diverged: Some((at, divergence)),

@@ -7,7 +7,7 @@ use mosaik::sim::World;
 use mosaik_tests::{Observed as _, Simulation};
 
 use super::{
-    builds::{IS_MOODY, buggy, changed, dearer, fixed, moody},
+    builds::{Build, IS_MOODY, buggy, changed, dearer, fickle, fixed, moody, rebuilt},
     office::{Office, Stop},
 };
 
@@ -62,11 +62,22 @@ fn success_outlasts_the_loss_of_its_only_contact() {
 #[test]
 #[ignore = "long"]
 fn success_outlasts_a_diverged_member_with_its_build() {
+    check_success_beside_divergence(moody::join);
+}
+
+#[test]
+#[ignore = "long"]
+fn success_outlasts_a_divergence_that_no_result_shows() {
+    check_success_beside_divergence(fickle::join);
+}
+
+/// Two members run `build`. One acknowledges a call and is killed, and the other then panics in that call.
+fn check_success_beside_divergence(build: Build) {
     FOUR.run(async |world| {
         IS_MOODY.set(false);
         let office = Office::open(world, buggy::join).await;
         for at in [0, 1] {
-            office.deploy(&[at], Stop::Orderly, moody::join).await;
+            office.deploy(&[at], Stop::Orderly, build).await;
         }
         office.work(0).await;
         office.give_lead(0).await;
@@ -78,13 +89,13 @@ fn success_outlasts_a_diverged_member_with_its_build() {
         assert_eq!(office.settle(0, 0).await, Some(true));
         office.stop(0, Stop::Kill).await;
 
-        // The second member diverges in the first of the two calls, and panics in the other one.
+        // The second member applies both calls only now, and panics in the second one.
         IS_MOODY.set(true);
         world.heal_all();
         until_faults(&office, &[1], "acknowledged it with the same build").await;
         until_faults(&office, &[2], "acknowledged it with another build").await;
         IS_MOODY.set(false);
-        office.start(0, moody::join).await;
+        office.start(0, build).await;
         office.check().await;
         office.work(1).await;
     });
@@ -321,6 +332,63 @@ fn panic_does_not_wait_for_a_member_that_cannot_have_succeeded() {
             office.start(0, fixed::join).await;
         }
         office.check_healthy().await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn panic_in_two_builds_waits_for_a_killed_member_or_a_majority() {
+    for returns in [true, false] {
+        FOUR.run(async |world| {
+            let office = Office::open(world, buggy::join).await;
+            office.work(0).await;
+            office.deploy(&[0, 1], Stop::Orderly, rebuilt::join).await;
+            office.work(0).await;
+            if office.leader() != Some(1) {
+                office.give_lead(1).await;
+            }
+            for at in [1, 2] {
+                world.cut(&office.host(0), &office.host(at));
+            }
+            assert_eq!(office.settle(1, 0).await, None);
+            office.stop(0, Stop::Kill).await;
+            world.heal_all();
+            until_waiting(&office, &[1, 2]).await;
+            match returns {
+                true => office.start(0, rebuilt::join).await,
+                false => office.deploy(&[2], Stop::Orderly, rebuilt::join).await,
+            }
+            office.check().await;
+            office.work(1).await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn deployment_by_kill_ends_the_wait_for_a_lost_member() {
+    FOUR.run(async |world| {
+        let office = Office::open(world, buggy::join).await;
+        office.work(0).await;
+        office.deploy(&[0], Stop::Orderly, rebuilt::join).await;
+        office.work(0).await;
+        if office.leader() != Some(1) {
+            office.give_lead(1).await;
+        }
+        for at in [1, 2] {
+            world.cut(&office.host(0), &office.host(at));
+        }
+        assert_eq!(office.settle(1, 0).await, None);
+        office.stop(0, Stop::Kill).await;
+        world.heal_all();
+        // Each kill leaves a run of the old build, which no member can show to panic afterwards.
+        for at in [1, 2] {
+            until_waiting(&office, &[1, 2]).await;
+            office.stop(at, Stop::Kill).await;
+            office.launch(at, rebuilt::join).await;
+        }
+        office.check().await;
+        office.work(1).await;
     });
 }
 

@@ -14,7 +14,7 @@ use mosaik::{
 };
 
 thread_local! {
-    /// Makes the build `moody` diverge. A simulation runs on one thread.
+    /// Makes the builds `moody` and `fickle` diverge. A simulation runs on one thread.
     pub(super) static IS_MOODY: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -149,12 +149,23 @@ macro_rules! build {
 
 // Panics for an invoice in no parts.
 build!(buggy, |parts, _| 100 / parts, |_| true);
+// Another build, which behaves exactly like `buggy`.
+build!(rebuilt, |parts, _| 100 / parts, |_| true);
 build!(fixed, |parts, _| 100 / parts.max(1), |_| true);
 // Has the fix, unless the member applies the call while `IS_MOODY` is set. Its results then differ too.
 build!(
     moody,
     |parts, _| match IS_MOODY.get() {
         true => 200 / parts,
+        false => 100 / parts.max(1),
+    },
+    |_| true
+);
+// Loses the fix while `IS_MOODY` is set, and no earlier result shows that.
+build!(
+    fickle,
+    |parts, _| match IS_MOODY.get() {
+        true => 100 / parts,
         false => 100 / parts.max(1),
     },
     |_| true
