@@ -464,13 +464,17 @@ impl Plan {
             };
             let is_skipped = state.nodes.iter().any(has_record);
             let can_show = |run: &Run| {
-                let is_running = state.nodes.iter().any(|node| node.run == *run);
                 let current = Vec::from_iter(state.nodes.iter().map(|node| node.run));
+                let mut known = state.nodes.iter().flat_map(|node| node.panics.panicking());
+                let is_known = known.any(|(place, runs)| {
+                    place.index == index as u64 && runs.covers(run.peer, run.build)
+                });
                 let same = Vec::from_iter(current.iter().filter(|now| now.build == run.build));
-                let shows_panic = run.build.0[index] == 1
-                    && (same.len() > VOTERS / 2 || same.iter().any(|now| now.peer == run.peer));
                 let has_fix = current.iter().any(|now| now.build.0[index] == 0);
-                is_running || shows_panic || (!same.is_empty() && has_fix && !is_skipped)
+                let is_own = same.iter().any(|now| now.peer == run.peer);
+                let is_decisive = is_own || has_fix || same.len() > VOTERS / 2;
+                let is_shown = is_known || (is_decisive && !is_skipped);
+                current.contains(run) || (!same.is_empty() && is_shown)
             };
             let mut runs = state
                 .nodes

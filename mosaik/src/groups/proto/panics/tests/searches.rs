@@ -49,7 +49,7 @@ fn check_run(plan: Plan, actions: &[Action]) {
     }
 }
 
-/// Takes up to 100 random steps, with random builds and up to four restarts, and checks the properties after each step.
+/// Like [`check_random_steps`], with random builds.
 fn check_random_run(entries: usize, has_diverged: bool, seed: u64) {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let builds = [(); 3].map(|()| match rng.random_bool(0.5) {
@@ -66,9 +66,17 @@ fn check_random_run(entries: usize, has_diverged: bool, seed: u64) {
     let plan = Plan {
         diverged,
         entries,
+        ..Plan::new(builds)
+    };
+    check_random_steps(plan, rng);
+}
+
+/// Takes up to 100 random steps, with concurrent rounds and up to four restarts, and checks the properties after each step.
+fn check_random_steps(plan: Plan, mut rng: ChaCha8Rng) {
+    let plan = Plan {
         rounds: 3,
         restarts: 4,
-        ..Plan::new(builds)
+        ..plan
     };
     let properties = plan.properties();
     let mut state = plan.init_states().remove(0);
@@ -140,13 +148,20 @@ fn restart_with_either_build_changes_no_result() {
 }
 
 /// A killed member's own replay must end the wait for its last run, although no majority has its build.
+///
+/// The members can know so many combinations of runs that panic that a search with a restart needs more than 20 GB.
 #[test]
 #[ignore = "long"]
-fn restart_between_two_broken_builds_changes_no_result() {
-    check(Plan {
-        restarts: 1,
-        ..Plan::new([BROKEN, BROKEN, SECOND_FIXED])
-    });
+fn two_broken_builds_change_no_result() {
+    for builds in [
+        [BROKEN, BROKEN, SECOND_FIXED],
+        [SECOND_FIXED, BROKEN, BROKEN],
+    ] {
+        check(Plan::new(builds));
+        for seed in 0..100_000 {
+            check_random_steps(Plan::new(builds), ChaCha8Rng::seed_from_u64(seed));
+        }
+    }
 }
 
 #[test]
