@@ -154,7 +154,8 @@ pub(super) fn describe_awaited(group: &str, lacking: Lacking) -> String {
         Lacking::Build(peer) => (
             peer.short(),
             "with another build",
-            "Start that build again, member by member, until the group answers",
+            "Start that member again with the build that it was running at the time of the call. \
+             If it is gone, start that build on the others, one at a time, until the group answers",
         ),
         Lacking::SameBuild(peer) => (
             peer.short(),
