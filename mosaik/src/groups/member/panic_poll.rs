@@ -92,6 +92,8 @@ struct Update {
     term: u64,
     /// [`Reply::before`] of the reply that follows.
     before: Option<u64>,
+    /// [`Reply::started`] of that reply.
+    started: Option<u64>,
 }
 
 type Response = (Update, Option<Reply>);
@@ -146,6 +148,13 @@ impl PanicPoll {
     pub(crate) fn note_online(&self) {
         if !self.recorder().panics(Panics::has_served) {
             self.recorder().change_panics(Panics::note_online);
+        }
+    }
+
+    /// Call this once a message of the leader has reached this replica.
+    pub(crate) fn note_leader(&self) {
+        if !self.recorder().panics(Panics::stands_by_success) {
+            self.recorder().change_panics(Panics::note_leader);
         }
     }
 
@@ -268,6 +277,7 @@ impl PanicPoll {
         };
         let update = Update {
             before: reply.as_ref().and_then(|reply| reply.before),
+            started: reply.as_ref().and_then(|reply| reply.started),
             ..self.update(records, is_meeting.then_some(self.run))
         };
         self.store().await?;
@@ -281,6 +291,7 @@ impl PanicPoll {
             run,
             term: self.log.vote().map_or(0, |vote| vote.term),
             before: None,
+            started: None,
         }
     }
 
@@ -358,9 +369,10 @@ impl PanicPoll {
                     if vote.is_some_and(|vote| vote.term < update.term) {
                         round.only_leader = None;
                     }
-                    if let Some(reply) = reply {
-                        let before = update.before;
-                        round.replies.insert(member, Reply { before, ..reply });
+                    if let Some(mut reply) = reply {
+                        reply.before = update.before;
+                        reply.started = update.started;
+                        round.replies.insert(member, reply);
                     }
                     self.take(member, update);
                 }

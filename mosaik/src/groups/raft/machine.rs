@@ -536,7 +536,7 @@ impl Drop for RaftMachine {
             && !self.halted
             && recorder.is_at_rest()
             && recorder.is_certain()
-            // A record can still overrule a replay that has met no peer, but it could not overrule a snapshot.
+            // A record may still overrule a replay that no caller has seen, but it could not overrule a snapshot.
             && recorder.panics(Panics::may_have_answered)
             && recorder.gates().allows_extra_snapshot()
             && !self.applier.has_early_values()

@@ -48,6 +48,9 @@ impl Builds {
             .member()
             .take_other_runs(replica.charter_id(), &members);
         replica.panics().update_runs(announced);
+        if running.last_led().is_some() {
+            replica.panics().note_leader();
+        }
     }
 
     /// Records how far a replica has answered. The replica must have stopped.

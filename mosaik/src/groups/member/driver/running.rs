@@ -267,8 +267,7 @@ impl Running {
         let Some(node) = self.replica.node().filter(|_| !self.committed) else {
             return false;
         };
-        let contact = self.leader().and_then(|leader| node.last_led(&leader));
-        contact.unwrap_or(self.started).elapsed()
+        self.last_led().unwrap_or(self.started).elapsed()
             >= ABANDONED_AFTER.max(node.timing().election_max * 4)
             && !self.replica.store().transfers().is_receiving()
             && !member.record().is_bound()
@@ -376,6 +375,11 @@ impl Running {
             Some(raft) => raft.borrow().leader,
             None => self.news.followed().borrow().leader,
         }
+    }
+
+    /// When the last message of the current leader has reached this replica.
+    pub(super) fn last_led(&self) -> Option<Instant> {
+        self.replica.node()?.last_led(&self.leader()?)
     }
 
     /// Waits for the next replica event. This method is cancel safe.

@@ -18,7 +18,7 @@ pub(crate) struct Build(pub(crate) [u8; 8]);
 pub(crate) struct Run {
     pub(crate) peer: PeerId,
     pub(crate) build: Build,
-    /// The member's wall clock at its start, in milliseconds. It only tells runs apart.
+    /// The member's wall clock at its start, in milliseconds. It only tells runs apart, and doesn't order them.
     pub(crate) started: u64,
 }
 
@@ -27,13 +27,14 @@ pub(crate) struct Run {
 pub(crate) enum Panicking {
     /// All runs of this build, because a majority of the voters has had the panic with it.
     Build(Build),
-    /// Only this peer's runs of the build. Its panic may be due to a wrong state, so it says nothing about other members.
-    Member(PeerId, Build),
+    /// Only this run. One member's panic may be due to a wrong state, so it says nothing about other members, or about
+    /// the member's later runs, in which a replay may have corrected that state.
+    Run(Run),
 }
 
 impl Panicking {
-    pub(super) fn covers(self, peer: PeerId, build: Build) -> bool {
-        self == Self::Build(build) || self == Self::Member(peer, build)
+    pub(super) fn covers(self, run: &Run) -> bool {
+        self == Self::Build(run.build) || self == Self::Run(*run)
     }
 }
 
@@ -120,7 +121,8 @@ impl Runs {
         self.unaware.lose(entries.end);
         if let Some((run, end)) = earlier.filter(|(run, _)| Some(*run) != own) {
             if end == End::Open {
-                // This run covers the whole log, so a crash loop leaves one record.
+                // This run covers the whole log, so a crash loop leaves one record. It stands for the earlier runs from now
+                // on, so it must not count as panicking merely because it has skipped the command for a peer's record.
                 self.others
                     .retain(|(known, _)| known.peer != run.peer || known.build != run.build);
             }

@@ -15,6 +15,7 @@
 //!
 //! A round can only wait for the builds that it knows of. So two members store each other's [`Run`] before they exchange
 //! entries or votes, and a round waits while two [absent](Round::absent) members may have served the entry by themselves.
+//! For the same reason, the success of a replay counts only once its member has [met the leader](Panics::stands_by_success).
 //!
 //! A version before 0.1.4 takes no questions, so its digests show its result. The first round waits for those digests while the
 //! member is connected. If it is away, no result can ever arrive, and an unchanged program must not stop at its old panics.

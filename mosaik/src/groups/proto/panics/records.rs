@@ -80,6 +80,8 @@ pub(crate) struct Panics {
     build: Option<Build>,
     /// Whether this run has been online, so that callers may have seen the results of its replay.
     has_served: bool,
+    /// Whether the leader has sent its records, and has stored this run, unless it has a version before 0.1.5.
+    has_met_leader: bool,
     /// The runs that this member has met since the last call of [`update_runs`](Self::update_runs).
     just_met: Vec<Run>,
     /// The members as of the last applied entry.
@@ -288,6 +290,19 @@ impl Panics {
         self.has_served || !self.is_replayed(self.next.saturating_sub(1))
     }
 
+    /// Records that a message of the leader has arrived. The two members meet before they exchange such messages.
+    pub(crate) fn note_leader(&mut self) {
+        self.has_met_leader = true;
+    }
+
+    /// Whether this replica's successes overrule a panic, instead of yielding to an unsettled record.
+    ///
+    /// That is safe only once all later rounds must learn of this run, for which it is enough that the leader knows it.
+    /// The member needn't be online, which it may never get while the leader waits for its result.
+    pub(crate) fn stands_by_success(&self) -> bool {
+        self.has_met_leader || self.may_have_answered()
+    }
+
     /// Whether a snapshot may hold the replay. A peer may have a record for a command that has panicked in an earlier
     /// build, and that record could not overrule a snapshot.
     pub(crate) fn may_save_replay(&self) -> bool {
@@ -312,7 +327,7 @@ impl Panics {
         }
         self.version += u64::from(self.runs.update(&runs, entries.end));
         self.version += u64::from(self.runs.update_unaware(announced.has_unaware, entries.end));
-        // Until then, a record can still overrule the replay, and its round must learn of the earlier runs.
+        // Until then, a record may still overrule the replay, and its round must learn of the earlier runs.
         if self.has_served {
             // A replica that has diverged goes on with its own result, and may be the only one to know a run.
             let end = match self.runs.len() < MAX_RUNS {
@@ -362,8 +377,8 @@ impl Panics {
         self.awaited = digest.or(build).or(members).or(settler).or(comparison);
         self.has_differing_success = comparison.is_some();
         // The members may have to change to the awaited build, and then can't show again that their last one panics.
-        self.add_panicking(round.known_panicking().map(|runs| (place, runs)));
-        // The only peer that knows of this member may be absent in the next round.
+        self.remember_panicking(place, round);
+        // The only peer that knows of this run may be absent in the next round.
         let is_new = awaited.is_some_and(|run| self.runs.learn(run, place.index));
         self.version += u64::from(is_new);
     }
@@ -426,6 +441,8 @@ impl Panics {
             // The replicas have differed before the entry, so a success here can't overrule the asker.
             None if differs => Answer::Differs,
             None if index < self.first => Answer::Past,
+            // A record can still overrule this replay, so it must not make the asker give up its panic.
+            None if !self.stands_by_success() => Answer::Behind,
             None => Answer::Succeeded,
         }
     }
@@ -451,6 +468,7 @@ impl Panics {
             others: self.runs.at(index),
             stopped,
             before: self.digest_before_panic(place),
+            started: Some(own.started),
         }
     }
 
@@ -492,6 +510,12 @@ impl Panics {
         }
     }
 
+    /// Keeps the runs that a round has shown to panic at `place`, for the later rounds.
+    fn remember_panicking(&mut self, place: Place, round: &Round<'_>) {
+        let known = round.known_panicking().into_iter();
+        self.add_panicking(known.map(|runs| (place, runs)));
+    }
+
     /// The answer that the digests of a member before 0.1.4 give about the panic in the entry at `index`.
     pub(crate) fn infer_answer(&self, index: u64, own: &Report, report: &Report) -> Answer {
         if report.is_out {
@@ -516,9 +540,10 @@ impl Panics {
         Answer::Behind
     }
 
-    /// Carries out the verdict of a round. The second round must remember which builds the first has heard.
+    /// Carries out the verdict of a round.
     pub(crate) fn conclude(&mut self, place: Place, round: &Round<'_>, verdict: Verdict) {
-        self.add_panicking(round.known_panicking().map(|runs| (place, runs)));
+        // A member that has stored the record no longer shows its own result, so the second round depends on the first.
+        self.remember_panicking(place, round);
         // If a peer's record has arrived during the first round, that peer counts on this replica to keep it.
         // Only a second round can tell whether it is safe to drop.
         let is_outdated = round.is_first() && !self.is_open(place);
@@ -564,8 +589,8 @@ impl Panics {
             None if place.index < self.first && panic.is_settled => {}
             // The local result comes from a snapshot or is confirmed by a majority, so it stands.
             None if place.index < self.first.max(self.confirmed) => return,
-            // This replica may have acknowledged its success, and no majority is known to have the panic.
-            None if !panic.is_settled && self.may_have_answered() => return,
+            // A caller or a peer may rely on the local success, and no majority is known to have the panic.
+            None if !panic.is_settled && self.stands_by_success() => return,
             None => self.overrule(place.index, vec![sender], false),
         }
         self.insert(place, panic.text, stage).sender = Some(sender);
@@ -771,7 +796,7 @@ impl Panics {
             record.version = 0;
             record.panicking.sort_by_key(|known| match *known {
                 Panicking::Build(build) => (build.0, None),
-                Panicking::Member(peer, build) => (build.0, Some(peer)),
+                Panicking::Run(run) => (run.build.0, Some((run.peer, run.started))),
             });
             if !record.stage.is_undecided() {
                 record.panicking.clear();

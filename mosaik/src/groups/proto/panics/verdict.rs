@@ -14,7 +14,7 @@ use crate::{
 /// One member's knowledge of a panic. The encoding is part of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// The member has no result for the entry yet.
+    /// The member has no result for the entry yet, or none that counts yet.
     Behind,
     /// The member has the same panic.
     Panicked,
@@ -58,6 +58,9 @@ pub(crate) struct Reply {
     /// The digest of the member's results before the entry. It travels beside the reply, because version 0.1.4 sends none.
     #[serde(skip)]
     pub(crate) before: Option<u64>,
+    /// [`Run::started`] of the run that replies. It travels beside the reply too.
+    #[serde(skip)]
+    pub(crate) started: Option<u64>,
 }
 
 impl Reply {
@@ -70,7 +73,21 @@ impl Reply {
             others: Vec::new(),
             stopped: Vec::new(),
             before: None,
+            started: None,
         }
+    }
+
+    /// The run of `peer` that has sent this reply.
+    fn sender(&self, peer: PeerId) -> Option<Run> {
+        Some(Run {
+            peer,
+            build: self.build?,
+            started: self.started?,
+        })
+    }
+
+    fn has_panicked(&self) -> bool {
+        self.answer == Answer::Panicked
     }
 
     /// Whether the two members are known to have had different results before the entry.
@@ -143,16 +160,16 @@ impl<'a> Round<'a> {
             return None;
         }
         // A success needs no round, so a caller may have it already. It wins even against a majority, unless its run has diverged.
-        let successes = self.objectors(Answer::Succeeded);
+        let successes = self.objectors();
         if !successes.is_empty() {
-            // The success may be a mere replay, which yields once its member has seen the record.
-            let may_yield = is_first_round && self.has(Answer::Stored);
-            return (!may_yield).then_some(Verdict::Overrule(successes));
+            // A peer has stored a record, and only a second round can tell whether it is safe to drop.
+            let has_record = is_first_round && self.has(Answer::Stored);
+            return (!has_record).then_some(Verdict::Overrule(successes));
         }
         // The snapshot may hold a success, and its member has forgotten which builds have served the entries before it.
         if self.has(Answer::Past) {
-            let may_be_false =
-                self.objectors(Answer::Past).is_empty() && self.absent_settler().is_some();
+            // It may also be the copy of a diverged success, which must not undo a panic that a caller has got.
+            let may_be_false = self.absent_settler().is_some();
             return (!may_be_false).then(|| Verdict::Overrule(self.members_with(Answer::Past)));
         }
         let lacks_members = is_member && self.absent().is_some();
@@ -234,39 +251,54 @@ impl<'a> Round<'a> {
     }
 
     /// The runs in which the command is known to panic.
-    pub(crate) fn known_panicking(&self) -> impl Iterator<Item = Panicking> {
-        let shown = self
-            .replies
-            .iter()
-            .filter_map(|(member, reply)| self.panicking_shown_by(member.peer, reply));
-        shown.chain(self.panicking.iter().copied())
-    }
-
-    /// The runs for which one member's panic speaks.
-    fn panicking_shown_by(&self, peer: PeerId, reply: &Reply) -> Option<Panicking> {
-        let has_panicked = |reply: &Reply| reply.answer == Answer::Panicked;
-        let build = reply.build.filter(|_| has_panicked(reply))?;
-        // A state can be wrong before any result shows it. Only a majority is certain to include a sound member.
-        if self.is_majority_of(|other| has_panicked(other) && other.build == Some(build)) {
-            return Some(Panicking::Build(build));
+    pub(crate) fn known_panicking(&self) -> Vec<Panicking> {
+        let mut known = self.panicking.clone();
+        for (member, reply) in self.replies.iter() {
+            let Some(build) = reply.build.filter(|_| reply.has_panicked()) else {
+                continue;
+            };
+            if self.is_majority_of(|other| other.has_panicked() && other.build == reply.build) {
+                // A state can be wrong before any result shows it. Only a majority is certain to include a sound member.
+                known.push(Panicking::Build(build));
+            } else if self
+                .is_majority_of(|other| other.has_panicked() && !other.differs_from(reply))
+            {
+                // A killed member has repeated its last run, since its replay has the same earlier results as the others.
+                let runs = self.runs_behind(member.peer, reply);
+                known.extend(runs.into_iter().map(Panicking::Run));
+            }
         }
-        // A killed member has repeated its last run, unless its replay has diverged from the others.
-        let is_in_step =
-            self.is_majority_of(|other| has_panicked(other) && !other.differs_from(reply));
-        is_in_step.then_some(Panicking::Member(peer, build))
+        known
     }
 
-    /// The members with this answer whose success can overrule the asker without contradicting a settled record.
-    fn objectors(&self, answer: Answer) -> Vec<MemberId> {
-        let mut members = self.members_with(answer);
+    /// The runs for which a reply speaks: the one that has sent it, and that peer's earlier runs of the same build.
+    ///
+    /// A run is certainly no later than the reply if the peer itself lists it, or if the asker knew it before it asked.
+    /// A run that only a third member lists may have started since. The asker [learns](super::Runs::learn) such a run,
+    /// so that the peer's next reply can speak for it.
+    fn runs_behind(&self, peer: PeerId, reply: &Reply) -> Vec<Run> {
+        let listed = reply.others.iter().chain(&self.own().others);
+        let earlier = listed.filter(|run| run.peer == peer && Some(run.build) == reply.build);
+        earlier.copied().chain(reply.sender(peer)).collect()
+    }
+
+    /// The members whose success can overrule the asker without contradicting a settled record.
+    fn objectors(&self) -> Vec<MemberId> {
+        let mut members = self.members_with(Answer::Succeeded);
         if !self.may_be_settled() {
             return members;
         }
         // No round waits for a run that is known to panic, so a peer may have told the caller that the command has failed.
         // That must stay true, and such a run can only succeed if it has diverged.
+        let known = self.known_panicking();
         members.retain(|member| {
-            let build = self.replies[member].build;
-            !build.is_some_and(|build| self.is_known_to_panic(member.peer, build))
+            let reply = &self.replies[member];
+            let build = reply.build.map(Panicking::Build);
+            let run = reply.sender(member.peer).map(Panicking::Run);
+            build
+                .into_iter()
+                .chain(run)
+                .all(|runs| !known.contains(&runs))
         });
         members
     }
@@ -288,11 +320,6 @@ impl<'a> Round<'a> {
     fn absent_members(&self) -> impl Iterator<Item = &MemberId> {
         let members = self.members.iter();
         members.filter(|member| !self.replies.contains_key(member))
-    }
-
-    fn is_known_to_panic(&self, peer: PeerId, build: Build) -> bool {
-        self.known_panicking()
-            .any(|known| known.covers(peer, build))
     }
 
     /// A connected member before 0.1.4 that has yet to show its result. However late it is, it can acknowledge a success.
@@ -324,11 +351,12 @@ impl<'a> Round<'a> {
         inferred.map(|(member, reply)| (*member, reply.answer))
     }
 
-    /// The runs that may have answered the entry, with a build that is not known to panic there.
+    /// The runs that may have answered the entry, and are not known to panic there.
     fn unheard(&self) -> impl Iterator<Item = &Run> {
         let may_record = self.may_record();
+        let known = self.known_panicking();
         let panics = move |run: &Run| {
-            self.is_known_to_panic(run.peer, run.build)
+            known.iter().any(|panicking| panicking.covers(run))
                 || (!may_record && self.panics_in_own_state(run.build))
         };
         let has_stopped = |run: &Run| {
@@ -351,9 +379,7 @@ impl<'a> Round<'a> {
     fn panics_in_own_state(&self, build: Build) -> bool {
         let own = self.own();
         let shows_it = |reply: &Reply| {
-            reply.build == Some(build)
-                && reply.answer == Answer::Panicked
-                && !reply.differs_from(own)
+            reply.build == Some(build) && reply.has_panicked() && !reply.differs_from(own)
         };
         own.build == Some(build) || self.replies.values().any(shows_it)
     }
@@ -375,7 +401,7 @@ impl<'a> Round<'a> {
                 }
                 _ => true,
             };
-            member.peer == run.peer && reply.build == Some(run.build) && has_result
+            has_result && self.runs_behind(member.peer, reply).contains(run)
         })
     }
 

@@ -30,6 +30,7 @@ fn reply(answer: Answer, build: Build) -> Reply {
         others: Vec::new(),
         stopped: Vec::new(),
         before: None,
+        started: Some(0),
     }
 }
 
@@ -250,6 +251,7 @@ fn killed_run_of_a_replier_holds_back_only_a_record() {
         let restarted = Reply {
             others: vec![run(1, 0)],
             before: Some(before),
+            started: Some(1),
             ..reply(answer, NEW)
         };
         let replies = [(member(0), asker), (member(1), restarted)];
@@ -259,13 +261,34 @@ fn killed_run_of_a_replier_holds_back_only_a_record() {
 }
 
 #[test]
-fn record_that_may_be_settled_yields_only_to_an_awaited_success() {
+fn panic_speaks_for_no_run_that_may_be_later() {
+    let membership = three_voters();
+    // Member 2 panics in the run that has started at 5. A clock can be set back, so the time says nothing about the order.
+    for (lister, started, expected) in [
+        (1, 5, Some(Verdict::Store)),
+        (0, 9, Some(Verdict::Store)),
+        (2, 9, Some(Verdict::Store)),
+        (1, 9, None),
+        (1, 1, None),
+    ] {
+        let mut replies = [OLD, OLD, NEW].map(|build| reply(Panicked, build));
+        replies[2].started = Some(5);
+        replies[lister].others.push(run(2, started));
+        let replies = (0..).map(member).zip(replies).collect();
+        let round = Round::new(member(0), &membership, replies);
+        assert_eq!(round.verdict(true), expected, "{round:?}");
+    }
+}
+
+#[test]
+fn record_yields_only_to_an_awaited_success() {
     let membership = three_voters();
     let overruled = || Some(Verdict::Overrule(vec![member(2)]));
     for (known, expected) in [
         (Panicking::Build(OLD), overruled()),
-        (Panicking::Member(member(1).peer, NEW), overruled()),
-        (Panicking::Member(member(2).peer, NEW), None),
+        (Panicking::Run(run(1, 0)), overruled()),
+        (Panicking::Run(run(2, 7)), overruled()),
+        (Panicking::Run(run(2, 0)), None),
         (Panicking::Build(NEW), None),
     ] {
         // The absent member may have settled the record.
@@ -287,11 +310,9 @@ fn record_waits_for_a_member_that_may_have_settled_it() {
     let mut without_second = three_voters();
     without_second.voters.remove(&member(1));
     for membership in [three_voters(), without_second] {
-        for answer in [Succeeded, Past] {
-            let replies = [
-                (member(0), reply(Stored, OLD)),
-                (member(2), reply(answer, OLD)),
-            ];
+        // A member with any build may have copied the success of a diverged member.
+        for other in [reply(Succeeded, OLD), reply(Past, OLD), reply(Past, NEW)] {
+            let replies = [(member(0), reply(Stored, OLD)), (member(2), other)];
             let mut round = Round::new(member(0), &membership, replies.into());
             round.members.insert(member(1));
             round.panicking.push(Panicking::Build(OLD));
@@ -512,6 +533,20 @@ fn success_counts_only_from_an_equal_and_sound_replica() {
     odd.applied(5, 78);
     assert_eq!(odd.answer(&question, true), Differs);
     assert_eq!(odd.answer(&question, false), Abstains);
+}
+
+#[test]
+fn replay_overrules_only_once_it_yields_to_no_record() {
+    let question = panicked(0).question().unwrap();
+    for (has_met_leader, expected) in [(false, Behind), (true, Succeeded)] {
+        let mut replayed = replica(9, 9);
+        if has_met_leader {
+            replayed.note_leader();
+        }
+        assert_eq!(replayed.answer(&question, true), expected);
+        replayed.adopt(record(false), member(1));
+        assert_eq!(replayed.overruled().is_none(), has_met_leader);
+    }
 }
 
 #[test]

@@ -63,6 +63,8 @@ pub(super) struct Plan {
     pub(super) learner: Option<Build>,
     /// A member whose state differs from that of the others.
     pub(super) diverged: Option<(usize, Divergence)>,
+    /// Whether only that member's memory is wrong, so that the replay after a restart makes it sound.
+    pub(super) restart_heals: bool,
     pub(super) entries: usize,
     /// The number of members that may be in a round at once.
     pub(super) rounds: usize,
@@ -271,6 +273,7 @@ impl Plan {
             builds,
             learner: None,
             diverged: None,
+            restart_heals: false,
             entries: 1,
             rounds: 1,
             restarts: 0,
@@ -414,6 +417,9 @@ impl Plan {
     fn restart(&self, state: &mut State, at: usize, stop: Stop, build: Build) {
         let old = state.nodes[at].clone();
         let mut disk = old.disk.clone();
+        if self.restart_heals {
+            disk.divergence = None;
+        }
         if stop == Stop::Orderly {
             let answered = old.panics.decided();
             disk.runs = old.panics.runs.clone();
@@ -451,36 +457,12 @@ impl Plan {
         }
     }
 
-    /// Whether a member knows of a run that may have answered a success, and nobody can show that success any more.
-    /// Either no member has that build, or a record exists, for which the build's next run would skip the command.
-    /// If the build panics, only the run's own member or a majority can show that, unless a success decides the matter.
+    /// Whether a member knows of a run that may have answered a success, and nobody can show that run's result any more.
     fn has_lost_build(&self, state: &State) -> bool {
         (0..self.entries).any(|index| {
-            let has_record = |node: &Arc<Node>| {
-                let records = node.panics.shared(None);
-                records
-                    .iter()
-                    .any(|record| record.place.index == index as u64)
-            };
-            let is_skipped = state.nodes.iter().any(has_record);
-            let can_show = |run: &Run| {
-                let current = Vec::from_iter(state.nodes.iter().map(|node| node.run));
-                let mut known = state.nodes.iter().flat_map(|node| node.panics.panicking());
-                let is_known = known.any(|(place, runs)| {
-                    place.index == index as u64 && runs.covers(run.peer, run.build)
-                });
-                let same = Vec::from_iter(current.iter().filter(|now| now.build == run.build));
-                let has_fix = current.iter().any(|now| now.build.0[index] == 0);
-                let is_own = same.iter().any(|now| now.peer == run.peer);
-                let is_decisive = is_own || has_fix || same.len() > VOTERS / 2;
-                let is_shown = is_known || (is_decisive && !is_skipped);
-                current.contains(run) || (!same.is_empty() && is_shown)
-            };
-            let mut runs = state
-                .nodes
-                .iter()
-                .flat_map(|node| node.panics.runs.at(index as u64));
-            runs.any(|run| !can_show(&run))
+            let nodes = state.nodes.iter();
+            let mut runs = nodes.flat_map(|node| node.panics.runs.at(index as u64));
+            runs.any(|run| !state.can_show(&run, index))
         })
     }
 
@@ -533,6 +515,31 @@ impl State {
             .iter()
             .filter(|node| has_panic(&node.disk))
             .count()
+    }
+
+    /// Whether the members can still find out what a run has made of the entry at `index`.
+    fn can_show(&self, run: &Run, index: usize) -> bool {
+        let current = Vec::from_iter(self.nodes.iter().map(|node| node.run));
+        if current.contains(run) {
+            return true;
+        }
+        let same_build = Vec::from_iter(current.iter().filter(|now| now.build == run.build));
+        if same_build.is_empty() {
+            return false;
+        }
+        let mut known = self.nodes.iter().flat_map(|node| node.panics.panicking());
+        if known.any(|(place, runs)| place.index == index as u64 && runs.covers(run)) {
+            return true;
+        }
+        // Once a record exists, the build's next run skips the command.
+        let mut records = self.nodes.iter().flat_map(|node| node.panics.shared(None));
+        if records.any(|record| record.place.index == index as u64) {
+            return false;
+        }
+        // Only the run's own member or a majority can show a panic, unless a success decides the matter.
+        let has_own_member = same_build.iter().any(|now| now.peer == run.peer);
+        let has_fix = current.iter().any(|now| now.build.0[index] == 0);
+        has_own_member || same_build.len() > VOTERS / 2 || has_fix
     }
 
     fn inform(&mut self, from: usize, to: usize) {

@@ -65,6 +65,7 @@ fn check_random_run(entries: usize, has_diverged: bool, seed: u64) {
     });
     let plan = Plan {
         diverged,
+        restart_heals: has_diverged && rng.random_bool(0.5),
         entries,
         ..Plan::new(builds)
     };
@@ -241,6 +242,70 @@ fn fix_between_the_rounds_changes_no_result() {
     check_run(plan, &actions);
 }
 
+/// The last member has the fix, but panics like the others because its state is wrong. A restart heals it.
+fn plan_with_healing_restart() -> Plan {
+    let divergence = Divergence {
+        acts_like: BROKEN,
+        evidence: Evidence::Hidden,
+    };
+    Plan {
+        diverged: Some((2, divergence)),
+        restart_heals: true,
+        restarts: 1,
+        ..Plan::new([BROKEN, BROKEN, FIXED])
+    }
+}
+
+#[test]
+fn healing_between_the_rounds_changes_no_result() {
+    let actions = [
+        Apply(0),
+        Apply(1),
+        Apply(2),
+        BeginRound(1),
+        Ask { from: 1, to: 0 },
+        Ask { from: 1, to: 2 },
+        EndRound(1),
+        // Member 0 has no record yet, so the new run of member 2 keeps the success of its replay.
+        Restart(2, Stop::Kill, FIXED),
+        Meet(2, 0),
+        // The panic of the earlier run must not speak for that run.
+        BeginRound(1),
+        Ask { from: 1, to: 0 },
+        EndRound(1),
+    ];
+    check_run(plan_with_healing_restart(), &actions);
+}
+
+#[test]
+fn healing_during_a_round_changes_no_result() {
+    let actions = [
+        Apply(0),
+        Apply(1),
+        Apply(2),
+        BeginRound(1),
+        Ask { from: 1, to: 2 },
+        Restart(2, Stop::Kill, FIXED),
+        Meet(2, 0),
+        // This reply names a run of member 2 that is later than the one that has replied.
+        Ask { from: 1, to: 0 },
+        EndRound(1),
+        BeginRound(1),
+        Ask { from: 1, to: 0 },
+        EndRound(1),
+    ];
+    check_run(plan_with_healing_restart(), &actions);
+}
+
+/// A search would need too much memory, as with [two broken builds](two_broken_builds_change_no_result).
+#[test]
+#[ignore = "long"]
+fn healing_restarts_change_no_result() {
+    for seed in 0..100_000 {
+        check_random_steps(plan_with_healing_restart(), ChaCha8Rng::seed_from_u64(seed));
+    }
+}
+
 #[test]
 fn fix_after_a_repair_changes_no_result() {
     let plan = Plan {
@@ -267,30 +332,28 @@ fn fix_after_a_repair_changes_no_result() {
     check_run(plan, &actions);
 }
 
+/// If a replay could overrule member 2 and then yield to a record, all three members would wait for each other.
 #[test]
-fn copy_of_a_replay_changes_no_result() {
+fn replay_before_any_meeting_overrules_nobody() {
     let plan = Plan {
-        restarts: 1,
-        ..Plan::new([BROKEN; 3])
+        restarts: 2,
+        ..Plan::new([BROKEN, BROKEN, SECOND_FIXED])
     };
     let actions = [
         Apply(0),
         Apply(1),
         Apply(2),
-        BeginRound(1),
-        Ask { from: 1, to: 0 },
-        EndRound(1),
-        // Member 0 copies the replay of member 2, which has not been online, and answers its success.
-        Restart(2, Stop::Kill, FIXED),
         BeginRound(0),
+        Ask { from: 0, to: 1 },
         Ask { from: 0, to: 2 },
+        // Member 0 meets the new run only after it has got its replies, so it stores a record without that run's result.
+        Restart(2, Stop::Orderly, SECOND_FIXED),
+        Meet(2, 0),
         EndRound(0),
-        Repair { at: 0, source: 2 },
-        Meet(0, 1),
-        // Member 2 must not give up that success for the record.
-        BeginRound(1),
-        Ask { from: 1, to: 2 },
-        EndRound(1),
+        Restart(1, Stop::Orderly, FIXED),
+        BeginRound(2),
+        Ask { from: 2, to: 1 },
+        EndRound(2),
     ];
     check_run(plan, &actions);
 }

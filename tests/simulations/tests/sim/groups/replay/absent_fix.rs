@@ -337,22 +337,10 @@ fn panic_does_not_wait_for_a_member_that_cannot_have_succeeded() {
 
 #[test]
 #[ignore = "long"]
-fn panic_in_two_builds_waits_for_a_killed_member_or_a_majority() {
+fn return_or_majority_shows_that_a_build_panics() {
     for returns in [true, false] {
         FOUR.run(async |world| {
-            let office = Office::open(world, buggy::join).await;
-            office.work(0).await;
-            office.deploy(&[0, 1], Stop::Orderly, rebuilt::join).await;
-            office.work(0).await;
-            if office.leader() != Some(1) {
-                office.give_lead(1).await;
-            }
-            for at in [1, 2] {
-                world.cut(&office.host(0), &office.host(at));
-            }
-            assert_eq!(office.settle(1, 0).await, None);
-            office.stop(0, Stop::Kill).await;
-            world.heal_all();
+            let office = after_panic_in_two_builds(world, &[0, 1]).await;
             until_waiting(&office, &[1, 2]).await;
             match returns {
                 true => office.start(0, rebuilt::join).await,
@@ -366,21 +354,21 @@ fn panic_in_two_builds_waits_for_a_killed_member_or_a_majority() {
 
 #[test]
 #[ignore = "long"]
+fn only_member_of_a_build_shows_its_own_panic() {
+    FOUR.run(async |world| {
+        let office = after_panic_in_two_builds(world, &[0]).await;
+        until_waiting(&office, &[1, 2]).await;
+        office.start(0, rebuilt::join).await;
+        office.check().await;
+        office.work(1).await;
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn deployment_by_kill_ends_the_wait_for_a_lost_member() {
     FOUR.run(async |world| {
-        let office = Office::open(world, buggy::join).await;
-        office.work(0).await;
-        office.deploy(&[0], Stop::Orderly, rebuilt::join).await;
-        office.work(0).await;
-        if office.leader() != Some(1) {
-            office.give_lead(1).await;
-        }
-        for at in [1, 2] {
-            world.cut(&office.host(0), &office.host(at));
-        }
-        assert_eq!(office.settle(1, 0).await, None);
-        office.stop(0, Stop::Kill).await;
-        world.heal_all();
+        let office = after_panic_in_two_builds(world, &[0]).await;
         // Each kill leaves a run of the old build, which no member can show to panic afterwards.
         for at in [1, 2] {
             until_waiting(&office, &[1, 2]).await;
@@ -390,6 +378,24 @@ fn deployment_by_kill_ends_the_wait_for_a_lost_member() {
         office.check().await;
         office.work(1).await;
     });
+}
+
+/// Gives some members a new build with the same bug, and kills the first member while it is cut off from a panic.
+async fn after_panic_in_two_builds(world: &World, upgraded: &[usize]) -> Arc<Office> {
+    let office = Office::open(world, buggy::join).await;
+    office.work(0).await;
+    office.deploy(upgraded, Stop::Orderly, rebuilt::join).await;
+    office.work(0).await;
+    if office.leader() != Some(1) {
+        office.give_lead(1).await;
+    }
+    for at in [1, 2] {
+        world.cut(&office.host(0), &office.host(at));
+    }
+    assert_eq!(office.settle(1, 0).await, None);
+    office.stop(0, Stop::Kill).await;
+    world.heal_all();
+    office
 }
 
 /// Kills all members, and starts a build that panics in a call whose success has left evidence.
