@@ -333,11 +333,7 @@ impl Review {
             )
         });
         // An overruled replica lacks the effects of a command, and repairs itself.
-        let is_overruled = self
-            .parts
-            .recorder
-            .panics(|panics| panics.overruled().is_some());
-        let stray = self.judge.stray().filter(|_| !is_overruled);
+        let stray = self.judge.stray().filter(|_| !self.is_overruled());
         let found = changed.or(stray.map(|at| (at, alarm::describe_stray(at))));
         match (&found, &self.contradiction) {
             (Some((_, cause)), None) if is_cleared => self.alarms.raise(cause),
@@ -347,6 +343,11 @@ impl Review {
         self.contradiction = found
             .filter(|_| !is_cleared)
             .map(|(at, cause)| (at, alarm::describe_contradicted(&cause)));
+    }
+
+    fn is_overruled(&self) -> bool {
+        let recorder = &self.parts.recorder;
+        recorder.panics(|panics| panics.overruled().is_some())
     }
 
     /// Settles the panics that a comparison has confirmed. If the replica is overruled, returns the members to copy.
@@ -403,11 +404,15 @@ impl Review {
     fn set_gates(&self) {
         let has_passed = self.judge.has_passed();
         let is_contradicted = self.contradiction.is_some();
+        // A stray completion is no contradiction on an overruled replica, but that is a judgement too. The replica must
+        // keep answering about later panics, because its repair needs a snapshot from the peers that ask.
+        let is_excused = self.judge.stray().is_some() && self.is_overruled();
+        let is_judged = has_passed || is_contradicted || is_excused;
         let difference = self.difference.as_ref();
         self.change_gates(|gates| {
             gates.set(Cause::OutOfService, self.out.is_some());
             gates.set(Cause::NeedsLog, !has_passed && self.marked.is_none());
-            gates.set(Cause::Unjudged, !has_passed && !is_contradicted);
+            gates.set(Cause::Unjudged, !is_judged);
             gates.set(Cause::Contradicted, is_contradicted);
             gates.set(
                 Cause::Differs,

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::future::join_all;
 use mosaik::sim::World;
 use mosaik_tests::{Observed as _, Simulation};
 
@@ -74,6 +75,36 @@ fn success_of_the_first_fixed_member_lasts() {
             assert_eq!(office.faults(0), [""; 0]);
         });
     }
+}
+
+/// The overruled member lacks an effect that the log completes, and its repair needs a peer that waits for its answer.
+#[test]
+#[ignore = "long"]
+fn overruled_member_holds_up_no_later_panic() {
+    THREE.run(async |world| {
+        let office = after_first_panic(world).await;
+        office.give_lead(1).await;
+        let sync = Duration::from_millis(20);
+        for at in 0..3 {
+            office.host(at).disk().set_sync_latency(sync);
+        }
+        let fail = |count| join_all((0..count).map(|_| office.settle(1, 0)));
+
+        // The first member dies amid the rounds, so that its log has committed calls without a record.
+        let kill = async {
+            world.sleep(sync * 12).await;
+            office.stop(0, Stop::Kill).await;
+        };
+        futures::join!(fail(10), kill);
+        office.work(1).await;
+
+        // Its replay with the fix is overruled, while its peers are deciding further panics.
+        let (results, ()) = futures::join!(fail(20), office.launch(0, fixed::join));
+        assert!(!results.contains(&None), "{}", office.explain());
+        let faults = office.faults(0).concat();
+        assert!(faults.contains("has succeeded on this member"), "{faults}");
+        office.check().await;
+    });
 }
 
 #[test]
