@@ -46,6 +46,8 @@ impl Mesh {
     }
 
     /// Spawns `serve` for each new connection of the pool, dialed or accepted.
+    ///
+    /// The tasks run in any order, so one that records its connection by peer must ask [`is_replaced`](Self::is_replaced).
     pub(crate) fn serve<F: Future<Output = ()> + Send + 'static>(
         &self,
         mut connections: mpsc::Receiver<Connection>,
@@ -63,6 +65,12 @@ impl Mesh {
     pub(crate) async fn connect(&self, peer: &PeerId) -> Result<Connection, ConnectError> {
         let entry = self.entry(peer).ok_or(ConnectError::NoAddress)?;
         self.pool.connect(entry.addr()).await
+    }
+
+    /// Whether a later connection to the same peer has taken the place of this one.
+    pub(crate) fn is_replaced(&self, connection: &Connection) -> bool {
+        let current = self.pool.get(&connection.peer());
+        current.is_some_and(|current| current.stable_id() != connection.stable_id())
     }
 
     /// The entry of another live peer.

@@ -142,7 +142,9 @@ fn start_control(peer_table: &PeerTable, connection: &Connection, halves: Halves
             return;
         }
     };
-    let (conn, messages) = peer_table.open(connection.clone(), session);
+    let Some((conn, messages)) = peer_table.open(connection.clone(), session) else {
+        return;
+    };
     let link = Link::<Control, Control>::resume(halves, MAX_CONTROL);
     let Link { tx, rx } = link;
     let tasks = peer_table.tasks();
@@ -193,4 +195,39 @@ async fn receive(
         peer_table.received(conn, message);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{groups::member::follow::tests::Nothing, sim::World};
+
+    /// On a busy machine, the task of a connection can stall until the next connection is in use.
+    #[test]
+    fn late_task_of_replaced_connection_ends_no_session() {
+        let world = World::new(1);
+        world.run(async {
+            let mut nodes = Vec::new();
+            for host in world.make_hosts(2) {
+                let network = host.run(host.builder("late", &world.hosts()).build()).await;
+                let network = network.unwrap().unwrap();
+                let group = network.groups().join::<Nothing>("g");
+                group.when().online().await;
+                nodes.push((network, group));
+            }
+            let peer_table = nodes[0].0.groups().peer_table();
+            let peer = world.hosts()[1].peer();
+            let first = peer_table.connect(peer).await.unwrap().connection;
+            first.close(CloseCode::Duplicate, "another connection took over");
+            let second = peer_table.connect(peer).await.unwrap();
+            second.flush().await;
+
+            // These are the steps that `run` takes once it has the control stream.
+            drop(peer_table.open(first.clone(), [0; 32]));
+            peer_table.closed(&first);
+
+            assert!(peer_table.conn(&second.connection).is_some());
+            assert!(peer_table.local_members()[0].is_member(&second));
+        });
+    }
 }

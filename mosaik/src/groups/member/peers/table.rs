@@ -588,11 +588,13 @@ impl PeerTable {
     }
 
     /// Registers a new control stream, replacing any earlier connection to the peer.
+    ///
+    /// Returns `None` if the connection has already been replaced itself, as can happen after simultaneous dials.
     pub(super) fn open(
         &self,
         connection: Connection,
         session: [u8; 32],
-    ) -> (PeerConnection, mpsc::Receiver<Control>) {
+    ) -> Option<(PeerConnection, mpsc::Receiver<Control>)> {
         let (control, messages) = mpsc::channel(BACKLOG);
         let inner = &self.inner;
         let mesh = inner.mesh.clone();
@@ -615,9 +617,13 @@ impl PeerTable {
         if conn.protocol() < Protocol::V5 {
             self.greet_earlier_release(&conn);
         }
+        let mut state = self.state();
+        // The successor may be registered already. It stays open, so nothing would ever register it again.
+        if self.mesh().is_replaced(&conn.connection) {
+            return None;
+        }
         // Send the clock probe before the presences, so that the peer's clock is known for its sessions.
         conn.send(self.inner.clocks.meet(conn.connection.peer()));
-        let mut state = self.state();
         for local_member in state.local_members.values() {
             conn.send(Control::Present(link.own_presence(local_member)));
         }
@@ -632,7 +638,7 @@ impl PeerTable {
         }
         drop(state);
         self.inner.opened.send_modify(|opened| *opened += 1);
-        (conn, messages)
+        Some((conn, messages))
     }
 
     /// Shows this node's number to a peer whose handshake states none, and takes the peer's number from the catalog.
