@@ -196,9 +196,14 @@ impl Judge {
     /// Adds the digests after an entry. A point replaces an earlier point with the same index.
     pub(crate) fn add(&mut self, point: Point) {
         let index = point.index;
+        // An unstable state gets another digest each time, so only the replies can contradict the last run.
+        let aspects: &[Aspect] = match self.stability() {
+            Stability::Unstable => &[Aspect::Replies],
+            Stability::Unchecked | Stability::Stable => &[Aspect::Replies, Aspect::State],
+        };
         for stored in (self.expected).extract_if(.., |stored| stored.point.index <= index) {
             let differs = |aspect: &Aspect| aspect.is_equal(&stored.point, &point) == Some(false);
-            let aspect = [Aspect::Replies, Aspect::State].into_iter().find(differs);
+            let aspect = aspects.iter().copied().find(differs);
             let aspect = aspect.filter(|_| stored.point.index == index);
             self.contradicted
                 .extend(aspect.map(|aspect| (stored, aspect)));

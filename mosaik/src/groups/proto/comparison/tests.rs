@@ -144,6 +144,19 @@ fn contradicted_replay_keeps_its_log_and_has_no_voice() {
 }
 
 #[test]
+fn only_replies_contradict_a_replay_once_its_state_is_unstable() {
+    let old = point(9, 1, 1);
+    let mut before = judge(Memory::new(false), old);
+    before.review(&reports(&[(old, true)]), &voters(3));
+    for (replayed, passes) in [(point(9, 1, 2), true), (point(9, 2, 2), false)] {
+        let mut judge = Judge::new(member(0), before.memory().clone(), 0);
+        judge.set_stability(Stability::Unstable);
+        judge.add(replayed);
+        assert_eq!(judge.has_passed(), passes);
+    }
+}
+
+#[test]
 fn stray_completion_lasts_until_it_is_accepted() {
     let own = point(9, 1, 1);
     let peers = reports(&[(own, true); 2]);
