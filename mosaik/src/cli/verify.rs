@@ -26,7 +26,6 @@ async fn verify(target: Target<'_>) -> anyhow::Result<()> {
     let found = announced(what, groups.verify(name, target.key)).await?;
     target.print(found.members.iter().map(|(peer, digest)| {
         let result = match digest {
-            Ok(digest) if found.unconfirmed.contains(peer) => format!("{digest:016x}  unconfirmed"),
             Ok(digest) => format!("{digest:016x}"),
             Err(why) => why.clone(),
         };

@@ -144,7 +144,7 @@ async fn search(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyho
     }
 }
 
-/// Fails if a majority outvotes a member. A member that has just started may not have been compared yet.
+/// Fails if a member differs from a majority. A member that has just started may not have been compared yet.
 /// Returns the reason if another attempt is needed.
 async fn compare(
     network: &Network,
@@ -167,7 +167,7 @@ async fn compare(
     };
     let version = found.version;
     let voters = voters(report);
-    if let Some(peer) = outvoted(&found, &voters) {
+    if let Some(peer) = odd_member(&found, &voters) {
         bail!(
             "the state of {} differs from the state of the majority at version {version}",
             peer.short()
@@ -232,11 +232,10 @@ fn voters(report: &GroupReport) -> Vec<PeerId> {
         .collect()
 }
 
-/// Returns a member whose digest differs from the digest of a majority of the voters. As in a repair, a
-/// single voter or an unconfirmed voter outvotes nobody.
-fn outvoted(found: &Verification, voters: &[PeerId]) -> Option<PeerId> {
+/// Returns a member whose digest differs from the digest of a majority of the voters. A single voter is no majority.
+fn odd_member(found: &Verification, voters: &[PeerId]) -> Option<PeerId> {
     let members = &found.members;
-    let counts = |peer: &PeerId| voters.contains(peer) && !found.unconfirmed.contains(peer);
+    let counts = |peer: &PeerId| voters.contains(peer);
     let digests =
         || (members.iter()).filter_map(|(peer, answer)| Some((*peer, *answer.as_ref().ok()?)));
     let votes = |digest| digests().filter(move |(peer, theirs)| *theirs == digest && counts(peer));
@@ -559,7 +558,7 @@ mod tests {
                 unconfirmed: vec![peer(5)],
             };
             let voters: Vec<_> = (1..=voters).map(peer).collect();
-            assert_eq!(outvoted(&found, &voters), expected.map(peer), "{found:?}");
+            assert_eq!(odd_member(&found, &voters), expected.map(peer), "{found:?}");
         }
     }
 

@@ -289,6 +289,8 @@ impl<L: Layout> Application for Replica<L> {
     type Operation = Operation<L::States>;
     type Image = Image<L::States>;
 
+    const IS_BUILT_IN: bool = true;
+
     const STEADY_TIME: bool = true;
     const READ_IMAGE_BY_ITEM: Option<fn(&mut Window<'_>) -> Result<(), String>> =
         Some(|window| read_back(window, L::WRITES, L::States::read_back));

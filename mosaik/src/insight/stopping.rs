@@ -177,18 +177,11 @@ fn objection(views: &[View<'_>], peer: PeerId, unfounded: &Unfounded) -> Option<
     if leaders.next().is_some() {
         return Some("has several leaders");
     }
-    // The results of such a member count for nothing, and a restart with the correct build is the remedy.
-    let is_wrong = |group: &Group| group.was_outvoted || group.is_contradicted;
-    if groups.clone().any(|group| group.differs) && !own.is_some_and(is_wrong) {
-        return Some(match groups.clone().any(is_wrong) {
-            true => {
-                "has replicas that differ, and a restart may change their results, so first restart the member that \
-                 was outvoted or changed by its restart"
-            }
-            false => {
-                "has replicas that differ, and a restart may change their results, so first choose a state by a repair"
-            }
-        });
+    // Such a member serves nobody, and a restart with the sealing build is the remedy. Any other may have the only copy.
+    if groups.clone().any(|group| group.differs) && !own.is_some_and(|own| own.differs) {
+        return Some(
+            "has a member that cannot reproduce an entry, so first restart or repair that member",
+        );
     }
     if led.is_changing
         || own.is_some_and(|own| !own.voters.is_empty() && !has_same_voters(own, led))
@@ -216,13 +209,6 @@ fn objection(views: &[View<'_>], peer: PeerId, unfounded: &Unfounded) -> Option<
     }
     if led.voters.len() == 1 {
         return Some("has no other voter");
-    }
-    // A further member with the same build could give the wrong results a majority.
-    if views.iter().any(|(_, group)| group.was_outvoted) && !own.is_some_and(|own| own.was_outvoted)
-    {
-        return Some(
-            "has outvoted another member, so restart that member first, with a correct build",
-        );
     }
     (!keeps_quorum(views, led, peer, unfounded)).then_some("needs this node for its quorum")
 }

@@ -38,6 +38,8 @@ impl Application for Directory {
     type Operation = Change;
     type Image = Self;
 
+    const IS_BUILT_IN: bool = true;
+
     const IS_REBUILT: bool = true;
 
     fn interface() -> Interface {

@@ -445,6 +445,11 @@ pub(crate) fn find_unordered<T: DeserializeOwned>() -> Option<String> {
     trace::find_unordered(Readable::of::<T>())
 }
 
+/// Whether a clone of a `T` may share a `Mutex` or the like with the original. Each call traces the type.
+pub(crate) fn has_shared_cells<T: DeserializeOwned>() -> bool {
+    trace::has_shared_cells(Readable::of::<T>())
+}
+
 impl fmt::Display for Schema {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.kind {

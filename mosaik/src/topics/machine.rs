@@ -81,6 +81,7 @@ impl Application for Log {
     type Operation = Operation;
     type Image = Self;
 
+    const IS_BUILT_IN: bool = true;
     const __LEVELS: Option<Levels> = Some(LEVELS);
 
     fn layer_of_state() -> Option<&'static dyn Layer> {

@@ -46,13 +46,33 @@ pub(crate) fn digest_of_kind<T: Serialize + ?Sized>(
     ignored: &[String],
     kind: DigestKind,
 ) -> Result<u64, Unwritable> {
+    run(value, ignored, kind, usize::MAX)
+}
+
+/// Like [`digest`], but gives up soon after `words` words. A word is a number, or eight bytes of a text.
+pub(crate) fn digest_within<T: Serialize + ?Sized>(
+    value: &T,
+    ignored: &[String],
+    words: usize,
+) -> Option<u64> {
+    run(value, ignored, DigestKind::Replica, words).ok()
+}
+
+fn run<T: Serialize + ?Sized>(
+    value: &T,
+    ignored: &[String],
+    kind: DigestKind,
+    words: usize,
+) -> Result<u64, Unwritable> {
     let mut hasher = Hasher {
         state: 0,
+        words_left: words,
         ignored,
         kind,
         type_name: "",
     };
     hasher.value(value)?;
+    hasher.check_room(0)?;
     Ok(hasher.state)
 }
 
@@ -70,6 +90,7 @@ pub(crate) fn mix(digest: u64, word: u64) -> u64 {
 
 struct Hasher<'a> {
     state: u64,
+    words_left: usize,
     ignored: &'a [String],
     kind: DigestKind,
     /// The Rust type of the value that is being serialized. serde does not distinguish sets from lists.
@@ -86,6 +107,17 @@ impl<'a> Hasher<'a> {
     #[inline]
     fn word(&mut self, word: u64) {
         self.state = mix(self.state, word);
+        self.words_left = self.words_left.saturating_sub(1);
+    }
+
+    #[inline]
+    fn check_room(&self, words: usize) -> Result<(), Unwritable> {
+        match words < self.words_left {
+            true => Ok(()),
+            false => Err(Unwritable::new(
+                "the value is too large for a quick digest".into(),
+            )),
+        }
     }
 
     fn bytes(&mut self, bytes: &[u8]) {
@@ -179,6 +211,7 @@ impl<'b, 'a> Serializer for &'b mut Hasher<'a> {
     }
 
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Unwritable> {
+        self.check_room(value.len() / 8)?;
         match self.kind {
             DigestKind::Replica => self.bytes(value),
             DigestKind::RoundTrip => {
@@ -332,6 +365,7 @@ struct Items<'b, 'a> {
 impl Items<'_, '_> {
     #[inline]
     fn item<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Unwritable> {
+        self.hasher.check_room(0)?;
         self.hasher.value(value)?;
         if let Some(sum) = &mut self.sum {
             *sum = sum.wrapping_add(std::mem::replace(&mut self.hasher.state, self.before));

@@ -20,10 +20,7 @@ use crate::{
     groups::{
         Groups,
         common::{error::Refusal, options},
-        machine::{
-            recorder::{Cause, Gates},
-            recording::Position,
-        },
+        machine::recording::Position,
         member::{
             local_member::LocalMember, peers::PeerConnection, replica::Replica, stopped::Stopped,
         },
@@ -571,11 +568,9 @@ impl Chunks {
             let image = node.image().await.map_err(|error| failed(&error))?;
             let image = image.ok_or(ExportRefused::NoState)?;
             let version = image.last().index;
-            // The review may lag behind the image. After the time limit, the state counts as unconfirmed.
-            let _ = rt::timeout(CATCH_UP_TIMEOUT, recorder.until(Gates::is_judged)).await;
-            let assurance = if recorder.gates().has(Cause::Contradicted) {
+            let assurance = if recorder.standing().is_wrong() {
                 Assurance::Contradicted
-            } else if has_caught_up && recorder.is_certain() {
+            } else if has_caught_up && !recorder.is_behind() {
                 Assurance::Current
             } else {
                 Assurance::Unconfirmed

@@ -124,7 +124,7 @@ fn conditions(status: &GroupStatus) -> Conditions {
     let mut conditions = Conditions {
         awaits_restore: status.awaits_restore() && status.works(),
         repaired: status.repaired.clone(),
-        changed_by_restart: status.contradiction.clone(),
+        changed_by_restart: status.open_difference.clone(),
         incomplete: status.incomplete.map(Incomplete::note),
         sickness: status.sickness.clone(),
     };

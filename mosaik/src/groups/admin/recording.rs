@@ -9,11 +9,12 @@ use crate::{
     declare::Described,
     groups::{
         machine::{
-            recorder::Gates,
+            recorder::Standing,
             recording::{Frame, Logged, Position, Start, Types},
+            unsealed,
         },
         member::{local_member::LocalMember, replica::Replica},
-        proto::{comparison::Point, log_id::LogId},
+        proto::{log_id::LogId, seal::Point},
         schema::Selection,
         snapshot::format::CHECK_LEN,
     },
@@ -37,7 +38,7 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Waits until the replica may continue a recording that ends at `after`. An error says why it may not.
 pub(super) async fn until_ready(replica: &Replica, after: Option<Position>) -> Result<(), String> {
     let recorder = replica.comparison().recorder();
-    let trusted = rt::timeout(READY_TIMEOUT, recorder.until(Gates::is_trusted)).await;
+    let trusted = rt::timeout(READY_TIMEOUT, recorder.until(Standing::is_sound)).await;
     trusted.map_err(|_| "its results are in doubt; ask another member")?;
 
     // A member that is merely behind must not turn the recording back.
@@ -117,11 +118,7 @@ impl Sender<'_> {
         let Some(last) = after.last.filter(|last| Some(*last) != purged) else {
             return Ok(purged == after.last);
         };
-        let held = log
-            .read(last.index..last.index + 1, 1)
-            .await
-            .map_err(failed)?;
-        Ok(held.first().is_some_and(|held| held.id == last))
+        log.holds(last).await.map_err(failed)
     }
 
     async fn send_snapshot(&mut self) -> Result<(), LinkError> {
@@ -152,13 +149,13 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Sends all entries whose results are final by now, each followed by the member's digests for it.
+    /// Sends all entries that the member shows, and its digests at the last of them and at the last mark.
     async fn send_round(&mut self) -> Result<(), LinkError> {
-        let comparison = self.replica.comparison();
-        let recorder = comparison.recorder();
-        let published = self.replica.progress().get().map_or(0, |index| index + 1);
-        let end = published.min(recorder.panics(|panics| panics.decided()));
-        if !recorder.gates().is_trusted() {
+        let recorder = self.replica.comparison().recorder();
+        // An entry without an outcome in its seal is compared only by the member's own digests.
+        let latest = recorder.point();
+        let end = self.replica.progress().get().map_or(0, |index| index + 1);
+        if !recorder.is_sound() {
             return Err(failed("its results are in doubt"));
         }
         let selection = self.member.shared().program().schemas().get();
@@ -171,7 +168,7 @@ impl Sender<'_> {
             self.send(&Frame::Types(types)).await?;
         }
         loop {
-            let points = comparison.points();
+            let points = Vec::from_iter(recorder.matched_mark().into_iter().chain(latest));
             let present = points.iter().find(|point| point.index + 1 == self.next);
             if let Some(point) = present.filter(|point| self.digests != Some(**point)) {
                 self.digests = Some(*point);
@@ -189,9 +186,8 @@ impl Sender<'_> {
     /// Sends some of the entries before `end`, or a new snapshot if they are gone.
     async fn send_page(&mut self, end: u64) -> Result<(), LinkError> {
         let first = self.next;
-        let recorder = self.replica.comparison().recorder();
-        // The record of a panic outlasts its entry, so the records are read first.
-        let mut panics = recorder.panics(|panics| panics.results_in(first..end));
+        let panics = unsealed::panics(self.replica.log(), self.replica.charter_id());
+        let mut panics = panics.map_err(failed)?;
         let mut records = self
             .replica
             .log()
@@ -224,7 +220,7 @@ impl Sender<'_> {
                 panics: panics
                     .extract_if(.., |panic| panic.place.index == index)
                     .collect(),
-                results: recorder.panics(|panics| panics.digest_before(index + 1)),
+                results: None,
             });
         }
         self.send(&Frame::Entries(page)).await

@@ -95,13 +95,13 @@ impl MemberReport {
         self.online || self.awaits_restore()
     }
 
-    /// If a majority has outvoted this member since its start, returns the note that says why.
+    /// If this member has replaced a wrong state since its start, returns the note that says why.
     pub fn repaired(&self) -> Option<&str> {
         self.conditions.repaired.as_deref()
     }
 
-    /// If this member's replay has changed results that a majority had confirmed, returns the note that
-    /// says so.
+    /// If this member cannot reproduce an entry, as after a restart with an edited command, and no peer has given it a
+    /// copy of the state, returns the note that says so.
     pub fn changed_by_restart(&self) -> Option<&str> {
         self.conditions.changed_by_restart.as_deref()
     }

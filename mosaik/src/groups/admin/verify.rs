@@ -37,9 +37,6 @@ pub struct Verification {
     pub has_states: bool,
     /// The voters and all connected members, each with its digest or with the reason why it has none.
     pub members: Vec<(PeerId, Result<u64, String>)>,
-    /// The members that count towards no majority: their replay has changed earlier results, or their state
-    /// is a copy that no other members have confirmed yet.
-    pub unconfirmed: Vec<PeerId>,
     /// The members that have no digest because their program has another type of state, as during a deployment.
     pub(crate) other_types: Vec<PeerId>,
 }
@@ -112,7 +109,6 @@ impl Groups {
             version: verified.index,
             has_states: verified.has_states,
             members,
-            unconfirmed: verified.unconfirmed,
             other_types: verified.other_types,
         })
     }

@@ -103,7 +103,7 @@ pub(super) fn unerase<T: 'static>(list: Box<dyn Any>) -> Result<Vec<T>, Refusal>
     }
 }
 
-/// Hides the state while a result in it may not last. A task could otherwise send a message that a repair takes back.
+/// Hides the state once it is known to be wrong. A task could otherwise send a message that a repair takes back.
 fn when_certain(group: &Group<()>, look: Arc<Look>) -> Arc<Look> {
     let shared = group.joined().shared.clone();
     Arc::new(move |read| {
@@ -112,7 +112,7 @@ fn when_certain(group: &Group<()>, look: Arc<Look>) -> Arc<Look> {
             return;
         };
         look(&mut |state| {
-            if replica.comparison().recorder().is_certain() {
+            if replica.comparison().recorder().is_sound() {
                 read(state);
             }
         });

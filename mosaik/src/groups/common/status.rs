@@ -117,15 +117,11 @@ pub(crate) struct GroupStatus {
     pub(crate) timing: Option<Timing>,
     /// The number of differences between replicas, and a description of the latest.
     pub(crate) differences: (u32, String),
-    /// Like `differences`, without missed switches. A member that misses a switch answers nothing, and repairs itself.
+    /// Like `differences`, for those within one build. A difference between two builds is part of a deployment.
     pub(crate) harmful_differences: (u32, String),
-    /// Whether a majority has outvoted this member in such a difference.
-    pub(crate) was_outvoted: bool,
-    /// If this member's replay has changed acknowledged results, the note that says so.
-    pub(crate) contradiction: Option<String>,
-    /// If a majority has outvoted this member since its start, the note that says why.
+    /// If this member's state was wrong since its start, the note that says why.
     pub(crate) repaired: Option<String>,
-    /// Describes a difference that lasts while this member serves.
+    /// Describes an entry that this member cannot pass, and that no peer has given it a copy for.
     pub(crate) open_difference: Option<String>,
     /// The number of times that a damaged snapshot has kept the replica from starting.
     pub(crate) damaged_snapshots: u32,

@@ -8,7 +8,7 @@ use std::{
     fmt,
     future::Future,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -21,14 +21,13 @@ use tokio::sync::{
     },
     oneshot,
 };
-use tracing::debug;
 
 use super::{
     batch_loop::{BatchFuture, BatchSource, run_batches},
     clock::Clock,
     permit::Permits,
-    raise::raise_level,
     request_server::{Responder, Work},
+    sealer::{Drafted, Sealed, Sealer},
     spans::CommandSpans,
     supported_commands::{Admitted, SupportedCommands},
 };
@@ -39,11 +38,11 @@ use crate::{
             local_results::ResultFuture,
         },
         message::{
-            result::{ResultReceiver, SubmitError, SubmitResult},
+            result::{Declined, ResultReceiver, SubmitError, SubmitResult},
             traces::Traces,
         },
-        proto::{level::Level, log_id::LogId},
-        raft::{Applied, Node, Proposal, ProposeError, Role},
+        proto::log_id::LogId,
+        raft::{Applied, Node, Proposal, ProposeError, Proposed, Role},
     },
     rt::{self, Instant, Tasks},
     wire,
@@ -69,8 +68,8 @@ pub(crate) enum InFlight {
 }
 
 impl InFlight {
-    /// Takes the result of this future. If the leader has computed the result, this future waits again, for the
-    /// result of the local replica. The leader may run a faulty build.
+    /// Takes the result of this future. If the leader has computed the result, this future waits again, until the
+    /// local replica shows the entry. So the caller reads its own write.
     pub(crate) fn confirm(
         &mut self,
         result: SubmitResult,
@@ -195,7 +194,7 @@ impl Proposer {
         applied: Applied,
         clock: Clock,
         supported: Arc<SupportedCommands>,
-        level: Level,
+        sealer: Sealer,
         tasks: &Tasks,
     ) -> Self {
         let (queue, submissions) = mpsc::channel(BACKLOG);
@@ -207,7 +206,7 @@ impl Proposer {
             applied,
             clock,
             supported,
-            level,
+            sealer,
             stamped: None,
         };
         tasks.spawn(run_batches(proposing));
@@ -332,8 +331,7 @@ struct ProposerTask {
     applied: Applied,
     clock: Clock,
     supported: Arc<SupportedCommands>,
-    /// The format level that the group must have before this task proposes an item.
-    level: Level,
+    sealer: Sealer,
     /// The term and instant of the last entry. The next entry's uptime counts from that instant.
     stamped: Option<(u64, Instant)>,
 }
@@ -357,13 +355,13 @@ impl BatchSource for ProposerTask {
 
     /// Proposes an entry. The returned future delivers the result of each item.
     async fn send(&mut self, mut batch: Vec<Submission>) -> BatchFuture {
-        if self.applied.level() < self.level
-            && let Err(failed) = Box::pin(raise_level(&self.node, self.level)).await
-        {
-            for Submission { reply_to, .. } in batch {
-                reply_to.respond(Err(failed.clone()));
-            }
-            return Box::pin(std::future::ready(0));
+        let nothing = || -> BatchFuture { Box::pin(std::future::ready(0)) };
+        let drafts = self.sealer.drafts.clone();
+        let _turn = drafts.turn().await;
+        if let Err(failed) = self.sealer.prepare().await {
+            let reply_targets = batch.into_iter().map(|submission| submission.reply_to);
+            fail_all(reply_targets.collect(), &failed);
+            return nothing();
         }
         if self
             .stamped
@@ -372,65 +370,99 @@ impl BatchSource for ProposerTask {
             Box::pin(self.clock.measured()).await;
         }
         let term = self.check_permits(&mut batch);
+        let is_held = |held: &mut Submission| self.sealer.holds_back(&held.admitted.item);
+        for Submission { reply_to, .. } in batch.extract_if(.., is_held) {
+            reply_to.respond(Err(Declined::NoRoom.into()));
+        }
         let calls = Self::count(&batch);
-        let (items, reply_targets) =
+        let mark = batch.iter().find_map(|submission| submission.admitted.mark);
+        let (items, mut reply_targets) =
             still_admitted(&self.supported, batch, |failed| refused(&self.node, failed));
         if items.is_empty() {
-            return Box::pin(std::future::ready(0));
+            return nothing();
         }
+
         let entry = self.stamp(items);
-        let proposal = match entry.encode() {
-            Ok(bytes) => Proposal {
-                format: ENTRY_FORMAT,
-                bytes,
-            },
-            Err(error) => {
-                debug!(%error, "an entry cannot be encoded");
-                fail_all(reply_targets, &SubmitError::Malformed);
-                return Box::pin(std::future::ready(0));
+        let hold_back = |position| {
+            let reply_to = reply_targets.remove(position);
+            reply_to.respond(Err(Declined::NoRoom.into()));
+        };
+        let Sealed { bytes, drafted } = match self.sealer.seal(entry, mark, hold_back).await {
+            Ok(sealed) => sealed,
+            Err(failed) => {
+                fail_all(reply_targets, &failed);
+                return nothing();
             }
         };
-        let proposed = match self.node.propose_in(term, proposal).await {
-            Ok(proposed) => proposed,
+        let after = drafted.as_ref().map(|drafted| drafted.after);
+        let term = term.or(after.map(|after| after.term));
+        let format = ENTRY_FORMAT;
+        let proposal = Proposal { format, bytes };
+        match self.node.propose_in(term, after, proposal).await {
+            Ok(proposed) => self.answer(proposed, drafted, reply_targets, calls),
             Err(error) => {
-                fail_all(reply_targets, &failed(error));
-                return Box::pin(std::future::ready(0));
+                drafts.spoil();
+                fail_all(reply_targets, &error.into());
+                nothing()
             }
-        };
-        // A deposed leader may never learn the outcome of its proposal, so the callers retry with
-        // the next leader.
-        let lost = self.node.leads_no_longer();
-        Box::pin(async move {
-            let outcome = tokio::select! {
-                biased;
-                outcome = proposed => outcome,
-                () = lost => Err(ProposeError::Unknown),
-            };
-            match outcome {
-                Ok((at, reply)) => {
-                    let moves_on = reply.moves_on;
-                    for (reply, reply_to) in reply.items.into_iter().zip(reply_targets) {
-                        reply_to.respond(match reply {
-                            // The item was not applied, and must be sent to the leader of the
-                            // surviving charter.
-                            ItemReply::Superseded if moves_on => {
-                                Err(SubmitError::NotLeader { leader: None })
-                            }
-                            reply => Ok((at, reply)),
-                        });
-                    }
-                    calls
-                }
-                Err(error) => {
-                    fail_all(reply_targets, &failed(error));
-                    0
-                }
-            }
-        })
+        }
     }
 }
 
 impl ProposerTask {
+    /// Returns the future that passes the replies of an entry to its callers, and counts the `calls` if it was applied.
+    fn answer(
+        &self,
+        proposed: Proposed,
+        drafted: Option<Drafted>,
+        reply_targets: Vec<ReplyTo>,
+        calls: usize,
+    ) -> BatchFuture {
+        // A deposed leader may never learn the outcome of its proposal, so the callers retry with
+        // the next leader.
+        let lost = self.node.leads_no_longer();
+        let shown = self.applied.visible().clone();
+        let applied = async move {
+            let outcome = proposed.await;
+            if let (Err(_), Some(drafted)) = (&outcome, &drafted) {
+                drafted.is_spoiled.store(true, Relaxed);
+            }
+            let (at, mut reply) = outcome?;
+            // A replica that is behind has no replies. It shows the entry once a majority has the draft's state.
+            if reply.items.is_empty() {
+                reply.items = drafted.ok_or(ProposeError::Unknown)?.replies;
+                shown.wait_for(at.index).await;
+            }
+            Ok((at, reply))
+        };
+        Box::pin(async move {
+            let outcome = tokio::select! {
+                biased;
+                outcome = applied => outcome,
+                () = lost => Err(ProposeError::Unknown),
+            };
+            let (at, reply) = match outcome {
+                Ok(applied) => applied,
+                Err(error) => {
+                    fail_all(reply_targets, &error.into());
+                    return 0;
+                }
+            };
+            let moves_on = reply.moves_on;
+            for (reply, reply_to) in reply.items.into_iter().zip(reply_targets) {
+                reply_to.respond(match reply {
+                    // The item was not applied, and must be sent to the leader of the
+                    // surviving charter.
+                    ItemReply::Superseded if moves_on => {
+                        Err(SubmitError::NotLeader { leader: None })
+                    }
+                    reply => Ok((at, reply)),
+                });
+            }
+            calls
+        })
+    }
+
     /// Fails the items whose permits have ended. If items with permits remain, returns their term.
     fn check_permits(&self, batch: &mut Vec<Submission>) -> Option<u64> {
         let term = self.node.term();
@@ -513,12 +545,14 @@ fn fail_all(reply_targets: Vec<ReplyTo>, failed: &SubmitError) {
     }
 }
 
-fn failed(error: ProposeError) -> SubmitError {
-    match error {
-        ProposeError::NotLeader { leader } => SubmitError::NotLeader { leader },
-        ProposeError::Unknown => SubmitError::Unknown,
-        ProposeError::Stopped => SubmitError::Stopped,
-        ProposeError::TooLarge { .. } => SubmitError::Malformed,
+impl From<ProposeError> for SubmitError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::NotLeader { leader } => Self::NotLeader { leader },
+            ProposeError::Unknown => Self::Unknown,
+            ProposeError::Stopped => Self::Stopped,
+            ProposeError::TooLarge { .. } => Self::Malformed,
+        }
     }
 }
 

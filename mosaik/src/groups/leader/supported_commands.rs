@@ -10,7 +10,7 @@ use crate::{
     groups::{
         machine::{CheckError, Item, Machine},
         message::result::{Declined, SubmitError},
-        proto::versions::Gaps,
+        proto::{seal::Mark, versions::Gaps},
     },
     id::PeerId,
     rt::{self, lock},
@@ -56,6 +56,8 @@ pub(crate) struct Admitted {
     pub(crate) item: Item,
     /// Set for the commands of a leader task, and for a firing of timers.
     pub(crate) permit: Option<Arc<Permit>>,
+    /// The mark that the item's entry is to carry.
+    pub(crate) mark: Option<Mark>,
     /// The value of the change counter before the check.
     change: u64,
 }
@@ -109,6 +111,7 @@ impl SupportedCommands {
         Ok(Admitted {
             item,
             permit: None,
+            mark: None,
             change,
         })
     }
@@ -124,6 +127,7 @@ impl SupportedCommands {
         Ok(Admitted {
             item,
             permit: None,
+            mark: None,
             change,
         })
     }

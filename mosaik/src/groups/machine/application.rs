@@ -70,6 +70,10 @@ pub trait Application: Default + Send + Sync + 'static {
     #[doc(hidden)]
     const IS_REBUILT: bool = false;
 
+    /// Whether the commands are the library's own. No build changes them, so the leader runs them on no draft.
+    #[doc(hidden)]
+    const IS_BUILT_IN: bool = false;
+
     /// Set if an image shares its items with the state. Decoding a whole image would then double the memory.
     #[doc(hidden)]
     const READ_IMAGE_BY_ITEM: Option<ReadItems> = None;

@@ -22,7 +22,7 @@ use crate::rt::lock;
 pub(crate) struct AppliedIndex {
     /// The index plus one. Zero means that nothing has been applied.
     next: AtomicU64,
-    /// One past the last entry that was applied on top of a panic without a verdict.
+    /// One past the entry that linearizable reads wait for, because an undo has left the state short of `next`.
     tentative: AtomicU64,
     /// Whether a reset has discarded applied entries.
     has_discarded: AtomicBool,
@@ -50,7 +50,7 @@ impl AppliedIndex {
         self.next.load(Ordering::Acquire) >= count.max(self.tentative.load(Ordering::Acquire))
     }
 
-    /// Holds linearizable reads back until this index is reached. Call this before the entry changes the state.
+    /// Holds linearizable reads back until this index is reached. Call this before readers see an older state.
     pub(crate) fn mark_tentative(&self, index: u64) {
         self.tentative.store(index + 1, Ordering::Release);
     }

@@ -15,13 +15,12 @@ use super::{
     applied_index::AppliedIndex,
     captured::{Encode, ReadBack},
     emitter::EventType,
-    entry::{Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
+    entry::{Batch, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
     erased_state::{IndependentCalls, Replace},
     error::{CheckError, CommandError, FireError, SwitchError},
     import::{ImportContext, ImportReply, Step},
     recorder::{Position, Recorded, Recorder},
-    state::{Digest, MAX_INDEX, State, Superseded},
-    stored_panics,
+    state::{Digest, State, Superseded},
     timers::{Firing, TimerStatus},
     used_commands::UsedCommands,
 };
@@ -30,7 +29,6 @@ use crate::{
         common::status::TimerPanic,
         proto::{
             blob::Blob,
-            comparison::{FailedSwitch, Typed},
             cursor::Cursor,
             fencing,
             founding::{
@@ -41,52 +39,52 @@ use crate::{
             journal::{Journal, SavedEvents},
             level::Level,
             log_id::LogId,
-            panics::{Panic, Place},
+            seal::{Behind, Cause, Failure, Typed},
             session::{Holder, Request, Verdict},
         },
         schema::Switch,
         snapshot::image::Image,
-        storage::{GroupLog, Kind, Record},
     },
     id::PeerId,
     rt::lock,
     wire::{self, EncodeError, Window},
 };
 
+mod check;
+
+use self::check::Checks;
+pub(crate) use self::check::Judge;
+
 /// Replies larger than this many bytes are moved out of the scratch buffer instead of copied.
 const MAX_COPIED_REPLY: usize = 4096;
-/// After this many panics, a snapshot replaces their entries. That limits the records that a member stores.
-const MAX_LOGGED_PANICS: usize = 256;
 
 /// Applies log entries in order to a [`Machine`] and to the replicated metadata.
 ///
-/// If a command panics, the applier is *broken* and applies nothing until it is rewound to before
-/// that entry. The recorder remembers the item, whose reply is the panic when the entry is
-/// applied again. [`replay`](super::replay) drives these steps.
+/// If a command panics, or an entry differs from its seal, the applier is *broken* and applies nothing
+/// until it is rewound to before that entry. [`replay`](super::replay) drives these steps.
 #[derive(Debug)]
 pub(crate) struct Applier {
     machine: Machine,
     charter_id: CharterId,
     state: State,
-    /// The known panics of the last entry.
-    panicked: Vec<Panic>,
-    /// The number of panics since `snapshot_wanted_at`.
-    logged_panics: usize,
+    checks: Checks,
+    /// The calls and timers of the last entry that are not run, because they are known to fail.
+    failures: Vec<Failure>,
     /// The last entry in which this replica has run a command or a timer.
     last_command: Option<u64>,
     /// The last entry that may have dropped cached results.
     results_dropped_at: Option<u64>,
     /// The number of timers that have panicked, and a description of the latest.
     timer_panics: (u32, TimerPanic),
-    /// The place of that timer.
-    counted_timer: Option<Place>,
+    /// The entry and the item of that timer.
+    counted_timer: Option<(u64, u32)>,
     /// The metadata that belongs to the in-memory checkpoint of the user's state.
     kept: Option<State>,
     recorder: Arc<Recorder>,
     /// A digest of the schema of the program's events.
     event_schema: u64,
-    /// The last entry at which the log had too many panics.
-    snapshot_wanted_at: Option<u64>,
+    /// The last entry that has completed an effect which this state has not caused, unless an import follows.
+    stray_completion: Option<u64>,
     broken: bool,
     /// Whether the state is hidden from readers.
     hidden: bool,
@@ -104,8 +102,10 @@ pub(crate) struct Applier {
 pub(crate) enum ApplyError {
     /// The entry cannot be applied, and the replica must stop.
     Fatal(FatalError),
-    /// A command panicked. The applier remembers the panic for the replay.
-    Panicked { index: u64 },
+    /// A call or a timer has failed. After a rewind, the applier applies the entry without it.
+    Failed(Failure),
+    /// The applier cannot reproduce the entry's outcome.
+    Behind(Behind),
 }
 
 /// A captured state that can be encoded later.
@@ -182,15 +182,15 @@ impl Applier {
             machine,
             charter_id,
             state: State::default(),
-            panicked: Vec::new(),
-            logged_panics: 0,
+            checks: Checks::default(),
+            failures: Vec::new(),
             last_command: None,
             results_dropped_at: None,
             counted_timer: None,
             timer_panics: Default::default(),
             kept: None,
             recorder: Arc::default(),
-            snapshot_wanted_at: None,
+            stray_completion: None,
             broken: false,
             hidden: true,
             hidden_until: known,
@@ -199,89 +199,17 @@ impl Applier {
         }
     }
 
-    /// Applies the next entry and returns one reply per item.
-    ///
-    /// # Errors
-    /// After [`ApplyError::Panicked`] the applier must be rewound. After [`ApplyError::Fatal`] it is
-    /// unusable.
-    pub(crate) fn apply(&mut self, record: &Record) -> Result<Vec<ItemReply>, ApplyError> {
-        let last = self.state.last;
-        let got = record.id;
-        let follows = last.is_none_or(|last| got.index == last.index + 1 && got.term >= last.term);
-        if !follows || got.index >= MAX_INDEX || self.broken {
-            return Err(FatalError::Order { last, got }.into());
+    /// Returns an applier with a copy of the state, which no reader sees.
+    pub(super) fn fork(&self, judge: Judge) -> Result<Self, String> {
+        self.recorder.make_room(&self.machine);
+        let machine = self.recorder.charge(|| self.machine.fork())?;
+        let mut fork = Self::unreset(machine, self.charter_id, None);
+        fork.state = self.state.clone();
+        fork.set_judge(judge);
+        if self.recorder.is_unstable() {
+            fork.recorder.set_unstable();
         }
-        // Cleared once the whole entry is applied.
-        self.broken = true;
-        self.panicked = self.recorder.begin_entry(got.index);
-        self.set_settled(None);
-        let mut answers = EntryReplies {
-            replies: Vec::new(),
-            digest: self.state.digests.begin(record.id.index),
-        };
-        match record.kind {
-            Kind::Blank => {}
-            Kind::Membership => {
-                self.state.membership = record.payload.clone();
-                self.state.membership_at = Some(record.id);
-            }
-            Kind::Commands { format } => {
-                wire::sharing(&record.payload, || {
-                    self.apply_entry(record.id, format, &record.payload, &mut answers)
-                })?;
-            }
-        }
-        let events = self.journal().map(|mut journal| {
-            journal.commit(self.charter_id, record.id.index);
-            journal.set_history(record.id, self.import_tag());
-            Typed {
-                schema: self.event_schema,
-                digest: journal.take_digest(),
-            }
-        });
-        self.state.digests.end(answers.digest);
-        self.state.last = Some(record.id);
-        self.broken = false;
-        if self.has_panicked() {
-            self.count_panics(got.index);
-        }
-        self.recorder.applied(self.recorded(events), &self.machine);
-        Ok(answers.replies)
-    }
-
-    /// Loads the panics that an earlier replica has stored in `log`.
-    pub(crate) fn recall_panics(&self, log: &GroupLog) -> Result<(), FatalError> {
-        let stored = stored_panics::read(log, self.charter_id)?;
-        let panicking = stored_panics::read_panicking(log, self.charter_id)?;
-        self.recorder.change_panics(|panics| {
-            panics.recall(stored);
-            panics.add_panicking(panicking);
-        });
-        Ok(())
-    }
-
-    /// Whether the last entry has a command or a timer whose result is a panic.
-    pub(crate) fn has_panicked(&self) -> bool {
-        !self.panicked.is_empty()
-    }
-
-    fn count_panics(&mut self, index: u64) {
-        // An undo applies earlier entries again.
-        if self.recorder.position().index < Some(index) {
-            self.logged_panics += self.panicked.len();
-        }
-        if self.logged_panics >= MAX_LOGGED_PANICS {
-            self.logged_panics = 0;
-            self.snapshot_wanted_at = Some(index);
-        }
-    }
-
-    /// Records a panic, and hides the torn state.
-    fn raise(&mut self, place: Place, text: String) -> ApplyError {
-        self.recorder
-            .change_panics(|panics| panics.raise(place, text));
-        self.hide();
-        ApplyError::Panicked { index: place.index }
+        Ok(fork)
     }
 
     fn recorded(&self, events: Option<Typed>) -> Recorded {
@@ -290,12 +218,10 @@ impl Applier {
         Recorded {
             position: Position {
                 index,
-                schema: schema.tag.number,
                 has_history: self.state.commands || schema.switched_at.is_some(),
             },
             replies: self.state.digests.short(),
             events,
-            is_switch: schema.switched_at == index,
         }
     }
 
@@ -316,18 +242,13 @@ impl Applier {
         &self.recorder
     }
 
-    fn apply_entry(
+    fn apply_items(
         &mut self,
         id: LogId,
-        format: u8,
-        payload: &[u8],
+        entry: Entry<&[u8]>,
         answers: &mut EntryReplies,
     ) -> Result<(), ApplyError> {
         let index = id.index;
-        if format != ENTRY_FORMAT {
-            return Ok(self.raise_level(index, format)?);
-        }
-        let entry = Entry::decode(payload).map_err(|error| FatalError::malformed(index, &error))?;
         // A new leader's clock may be behind, but the time that commands see never goes back.
         self.state.now = self.state.now.max(entry.now.min(MAX_TIME));
         for session in self.state.sessions.elapse(entry.uptime) {
@@ -366,22 +287,13 @@ impl Applier {
         Ok(())
     }
 
-    /// Applies an entry whose format is a new format level. That is no command, so an empty group stays empty.
-    fn raise_level(&mut self, index: u64, format: u8) -> Result<(), FatalError> {
-        let known = self.machine.highest_level();
-        let Some(level) = Level::stated(format).filter(|level| *level <= known) else {
-            let found = format;
-            return Err(FatalError::Format {
-                index,
-                found,
-                known,
-            });
-        };
+    /// Raises the group to the level of an entry. That is no command, so an empty group stays empty.
+    fn raise_level(&mut self, level: Level) {
         let schema = &mut self.state.schema;
-        schema.level = schema.level.max(level);
-        self.machine.set_schema(schema);
-        tracing::info!(index, %level, "raised the format level");
-        Ok(())
+        if schema.level < level {
+            schema.level = level;
+            self.machine.set_schema(schema);
+        }
     }
 
     /// Applies an item. If a request is returned, the reply must be cached for that request.
@@ -422,13 +334,7 @@ impl Applier {
             }) => match self.begin(id.index, request)? {
                 Some(reply) => reply,
                 // The batch was encoded for another schema, so its bytes could decode to other values.
-                None if schema != self.state.schema.tag => {
-                    // The sender has seen a switch succeed that this replica has not made.
-                    if schema.number > self.state.schema.tag.number {
-                        self.recorder.schema_is_used(schema.number);
-                    }
-                    ItemReply::OtherSchema
-                }
+                None if schema != self.state.schema.tag => ItemReply::OtherSchema,
                 None if self.state.sessions.is_full(request.session) => ItemReply::Ahead,
                 None => {
                     let batch = (count, commands);
@@ -468,7 +374,7 @@ impl Applier {
     }
 
     /// Applies a switch. Returns whether the schema has changed.
-    fn switch(&mut self, index: u64, switch: &Switch) -> Result<bool, FatalError> {
+    fn switch(&mut self, index: u64, switch: &Switch) -> Result<bool, ApplyError> {
         let state = &mut self.state;
         if state.superseded.is_some() || !state.schema.allows(switch) {
             return Ok(false);
@@ -477,15 +383,16 @@ impl Applier {
         state.schema.switched_at = Some(index);
         match self.machine.switch(switch) {
             Ok(()) => {}
-            Err(SwitchError::Unfit(reason)) => return Err(FatalError::Switch { index, reason }),
+            Err(SwitchError::Unfit(reason)) => {
+                return Err(FatalError::Switch { index, reason }.into());
+            }
             Err(SwitchError::Failed(why)) => {
                 tracing::error!(index, why, "the switch to new types failed on this member");
-                self.recorder.switch_failed(FailedSwitch {
-                    index,
-                    schema: state.schema.tag.number,
-                    is_used: false,
-                });
-                return Ok(false);
+                // Without an outcome in the entry, the switch may have succeeded on other members.
+                return match self.checks.decides_alone(&self.machine) {
+                    true => Err(self.fall_behind(index, Cause::SwitchFailed(why))),
+                    false => Ok(false),
+                };
             }
         }
         state.schema = state.schema.after(switch);
@@ -513,13 +420,17 @@ impl Applier {
         self.machine.size_limit()
     }
 
-    pub(crate) fn level(&self) -> Level {
-        self.state.schema.level
+    /// The entry up to which a snapshot must replace the log, because another member could not replay it.
+    pub(crate) fn unrepeatable(&self) -> Option<u64> {
+        let applied = self.state.last.map(|last| last.index);
+        let unsealed = self.checks.last_unsealed_panic();
+        let passed = unsealed.filter(|index| Some(*index) <= applied);
+        self.switched_at().max(passed)
     }
 
-    /// The entry up to which a snapshot must replace the log, because of a switch or of many panics.
-    pub(crate) fn unrepeatable(&self) -> Option<u64> {
-        self.switched_at().max(self.snapshot_wanted_at)
+    /// The last entry that has completed an effect which this state has not caused.
+    pub(crate) fn stray_completion(&self) -> Option<u64> {
+        self.stray_completion
     }
 
     /// Returns the reply for a batch that must not be applied, or `None` if the batch may be
@@ -552,9 +463,9 @@ impl Applier {
         };
         let used = &mut self.state.used;
         self.last_command = Some(index);
-        let panicked = self.panicked.iter().find(|panic| panic.place.item == place);
+        let panicked = self.failures.iter().find(|failure| failure.item == place);
         // For independent calls, the commands before the panic are still applied.
-        let most = panicked.map_or(count, |panic| panic.place.command);
+        let most = panicked.map_or(count, |panic| panic.command);
         if let Some(panic) = panicked.filter(|_| !independent) {
             // The batch has no effect, but it is in the log, so its commands count as used.
             let checked = self
@@ -562,8 +473,8 @@ impl Applier {
                 .check(count, commands, &mut |number| used.add(number));
             checked.map_err(unknown)?;
             return Ok(ItemReply::Panicked {
-                command: panic.place.command,
-                message: panic.text.clone(),
+                command: panic.command,
+                message: panic.message.clone(),
             });
         }
         let Some(caller) = self.state.sessions.peer(request.session) else {
@@ -579,7 +490,7 @@ impl Applier {
         let mut calls = independent.then_some(IndependentCalls { most, ends });
         let applied = machine.apply(&ctx, count, commands, outputs, numbers, calls.as_mut());
         if machine.take_stray_completion() {
-            self.recorder.stray_completion(index);
+            self.stray_completion = Some(index);
         }
         debug_assert!(
             !machine
@@ -600,16 +511,21 @@ impl Applier {
                 Ok(ItemReply::Applied(each.into()))
             }
             Err(CommandError::Unknown(error)) => Err(unknown(error)),
-            Err(CommandError::Panicked { command, message }) => {
+            Err(CommandError::Panicked {
+                command,
+                message,
+                is_unencodable,
+            }) => {
                 // Discard the outputs of the earlier commands.
                 *outputs = Vec::new();
                 tracing::error!(index, command, %message, "a command panicked, and is undone");
-                let place = Place {
-                    index,
+                let failure = Failure {
                     item: place,
                     command,
+                    message,
+                    timer: None,
                 };
-                Err(self.raise(place, message))
+                Err(self.fail(index, failure, is_unencodable))
             }
         }
     }
@@ -628,18 +544,14 @@ impl Applier {
         let ctx = &self.context(id, place, leader);
         let index = id.index;
         self.last_command = Some(index);
-        let panicked = self.panicked.iter().find(|panic| panic.place.item == place);
+        let panicked = self.failures.iter().find(|failure| failure.item == place);
         let firing = Firing {
-            most: panicked.map_or(most, |panic| panic.place.command),
+            most: panicked.map_or(most, |panic| panic.command),
             drops_next: panicked.is_some(),
             is_fair,
         };
-        if let Some(Panic { place, text, .. }) = panicked.cloned() {
-            let panic = TimerPanic {
-                message: format!("the timer `{text}` panicked on the voters"),
-                method: text,
-            };
-            self.count_timer(place, panic);
+        if let Some(failure) = panicked.cloned() {
+            self.count_timer(index, failure);
         }
         match self.machine.fire(ctx, firing) {
             Ok(fired) => {
@@ -654,26 +566,29 @@ impl Applier {
             }
             Err(FireError::Panicked { command, panic }) => {
                 tracing::error!(index, why = panic.message, "a timer is undone and dropped");
-                let place = Place {
-                    index,
+                let failure = Failure {
                     item: place,
                     command,
+                    message: panic.message,
+                    timer: Some(panic.method),
                 };
-                let method = panic.method.clone();
-                self.count_timer(place, panic);
-                Err(self.raise(place, method))
+                Err(self.fail(index, failure, false))
             }
         }
     }
 
     /// Reports the panic of a timer, unless an undo or a replay after a restart repeats its entry.
-    fn count_timer(&mut self, place: Place, panic: TimerPanic) {
-        let is_new = self
-            .hidden_until
-            .is_none_or(|known| known.index < place.index);
-        if is_new && self.counted_timer < Some(place) {
-            self.counted_timer = Some(place);
-            self.timer_panics = (self.timer_panics.0.saturating_add(1), panic);
+    fn count_timer(&mut self, index: u64, failure: Failure) {
+        let is_new = self.hidden_until.is_none_or(|known| known.index < index);
+        let place = Some((index, failure.item));
+        if let Some(method) = failure.timer
+            && is_new
+            && self.counted_timer < place
+        {
+            self.counted_timer = place;
+            let message = failure.message;
+            let count = self.timer_panics.0.saturating_add(1);
+            self.timer_panics = (count, TimerPanic { method, message });
         }
     }
 
@@ -695,6 +610,7 @@ impl Applier {
             timers: None,
             settings: None,
             assigned_name: None,
+            sent: None,
             lost_event: Default::default(),
         }
     }
@@ -723,7 +639,7 @@ impl Applier {
         );
         if is_new {
             self.machine.imported(*self.charter_id.as_bytes(), index);
-            self.recorder.imported(index);
+            self.stray_completion = None;
         }
         state.commands |= taken == ImportReply::Imported;
         taken
@@ -929,6 +845,7 @@ impl Applier {
         self.state = kept.clone();
         self.machine.set_schema(&self.state.schema);
         self.kept = Some(kept);
+        self.recorder.restored(self.recorded(None));
         self.broken = false;
         true
     }

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::{
     emitter::Emitter,
+    sent::SentMessages,
     timers::{Scope, Timer},
 };
 use crate::{
@@ -26,7 +27,8 @@ const RNG_CONTEXT: &str = "mosaik/group/rng/1";
 
 /// The context of a command, which is identical on every replica.
 ///
-/// If a command gets the time, randomness or other input from any other source, replicas diverge.
+/// If a command gets the time, randomness or other input from any other source, the replicas cannot reproduce the
+/// leader's run, and each such call costs a copy of the whole state.
 #[derive(Debug)]
 pub struct Ctx {
     pub(super) charter_id: CharterId,
@@ -45,6 +47,8 @@ pub struct Ctx {
     pub(super) timers: Option<Arc<Scope>>,
     pub(super) settings: Option<Arc<Settings>>,
     pub(super) assigned_name: Option<Arc<str>>,
+    /// Set if the state can have outboxes.
+    pub(super) sent: Option<Arc<SentMessages>>,
     /// Why the first lost event of the command is lost.
     pub(super) lost_event: OnceCell<String>,
 }
@@ -219,6 +223,13 @@ impl Ctx {
         scope.unwrap_or_else(|| panic!("this group has no timer `{method}`"))
     }
 
+    /// Adds a message that a command has sent to the entry's outcome. `place` identifies the outbox and the position.
+    pub(crate) fn note_sent<T: Serialize>(&self, place: (&str, u64), message: &T) {
+        if let Some(sent) = &self.sent {
+            sent.add(place, message);
+        }
+    }
+
     /// The index of the entry, the position of the item, and the position of the command.
     pub(crate) fn place(&self) -> (u64, u32, u32) {
         (self.index, self.item, self.command)
@@ -258,6 +269,7 @@ impl Ctx {
             timers: self.timers.clone(),
             settings: self.settings.clone(),
             assigned_name: self.assigned_name.clone(),
+            sent: self.sent.clone(),
             lost_event: OnceCell::new(),
             ..*self
         }
@@ -287,6 +299,7 @@ impl Ctx {
             timers: None,
             settings: None,
             assigned_name: None,
+            sent: None,
             lost_event: Default::default(),
         }
     }
@@ -325,6 +338,7 @@ mod tests {
             timers: None,
             settings: None,
             assigned_name: None,
+            sent: None,
             lost_event: Default::default(),
         };
         ctx.begin_command(command);

@@ -127,6 +127,11 @@ impl Emitter {
         })
     }
 
+    /// Returns an emitter of the same type that writes to another journal.
+    pub(super) fn writing_to(&self, journal: &Arc<Mutex<Journal>>) -> Arc<Self> {
+        Self::new(self.of.clone(), journal.clone())
+    }
+
     /// Keeps a copy of each further event, until [`take_tapped`](Self::take_tapped) is called.
     pub(super) fn tap(&self) {
         self.tapped.get_or_init(Mutex::default);

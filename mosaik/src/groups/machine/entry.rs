@@ -11,6 +11,8 @@ use crate::{
         proto::{
             blob::Blob,
             founding::charter::Charter,
+            level::Level,
+            seal::Seal,
             session::{Request, SessionId},
         },
         schema::{SchemaTag, Switch},
@@ -19,8 +21,10 @@ use crate::{
     wire::{self, DecodeError, EncodeError, Payload},
 };
 
-/// The format of ordinary entries. The only other entry is the [raise](Entry::raise) of a format level.
-pub(crate) const ENTRY_FORMAT: u8 = 1;
+/// The format number of new entries, which is their [level](Level).
+pub(crate) const ENTRY_FORMAT: u8 = Level::CURRENT as u8;
+/// The format number of the entries up to level 5. An empty entry with the number 5 raised a topic to that level.
+pub(super) const UNSEALED_FORMAT: u8 = 1;
 /// Maximum number of items in an entry.
 pub(crate) const MAX_ITEMS: usize = 4096;
 /// Maximum number of commands in a batch.
@@ -32,7 +36,7 @@ pub(crate) const MAX_CALLS_OUTPUT: usize = 256 * 1024;
 /// No session has an id with this bit.
 const FLOOR_BIT: u64 = 1 << 63;
 
-/// A log entry in the format [`ENTRY_FORMAT`]. `B` is the buffer type of the encoded commands.
+/// The content of a log entry, which its [`Seal`] may follow. `B` is the buffer type of the encoded commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound(deserialize = "B: Payload<'de>"))]
 pub(crate) struct Entry<B = Bytes> {
@@ -111,6 +115,11 @@ pub(crate) enum Item<B = Bytes> {
 }
 
 impl<B> Item<B> {
+    /// An item without an effect, whose entry serves as a fence or carries a mark.
+    pub(crate) const NOTHING: Self = Self::Close {
+        session: SessionId::UNUSED,
+    };
+
     /// The item that raises the floor of fencing tokens. Logs store it as the close of a session that cannot exist.
     pub(crate) fn raising_floor(floor: u64) -> Self {
         Self::Close {
@@ -329,14 +338,18 @@ impl Item {
     }
 }
 
-impl Entry {
-    /// The content of the entry that raises a group's format level. That entry has the new level as its format. A scan of the
-    /// log that ignores the format reads this content as an entry without items: the four zeros are `now`, `uptime`, no
-    /// `check`, and the number of items.
-    pub(crate) fn raise() -> Bytes {
-        Bytes::from_static(&[0; 4])
+impl<B> Entry<B> {
+    /// Whether the entry may run code that another build has changed.
+    pub(crate) fn runs_user_code(&self) -> bool {
+        self.items.iter().any(|item| {
+            item.batch().is_some()
+                || item.is_firing()
+                || matches!(item, Item::Switch(_) | Item::Import(_))
+        })
     }
+}
 
+impl Entry {
     pub(crate) fn encode(&self) -> Result<Bytes, EncodeError> {
         let size: usize = self.items.iter().map(Item::size).sum();
         let mut bytes = Vec::with_capacity(size_of::<Self>() + size);
@@ -345,12 +358,25 @@ impl Entry {
         bytes.shrink_to_fit();
         Ok(bytes.into())
     }
+
+    /// Appends a seal to an encoded entry.
+    pub(crate) fn sealed(entry: &[u8], seal: &Seal) -> Result<Bytes, EncodeError> {
+        Ok([entry, &wire::encode(seal)?].concat().into())
+    }
 }
 
 impl<'a> Entry<&'a [u8]> {
     /// Decodes an entry without copying its commands.
     pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
-        wire::decode(bytes)
+        Ok(Self::decode_sealed(bytes)?.0)
+    }
+
+    /// Like `decode`, and also returns the seal.
+    pub(crate) fn decode_sealed(bytes: &'a [u8]) -> Result<(Self, Option<Seal>), DecodeError> {
+        match wire::decode_first(bytes)? {
+            (entry, []) => Ok((entry, None)),
+            (entry, seal) => Ok((entry, Some(wire::decode(seal)?))),
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 use std::{
     any::Any,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
@@ -85,6 +85,7 @@ pub(super) struct ErasedState {
     rules: Arc<Rules>,
     /// Whether the last copy was costly, or the last restored snapshot was large.
     is_large: Arc<AtomicBool>,
+    has_shared_cells: OnceLock<bool>,
 }
 
 impl ErasedState {
@@ -96,6 +97,7 @@ impl ErasedState {
             into_current: None,
             rules,
             is_large: Arc::default(),
+            has_shared_cells: OnceLock::new(),
         }
     }
 
@@ -157,12 +159,17 @@ impl ErasedState {
         });
         *output.bytes = reply.bytes;
         output.notes.has_stray_completion = reply.has_stray_completion;
+        let is_unencodable = matches!(applied, Ok(Err(_)));
         let applied = applied.map(|applied| applied.map_err(|Unencodable(why)| why));
         let applied = applied.flatten();
         output.notes.released = reply.released.filter(|_| applied.is_ok());
         applied.map_err(|message| {
             self.tear(&mut slot);
-            CommandError::Panicked { command, message }
+            CommandError::Panicked {
+                command,
+                message,
+                is_unencodable,
+            }
         })
     }
 
@@ -179,6 +186,38 @@ impl ErasedState {
             self.tear(&mut slot);
         }
         ran
+    }
+
+    /// Makes readers wait while an entry is applied, or ends that wait. Call this only [between entries](SharedState::between_entries).
+    pub(super) fn set_unchecked(&self, is_unchecked: bool) {
+        self.local.shared.write().is_unchecked = is_unchecked;
+    }
+
+    /// Makes readers wait for the undo of an entry that differs from its seal.
+    pub(super) fn reject(&self) {
+        self.tear(&mut self.local.shared.write());
+    }
+
+    /// Digests the state in place, unless that takes more than `words` steps.
+    pub(super) fn small_digest(&self, ignored: &[String], words: usize) -> Option<u64> {
+        let slot = self.local.shared.read();
+        guarded(|| slot.state.small_digest(ignored, words)).ok()?
+    }
+
+    /// Returns a copy of the state that shares nothing mutable with it.
+    pub(super) fn duplicate(&self) -> Result<Box<dyn DynState>, String> {
+        let image = self.image()?;
+        if !*self.has_shared_cells.get_or_init(self.of.has_shared_cells) {
+            return guarded(|| image.into_state());
+        }
+        // A clone of an `Arc<Mutex<_>>` would let the copy change this state.
+        let bytes = self.captured(Ok(image)).into_bytes();
+        let bytes = bytes.map_err(|error| error.to_string())?;
+        state_of(self.of, &bytes).map_err(|error| error.to_string())
+    }
+
+    pub(super) fn rules(&self) -> &Arc<Rules> {
+        &self.rules
     }
 
     #[cold]

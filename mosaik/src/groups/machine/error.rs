@@ -33,6 +33,8 @@ pub(crate) enum CommandError {
         command: u32,
         /// The panic message, truncated to 1 KiB.
         message: String,
+        /// Whether the command has returned, but its output is too large or has no encoding.
+        is_unencodable: bool,
     },
 }
 

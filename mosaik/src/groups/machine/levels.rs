@@ -30,8 +30,6 @@ use crate::{
 /// The parts of a state type that exist only above level 4.
 #[derive(Debug)]
 pub struct Levels {
-    /// The level to which the type's groups rise.
-    pub(crate) highest: Level,
     /// The number of each command that may fill the annex, with the level that a group must have before it applies that command.
     pub(crate) commands: &'static [(u64, Level)],
     /// Encodes the lowest level that can hold the annex of an image, and then its fields. An empty annex has no bytes.

@@ -65,6 +65,20 @@ impl LiveState {
         }
     }
 
+    /// Creates default states of the same types, which share nothing with these.
+    pub(super) fn blank(&self, schemas: &Arc<Selector>) -> Self {
+        let current = ErasedState::new(self.current.of, self.current.rules().clone());
+        let blank = |previous: &PreviousState| {
+            previous.blank(schemas.clone(), current.local.outage.clone())
+        };
+        Self {
+            previous: self.previous.as_ref().map(blank),
+            current,
+            timers: self.timers.is_some().then(Arc::default),
+            checkpoint: Mutex::default(),
+        }
+    }
+
     /// Read access for handles, which always see the current type.
     pub(super) fn local(&self) -> AnyLocal {
         let mut local = self.current.local.clone();
@@ -95,9 +109,11 @@ impl LiveState {
         }
     }
 
-    /// Keeps the state and its timers in step. The applier holds this lock during an item, and other threads during a copy.
-    pub(super) fn in_step(&self) -> Option<MutexGuard<'_, ()>> {
-        self.timers.as_ref().map(|timers| lock(&timers.applying))
+    /// Keeps the state and its timers between two entries. The applier holds these locks during an entry, and other
+    /// threads during a copy.
+    pub(super) fn in_step(&self) -> [Option<MutexGuard<'_, ()>>; 2] {
+        let previous = self.previous.as_ref().map(|previous| &previous.old);
+        [previous, Some(&self.current)].map(|state| Some(state?.local.shared.between_entries()))
     }
 
     /// Copies the timers, and the running state with `copy`.
@@ -110,7 +126,7 @@ impl LiveState {
         StoredState::capture(selection, self.timers.as_deref(), || copy(running))
     }
 
-    /// Captures the state between two items, from any thread. The result writes the group's schema.
+    /// Captures the state between two entries, from any thread. The result writes the group's schema.
     pub(super) fn encoder(
         &self,
         schemas: &Selector,
@@ -132,9 +148,8 @@ impl LiveState {
         StoredState::decode(selection, window, read, RestoreError::Schema)
     }
 
+    /// The caller must hold [`in_step`](Self::in_step), or an export could pair the new state with the old timers.
     pub(super) fn install(&self, stored: StoredState<Replace>) {
-        // An export on another thread must not pair the new state with the old timers.
-        let _in_step = self.in_step();
         stored.install(self.timers.as_deref());
     }
 
@@ -170,7 +185,9 @@ impl LiveState {
         let Ok(restored) = restored else {
             return false;
         };
+        let in_step = self.in_step();
         self.install(restored);
+        drop(in_step);
         // The copy has become the state, so the next panic needs a new copy.
         self.keep(selection)
     }

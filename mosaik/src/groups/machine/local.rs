@@ -4,7 +4,7 @@ use std::{
     any::{Any, TypeId},
     fmt,
     marker::PhantomData,
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
     outage::{Outage, StateCopy},
     state_type::{DynState, typed, wrong_type},
 };
-use crate::groups::schema::Runs;
+use crate::{groups::schema::Runs, rt::lock};
 
 /// Typed read access to the local state. Clones share the state.
 pub(crate) struct Local<M> {
@@ -87,8 +87,7 @@ impl<M> Local<M> {
         if self.converted.is_some() {
             return None;
         }
-        let slot = self.shared.read();
-        if slot.torn { None } else { Some(slot) }
+        self.shared.read_whole()
     }
 
     #[inline(never)]
@@ -101,11 +100,8 @@ impl<M> Local<M> {
                 if let Some(copy) = copy {
                     return Some(Held::Copy(copy));
                 }
-            } else {
-                let slot = self.shared.read();
-                if !slot.torn {
-                    return Some(Held::Locked(slot));
-                }
+            } else if let Some(slot) = self.shared.read_whole() {
+                return Some(Held::Locked(slot));
             }
             if accepts_former && let Some(former) = self.outage.former() {
                 return Some(Held::Copy(former));
@@ -207,8 +203,7 @@ impl AnyLocal {
         {
             return state.is_some() && check();
         }
-        let slot = self.shared.read();
-        !slot.torn && check()
+        self.shared.read_whole().is_some_and(|_slot| check())
     }
 
     /// Read access to the state of the current or the previous type, which never converts.
@@ -254,18 +249,27 @@ impl<M> fmt::Debug for Here<'_, M> {
 
 /// A locked state. Handles know its type, so that a local read needs no dynamic call.
 pub(super) struct SharedState<M: ?Sized = dyn DynState> {
+    /// The applier holds this lock for a whole entry. Whoever else holds it finds the state between two entries.
+    entry: Mutex<()>,
     slot: RwLock<StateSlot<M>>,
 }
 
 pub(super) struct StateSlot<M: ?Sized = dyn DynState> {
     pub(super) torn: bool,
+    /// Whether the state holds a part of an entry that has yet to match its seal.
+    pub(super) is_unchecked: bool,
     pub(super) state: M,
 }
 
 impl<M> SharedState<M> {
     fn holding(state: M) -> Arc<Self> {
-        let slot = StateSlot { torn: false, state };
+        let slot = StateSlot {
+            torn: false,
+            is_unchecked: false,
+            state,
+        };
         Arc::new(Self {
+            entry: Mutex::new(()),
             slot: RwLock::new(slot),
         })
     }
@@ -279,15 +283,30 @@ impl<M: ?Sized> SharedState<M> {
             Err(poisoned) => poisoned.into_inner(),
         }
     }
+
+    /// Returns `None` while the state is torn. Waits until an entry that is being applied has met its seal.
+    #[inline]
+    pub(super) fn read_whole(&self) -> Option<RwLockReadGuard<'_, StateSlot<M>>> {
+        let mut slot = self.read();
+        if slot.is_unchecked {
+            drop(slot);
+            slot = self.read_between_entries();
+        }
+        if slot.torn { None } else { Some(slot) }
+    }
+
+    #[cold]
+    fn read_between_entries(&self) -> RwLockReadGuard<'_, StateSlot<M>> {
+        let _entry = self.between_entries();
+        self.read()
+    }
+
+    pub(super) fn between_entries(&self) -> MutexGuard<'_, ()> {
+        lock(&self.entry)
+    }
 }
 
 impl SharedState {
-    /// Returns `None` while the state is torn.
-    pub(super) fn read_whole(&self) -> Option<RwLockReadGuard<'_, StateSlot>> {
-        let slot = self.read();
-        (!slot.torn).then_some(slot)
-    }
-
     pub(super) fn write(&self) -> RwLockWriteGuard<'_, StateSlot> {
         self.slot.write().unwrap_or_else(PoisonError::into_inner)
     }

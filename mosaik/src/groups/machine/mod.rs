@@ -6,8 +6,8 @@
 //! the library uses them through the [`Machine`], whose commands are bytes in the group's schema.
 //!
 //! An [`Applier`] applies log entries to the machine. It also maintains the sessions that
-//! deduplicate batches, the group time, and the digests that detect divergence. [`replay`] undoes
-//! commands that panic. The `SnapshotStore` keeps snapshots and records the current snapshot in the
+//! deduplicate batches, the group time, and the digests that it compares with each entry's seal. The
+//! leader gets those seals from its [`Draft`]. [`replay`] undoes an entry that differs from its seal. The `SnapshotStore` keeps snapshots and records the current snapshot in the
 //! log metadata.
 //!
 //! An entry holds the [items](entry::Item) of many clients. Each member applies items
@@ -21,6 +21,7 @@ pub(crate) mod captured;
 mod converted;
 mod ctx;
 mod decoded;
+mod draft;
 mod emitter;
 mod entry;
 mod erased_state;
@@ -48,24 +49,26 @@ pub(crate) mod recorder;
 pub(crate) mod recording;
 pub(crate) mod replay;
 mod replica_machine;
+mod sent;
 pub(crate) mod solo;
 pub(crate) mod state;
 mod state_machine;
 mod state_type;
-pub(crate) mod stored_panics;
 pub(crate) mod stored_state;
 
 #[cfg(test)]
 pub(super) mod tests;
 pub(crate) mod timers;
 pub(crate) mod trial;
+pub(crate) mod unsealed;
 mod used_commands;
 
 pub use application::Application;
 #[doc(hidden)]
 pub use application::{AskError, Rebase, Reply, Unencodable, Unknown};
-pub(crate) use applier::{Applier, StateImage};
+pub(crate) use applier::{Applier, Judge, StateImage};
 pub use ctx::Ctx;
+pub(crate) use draft::{Draft, DraftError};
 pub(crate) use entry::{
     Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_CALLS_OUTPUT, MAX_COMMANDS, Outputs,
 };

@@ -90,6 +90,13 @@ impl PreviousState {
         }
     }
 
+    /// Creates another default state of the previous type.
+    pub(super) fn blank(&self, schemas: Arc<Selector>, outage: Arc<Outage>) -> Self {
+        let old_rules = self.old.rules().clone();
+        let rules = self.rules.clone();
+        Self::new(self.of, old_rules, self.current, rules, schemas, outage)
+    }
+
     /// Converts a copy of the state to the current type. An error says why the switch fails.
     pub(super) fn convert(&self) -> Result<Captured, String> {
         // During a replay the state is hidden from readers, but complete.

@@ -17,7 +17,7 @@ use super::{
     recent_panics::RecentPanics,
 };
 use crate::{
-    compact::VecMap,
+    compact::{VecMap, VecSet},
     declare::{TypeCache, once},
     groups::{
         common::{
@@ -26,7 +26,7 @@ use crate::{
         },
         proto::{
             journal::Journal,
-            panics::Build,
+            seal::Build,
             versions::{Announced, MAX_METHODS},
         },
         schema::{GroupSchema, ProgramSchema, Role, Selector},
@@ -60,6 +60,8 @@ pub(crate) struct Program {
     /// The warnings about probable mistakes in commands, such as asking for an undeclared revision.
     hazards: Vec<String>,
     pub(crate) recent_panics: Arc<RecentPanics>,
+    /// The builds whose seals have failed on this member. They outlast a replica, which a repair restarts.
+    pub(super) failed_builds: Arc<Mutex<VecSet<Build>>>,
     /// The emitters of the current type and of the `previous` type, which share a journal.
     pub(super) emitters: [Option<Arc<Emitter>>; 2],
     /// For a program that fetches its types: the schema that a member has served last.
@@ -125,6 +127,7 @@ impl Program {
             names: interface.names(),
             hazards: types.flat_map(|one| one.0.warnings()).collect(),
             recent_panics: Arc::default(),
+            failed_builds: Arc::default(),
             rules: interface.rules().clone(),
             previous_rules: previous.unwrap_or(current).0.rules().clone(),
             schemas: Arc::new(Selector::new(schema, old)),

@@ -1,14 +1,10 @@
-//! Records the digests and panics of a replica as it applies entries, and withholds a replica that is in doubt.
+//! Shares the position and the standing of a replica with the other tasks of its member.
 //!
-//! The applier writes here, and the [comparison](crate::groups::member::comparison) reads. Under load,
-//! all members record at multiples of [`DIGEST_EVERY`]. A digest of the state needs a clone, so a
-//! large state is recorded only at multiples of a greater power of two. Members that choose different
-//! powers still share the multiples of the greatest.
+//! The applier writes here after each entry. It leaves a clone of the state at each mark, and wherever an operator has
+//! asked for a digest. The [comparison](crate::groups::member::comparison) digests those clones in the background.
 
 mod copies;
-mod doubt;
-mod gates;
-mod panics;
+mod marks;
 
 use std::{
     collections::BTreeMap,
@@ -17,42 +13,35 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
-use self::copies::{CopyBudget, Room};
-pub(crate) use self::{
-    copies::{DigestCopy, HeldCopy, Wish},
-    doubt::Cause,
-    gates::Gates,
+pub(crate) use self::copies::{DigestCopy, HeldCopy};
+use self::{
+    copies::{CopyBudget, Room},
+    marks::Marks,
 };
 use super::{Machine, state::DIGEST_EVERY};
 use crate::{
-    groups::proto::{
-        comparison::{Point, Typed},
-        panics::{Panic, Panics},
-    },
-    rt::{self, Instant, lock, watch},
+    groups::proto::seal::{Behind, Point, Seal, Typed},
+    rt::{lock, watch},
     wire,
 };
 
 /// After a digest of the state, the next one waits this many times as long as that digest took. So
 /// the digests take at most 2 % of a core.
 pub(crate) const REST: u32 = 50;
-/// Maximum number of points that wait for the comparison.
-const MAX_CAPTURES: usize = 32;
-/// Maximum number of future indices at which a point is wanted.
+/// Maximum number of future indices at which a digest is wanted.
 const MAX_WANTED: usize = 16;
 
 /// The digests and the standing of one replica.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
     inner: Mutex<Inner>,
-    gates: watch::Sender<Gates>,
+    standing: watch::Sender<Standing>,
+    /// Wakes the comparison.
     news: Notify,
-    /// Notified after each change of the panics.
-    panics_changed: Notify,
-    /// Like `panics_changed`, and also after each entry.
-    advanced: Notify,
+    /// Notified after each change of the marks.
+    marks_changed: Notify,
     snapshot_wanted: Notify,
     room: Room,
 }
@@ -63,23 +52,59 @@ struct Inner {
     /// The digests at `position`, without the state.
     point: Option<Point>,
     changes: Changes,
-    captures: Vec<Capture>,
-    /// The future indices at which to record a point.
-    wanted: BTreeMap<u64, Wish>,
-    /// The time that the last digest of the state took. `Duration::MAX` stops these digests.
+    /// The future indices at which to clone the state, with those who wait for the clone.
+    wanted: BTreeMap<u64, Vec<oneshot::Sender<Capture>>>,
+    marks: Marks,
+    /// The last entry whose events differ from its seal, until the comparison has reported that.
+    other_events: Option<(u64, Seal)>,
+    /// The time that the last digest of the state took.
     cost: Duration,
+    /// Whether the state's digest changes when the state is encoded and decoded.
+    is_unstable: bool,
     copies: CopyBudget,
     held: HeldCopy,
     /// The last costly copy for a digest.
     costly_copy: Weak<DigestCopy>,
     is_copying: bool,
-    /// When the last multiple of `DIGEST_EVERY` was applied.
-    last_multiple: Option<Instant>,
-    is_copied: bool,
-    has_failed_switch: bool,
-    stray_completion: Option<u64>,
-    imported: Option<u64>,
-    panics: Panics,
+    /// The term in which this member runs entries on a draft.
+    drafted_term: Option<u64>,
+    /// Why the last clone for a draft has failed.
+    clone_failure: Option<String>,
+    /// The one method that was in each entry which this build has failed to reproduce.
+    suspect: Option<u64>,
+}
+
+/// Why a replica does less than usual.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Standing {
+    pub(crate) behind: Option<Behind>,
+    /// Whether a call has left the state half changed, and the undo cannot read its snapshot.
+    pub(crate) is_torn: bool,
+    /// Whether the replica is stopping in order to start again from the state of a peer.
+    pub(crate) is_replaced: bool,
+}
+
+impl Standing {
+    /// Whether the state differs from the group's.
+    pub(crate) fn is_wrong(&self) -> bool {
+        self.behind.as_ref().is_some_and(Behind::is_wrong)
+    }
+
+    /// Whether the state may answer calls, feed leader tasks, and become a snapshot. The state of a replica that is
+    /// merely behind is sound, because it is the group's state at an earlier entry.
+    pub(crate) fn is_sound(&self) -> bool {
+        !self.is_torn && !self.is_wrong()
+    }
+
+    /// Whether the replica must answer nothing.
+    pub(crate) fn withholds(&self) -> bool {
+        !self.is_sound()
+    }
+
+    /// Whether the replica's earlier answers and events may have been wrong.
+    pub(crate) fn is_disowned(&self) -> bool {
+        self.is_replaced || self.is_wrong()
+    }
 }
 
 /// Lets another thread notice that the state has changed while that thread copied it.
@@ -95,8 +120,6 @@ struct Changes {
 pub(crate) struct Position {
     /// The last applied entry.
     pub(crate) index: Option<u64>,
-    /// The number of switches that have succeeded.
-    pub(crate) schema: u32,
     /// Whether the log has had a command or a switch. Until then, replicas cannot differ.
     pub(crate) has_history: bool,
 }
@@ -106,50 +129,94 @@ pub(crate) struct Position {
 pub(super) struct Recorded {
     pub(super) position: Position,
     pub(super) replies: u64,
-    /// The events of this entry, if the program declares events.
+    /// The events of this entry, if the program declares events and the replica has run the entry.
     pub(super) events: Option<Typed>,
-    pub(super) is_switch: bool,
 }
 
-/// A point whose state has yet to be digested.
+/// A point, and a clone of its state that has yet to be digested.
+#[derive(Clone)]
 pub(crate) struct Capture {
     pub(crate) point: Point,
-    pub(crate) state: Option<Arc<DigestCopy>>,
-    /// Whether the point was asked for, as the stored points are during a replay.
-    is_wanted: bool,
+    pub(crate) state: Arc<DigestCopy>,
 }
 
-/// A [`Capture`] that is due.
-#[derive(Clone, Copy)]
-struct Plan {
-    has_state: bool,
-    is_wanted: bool,
-}
-
-/// Everything that was recorded since the last [`take`](Recorder::take).
-#[derive(Debug)]
-pub(crate) struct Taken {
-    pub(crate) position: Position,
-    /// Whether another member's snapshot has replaced the state. All captures are from later entries.
-    pub(crate) is_copied: bool,
-    pub(crate) captures: Vec<Capture>,
-    /// The last entry that has completed an effect which this state has not caused.
-    pub(crate) stray_completion: Option<u64>,
-    /// The last entry that has replaced the state with an import.
-    pub(crate) imported: Option<u64>,
-}
-
+/// The applier's side.
 impl Recorder {
     /// Records that the state is about to change.
     pub(super) fn begin(&self) {
-        lock(&self.inner).begin();
+        let changes = &mut lock(&self.inner).changes;
+        changes.begun += 1;
+        changes.is_in_progress = true;
     }
 
-    /// Like `begin`, for the entry at `index`. Returns the known panics of that entry.
-    pub(super) fn begin_entry(&self, index: u64) -> Vec<Panic> {
+    /// Records that an entry was applied. An entry that an undo applies again adds nothing.
+    pub(super) fn applied(&self, recorded: Recorded, is_marked: bool, machine: &Machine) {
         let mut inner = lock(&self.inner);
-        inner.begin();
-        inner.panics.begin(index)
+        let Some(point) = inner.advance(recorded) else {
+            return;
+        };
+        let waiting = inner.wanted_at(point.index);
+        drop(inner);
+        if waiting.is_empty() && !is_marked {
+            return;
+        }
+        // A clone may be slow, so it runs without the lock.
+        let state = self.freeze(machine);
+        let capture = Capture { point, state };
+        for sender in waiting {
+            // The operator may have given up.
+            drop(sender.send(capture.clone()));
+        }
+        if is_marked {
+            self.add_mark(capture);
+        }
+    }
+
+    /// Records that a snapshot or a checkpoint was restored.
+    pub(super) fn restored(&self, recorded: Recorded) {
+        lock(&self.inner).advance(recorded);
+    }
+
+    /// Records that the entry at `index` has emitted other events than its seal records.
+    pub(super) fn note_other_events(&self, index: u64, seal: &Seal) {
+        lock(&self.inner).other_events = Some((index, seal.clone()));
+        self.wake();
+    }
+}
+
+impl Recorder {
+    pub(crate) fn standing(&self) -> Standing {
+        self.standing.borrow().clone()
+    }
+
+    /// Whether the replica applies no entries for now.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.standing.borrow().behind.is_some()
+    }
+
+    /// See [`Standing::is_sound`].
+    pub(crate) fn is_sound(&self) -> bool {
+        self.standing.borrow().is_sound()
+    }
+
+    /// Waits until the standing meets a condition.
+    pub(crate) async fn until(&self, condition: fn(&Standing) -> bool) {
+        // `self` owns the sender, so the channel stays open.
+        drop(self.standing.subscribe().wait_for(condition).await);
+    }
+
+    pub(crate) fn change_standing(&self, change: impl FnOnce(&mut Standing)) {
+        self.standing.send_modify(change);
+        self.wake();
+    }
+
+    /// Records why the replica has stopped applying entries. A wrong state stays wrong until the replica restarts.
+    pub(crate) fn set_behind(&self, behind: Option<Behind>) {
+        self.change_standing(|standing| {
+            if !standing.is_wrong() {
+                standing.behind = behind;
+            }
+        });
     }
 
     /// Whether the state is exactly at the [position](Self::position).
@@ -157,76 +224,13 @@ impl Recorder {
         !lock(&self.inner).changes.is_in_progress
     }
 
-    /// Records that an entry was applied. An entry that is applied again, after a panic, adds nothing.
-    pub(super) fn applied(&self, recorded: Recorded, machine: &Machine) {
-        let mut inner = lock(&self.inner);
-        let plan = inner.plan(&recorded);
-        let mut state = None;
-        if plan.is_some_and(|plan| plan.has_state) {
-            // A clone may be slow, and must not block the threads of other tasks.
-            drop(inner);
-            state = Some(self.freeze(machine));
-            inner = lock(&self.inner);
-        }
-        let Some(point) = inner.advance(recorded, true) else {
-            return;
-        };
-        if let Some(Plan { is_wanted, .. }) = plan {
-            inner.push(Capture {
-                point,
-                state,
-                is_wanted,
-            });
-            self.news.notify_one();
-        }
-        inner.panics.applied(point.index, point.replies);
-        let is_overruled = inner.panics.overruled().is_some();
-        drop(inner);
-        match is_overruled {
-            true => self.publish_panics(),
-            false => self.advanced.notify_waiters(),
-        }
+    pub(crate) fn position(&self) -> Position {
+        lock(&self.inner).position
     }
 
-    /// Records that a snapshot was restored.
-    pub(super) fn restored(&self, recorded: Recorded) {
-        let mut inner = lock(&self.inner);
-        if let Some(point) = inner.advance(recorded, false) {
-            inner.panics.restored(point.index, point.replies);
-        }
-        drop(inner);
-        self.publish_panics();
-    }
-
-    /// Records that another member's snapshot is about to replace the state.
-    pub(crate) fn copying(&self) {
-        let mut inner = lock(&self.inner);
-        inner.is_copied = true;
-        inner.point = None;
-        inner.captures.clear();
-        inner.stray_completion = None;
-        self.news.notify_one();
-    }
-
-    /// Records that the entry at `index` completes an effect which this state has not caused.
-    pub(super) fn stray_completion(&self, index: u64) {
-        // An undo repeats entries that an operator may have accepted.
-        if self.position().index < Some(index) {
-            lock(&self.inner).stray_completion = Some(index);
-            self.close_gates();
-            self.news.notify_one();
-        }
-    }
-
-    /// Records that the entry at `index` has replaced the state with an import.
-    pub(super) fn imported(&self, index: u64) {
-        lock(&self.inner).imported = Some(index);
-        self.news.notify_one();
-    }
-
-    /// Whether a stray completion was recorded since the last [`take`](Self::take).
-    pub(crate) fn has_stray(&self) -> bool {
-        lock(&self.inner).stray_completion.is_some()
+    /// The digests after the last entry, without the state.
+    pub(crate) fn point(&self) -> Option<Point> {
+        lock(&self.inner).point
     }
 
     /// Asks for a snapshot of the entries so far.
@@ -238,60 +242,38 @@ impl Recorder {
         self.snapshot_wanted.notified().await;
     }
 
-    /// Records a point at the current position, which must be `index`. Does nothing if an entry is
-    /// applied meanwhile. `machine` must share the replica's state.
-    pub(crate) fn capture(&self, index: u64, machine: Option<&Machine>) {
-        let (changes, point) = {
-            let inner = lock(&self.inner);
-            (inner.changes, inner.point)
-        };
-        let Some(point) = point.filter(|point| point.index == index && !changes.is_in_progress)
-        else {
-            return;
-        };
-        let state = machine.map(|machine| self.freeze(machine));
-        let mut inner = lock(&self.inner);
+    /// Clones the state, if it rests at `index`. Blocks. `machine` must share the replica's state.
+    pub(crate) fn capture(&self, index: u64, machine: &Machine) -> Option<Capture> {
+        let inner = lock(&self.inner);
+        let changes = inner.changes;
+        let point = inner.point.filter(|point| point.index == index)?;
+        drop(inner);
+        if changes.is_in_progress {
+            return None;
+        }
+        let state = self.freeze(machine);
         // The lock was free during the copy, which may therefore hold a later entry.
-        if inner.changes == changes && inner.point == Some(point) {
-            inner.push(Capture {
-                point,
-                state,
-                is_wanted: false,
-            });
-            self.news.notify_one();
-        }
+        (lock(&self.inner).changes == changes).then_some(Capture { point, state })
     }
 
-    /// Asks for a point at a future index.
-    pub(crate) fn want(&self, index: u64, wish: Wish) {
+    /// Asks for a clone of the state at a future index. Returns `None` if the replica has reached that index. The
+    /// receiver fails if a snapshot skips the index.
+    pub(crate) fn want(&self, index: u64) -> Option<oneshot::Receiver<Capture>> {
         let mut inner = lock(&self.inner);
-        if inner.position.index < Some(index) {
-            let known = inner.wanted.entry(index).or_insert(wish);
-            *known = wish.max(*known);
-            if inner.wanted.len() > MAX_WANTED {
-                inner.wanted.pop_last();
-            }
+        if inner.position.index >= Some(index) {
+            return None;
         }
-    }
-
-    pub(crate) fn take(&self) -> Taken {
-        let mut inner = lock(&self.inner);
-        Taken {
-            position: inner.position,
-            is_copied: std::mem::take(&mut inner.is_copied),
-            captures: std::mem::take(&mut inner.captures),
-            stray_completion: inner.stray_completion.take(),
-            imported: inner.imported.take(),
+        let (sender, capture) = oneshot::channel();
+        inner.wanted.entry(index).or_default().push(sender);
+        if inner.wanted.len() > MAX_WANTED {
+            inner.wanted.pop_last();
         }
+        Some(capture)
     }
 
-    /// Whether a switch has ever failed on this replica.
-    pub(crate) fn has_failed_switch(&self) -> bool {
-        lock(&self.inner).has_failed_switch
-    }
-
-    pub(crate) fn position(&self) -> Position {
-        lock(&self.inner).position
+    /// Takes the last entry whose events differ from its seal.
+    pub(crate) fn take_other_events(&self) -> Option<(u64, Seal)> {
+        lock(&self.inner).other_events.take()
     }
 
     /// The time that the last digest of the state took.
@@ -299,11 +281,49 @@ impl Recorder {
         lock(&self.inner).cost
     }
 
-    pub(crate) fn set_cost(&self, cost: Duration) {
-        lock(&self.inner).cost = cost;
+    /// Whether equal states may have different digests, so that only results and messages are compared.
+    pub(crate) fn is_unstable(&self) -> bool {
+        lock(&self.inner).is_unstable
     }
 
-    /// Waits until there may be something to [take](Self::take), or until [`wake`](Self::wake).
+    pub(crate) fn set_unstable(&self) {
+        if !std::mem::replace(&mut lock(&self.inner).is_unstable, true) {
+            tracing::warn!(
+                "the state has no stable encoding: it changes when it is encoded and decoded. Members \
+                 compare only the results, messages and events of its commands"
+            );
+        }
+    }
+
+    /// Records that this member runs the entries of `term` on a draft, before the replica runs them again.
+    pub(crate) fn set_drafted_term(&self, term: u64) {
+        lock(&self.inner).drafted_term = Some(term);
+    }
+
+    pub(crate) fn has_drafted(&self, term: u64) -> bool {
+        lock(&self.inner).drafted_term == Some(term)
+    }
+
+    pub(crate) fn clone_failure(&self) -> Option<String> {
+        lock(&self.inner).clone_failure.clone()
+    }
+
+    pub(crate) fn set_clone_failure(&self, why: Option<String>) {
+        if std::mem::replace(&mut lock(&self.inner).clone_failure, why.clone()) != why {
+            self.wake();
+        }
+    }
+
+    /// The method that is known not to be deterministic.
+    pub(crate) fn suspect(&self) -> Option<u64> {
+        lock(&self.inner).suspect
+    }
+
+    pub(crate) fn set_suspect(&self, method: Option<u64>) {
+        lock(&self.inner).suspect = method;
+    }
+
+    /// Waits until the standing, the marks or the events may have changed, or until [`wake`](Self::wake).
     pub(crate) async fn news(&self) {
         self.news.notified().await;
     }
@@ -314,30 +334,10 @@ impl Recorder {
 }
 
 impl Inner {
-    fn begin(&mut self) {
-        self.changes.begun += 1;
-        self.changes.is_in_progress = true;
-    }
-
-    /// Decides whether an entry gets a point. Call this once for each entry, before `advance`.
-    fn plan(&mut self, recorded: &Recorded) -> Option<Plan> {
-        let position = recorded.position;
-        let index = position
-            .index
-            .filter(|_| position.index > self.position.index)?;
-        let wanted = self.wanted_at(index);
-        let is_multiple = index.is_multiple_of(DIGEST_EVERY) && position.has_history;
-        let is_affordable = is_multiple && self.is_affordable(index);
-        (wanted.is_some() || is_multiple || recorded.is_switch).then_some(Plan {
-            has_state: wanted == Some(true) || is_affordable,
-            is_wanted: wanted.is_some(),
-        })
-    }
-
-    /// Moves to a later position, and returns its point. `has_events` is false if entries were skipped.
-    fn advance(&mut self, recorded: Recorded, has_events: bool) -> Option<Point> {
+    /// Moves to a later position, and returns its point.
+    fn advance(&mut self, recorded: Recorded) -> Option<Point> {
         let index = recorded.position.index?;
-        // While a panic is undone, the state is behind the position.
+        // During an undo, the state is behind the position.
         self.changes.is_in_progress = Some(index) < self.position.index;
         if Some(index) <= self.position.index {
             return None;
@@ -347,11 +347,10 @@ impl Inner {
         let is_first = index == 0 || index % DIGEST_EVERY == 1;
         let before = self.point.and_then(|point| point.events);
         let before = is_first.then_some(0).or(before.map(|events| events.digest));
-        let events = recorded.events.filter(|_| has_events).zip(before);
         let point = Point {
             index,
             replies: recorded.replies,
-            events: events.map(|(events, before)| Typed {
+            events: recorded.events.zip(before).map(|(events, before)| Typed {
                 digest: wire::mix(before, events.digest),
                 ..events
             }),
@@ -362,38 +361,19 @@ impl Inner {
         Some(point)
     }
 
-    /// Drops the wishes up to `index`. If there were any, returns whether to copy the state at `index`.
-    fn wanted_at(&mut self, index: u64) -> Option<bool> {
-        let mut wanted = None;
+    /// Drops the wishes up to `index`, and returns those who still wait for that very index.
+    fn wanted_at(&mut self, index: u64) -> Vec<oneshot::Sender<Capture>> {
+        let mut waiting = Vec::new();
         while let Some(first) = self.wanted.first_entry()
             && *first.key() <= index
         {
-            let (at, wish) = first.remove_entry();
-            wanted = Some(at == index && self.budget().grants(wish));
+            let (at, senders) = first.remove_entry();
+            if at == index {
+                waiting = senders;
+            }
         }
-        wanted
-    }
-
-    /// Whether a digest of the state at this multiple of `DIGEST_EVERY` stays within the budget.
-    fn is_affordable(&mut self, index: u64) -> bool {
-        let now = rt::now();
-        let since = self.last_multiple.replace(now);
-        let between = since.map_or(Duration::ZERO, |since| now.duration_since(since));
-        // For example, each eighth multiple may spend the budget of eight intervals.
-        let multiples = 1 << (index / DIGEST_EVERY).trailing_zeros().min(u32::BITS - 1);
-        let is_idle = self.captures.iter().all(|held| held.state.is_none());
-        is_idle
-            && self.budget().allows_copy()
-            && between.saturating_mul(multiples) >= self.cost.saturating_mul(REST)
-    }
-
-    fn push(&mut self, capture: Capture) {
-        if self.captures.len() >= MAX_CAPTURES {
-            let is_spare = |held: &Capture| held.state.is_none() && !held.is_wanted;
-            let spare = self.captures.iter().rposition(is_spare);
-            self.captures.remove(spare.unwrap_or(0));
-        }
-        self.captures.push(capture);
+        waiting.retain(|sender| !sender.is_closed());
+        waiting
     }
 }
 

@@ -4,7 +4,11 @@
 //! command to the program's types, and converts outputs and snapshots back, so that all replicas
 //! store the same schema. If the group still has the program's `previous` type, that type runs instead.
 
-use std::{borrow::Cow, fmt, mem, sync::Arc};
+use std::{
+    borrow::Cow,
+    fmt, mem,
+    sync::{Arc, Mutex},
+};
 
 use super::{
     AnyLocal, Ctx, MAX_COMMANDS, Program, StateType,
@@ -18,15 +22,21 @@ use super::{
     live_state::LiveState,
     outage::Outage,
     recent_panics::RecentPanics,
+    sent::SentMessages,
     stored_state::{FrozenState, StoredState, read_state, switched_state},
     timers::{Fired, Firing, Scope, TimerStatus, key_text},
 };
 use crate::{
-    compact::Opaque,
+    compact::{Opaque, VecSet},
     groups::{
         common::status::TimerPanic,
         proto::{
-            cursor::Cursor, group_time::Source, journal::Journal, level::Level, timers::Timers,
+            cursor::Cursor,
+            group_time::Source,
+            journal::Journal,
+            level::Level,
+            seal::{Build, Typed},
+            timers::Timers,
         },
         schema::{GroupSchema, Role, Runs, SchemaState, SchemaTag, Selection, Selector, Switch},
     },
@@ -38,6 +48,12 @@ use crate::{
 /// Maximum number of times that a panic makes a check of the whole state start again. Frequent panics
 /// must not starve a slow check.
 const CHECK_RETRIES: u32 = 3;
+
+/// A state is *small* if its digest takes at most this many words, which is about 150 rows of 100 bytes. Each seal
+/// then has that digest. Counting words keeps a busy machine from behaving differently than an idle one.
+const SMALL_WORDS: usize = 2048;
+/// The most timers of a small state.
+const SMALL_TIMERS: usize = 256;
 
 /// Decodes a state that was written in the given schema, and changes nothing.
 pub(crate) type RestoreIn =
@@ -62,7 +78,10 @@ pub(crate) struct Machine {
     emitters: [Option<Arc<Emitter>>; 2],
     assigned_name: Option<Arc<str>>,
     recent_panics: Arc<RecentPanics>,
+    pub(super) failed_builds: Arc<Mutex<VecSet<Build>>>,
     size_limit: Option<SizeLimit>,
+    /// `None` if the state has no outboxes.
+    sent: Option<Arc<SentMessages>>,
     /// The only field that machines do not share.
     last_batch: BatchNotes,
 }
@@ -70,8 +89,12 @@ pub(crate) struct Machine {
 impl Machine {
     /// Creates a machine with its own default state.
     pub(crate) fn new(of: &'static StateType, program: &Program) -> Self {
+        let state = LiveState::new(of, program);
+        let has_layer = state.all().any(|state| state.layer().is_some());
         Self {
-            state: Opaque::new(Arc::new(LiveState::new(of, program))),
+            state: Opaque::new(Arc::new(state)),
+            failed_builds: program.failed_builds.clone(),
+            sent: has_layer.then(Arc::default),
             schemas: program.schemas().clone(),
             emitters: program.emitters.clone(),
             assigned_name: program.assigned_name.clone(),
@@ -89,9 +112,51 @@ impl Machine {
             emitters: self.emitters.clone(),
             assigned_name: self.assigned_name.clone(),
             recent_panics: self.recent_panics.clone(),
+            failed_builds: self.failed_builds.clone(),
             size_limit: self.size_limit,
+            sent: self.sent.clone(),
             last_batch: BatchNotes::default(),
         }
+    }
+
+    /// Returns a machine with a default state, whose schema, timers and events no reader sees.
+    pub(crate) fn blank(&self) -> Self {
+        let schemas = Arc::new(self.schemas.fork());
+        let journal = Arc::default();
+        let emitters = self.emitters.each_ref();
+        Self {
+            state: Opaque::new(Arc::new(self.state.blank(&schemas))),
+            schemas,
+            emitters: emitters.map(|emitter| Some(emitter.as_ref()?.writing_to(&journal))),
+            sent: self.sent.is_some().then(Arc::default),
+            ..self.share()
+        }
+    }
+
+    /// Like `blank`, with a copy of the state. Only the applier may call this, between two entries.
+    pub(super) fn fork(&self) -> Result<Self, String> {
+        let fork = self.blank();
+        let selection = fork.schemas.get();
+        let copy = self.state.capture(&selection, ErasedState::duplicate);
+        let running = fork.state.running(&selection);
+        let copy = copy.try_map(|state| state.map(|state| running.replacement(state)))?;
+        fork.state.install(copy);
+        Ok(fork)
+    }
+
+    /// Whether the leader runs each entry on a draft. The commands of stores, topics and key directories need none.
+    pub(crate) fn is_drafted(&self) -> bool {
+        !self.state.current.of.is_built_in
+    }
+
+    /// Remembers that a seal of this build has failed on this member.
+    pub(crate) fn note_failed_build(&self, build: Build) {
+        lock(&self.failed_builds).insert(build);
+    }
+
+    /// The data behind the machine, whose lock the applier holds during an entry.
+    pub(super) fn live(&self) -> Arc<LiveState> {
+        Arc::clone(&self.state)
     }
 
     /// Read access to the state, for the group's handles.
@@ -162,7 +227,6 @@ impl Machine {
         let selection = self.schemas.get();
         let (commands, methods) = read_commands(&selection, count, commands)?;
         let ctx = self.context(&selection, ctx);
-        let _in_step = self.state.in_step();
         let transcoders = methods
             .into_iter()
             .map(|method| selection.translation.output(method));
@@ -188,6 +252,13 @@ impl Machine {
         self.last_batch.released.take()
     }
 
+    /// Takes the digest of the messages that commands have sent since the last call.
+    pub(super) fn take_messages(&self) -> Option<Typed> {
+        let digest = self.sent.as_ref()?.take();
+        let schema = self.schemas.get().digest_type().schema;
+        Some(Typed { schema, digest })
+    }
+
     /// Whether the last batch has completed an effect that this state has not caused.
     pub(crate) fn take_stray_completion(&mut self) -> bool {
         mem::take(&mut self.last_batch.has_stray_completion)
@@ -211,7 +282,6 @@ impl Machine {
         let mut ctx = self.context(&selection, ctx);
         let lacking = || CheckError::Schema("this program has no timers".into());
         let scope = ctx.timers.clone().ok_or_else(lacking)?;
-        let _in_step = self.state.in_step();
         let running = self.state.running(&selection);
         scope.fire(ctx.now, firing, |command, timer, key| {
             ctx.begin_command(command);
@@ -324,6 +394,7 @@ impl Machine {
             timers: self.state.timers.clone().map(scope),
             settings: selection.settings.clone(),
             assigned_name: self.assigned_name.clone(),
+            sent: self.sent.clone(),
             ..ctx.of_first_command()
         }
     }
@@ -351,17 +422,36 @@ impl Machine {
         FrozenState::new(&selection, copy)
     }
 
+    /// Whether the state keeps its digest when it is encoded and decoded. The applier must not call this during an entry.
+    pub(crate) fn is_stable(&self) -> bool {
+        let in_step = self.state.in_step();
+        let copy = self.freeze();
+        drop(in_step);
+        copy.is_stable()
+    }
+
+    /// Digests the state and its timers in place. Returns `None` unless the state is [small](SMALL_WORDS).
+    pub(super) fn small_digest(&self) -> Option<Typed> {
+        let pending = self.state.timers.as_ref().map(|timers| &timers.pending);
+        if pending.is_some_and(|pending| lock(pending).len() > SMALL_TIMERS) {
+            return None;
+        }
+        let selection = self.schemas.get();
+        let of = selection.digest_type();
+        let running = self.state.running(&selection);
+        let of_state = running.small_digest(&of.ignored, SMALL_WORDS)?;
+        Some(Typed {
+            schema: of.schema,
+            digest: self.state.capture(&selection, |_| of_state).digest()?,
+        })
+    }
+
     /// Returns a closure that decodes the state of a snapshot. The closure is slow and may run on another
     /// thread. Its result replaces the state, and sets the schema.
     pub(crate) fn restore_in(&mut self) -> RestoreIn {
         let state = Arc::clone(&self.state);
         let schemas = self.schemas.clone();
-        let allowed = self.highest_level();
         Box::new(move |schema, window| {
-            if schema.level > allowed {
-                let found = schema.level.number();
-                return Err(RestoreError::Level { found, allowed });
-            }
             let selection = schemas.preview(&schemas.get().base, schema);
             let decoded = state.decode(&selection, window)?;
             let schema = schema.clone();
@@ -436,7 +526,7 @@ impl Machine {
     }
 }
 
-/// Hiding the state from readers, and undoing a panic.
+/// Hiding the state from readers, and undoing an entry.
 impl Machine {
     pub(crate) fn outage(&self) -> &Arc<Outage> {
         &self.state.current.local.outage
@@ -457,6 +547,12 @@ impl Machine {
         self.running().set_aside()?;
         self.hide();
         Ok(())
+    }
+
+    /// Makes readers wait for an undo, because the last entry differs from its seal.
+    pub(super) fn reject(&mut self) {
+        self.running().reject();
+        self.hide();
     }
 
     /// Hides the state from readers until `mark_readable` is called.
@@ -500,12 +596,6 @@ impl Machine {
     /// The schema of the commands that this machine accepts now.
     pub(crate) fn schema(&self) -> SchemaTag {
         self.schemas.get().state.tag
-    }
-
-    /// The format level to which this machine's group rises.
-    pub(crate) fn highest_level(&self) -> Level {
-        let levels = self.state.current.of.levels.as_ref();
-        levels.map_or(Level::V4, |levels| levels.highest)
     }
 
     /// The numbers of the commands that need a higher format level than `level`.

@@ -24,11 +24,11 @@ use crate::{
         common::error::GroupError,
         proto::{
             blob::Blob,
-            comparison::{Point, Typed},
             cursor::Cursor,
             founding::charter::CharterId,
             journal::SavedEvents,
             log_id::LogId,
+            seal::{Outcome, Typed},
             session::{Request, SessionId},
         },
         schema::Switch,
@@ -77,8 +77,8 @@ pub(crate) struct Solo {
 struct History {
     replica: Replica,
     log: Vec<Record>,
-    /// The replica's digests after each entry of the log.
-    points: Vec<Point>,
+    /// The outcome of each entry of the log.
+    outcomes: Vec<Outcome>,
     /// The time of the last entry.
     now: u64,
 }
@@ -97,7 +97,7 @@ impl Solo {
         let history = History {
             replica: Replica::new(machines, GroupId::from_name(name), charter)?,
             log: Vec::new(),
-            points: Vec::new(),
+            outcomes: Vec::new(),
             now,
         };
         let solo = Self {
@@ -234,7 +234,7 @@ impl Solo {
         let History {
             replica,
             log,
-            points,
+            outcomes,
             ..
         } = &*lock(&self.history);
         let snapshots = &replica.snapshots;
@@ -249,12 +249,12 @@ impl Solo {
         let mut other = fresh()?;
         let mut twin = fresh()?;
         let interval = log.len().div_ceil(MAX_SNAPSHOTS);
-        for (at, (record, expected)) in log.iter().zip(points).enumerate() {
-            let (_, point) = other.apply(record, log)?;
-            if point.replies != expected.replies {
+        for (at, (record, expected)) in log.iter().zip(outcomes).enumerate() {
+            let (_, outcome) = other.apply(record, log)?;
+            if outcome.results != expected.results {
                 return Err(format!("{} has another result", describe(record, program)));
             }
-            if point.events != expected.events {
+            if outcome.events != expected.events {
                 return Err(format!("{} emits other events", describe(record, program)));
             }
             twin.apply(record, log)?;
@@ -294,9 +294,9 @@ impl Solo {
             },
             payload: entry.encode().map_err(text)?,
         };
-        let (replies, point) = history.replica.apply(&record, &history.log)?;
+        let (replies, outcome) = history.replica.apply(&record, &history.log)?;
         history.log.push(record);
-        history.points.push(point);
+        history.outcomes.push(outcome);
         self.progress.advance(index);
         Ok(replies)
     }
@@ -333,22 +333,15 @@ impl Replica {
         &mut self,
         record: &Record,
         log: &[Record],
-    ) -> Result<(Vec<ItemReply>, Point), String> {
+    ) -> Result<(Vec<ItemReply>, Outcome), String> {
         let applied =
             replay::apply(&mut self.applier, record, &self.snapshots, &log).now_or_never();
         let replies = applied
             .expect("a log in memory never waits")
-            .map_err(text)?;
+            .map_err(text)?
+            .expect("a replica whose own run counts is never behind");
         self.applier.settle();
-        Ok((replies, self.point(record.id.index)))
-    }
-
-    /// The digests after the last applied entry, which must be at `index`.
-    pub(super) fn point(&self, index: u64) -> Point {
-        let recorder = self.applier.recorder();
-        recorder.capture(index, None);
-        let capture = recorder.take().captures.pop();
-        capture.expect("each applied entry has digests").point
+        Ok((replies, self.applier.outcome()))
     }
 
     fn restart(&mut self) -> Result<(), String> {

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     groups::proto::{cursor::Cursor, timers::AnyKey},
+    schema::has_shared_cells,
     wire::{self, DecodeError, DigestKind, Remarks, Rules, Unwritable, Window},
 };
 
@@ -61,6 +62,9 @@ pub(crate) struct StateType {
     pub(super) is_named: bool,
     pub(super) has_steady_time: bool,
     pub(super) is_rebuilt: bool,
+    pub(super) is_built_in: bool,
+    /// Whether a clone of the state may share a `Mutex` or the like with the original.
+    pub(super) has_shared_cells: fn() -> bool,
 }
 
 type DecodeImage = fn(&mut Window<'_>) -> Result<Box<dyn DynImage>, DecodeError>;
@@ -84,6 +88,8 @@ impl StateType {
                 is_named: M::NAMED,
                 has_steady_time: M::STEADY_TIME,
                 is_rebuilt: M::IS_REBUILT,
+                is_built_in: M::IS_BUILT_IN,
+                has_shared_cells: has_shared_cells::<M::Image>,
             }
         }
     }
@@ -114,6 +120,9 @@ pub(super) trait DynState: Any + Send + Sync {
 
     fn image(&self) -> Box<dyn DynImage>;
 
+    /// Digests the state's image, unless that takes more than `words` steps.
+    fn small_digest(&self, ignored: &[String], words: usize) -> Option<u64>;
+
     fn rebase(&self) -> Option<DynRebase>;
 
     fn mark(&self) -> Option<u64>;
@@ -139,6 +148,14 @@ impl<M: Application> DynState for M {
 
     fn image(&self) -> Box<dyn DynImage> {
         Box::new(ImageOf::<M>(Application::image(self)))
+    }
+
+    fn small_digest(&self, ignored: &[String], words: usize) -> Option<u64> {
+        // A declared state is its own image, and needs no clone. A hand-written `snapshot` may do anything.
+        match (self as &dyn Any).downcast_ref::<M::Image>() {
+            Some(image) if M::NAMED => wire::digest_within(image, ignored, words),
+            _ => wire::digest_within(&Application::image(self), ignored, words),
+        }
     }
 
     fn rebase(&self) -> Option<DynRebase> {

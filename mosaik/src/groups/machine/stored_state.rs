@@ -9,7 +9,7 @@
 //! timer methods. During a deployment the program's types may be newer than the group's schema, and
 //! the state is then converted while it is written or read.
 
-use std::{borrow::Cow, cell::Cell, convert::identity, io, sync::Arc};
+use std::{borrow::Cow, cell::Cell, convert::identity, io, sync::Arc, time::Duration};
 
 use super::{
     application::Unencodable,
@@ -21,13 +21,17 @@ use super::{
 };
 use crate::{
     groups::{
-        proto::{comparison::Typed, timers::Timers},
-        schema::{GroupSchema, Selection, Translation},
+        proto::{seal::Typed, timers::Timers},
+        schema::{DigestType, GroupSchema, Selection, Translation},
     },
-    rt::lock,
+    rt::{self, lock},
     schema::{Conversion, Dropped, Losses, PART, Transcoder},
     wire::{self, Window},
 };
+
+/// Maximum number of round trips in the check of a state's encoding, and the time after which no
+/// further round begins. A small hash set keeps its order by chance.
+const STABILITY_ROUNDS: (u32, Duration) = (16, Duration::from_millis(100));
 
 const UNFIT_STATE: &str = "the state does not fit the group's schema";
 const UNREADABLE_TIMERS: &str = "the timers of the state cannot be read";
@@ -255,25 +259,30 @@ fn has_timers(selection: &Selection) -> bool {
 
 /// A clone of a state, to be compared with the states of other replicas.
 pub(crate) struct FrozenState {
-    /// Identifies the state's type and the ignored fields.
-    schema: u64,
-    /// The fields that the group's schema lacks. A restored replica has no values in these fields.
-    ignored: Vec<String>,
+    of: Arc<DigestType>,
     copy: StoredState<Digest>,
+}
+
+impl StoredState<u64> {
+    /// Extends the digest of the user's state to its timers.
+    pub(super) fn digest(&self) -> Option<u64> {
+        self.trailer.digest(self.state).ok()
+    }
 }
 
 impl FrozenState {
     pub(super) fn new(selection: &Selection, copy: StoredState<Digest>) -> Self {
-        let ignored = unstored_fields(selection);
-        let schema = selection.running.schema.state().map_or(0, |running| {
-            // Strings and bytes always have a digest.
-            wire::digest(&(running.schema.encode(), &ignored), &[]).unwrap_or_default()
-        });
-        Self {
-            schema,
-            ignored,
-            copy,
-        }
+        let of = selection.digest_type().clone();
+        Self { of, copy }
+    }
+
+    /// Whether the state keeps its digest when it is encoded and decoded. Otherwise equal states may have different digests.
+    pub(crate) fn is_stable(&self) -> bool {
+        let began = rt::now();
+        let digest = self.digest();
+        let (rounds, limit) = STABILITY_ROUNDS;
+        let mut rounds = (0..rounds).take_while(|round| *round == 0 || began.elapsed() < limit);
+        rounds.all(|_| self.digest_of_copy() == digest)
     }
 
     pub(crate) fn digest(&self) -> Result<Typed, String> {
@@ -286,9 +295,9 @@ impl FrozenState {
     }
 
     fn typed(&self, is_copied: bool) -> Result<Typed, String> {
-        let of_state = guarded(|| (self.copy.state)(&self.ignored, is_copied)).flatten()?;
+        let of_state = guarded(|| (self.copy.state)(&self.of.ignored, is_copied)).flatten()?;
         Ok(Typed {
-            schema: self.schema,
+            schema: self.of.schema,
             digest: self.copy.trailer.digest(of_state)?,
         })
     }
@@ -352,23 +361,6 @@ pub(super) fn read_state<'a>(
 fn state_reader(selection: &Selection) -> Result<Option<&Arc<Transcoder>>, String> {
     let translation = selection.needed_translation()?;
     translation.map_or(Ok(None), Translation::state_reader)
-}
-
-/// The fields of the program's state that the group's schema lacks. A restored state has no values in these fields.
-fn unstored_fields(selection: &Selection) -> Vec<String> {
-    let Some(running) = selection.running.schema.state() else {
-        return Vec::new();
-    };
-    let mut fields = Vec::new();
-    let written = selection.written.state();
-    if let Some(written) = written.filter(|written| written.schema != running.schema) {
-        let known = written.members();
-        fields = running.members();
-        fields.retain(|path| !known.contains(path));
-    }
-    // A stated schema does not show that this state has more collections than the states of older members.
-    fields.extend_from_slice(selection.running.schema.gained_since(&selection.written));
-    fields
 }
 
 /// Converts the program's encoded state to the schema after a switch, and counts the early values that the result lacks.

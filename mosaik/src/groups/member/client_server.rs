@@ -6,9 +6,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{
-    local_member::LocalMember, peers::PeerConnection, replica::Replica, rights, witnesses,
-};
+use super::{local_member::LocalMember, peers::PeerConnection, replica::Replica, rights};
 use crate::{
     groups::{
         client::{
@@ -230,14 +228,7 @@ impl Gateway {
         }
         let version = shared.progress().get().unwrap_or(0);
         let answer = rt::timeout(QUERY_TIMEOUT, self.query_when_restored(query)).await;
-        let mut answer = answer.map_err(|_| later())?;
-        if answer.is_ok() && witnesses::are_needed(query) {
-            let question = (version, query.to_vec());
-            let is_so = witnesses::affirm(&self.local_member.witness(), &self.replica, &question)
-                .boxed()
-                .await;
-            answer = wire::encode(&is_so).map_err(|error| Unanswered::Encoding(error.to_string()));
-        }
+        let answer = answer.map_err(|_| later())?;
         if self.schemas().get().state.tag != self.selection.state.tag || !self.is_served() {
             return Err(later());
         }

@@ -4,10 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use crate::{
     groups::{
-        machine::{
-            Machine,
-            recorder::{Gates, Recorder},
-        },
+        machine::{Machine, recorder::Recorder},
         raft::Node,
         snapshot::store::SnapshotStore,
         storage::GroupLog,
@@ -22,8 +19,6 @@ const LINGER: Duration = Duration::from_secs(30 * 60);
 const LARGE: u64 = 16 << 20;
 /// The time between the snapshots that such a replica takes because of old entries.
 const LARGE_EVERY: Duration = Duration::from_secs(24 * 3600);
-/// The time for which an operator's request waits for the verdict on a replay.
-const VERDICT: Duration = Duration::from_secs(120);
 /// The interval at which an operator's request checks the log.
 const POLL: Duration = Duration::from_millis(50);
 
@@ -89,9 +84,6 @@ impl Expiry {
     pub(super) async fn erase_through(&self, index: u64) -> Result<(), Kept> {
         // A snapshot would bind a group without commands to its types.
         if !self.log.is_volatile() && self.recorder.position().has_history {
-            // After a crash, a member is online before it has digested its replay. If the wait fails, `check` says why.
-            let judged = self.recorder.until(Gates::is_judged);
-            _ = rt::timeout(VERDICT, judged).await;
             self.check_voters()?;
             self.check().await?;
             let erase_events =
@@ -124,7 +116,7 @@ impl Expiry {
     }
 
     async fn check(&self) -> Result<(), Kept> {
-        if !self.recorder.gates().allows_extra_snapshot() {
+        if !self.recorder.is_sound() {
             return Err(Kept::InDoubt);
         }
         let checker = self.checker.clone();

@@ -13,7 +13,8 @@ use tracing::{info, warn};
 
 use crate::{
     groups::{
-        machine::{Machine, StateImage, recorder::Gates},
+        leader::drafts::Drafts,
+        machine::{Machine, StateImage, recorder::Standing},
         proto::log_id::LogId,
         raft::{Applied, Node},
         snapshot::store::SnapshotStore,
@@ -33,7 +34,7 @@ const PAUSE_PER_COST: u32 = 50;
 /// The interval at which a request is repeated. Raft ignores a request while it works on a snapshot.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
-/// Takes a snapshot after a panic, after a failed snapshot, and once commands are old. Runs until Raft stops.
+/// Takes a snapshot after a failed snapshot, and once commands are old. Runs until Raft stops.
 pub(super) async fn run(node: Node, applied: Applied, store: SnapshotStore, checker: Arc<Machine>) {
     let recorder = applied.recorder();
     let mut progress = applied.watch();
@@ -54,11 +55,11 @@ pub(super) async fn run(node: Node, applied: Applied, store: SnapshotStore, chec
         let has_failed = || progress.borrow().snapshot_failure.is_some();
         let is_due = || has_failed() || goal >= Some(covered(&store));
         if is_due() && !has_failed() {
-            // The gate may stay closed for days, and a regular snapshot may fail meanwhile.
+            // The state may stay wrong for days, and a regular snapshot may fail meanwhile.
             let mut failures = applied.watch();
             tokio::select! {
                 biased;
-                () = recorder.until(Gates::allows_extra_snapshot) => {}
+                () = recorder.until(Standing::is_sound) => {}
                 _ = failures.wait_for(|facts| facts.snapshot_failure.is_some()) => {}
             }
             let checker = checker.clone();
@@ -104,22 +105,37 @@ impl LastSnapshots {
         self.grace.get_or_init(|| (rt::now(), grace));
     }
 
-    /// Saves the state of a replica as soon as that replica has stopped.
-    pub(super) fn take(&self, name: &str, applied: &Applied, store: SnapshotStore, log: GroupLog) {
+    /// Saves the state of a replica as soon as that replica has stopped, and its draft if that is ahead.
+    pub(super) fn take(
+        &self,
+        name: &str,
+        applied: &Applied,
+        drafts: Arc<Drafts>,
+        store: SnapshotStore,
+        log: GroupLog,
+    ) {
         if applied.snapshot_cost() >= self.time_left() {
             return;
         }
         let image = applied.last_image();
+        let applied = applied.clone();
         let last_snapshots = self.clone();
         let group = name.to_owned();
         self.tasks.spawn(async move {
-            // A replica sends no image if it has no new commands, or is in doubt.
-            let Ok(image) = image.await else {
-                return;
-            };
+            let write = async |image| store.write(last_snapshots.clone().limited(image)).await;
             let written = async {
-                let snapshot = store.write(last_snapshots.limited(image)).await?;
-                store.publish(&log, snapshot).await
+                // A replica sends no image if it has no new commands, or if its state is wrong.
+                if let Ok(image) = image.await {
+                    store.publish(&log, write(image).await?).await?;
+                }
+                // The next leader may commit the entries in flight, and its build may not reproduce them.
+                let shown = applied.recorder().position().index;
+                if let Some(draft) = drafts.facts().filter(|draft| Some(draft.last.index) > shown)
+                    && let Some(image) = drafts.freeze_at(draft.last).await
+                {
+                    store.keep_spare(&log, write(image).await?).await?;
+                }
+                io::Result::Ok(())
             };
             if let Err(error) = written.await {
                 warn!(group, %error, "the last snapshot has failed, so the next start replays the log");

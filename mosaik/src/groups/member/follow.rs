@@ -266,7 +266,6 @@ async fn send_some(
     transfer: &mut Option<Transfer>,
 ) -> Result<u64, LinkError> {
     let end = replica.progress().get().map_or(0, |done| done + 1);
-    replica.panics().inform(observer).await?;
     // A purged entry needs no read, which would start again at each step of a purge.
     let is_purged = next < LogId::behind(replica.log().ends().0);
     let wanted = if is_purged { next..next } else { next..end };
@@ -464,6 +463,7 @@ async fn follow(
 ) -> Result<(), FollowError> {
     let source = stay.source;
     let charter_id = follower.replica.charter_id();
+    watched(follower.copy_if_behind(source), reported).await?;
     let header = GroupHeader {
         group: local_member.group(),
         charter_id,
@@ -515,7 +515,10 @@ async fn follow(
                     watched(follower.compact(), reported).await?;
                 }
             }
-            Frame::Entries(records) => watched(follower.apply_records(records), reported).await?,
+            Frame::Entries(records) => {
+                watched(follower.apply_records(records), reported).await?;
+                watched(follower.copy_if_behind(source), reported).await?;
+            }
             Frame::Snapshot(header) => {
                 watched(follower.snapshot(&mut link, header), reported).await?
             }
@@ -557,8 +560,26 @@ fn set_trouble(reported: &watch::Sender<FollowStatus>, why: Option<&'static str>
 }
 
 impl Follower<'_> {
-    async fn apply_records(&mut self, records: Vec<Record>) -> Result<(), FollowError> {
+    /// Replaces the state and the whole log with the source's snapshot, if the replica has failed a seal.
+    async fn copy_if_behind(&mut self, source: MemberId) -> Result<(), FollowError> {
+        let comparison = self.replica.comparison();
+        let Some(behind) = comparison.recorder().standing().behind else {
+            return Ok(());
+        };
+        if behind.is_wrong() {
+            // The driver restarts this replica from a peer's snapshot.
+            return std::future::pending().await;
+        }
+        comparison.raise(&behind).await;
+        let stored = self.replica.log().ends().1.map_or(0, |last| last.index);
+        let copy = comparison.fetch(source, behind.index.max(stored)).await?;
+        Ok(self.machine.follow_snapshot(copy).await?)
+    }
+
+    async fn apply_records(&mut self, mut records: Vec<Record>) -> Result<(), FollowError> {
         let next = LogId::behind(self.machine.last());
+        // A copy may have overtaken the stream.
+        records.retain(|record| record.id.index >= next);
         let indices = records.iter().map(|record| record.id.index);
         let Some(last) = records.last().map(|record| record.id) else {
             return Ok(());
@@ -738,7 +759,13 @@ pub(crate) mod tests {
         let log = storage.open_group(group).await.unwrap();
         let store = SnapshotStore::memory(group, charter_id);
         let machine = Machine::plain::<Nothing>();
-        let machine = RaftMachine::new(machine, store.clone(), log.clone(), Arc::default());
+        let machine = RaftMachine::new(
+            machine,
+            store.clone(),
+            log.clone(),
+            Arc::default(),
+            Default::default(),
+        );
         let (mut machine, _) = machine.unwrap();
         let mut snapshots = 0;
         for index in 0..100 {

@@ -10,7 +10,6 @@
 //! under the lock are methods of [`MemberState`], which keeps all facts about other nodes in a [`Roster`]. A peer's
 //! control messages enter in [`receive`], and its presence must pass the [`handshake`] before a session opens.
 
-mod builds;
 mod charters;
 mod declarations;
 mod handshake;
@@ -36,14 +35,13 @@ pub(crate) use records::PeerSession;
 use roster::Roster;
 use tokio::sync::{Notify, Semaphore};
 
-use super::{client_server::Clients, peers::PeerConnection, replica::Replica, witnesses};
+use super::{client_server::Clients, peers::PeerConnection, replica::Replica};
 use crate::{
     compact::{Order as _, VecMap},
     discovery::{Discovery, Entry},
     groups::{
         client::group_inner::GroupInner,
         common::{keys::GroupKeys, options::ResolvedOptions, status::PeerRefusal},
-        machine::recorder::Gates,
         message::peer::{
             Control, GroupHeader, Header, HealthReport, LastMembership, Presence, Stance, Standing,
         },
@@ -58,7 +56,6 @@ use crate::{
             },
             log_id::LogId,
             membership::Death,
-            panics::{End, Run},
             quiesce,
             rollback::{DiskState, DurabilityRecord, Extent, Rollback},
             timing::Timing,
@@ -91,8 +88,6 @@ const LEARNED: Duration = Duration::from_secs(60);
 pub(crate) struct LocalMember {
     shared: Arc<GroupInner>,
     resolved: Arc<ResolvedOptions>,
-    /// Identifies this member from its start to its stop, and names its build.
-    run: Run,
     core: Mutex<MemberState>,
     /// Wakes the driver.
     news: Notify,
@@ -134,8 +129,6 @@ struct MemberState {
     stance: Arc<Stance>,
     /// `None` while this member's health is the default.
     health: Option<Arc<HealthReport>>,
-    /// The peers' runs that have stopped, until the driver takes them.
-    stopped_runs: VecDeque<(Run, End)>,
     /// The options that this member and the voters have declared.
     declarations: Arc<Declarations>,
 }
@@ -190,7 +183,6 @@ impl LocalMember {
         me: MemberId,
         record: Option<Record>,
         found: Option<DiskState>,
-        run: Run,
     ) -> Arc<Self> {
         let resolved = Arc::new(resolved);
         let core = MemberState {
@@ -211,7 +203,6 @@ impl LocalMember {
             standing: Standing::new(&resolved, *shared.wishes().borrow()),
             stance: Arc::default(),
             health: None,
-            stopped_runs: VecDeque::new(),
             declarations: Arc::new(Declarations {
                 own: Arc::new(resolved.declaration()),
                 voters: VecMap::new(),
@@ -220,7 +211,6 @@ impl LocalMember {
         let local_member = Self {
             shared,
             resolved,
-            run,
             core: Mutex::new(core),
             news: Notify::new(),
             serving: watch::Sender::new(None),
@@ -569,16 +559,6 @@ impl LocalMember {
         self.core().roster.session_with(member).cloned()
     }
 
-    /// Returns the parts of this member that `witnesses` needs to put a query to the voters.
-    pub(super) fn witness(&self) -> witnesses::Witness<'_> {
-        witnesses::Witness {
-            group: self.group(),
-            status: self.shared().status(),
-            progress: self.shared().progress(),
-            connection: Box::new(|member| Some(self.peer_session(member)?.conn.connection)),
-        }
-    }
-
     /// Whether the peer on this connection is a member or an observer of the group.
     pub(crate) fn is_member(&self, conn: &PeerConnection) -> bool {
         self.core().roster.member_on(&conn.connection).is_some()
@@ -696,7 +676,7 @@ impl LocalMember {
         tokio::select! {
             biased;
             () = self.until_replaced(replica) => Ok(()),
-            () = replica.comparison().recorder().until(Gates::withholds) => Ok(()),
+            () = replica.comparison().recorder().until(|standing| standing.withholds()) => Ok(()),
             served = served => served,
         }
     }

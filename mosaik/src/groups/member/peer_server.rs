@@ -9,7 +9,7 @@ use super::{
     local_member::LocalMember,
     peers::PeerConnection,
     replica::{Forwarded, Replica},
-    snapshot_copy, witnesses,
+    snapshot_copy,
 };
 use crate::{
     groups::{
@@ -55,11 +55,9 @@ pub(super) async fn serve(
             return Ok(());
         }
     };
-    let note_run = |run| member.note_meeting(conn, charter_id, run);
     // Boxed, so that the Raft streams of an idle group do not reserve the memory of the other kinds.
     match (kind, replica.node()) {
         (Kind::Raft(purpose), Some(node)) => {
-            replica.panics().meet(from, &note_run).await?;
             if let Err(error) = raft::serve(node, purpose, from, halves).await {
                 debug!(%from, %error, "Raft stream ended");
             }
@@ -88,17 +86,17 @@ pub(super) async fn serve(
             ));
             member.while_served(&replica, served).await
         }
-        (Kind::Digests, _) => Box::pin(replica.comparison().serve(from, halves)).await,
-        (Kind::Panics, _) => Box::pin(replica.panics().serve(from, halves, &note_run)).await,
-        (Kind::Snapshot { least }, _) => {
-            let served = Box::pin(snapshot_copy::serve(
-                &replica, from, &note_run, least, halves,
-            ));
-            member.while_served(&replica, served).await
+        (Kind::Comparison(question), _) => {
+            let served = Box::pin(replica.comparison().serve(question, halves));
+            tokio::select! {
+                biased;
+                () = member.until_replaced(&replica) => Ok(()),
+                served = served => served,
+            }
         }
-        (Kind::Witness, _) => {
-            let witness = member.witness();
-            let served = Box::pin(witnesses::serve(&witness, &replica, halves));
+        (Kind::Snapshot { least, behind }, _) => {
+            replica.comparison().note_copier(from, behind);
+            let served = Box::pin(snapshot_copy::serve(&replica, least, halves));
             member.while_served(&replica, served).await
         }
         (Kind::Raft(_) | Kind::Forward, None) => {

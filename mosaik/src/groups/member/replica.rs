@@ -7,9 +7,9 @@ use futures::FutureExt as _;
 use super::{
     cached_results,
     comparison::Comparison,
+    draft_keeper::DraftKeeper,
     expiry::{Expiry, Kept},
     extra_snapshots::{self, LastSnapshots},
-    panic_poll::PanicPoll,
     peers::PeerConnection,
     rights,
 };
@@ -19,12 +19,14 @@ use crate::{
         leader::{
             alarm::{Alarm, AlarmState},
             clock::Clock,
+            marker::{Marker, Turns},
             peer_clocks::Clocks,
             permit::Permit,
             proposer::{InFlight, Proposer, ReplyTo, ask, refused},
             reads::Reads,
             request_server::{RequestHandler, Responder, Work},
-            supported_commands::{Admitted, SupportedCommands},
+            sealer::Sealer,
+            supported_commands::{Admitted, Pause, SupportedCommands},
         },
         machine::{
             Item, ItemReply, Machine, QueryError, RestoreError, UsedCommands,
@@ -35,7 +37,11 @@ use crate::{
             traces::Traces,
         },
         proto::{
-            fencing, founding::charter::CharterId, log_id::LogId, session::SessionId,
+            fencing,
+            founding::charter::CharterId,
+            log_id::LogId,
+            membership::{Change, Step},
+            seal::Sealer as SealedBy,
             timers::Timers,
         },
         raft::{Applied, ChangeError, MachineStatus, Node, ReadError},
@@ -47,10 +53,9 @@ use crate::{
     rt::{self, Tasks},
 };
 
-/// A no-op item.
-const FENCE: Item = Item::Close {
-    session: SessionId::UNUSED,
-};
+/// How long a leader keeps commands out while its successor matches the last entries, besides the time that the
+/// successor has needed for the earlier ones.
+const LAST_MATCH: Duration = Duration::from_secs(1);
 
 /// The handle through which a running replica serves requests.
 pub(crate) struct Replica {
@@ -67,7 +72,6 @@ pub(crate) struct Replica {
     /// Answers queries from other nodes.
     checker: Arc<Machine>,
     comparison: Arc<Comparison>,
-    panics: Arc<PanicPoll>,
     gate: Arc<SupportedCommands>,
     raft: Option<Raft>,
 }
@@ -83,7 +87,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) progress: Arc<AppliedIndex>,
     pub(crate) checker: Arc<Machine>,
     pub(crate) comparison: Arc<Comparison>,
-    pub(crate) panics: Arc<PanicPoll>,
+    pub(crate) turns: Turns,
     pub(crate) clocks: Clocks,
     pub(crate) alarm: Arc<AlarmState>,
     /// Whether commands and timers are refused until the driver has seen the state.
@@ -95,7 +99,66 @@ struct Raft {
     node: Node,
     clock: Clock,
     proposer: Proposer,
+    marker: Arc<Marker>,
     reads: Reads,
+}
+
+impl Raft {
+    fn start(
+        node: Node,
+        parts: &ReplicaParts,
+        gate: &Arc<SupportedCommands>,
+        tasks: &Tasks,
+    ) -> Self {
+        let reading = node.clone();
+        let round = move || read_index(reading.clone());
+        let source = parts.checker.time_source();
+        let clock = Clock::new(parts.me, parts.clocks.clone(), node.status(), source);
+        let applied = &parts.applied;
+        let drafts = parts.comparison.drafts();
+        let by = SealedBy {
+            peer: parts.me.peer,
+            build: parts.comparison.build(),
+        };
+        let checker = parts.checker.clone();
+        let sealer = Sealer::new(drafts.clone(), node.clone(), applied.clone(), checker, by);
+        let proposer = Proposer::start(
+            node.clone(),
+            applied.clone(),
+            clock.clone(),
+            gate.clone(),
+            sealer,
+            tasks,
+        );
+        let marker = Arc::new(Marker {
+            node: node.clone(),
+            applied: applied.clone(),
+            gate: gate.clone(),
+            proposer: proposer.clone(),
+            drafts: parts.checker.is_drafted().then(|| drafts.clone()),
+            turns: parts.turns.clone(),
+            wanted: parts.comparison.mark_wanted().clone(),
+            last: tokio::sync::Mutex::default(),
+        });
+        tasks.spawn(marker.clone().run());
+        if parts.checker.is_drafted() {
+            let keeper = DraftKeeper {
+                node: node.clone(),
+                applied: applied.clone(),
+                drafts: drafts.clone(),
+                store: parts.store.clone(),
+                log: parts.log.clone(),
+            };
+            tasks.spawn(keeper.run());
+        }
+        Self {
+            reads: Reads::start(round, tasks),
+            node,
+            clock,
+            proposer,
+            marker,
+        }
+    }
 }
 
 impl Replica {
@@ -103,26 +166,9 @@ impl Replica {
     pub(crate) fn new(parts: ReplicaParts, node: Option<Node>, tasks: &Tasks) -> Arc<Self> {
         let gate = Arc::new(SupportedCommands::new(parts.me.peer, parts.checker.clone()));
         gate.set_barred(parts.is_barred);
-        let raft = node.map(|node| {
-            let reading = node.clone();
-            let round = move || read_index(reading.clone());
-            let source = parts.checker.time_source();
-            let clock = Clock::new(parts.me, parts.clocks.clone(), node.status(), source);
-            let applied = parts.applied.clone();
-            Raft {
-                proposer: Proposer::start(
-                    node.clone(),
-                    applied,
-                    clock.clone(),
-                    gate.clone(),
-                    parts.checker.highest_level(),
-                    tasks,
-                ),
-                reads: Reads::start(round, tasks),
-                node,
-                clock,
-            }
-        });
+        tasks.spawn(parts.comparison.clone().review());
+        tasks.spawn(parts.comparison.clone().catch_up(node.clone()));
+        let raft = node.map(|node| Raft::start(node, &parts, &gate, tasks));
         if let Some(raft) = raft.as_ref().filter(|_| parts.checker.timers().is_some()) {
             let alarm = Alarm {
                 group: parts.name.clone(),
@@ -146,7 +192,6 @@ impl Replica {
                 parts.checker.clone(),
             ));
         }
-        tasks.spawn(parts.panics.clone().run());
         let replica = Arc::new(Self {
             name: parts.name,
             charter_id: parts.charter_id,
@@ -158,7 +203,6 @@ impl Replica {
             applied: parts.applied,
             checker: parts.checker,
             comparison: parts.comparison,
-            panics: parts.panics,
             gate,
             raft,
         });
@@ -265,30 +309,27 @@ impl Replica {
         &self.comparison
     }
 
-    pub(crate) fn panics(&self) -> &PanicPoll {
-        &self.panics
-    }
-
     /// Has the state of a durable member saved once the replica has stopped.
     pub(super) fn plan_last_snapshot(&self, snapshots: &LastSnapshots) {
         if self.raft.is_some() && !self.log.is_volatile() {
             snapshots.take(
                 &self.name,
                 &self.applied,
+                self.comparison.drafts().clone(),
                 self.store.clone(),
                 self.log.clone(),
             );
         }
     }
 
-    /// Whether the state is in doubt or odd, so that the replica must answer nothing.
+    /// Whether the state is wrong or torn, so that the replica must answer nothing.
     pub(crate) fn is_withheld(&self) -> bool {
-        self.comparison.recorder().gates().withholds()
+        !self.comparison.recorder().is_sound()
     }
 
     /// Whether the state will be replaced with the state of a peer. Its answers and events may have been wrong.
     pub(crate) fn is_disowned(&self) -> bool {
-        self.comparison.recorder().gates().is_disowned()
+        self.comparison.recorder().standing().is_disowned()
     }
 
     /// Returns an image of the state, which may already hold some entries after its last entry. Returns
@@ -440,7 +481,7 @@ impl Replica {
     pub(crate) async fn fence(&self) -> Result<Arc<UsedCommands>, ChangeError> {
         self.raft.as_ref().ok_or(ChangeError::Stopped)?;
         let mut progress = self.applied.watch();
-        let fenced = self.submit(FENCE).await;
+        let fenced = self.submit(Item::NOTHING).await;
         let (at, _) = fenced.map_err(|failed| match failed {
             SubmitError::NotLeader { leader } => ChangeError::NotLeader { leader },
             SubmitError::Stopped => ChangeError::Stopped,
@@ -454,6 +495,62 @@ impl Replica {
         known
             .map(|known| known.used.clone())
             .map_err(|_| ChangeError::Stopped)
+    }
+
+    /// Applies a change of the membership or of the leader, if this member leads.
+    pub(crate) async fn change(&self, change: &Change) -> Result<(), ChangeError> {
+        let raft = self.raft.as_ref().ok_or(ChangeError::Stopped)?;
+        if !self.checker.is_drafted() {
+            return raft.node.change(change).await;
+        }
+        let drafts = self.comparison.drafts();
+        if let Step::HandOver(to) | Step::MoveLead(to) = change.step {
+            let _pause = Box::pin(self.prepare_successor(raft, to)).await?;
+            return raft.node.change(change).await;
+        }
+        // The draft has not run the membership's entry, and must not predict an index meanwhile.
+        let _turn = drafts.turn().await;
+        drafts.spoil();
+        raft.node.change(change).await
+    }
+
+    /// Waits until a voter has matched the whole log, and returns the pause that keeps further commands out.
+    ///
+    /// Otherwise the successor's build could silently change a large state, or be unable to reproduce the last entries
+    /// when this member is gone.
+    async fn prepare_successor(
+        &self,
+        raft: &Raft,
+        to: MemberId,
+    ) -> Result<Option<Pause<'_>>, ChangeError> {
+        let recorder = self.comparison.recorder();
+        // A member that cannot serve has nothing to wait for, and must not keep the leadership.
+        if recorder.is_behind() || !recorder.is_sound() || !self.has_commands() {
+            return Ok(None);
+        }
+        let unmatched = || ChangeError::Refused("the successor has not matched the log".into());
+        // Callers need not wait while the successor catches up.
+        let began = rt::now();
+        let shown = self.progress.get().unwrap_or(0);
+        if !self.comparison.has_shown(to, shown).await {
+            return Err(unmatched());
+        }
+        let limit = LAST_MATCH + began.elapsed() * 2 + recorder.cost() * 4;
+        let pause = self.gate.pause();
+        let matched = async {
+            let drafts = self.comparison.drafts();
+            // The proposer may have admitted a last batch before the pause.
+            drop(drafts.turn().await);
+            if drafts.facts().is_some_and(|facts| !facts.is_small) {
+                raft.marker.mark(true).await.ok()?;
+            }
+            let end = raft.node.log_end().await.ok()??;
+            self.comparison.has_shown(to, end.index).await.then_some(())
+        };
+        match rt::timeout(limit, matched).await {
+            Ok(Some(())) => Ok(Some(pause)),
+            Ok(None) | Err(_) => Err(unmatched()),
+        }
     }
 
     /// Admits an item for proposal. Takes the item by value, because with a borrow the calling
@@ -520,10 +617,10 @@ impl Replica {
     /// Answers a query from the current local state.
     pub(crate) fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError> {
         let answer = self.checker.query(query);
-        // A repair may yet replace the state from which the answer comes.
-        match self.comparison.recorder().is_in_doubt() {
-            true => Err(QueryError::Restoring),
-            false => answer,
+        // An undo may have left the state before an entry that callers have seen.
+        match self.progress.covers(0) {
+            true => answer,
+            false => Err(QueryError::Restoring),
         }
     }
 

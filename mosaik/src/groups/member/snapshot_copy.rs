@@ -1,10 +1,11 @@
-//! Copies a snapshot to a member whose log is sound, but whose own state is odd or damaged.
+//! Copies a snapshot to a member whose log is sound, but that is behind, or whose own state is wrong or damaged.
 
 use std::{io, time::Duration};
 
 use bytes::Bytes;
+use futures::TryFutureExt as _;
 
-use super::{panic_poll::NoteRun, replica::Replica};
+use super::replica::Replica;
 use crate::{
     groups::{
         message::peer::{GroupHeader, Header},
@@ -13,7 +14,6 @@ use crate::{
             store::SnapshotStore,
         },
     },
-    id::MemberId,
     rt,
     transport::{CloseCode, Connection, Halves, Link, LinkError, within},
     wire::MAX_FRAME,
@@ -28,26 +28,14 @@ const STALL: Duration = Duration::from_secs(10);
 /// The interval at which the source repeats its request for a snapshot. Raft ignores a request while it
 /// writes an earlier snapshot.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
+/// Snapshots for copies may take a tenth of the time in which the source could apply commands.
+const TIME_PER_CLONE: u32 = 10;
 
 /// Sends a snapshot that covers the entry at `least`, and writes a new snapshot first if needed.
-pub(super) async fn serve(
-    replica: &Replica,
-    to: MemberId,
-    note: NoteRun<'_>,
-    least: u64,
-    halves: Halves,
-) -> Result<(), LinkError> {
-    // The receiver drops the unsettled records that the snapshot covers. Such a record must first get its chance to
-    // overrule this replica, or else the rounds that count on the record must learn of this replica's build.
-    // No round asks an observer, so none may wait for an observer's build either.
-    let membership = replica.comparison().membership();
-    let is_member = membership.is_some_and(|membership| membership.members().contains(&to));
-    let has_met = is_member && has_reached(replica.panics().meet(to, note).await)?;
-    let snapshot = rt::timeout(WRITING, covering(replica, least, has_met)).await;
+pub(super) async fn serve(replica: &Replica, least: u64, halves: Halves) -> Result<(), LinkError> {
+    let snapshot = rt::timeout(WRITING, covering(replica, least)).await;
     let snapshot = snapshot.or(Err(LinkError::TIMED_OUT))?;
     let snapshot = snapshot.ok_or(LinkError::Stream(CloseCode::NotFound))?;
-    // The receiver keeps the records that are settled by now.
-    has_reached(replica.panics().inform(to).await)?;
     let mut link = Link::<SnapshotHeader, ()>::resume(halves, MAX_FRAME);
     link.tx.send(snapshot.header()).await?;
     let mut link = link.cast::<Bytes, ()>(MAX_FRAME);
@@ -61,32 +49,40 @@ pub(super) async fn serve(
     link.tx.finish().await
 }
 
-/// Whether an exchange of records has taken place. A member whose snapshot is damaged runs no replica that could take part.
-fn has_reached(exchange: Result<(), LinkError>) -> Result<bool, LinkError> {
-    match exchange {
-        Ok(()) => Ok(true),
-        Err(LinkError::Stream(CloseCode::NotFound)) => Ok(false),
-        Err(error) => Err(error),
-    }
-}
-
-async fn covering(replica: &Replica, least: u64, has_met: bool) -> Option<Snapshot> {
+async fn covering(replica: &Replica, least: u64) -> Option<Snapshot> {
     let node = replica.node()?;
-    let applied = replica.progress().wait_for(least);
-    rt::timeout(CATCHING_UP, applied).await.ok()?;
+    let comparison = replica.comparison();
+    let recorder = comparison.recorder();
+    let covers = |snapshot: &Snapshot| snapshot.header().last.index >= least;
+    let mut offered = comparison.offered();
+    // Without a draft or a spare, a member that is behind itself has nothing to wait for.
+    let has_draft = comparison.drafts().facts().is_some();
+    if recorder.position().index < Some(least)
+        && recorder.is_behind()
+        && !has_draft
+        && replica.store().spare().is_none()
+    {
+        return None;
+    }
+    tokio::select! {
+        biased;
+        () = replica.progress().wait_for(least) => {}
+        Ok(spare) = offered.wait_for(|spare| spare.as_ref().is_some_and(covers)).map_ok(|spare| spare.clone()) => {
+            return spare;
+        }
+        () = rt::sleep(CATCHING_UP) => return None,
+    }
     let mut status = node.status();
     loop {
         let before = status.borrow_and_update().snapshot;
-        let current = replica.store().current();
-        if let Some(current) = current.filter(|snapshot| snapshot.header().last.index >= least) {
+        if let Some(current) = replica.store().current().filter(covers) {
             return Some(current);
         }
-        if has_met {
-            // The receiver will answer callers from this state, so an unsettled record must not overrule it any more.
-            replica.panics().note_online();
-        }
-        if !replica.comparison().recorder().gates().allows_snapshot() {
+        if !recorder.is_sound() {
             return None;
+        }
+        if let Some(due) = recorder.copy_budget().due_after(TIME_PER_CLONE) {
+            rt::sleep_until(due).await;
         }
         node.snapshot().await.ok()?;
         // The next round checks the result.
@@ -109,11 +105,14 @@ pub(super) async fn fetch(
     let mut link = link.cast::<(), Bytes>(MAX_FRAME);
     let chunks = header.chunks;
     let mut receiving = store.receive(header).await?;
-    for _ in 0..chunks {
+    for number in 0..chunks {
         let chunk = rt::timeout(STALL, link.rx.recv()).await;
         let chunk = chunk.map_err(|_| io::ErrorKind::TimedOut)?;
         let chunk = chunk.map_err(broken)?.ok_or(io::ErrorKind::UnexpectedEof)?;
-        receiving.push(chunk).await?;
+        // The store may hold the beginning from an interrupted transfer.
+        if number >= receiving.next() {
+            receiving.push(chunk).await?;
+        }
     }
     receiving.finish().await
 }

@@ -11,10 +11,7 @@ use crate::{
     groups::{
         client::group_inner::GroupInner,
         common::keys::GroupKeys,
-        machine::{
-            Applier, FatalError, Machine,
-            replay::{self, READ_BYTES},
-        },
+        machine::{FatalError, Machine, replay},
         proto::{founding::charter::CharterId, log_id::LogId},
         snapshot::{image::Image, store::SnapshotStore},
         storage::GroupLog,
@@ -61,52 +58,22 @@ impl Stopped {
             Err(why) => return Err(why.clone()),
         };
         loop {
-            let started = self.restore(&store).await;
-            let mut applier = started.map_err(|error| error.to_string())?;
-            match self.apply(&mut applier, &store, end).await {
-                Ok(()) => return Ok(applier.image()),
-                Err((_, error)) if is_unreadable(&error) => return Err(error.to_string()),
+            match replay::rebuild((self.machine)(), &store, &self.log, end).await {
+                Ok(applier) if let Some(index) = applier.first_difference() => {
+                    return Err(format!(
+                        "this build cannot reproduce entry {index}; start the build that has written it"
+                    ));
+                }
+                Ok(applier) => return Ok(applier.image()),
+                Err((index, error)) if index == 0 || is_unreadable(&error) => {
+                    return Err(error.to_string());
+                }
                 Err((index, error)) => {
                     tracing::warn!(%error, index, "the export ends before an entry that cannot be applied");
                     end = index;
                 }
             }
         }
-    }
-
-    async fn restore(&self, store: &SnapshotStore) -> Result<Applier, FatalError> {
-        let mut applier = Applier::new((self.machine)(), self.charter_id, None)?;
-        applier.recall_panics(&self.log)?;
-        if let Some(snapshot) = store.current() {
-            replay::restore(&mut applier, &snapshot).await?;
-        }
-        Ok(applier)
-    }
-
-    /// Applies the entries before `end`. An error has the index of the entry that failed.
-    async fn apply(
-        &self,
-        applier: &mut Applier,
-        store: &SnapshotStore,
-        end: u64,
-    ) -> Result<(), (u64, FatalError)> {
-        while applier.next() < end {
-            let index = applier.next();
-            let records = self.log.read(index..end, READ_BYTES).await;
-            let records = records.map_err(|error| {
-                let reason = error.to_string();
-                (index, FatalError::Log { reason })
-            })?;
-            if records.first().is_none_or(|first| first.id.index != index) {
-                return Err((index, FatalError::Missing { index }));
-            }
-            for record in &records {
-                let applied = replay::apply(applier, record, store, &self.log).await;
-                applied.map_err(|error| (record.id.index, error))?;
-                tokio::task::coop::consume_budget().await;
-            }
-        }
-        Ok(())
     }
 }
 

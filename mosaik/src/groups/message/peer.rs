@@ -17,9 +17,9 @@ use crate::{
             health::Health,
             log_id::LogId,
             membership::Preference,
-            panics::{Build, End},
             quiesce,
             rollback::{DiskState, Rollback},
+            seal::Build,
             versions::Announced,
         },
         raft::Purpose,
@@ -111,6 +111,17 @@ pub(crate) struct GroupHeader {
     pub(crate) kind: Kind,
 }
 
+/// A question about outcomes to another member of the charter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Question {
+    /// Whether the member shows the entry at this index, and has matched all marks before it.
+    Shown { index: u64 },
+    /// Asks the leader to set a mark.
+    Mark,
+    /// The member's digests after the entry at this index, if it gets there within the time.
+    Digests { index: u64, limit: Duration },
+}
+
 /// The purpose of a group stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
@@ -122,16 +133,13 @@ pub(crate) enum Kind {
         /// The observer's last applied entry.
         applied: Option<LogId>,
     },
-    /// An exchange of digests.
-    Digests,
-    /// A snapshot that covers the entry at `least`, for a member that repairs its state.
+    Comparison(Question),
+    /// A snapshot that covers the entry at `least`, for a member that cannot use its own state.
     Snapshot {
         least: u64,
+        /// The member's build if it has failed a seal. Otherwise its state is wrong or damaged, or an operator replaces it.
+        behind: Option<Build>,
     },
-    /// A query that a majority of the voters must affirm. Only groups with an inbox use it.
-    Witness,
-    /// Records of panics, and a question about one.
-    Panics,
 }
 
 /// A message of the control stream.
@@ -237,17 +245,6 @@ pub(crate) enum Control {
         group: GroupId,
         sickness: Option<PeerSickness>,
     },
-    /// The sender answers calls, or has stopped.
-    ///
-    /// This is no part of the [`Profile`], because a stop counts entries of the charter that the sender had then. A peer
-    /// that connects later may hold another charter, and must not hear of that stop.
-    Build {
-        group: GroupId,
-        build: Build,
-        /// See [`Run::started`](crate::groups::proto::panics::Run::started).
-        started: u64,
-        end: End,
-    },
     /// The sender leads, and its task works again after failures that the receiver has probably shared.
     OutageEnded {
         group: GroupId,
@@ -273,7 +270,6 @@ impl Control {
             | Self::Quiesce { group, .. }
             | Self::Profile { group, .. }
             | Self::Sick { group, .. }
-            | Self::Build { group, .. }
             | Self::OutageEnded { group, .. } => Some(*group),
         }
     }

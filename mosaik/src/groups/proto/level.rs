@@ -1,8 +1,8 @@
 //! The format level, which says what the log and the snapshots of a group may contain.
 //!
-//! Every group begins at level 4. If its type needs a later format, the leader *raises* the level with
-//! a log entry before it proposes any item (`leader/raise.rs`). That entry is the whole migration, for
-//! a new group and for stored data alike. A level never falls.
+//! The format number of an entry is the level under which its commands run, and the entry raises the group to that
+//! level. So a group's first entry of this build is the whole migration, and older entries replay under their own
+//! rules. A level never falls.
 //!
 //! `machine/levels.rs` describes what a type may do with a higher level.
 
@@ -17,11 +17,13 @@ pub(crate) enum Level {
     V4 = 4,
     /// Version 0.1.5 adds the annex, and commands that need a level.
     V5 = 5,
+    /// Version 0.2.0 adds the [seal](super::seal).
+    V6 = 6,
 }
 
 impl Level {
     /// The highest level of this build.
-    pub(crate) const CURRENT: Self = Self::V5;
+    pub(crate) const CURRENT: Self = Self::V6;
 
     pub(crate) fn number(self) -> u8 {
         self as u8
@@ -30,7 +32,9 @@ impl Level {
     /// Reads the number with which an entry, a snapshot or an annex states its level. Level 4 is
     /// never stated, because it stands for the absence of that number.
     pub(crate) fn stated(number: u8) -> Option<Self> {
-        (number == Self::V5.number()).then_some(Self::V5)
+        [Self::V5, Self::V6]
+            .into_iter()
+            .find(|level| level.number() == number)
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{
             Applier, FatalError, StateImage, Superseded, UsedCommands, applied_index::AppliedIndex,
             recorder::Recorder, timers::TimerStatus,
         },
-        proto::{level::Level, log_id::LogId, membership::Membership},
+        proto::{log_id::LogId, membership::Membership},
     },
     id::MemberId,
     rt::{self, Backoff, Instant, lock, watch},
@@ -77,7 +77,6 @@ pub(crate) struct Progress {
     pub(crate) used: Arc<UsedCommands>,
     /// The index of the last attempt to switch the schema.
     pub(crate) switched_at: Option<u64>,
-    pub(crate) level: Level,
     /// See [`Applier::unrepeatable`].
     pub(crate) unrepeatable: Option<u64>,
     /// See [`Applier::size_limit`].
@@ -87,6 +86,8 @@ pub(crate) struct Progress {
     pub(crate) timer_panics: (u32, TimerPanic),
     /// Set if another charter has replaced this charter.
     pub(crate) superseded: Option<Superseded>,
+    /// See [`Applier::last_command`].
+    pub(crate) last_command: Option<u64>,
     /// See [`Applier::last_deletion`].
     pub(crate) last_deletion: Option<u64>,
     /// Why the last attempt to write a snapshot has failed.
@@ -145,11 +146,6 @@ impl Applied {
         &self.shared.recorder
     }
 
-    /// The format level of the applied state.
-    pub(crate) fn level(&self) -> Level {
-        self.shared.progress.borrow().level
-    }
-
     /// The group time that commands last saw, and the local time at which they had been applied.
     pub(crate) fn time(&self) -> Option<(u64, Instant)> {
         *lock(&self.shared.time)
@@ -190,7 +186,7 @@ impl Applied {
         }
     }
 
-    pub(super) fn visible(&self) -> &Arc<AppliedIndex> {
+    pub(crate) fn visible(&self) -> &Arc<AppliedIndex> {
         &self.shared.index
     }
 
@@ -225,7 +221,7 @@ impl Applied {
                 progress.used = Arc::new(applier.used().clone());
             }
             progress.switched_at = applier.switched_at();
-            progress.level = applier.level();
+            progress.last_command = applier.last_command();
             progress.unrepeatable = applier.unrepeatable();
             progress.size_limit = size_limit;
             progress.last_deletion = applier.last_deletion();

@@ -1,6 +1,6 @@
 //! A handle to openraft with the state machine type erased.
 
-use std::fmt;
+use std::{fmt, io};
 
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -14,7 +14,7 @@ use openraft::{
     metrics::{RaftDataMetrics, RaftMetrics, RaftServerMetrics},
     raft::{
         AppendEntriesRequest, AppendResult, ClientWriteResult, SnapshotResponse,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse, WriteOption,
         linearizable_read::ReadLogId,
     },
     storage::RaftStateMachine,
@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     groups::{
+        machine::Draft,
         proto::session::Holder,
         snapshot::{format::Snapshot, image::Image},
     },
@@ -48,6 +49,16 @@ pub(crate) trait SnapshotSource {
     /// The sessions that cache values.
     fn holders(&self) -> Vec<Holder> {
         Vec::new()
+    }
+
+    /// Copies the state for the leader's draft.
+    fn draft(&self) -> Result<Draft, String> {
+        Err("this state machine has no draft".into())
+    }
+
+    /// Replaces the state of a replica that is behind with a copy of a committed state.
+    fn catch_up(&mut self, _copy: Snapshot) -> BoxFuture<'_, io::Result<()>> {
+        ready(Ok(())).boxed()
     }
 
     /// The progress, if the state machine publishes it.
@@ -93,6 +104,7 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     fn propose(
         &self,
         term: Option<u64>,
+        after: Option<RaftLogId>,
         proposal: Proposal,
     ) -> BoxFuture<'_, Result<Proposed, Fatal<Types>>>;
 
@@ -139,6 +151,15 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
 
     /// Starts the election timer, and campaigns if the timeout has expired.
     fn resume_elections(&self) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
+
+    /// The last entry of the log, once all earlier proposals are appended or rejected.
+    fn log_end(&self) -> BoxFuture<'_, Result<Option<RaftLogId>, Fatal<Types>>>;
+
+    /// See [`SnapshotSource::draft`].
+    fn draft(&self) -> BoxFuture<'_, Result<Result<Draft, String>, Fatal<Types>>>;
+
+    /// See [`SnapshotSource::catch_up`].
+    fn catch_up(&self, copy: Snapshot) -> BoxFuture<'_, Result<io::Result<()>, Fatal<Types>>>;
 
     /// See [`Raft::metrics`].
     fn metrics(&self) -> WatchReceiverOf<Types, RaftMetrics<Types>>;
@@ -220,15 +241,20 @@ where
     fn propose(
         &self,
         term: Option<u64>,
+        after: Option<RaftLogId>,
         proposal: Proposal,
     ) -> BoxFuture<'_, Result<Proposed, Fatal<Types>>> {
         self.scope.boxed(async move {
             let (responder, proposed) = ProgressResponder::complete_only();
-            let write = self.raft.write(proposal).responder(responder);
-            match term.map(CommittedLeaderId::new) {
-                Some(leader) => write.with_leader(leader).await?,
-                None => write.await?,
+            let mut option = match term.map(CommittedLeaderId::new) {
+                Some(leader) => WriteOption::expect_leader(leader),
+                None => WriteOption::default(),
+            };
+            if let Some(after) = after {
+                option = option.with_last_log_id(after);
             }
+            let write = self.raft.write(proposal).responder(responder);
+            write.with_option(option).await?;
             Ok(proposed)
         })
     }
@@ -295,6 +321,27 @@ where
         self.scope.boxed(
             self.raft
                 .with_state_machine(|machine| ready(machine.holders()).boxed()),
+        )
+    }
+
+    fn log_end(&self) -> BoxFuture<'_, Result<Option<RaftLogId>, Fatal<Types>>> {
+        let last = self
+            .raft
+            .with_raft_state(|state| state.log_ids.last().copied());
+        self.scope.boxed(last)
+    }
+
+    fn draft(&self) -> BoxFuture<'_, Result<Result<Draft, String>, Fatal<Types>>> {
+        self.scope.boxed(
+            self.raft
+                .with_state_machine(|machine| ready(machine.draft()).boxed()),
+        )
+    }
+
+    fn catch_up(&self, copy: Snapshot) -> BoxFuture<'_, Result<io::Result<()>, Fatal<Types>>> {
+        self.scope.boxed(
+            self.raft
+                .with_state_machine(|machine| machine.catch_up(copy)),
         )
     }
 

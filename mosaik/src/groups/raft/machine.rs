@@ -1,4 +1,7 @@
 //! Adapts a group's replica to openraft's state machine traits.
+//!
+//! A replica that is [behind](crate::groups::proto::seal::Behind) accepts entries without applying them, so to Raft it
+//! merely has a slow state machine. Only [`Applied`] says how far the state is.
 
 use std::{
     collections::BTreeSet,
@@ -7,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _, future::BoxFuture};
 use openraft::{
     OptionalSend,
     storage::{ApplyResponder, EntryResponder, RaftStateMachine},
@@ -25,11 +28,11 @@ use super::{
 use crate::{
     groups::{
         machine::{
-            Applier, FatalError, ItemReply, Machine, Superseded, applied_index,
-            local_results::LocalResult, replay, stored_panics,
+            Applier, Draft, FatalError, ItemReply, Judge, Machine, Superseded, applied_index,
+            local_results::LocalResult, replay, unsealed,
         },
         proto::{
-            panics::{Build, Panics},
+            seal::{Behind, Cause},
             session::Holder,
         },
         snapshot::{format::Snapshot, image::Image, store::SnapshotStore},
@@ -62,10 +65,10 @@ pub(crate) struct RaftMachine {
     unpublished_results: UnpublishedResults,
     /// Whether an entry failed to apply. If so, the state may be inconsistent.
     halted: bool,
-    /// Whether a panic may still lack its verdict.
-    awaits_verdict: bool,
-    /// The entry of the last membership that [`note_members`](Self::note_members) has passed on.
-    noted_membership: Option<LogId>,
+    /// One past the last entry that Raft has committed and passed on, whether the replica has applied it or not.
+    accepted: u64,
+    /// Whether the log was searched for the mark that the replay checks.
+    has_searched_mark: bool,
     checkpoint_due: Option<Instant>,
 }
 
@@ -116,6 +119,7 @@ impl RaftMachine {
         store: SnapshotStore,
         log: GroupLog,
         index: Arc<applied_index::AppliedIndex>,
+        judge: Judge,
     ) -> Result<(Self, Applied), FatalError> {
         let applier = match log.committed() {
             None if index.has_ever_advanced() => {
@@ -123,7 +127,7 @@ impl RaftMachine {
             }
             known => Applier::new(machine, store.charter_id(), known)?,
         };
-        Self::with(applier, store, log, index)
+        Self::with(applier, store, log, index, judge)
     }
 
     /// Like `new`, after a peer's snapshot was put into `store`. Readers see the old state until that
@@ -133,19 +137,33 @@ impl RaftMachine {
         store: SnapshotStore,
         log: GroupLog,
         index: Arc<applied_index::AppliedIndex>,
+        judge: Judge,
     ) -> Result<(Self, Applied), FatalError> {
         let applier = Applier::replacing(machine, store.charter_id(), log.committed());
-        Self::with(applier, store, log, index)
+        Self::with(applier, store, log, index, judge)
     }
 
     fn with(
-        applier: Applier,
+        mut applier: Applier,
         store: SnapshotStore,
         log: GroupLog,
         index: Arc<applied_index::AppliedIndex>,
+        judge: Judge,
     ) -> Result<(Self, Applied), FatalError> {
         index.reset();
-        applier.recall_panics(&log)?;
+        applier.set_judge(judge);
+        applier.set_shown_index(index.clone());
+        applier.recall_panics(&unsealed::panics(&log, store.charter_id())?);
+        applier.expect_results(&unsealed::points(&log, store.charter_id())?);
+        if let (Judge::Seal(_), Some(index)) =
+            (judge, log_metadata::contradicted(&log.state().metadata))
+        {
+            applier.recorder().set_behind(Some(Behind {
+                index,
+                cause: Cause::StrayEffect,
+                sealer: None,
+            }));
+        }
         let applied = Applied::new(index, applier.recorder().clone());
         let machine = Self {
             applier,
@@ -154,8 +172,8 @@ impl RaftMachine {
             applied: applied.clone(),
             unpublished_results: UnpublishedResults::default(),
             halted: false,
-            awaits_verdict: false,
-            noted_membership: None,
+            accepted: 0,
+            has_searched_mark: false,
             checkpoint_due: None,
         };
         Ok((machine, applied))
@@ -166,7 +184,15 @@ impl RaftMachine {
         record: Record,
         responder: Option<ApplyResponder<Types>>,
     ) -> io::Result<()> {
-        let items = self.apply_record(&record).await.map_err(io::Error::other)?;
+        self.accepted = record.id.index + 1;
+        let applied = self.apply_record(&record).await.map_err(io::Error::other)?;
+        let Some(items) = applied else {
+            // The proposer takes the replies of its draft instead, once a copy has covered the entry.
+            if let Some(responder) = responder {
+                responder.send(Reply::default());
+            }
+            return Ok(());
+        };
         let answered: usize = items.iter().map(ItemReply::len).sum();
         self.unpublished_results.entries += 1;
         self.unpublished_results.bytes += record.payload.len() + answered;
@@ -218,7 +244,10 @@ impl RaftMachine {
             }
             let (entry, responder) = entry?;
             let record = types::record(entry).map_err(io::Error::other)?;
-            let record = refill.complete(record, &self.log).await?;
+            let record = match self.is_behind() {
+                true => record,
+                false => refill.complete(record, &self.log).await?,
+            };
             self.apply_entry(record, responder).await?;
             let UnpublishedResults { entries, bytes, .. } = &self.unpublished_results;
             if *entries >= SHOW_EVERY || *bytes >= SHOW_BYTES {
@@ -242,15 +271,18 @@ impl RaftMachine {
     /// Makes the applied entries visible to readers, then sends the replies.
     fn make_visible(&mut self) {
         let unpublished_results = std::mem::take(&mut self.unpublished_results);
-        if self.halted {
+        // The callers retry, and their sessions give them the results of a sound replica.
+        if self.halted || !self.applier.recorder().is_sound() {
             return;
         }
         self.applier.settle();
         let visible = self.applier.last().filter(|_| !self.applier.is_hidden());
         let visible = visible.map(|last| last.index);
-        if self.applier.recorder().may_publish(visible) {
-            unpublished_results.deliver(self.applied.visible(), visible);
-        }
+        unpublished_results.deliver(self.applied.visible(), visible);
+    }
+
+    pub(crate) fn is_behind(&self) -> bool {
+        self.applier.recorder().is_behind()
     }
 
     /// See [`Applier::unrepeatable`].
@@ -268,87 +300,109 @@ impl RaftMachine {
         self.applier.last()
     }
 
-    /// Applies committed entries from the log, for a member that follows without Raft.
+    /// Applies committed entries from the log, for a member that follows without Raft. Stops if the replica falls behind.
     ///
     /// # Errors
     /// Fails if an entry cannot be applied. The error is fatal for the replica.
     pub(crate) async fn follow(&mut self, records: &[Record]) -> Result<(), FatalError> {
         for record in records {
-            let items = self.follow_one(record).await?;
+            let Some(items) = self.follow_one(record).await? else {
+                break;
+            };
             self.expect(record, items);
         }
         self.publish();
         Ok(())
     }
 
-    async fn follow_one(&mut self, record: &Record) -> Result<Vec<ItemReply>, FatalError> {
+    async fn follow_one(&mut self, record: &Record) -> Result<Option<Vec<ItemReply>>, FatalError> {
         consume_budget().await;
         self.apply_record(record).await
     }
 
-    /// Applies an entry. If a command panics, also waits until the members have decided that result.
-    async fn apply_record(&mut self, record: &Record) -> Result<Vec<ItemReply>, FatalError> {
-        self.awaits_verdict = self.awaits_verdict && self.applier.recorder().is_in_doubt();
-        if self.awaits_verdict {
-            self.applied.visible().mark_tentative(record.id.index);
+    /// Applies an entry. Returns `None` if the replica is behind, or falls behind at that entry.
+    async fn apply_record(
+        &mut self,
+        record: &Record,
+    ) -> Result<Option<Vec<ItemReply>>, FatalError> {
+        if self.is_behind() {
+            return Ok(None);
         }
-        // A round begins as soon as a command panics, which is before its undo.
-        self.note_members();
-        let applied = replay::apply(&mut self.applier, record, &self.store, &self.log).await;
-        let items = applied.inspect_err(|halt| drop(self.halt(halt.clone())))?;
-        if self.applier.has_panicked() {
-            self.awaits_verdict = true;
-            Box::pin(self.applier.recorder().await_verdicts()).await;
-        }
-        Ok(items)
-    }
-
-    /// Tells the rounds about panics which members may receive the next entry.
-    fn note_members(&mut self) {
-        let (membership, Some(at)) = self.applier.membership() else {
-            return;
-        };
-        if self.noted_membership.replace(at) == Some(at) {
-            return;
-        }
-        match types::decode_membership(membership) {
-            Ok(decoded) => {
-                let members = types::committed_membership(&decoded, at).members();
-                let recorder = self.applier.recorder();
-                recorder.review_panics(|panics| panics.set_members(members));
+        let applied = async {
+            if !std::mem::replace(&mut self.has_searched_mark, true) {
+                let end = LogId::behind(self.log.committed());
+                Box::pin(replay::expect_newest_mark(
+                    &mut self.applier,
+                    &self.log,
+                    end,
+                ))
+                .await?;
             }
-            // Unexpected: the membership came from openraft, or was already decoded for it.
-            Err(error) => tracing::error!(%error, "cannot decode the applied membership"),
+            replay::apply(&mut self.applier, record, &self.store, &self.log).await
+        };
+        match applied.await {
+            Ok(Ok(items)) => Ok(Some(items)),
+            Ok(Err(behind)) => {
+                self.applier.recorder().set_behind(Some(behind));
+                Ok(None)
+            }
+            Err(halt) => {
+                drop(self.halt(halt.clone()));
+                Err(halt)
+            }
         }
     }
 
-    /// Restores the stored snapshot, and applies the entries of the log before `end`. Notifies no
-    /// waiting caller.
+    /// Restores the stored snapshot, and applies the entries of the log before `end`, unless the replica falls behind.
     ///
     /// # Errors
     /// Fails if the snapshot or an entry cannot be read or applied.
     pub(crate) async fn replay(&mut self, end: u64) -> io::Result<()> {
-        if let Some(snapshot) = self.store.current() {
-            let restored = replay::restore(&mut self.applier, &snapshot).await;
-            restored.map_err(|halt| self.halt(halt))?;
-        }
+        let restored = replay::restore_newest(&mut self.applier, &self.store, &self.log, end).await;
+        restored.map_err(|halt| self.halt(halt))?;
+        self.apply_stored(end).await
+    }
+
+    async fn apply_stored(&mut self, end: u64) -> io::Result<()> {
         loop {
             self.publish();
             let next = self.applier.next();
+            if self.is_behind() {
+                return Ok(());
+            }
             let records = self.log.read(next..end.max(next), READ_BYTES).await;
             let records = records.map_err(io::Error::other)?;
             if records.is_empty() {
                 return Ok(());
             }
-            for record in &records {
-                self.follow_one(record).await.map_err(io::Error::other)?;
-            }
+            self.follow(&records).await.map_err(io::Error::other)?;
         }
+    }
+
+    /// Shows a copy of a committed state at once, and continues with the entries that Raft has passed on since.
+    async fn install_copy(&mut self, copy: Snapshot) -> io::Result<()> {
+        let standing = self.applier.recorder().standing();
+        let last = copy.header().last;
+        // Raft may have installed a snapshot meanwhile, or a mark may have shown the state to be wrong.
+        let covers = |behind: &Behind| !behind.is_wrong() && behind.index <= last.index;
+        if self.halted || !standing.behind.as_ref().is_some_and(covers) {
+            return Ok(());
+        }
+        // Restore first, so that an unusable copy does not replace the member's own snapshot.
+        let restored = replay::restore(&mut self.applier, &copy).await;
+        restored.map_err(|halt| self.halt(halt))?;
+        // A restart would fail the same seal. And the leader counts on this member's disk once the state is shown.
+        if let Err(error) = self.store.publish(&self.log, copy).await {
+            let reason = error.to_string();
+            return Err(self.halt(FatalError::Log { reason }));
+        }
+        self.applier.recorder().set_behind(None);
+        self.apply_stored(self.accepted).await
     }
 
     /// Whether a snapshot may replace the log now.
     pub(crate) fn allows_snapshot(&self) -> bool {
-        self.applier.recorder().gates().allows_snapshot()
+        self.applier.recorder().is_sound()
     }
 
     /// Installs a snapshot, for a member that follows without Raft.
@@ -372,23 +426,17 @@ impl RaftMachine {
         founders: &BTreeSet<MemberId>,
         store: &SnapshotStore,
         mut also: Vec<Op>,
-        build: Build,
     ) -> io::Result<()> {
-        // No result is final until this method completes.
         self.replay(u64::MAX).await?;
-        let taken = self.applier.recorder().take();
-        // No member is left to ask about a panic, so an operator must learn that a success may be undone.
-        let mut runs = stored_panics::read_runs(&self.log, self.store.charter_id())
-            .map_err(io::Error::other)?;
-        runs.begin(None, stored_panics::entries(&self.log));
-        let unheard = self
-            .applier
-            .recorder()
-            .panics(|panics| panics.last_unheard(&runs, build));
-        let contradicted = taken.stray_completion.max(unheard);
-        // An import replaces the whole state, so only a contradiction after the last import counts.
-        if contradicted > taken.imported {
-            also.push(log_metadata::contradicts(contradicted));
+        if let Some(index) = self.applier.first_difference() {
+            tracing::error!(
+                index,
+                "the recovery has changed the outcome of an entry that this build cannot reproduce"
+            );
+        }
+        // The new charter then waits for an operator, before a finished effect can run again.
+        if let Some(index) = self.applier.stray_completion() {
+            also.push(log_metadata::contradicts(Some(index)));
         }
         let founders = types::founders(founders).map_err(io::Error::other)?;
         self.applier.found(store.charter_id(), founders);
@@ -435,7 +483,6 @@ impl RaftMachine {
             // At the start, openraft installs the member's own snapshot.
             let current = self.store.current();
             if current.is_none_or(|own| own.header() != snapshot.header()) {
-                self.applier.recorder().copying();
                 let installing = self.store.transfers().receive(snapshot.header());
                 installing.advance(snapshot.header().chunks);
                 transfer = Some(installing);
@@ -444,6 +491,11 @@ impl RaftMachine {
             restored.map_err(|halt| self.halt(halt))?;
         }
         self.store.install(&self.log, snapshot).await?;
+        self.accepted = self.accepted.max(last.index + 1);
+        let behind = self.applier.recorder().standing().behind;
+        if behind.is_some_and(|behind| behind.index <= last.index) {
+            self.applier.recorder().set_behind(None);
+        }
         self.publish();
         if let Some(transfer) = transfer {
             transfer.complete();
@@ -519,6 +571,14 @@ impl SnapshotSource for RaftMachine {
         self.applier.holders()
     }
 
+    fn draft(&self) -> Result<Draft, String> {
+        Draft::of(&self.applier)
+    }
+
+    fn catch_up(&mut self, copy: Snapshot) -> BoxFuture<'_, io::Result<()>> {
+        self.install_copy(copy).boxed()
+    }
+
     fn applied(&self) -> Option<Applied> {
         Some(self.applied.clone())
     }
@@ -536,14 +596,11 @@ impl Drop for RaftMachine {
             .current()
             .map(|snapshot| snapshot.header().last.index);
         // The last snapshot replaces the log. So it must shorten the next replay, and its state must be whole,
-        // undisputed, and without values that only a replay restores.
+        // sound, and without values that only a replay restores.
         if self.applier.last_command().max(self.applier.unrepeatable()) > covered
             && !self.halted
             && recorder.is_at_rest()
-            && recorder.is_certain()
-            // A record may still overrule a replay that no caller has seen, but it could not overrule a snapshot.
-            && recorder.panics(Panics::may_have_answered)
-            && recorder.gates().allows_extra_snapshot()
+            && recorder.is_sound()
             && !self.applier.has_early_values()
             && let Some(image) = self.applier.freeze()
         {

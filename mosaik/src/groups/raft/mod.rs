@@ -63,7 +63,7 @@ pub(crate) use contradiction::{Contradiction, can_share_log};
 pub(crate) use log::RaftLog;
 pub(crate) use machine::RaftMachine;
 pub(crate) use network::{MemberConnections, OpenStreamError, Purpose, Slots};
-pub(crate) use node::{ChangeError, Config, Node, ProposeError, ReadError};
+pub(crate) use node::{ChangeError, Config, Node, ProposeError, Proposed, ReadError};
 pub(crate) use serve::serve;
 pub(crate) use status::{Role, Status};
 pub(crate) use types::{Proposal, peers_of_membership};

@@ -42,6 +42,7 @@ use super::{
 };
 use crate::{
     groups::{
+        machine::Draft,
         proto::{
             compaction::{Compaction, Limits},
             founding::charter::CharterId,
@@ -277,16 +278,18 @@ impl Node {
 
     #[cfg(test)]
     pub(crate) async fn propose(&self, proposal: Proposal) -> Result<Proposed, ProposeError> {
-        self.propose_in(None, proposal).await
+        self.propose_in(None, None, proposal).await
     }
 
     /// Proposes an entry, and returns once it is submitted to openraft. Entries are logged in
     /// submission order.
     ///
     /// Waits while unresolved proposals exceed `MAX_PENDING`. With a `term`, the entry is refused in any other term.
+    /// With `after`, it is refused unless the log ends with that entry.
     pub(crate) async fn propose_in(
         &self,
         term: Option<u64>,
+        after: Option<LogId>,
         proposal: Proposal,
     ) -> Result<Proposed, ProposeError> {
         let len = proposal.bytes.len();
@@ -297,15 +300,43 @@ impl Node {
         let weight = weight.saturating_add(1).min(MAX_PENDING);
         let permit = self.inner.pending.clone().acquire_many_owned(weight).await;
         let permit = permit.map_err(|_| ProposeError::Stopped)?;
-        self.confirm().await?;
-        if self.lacks_lease() {
-            Box::pin(self.wait_for_lease()).await;
-        }
-        let proposed = self.core().propose(term, proposal).await;
+        self.confirm_lead().await?;
+        let after = after.map(types::raft_log_id);
+        let proposed = self.core().propose(term, after, proposal).await;
         Ok(Proposed {
             outcome: proposed.map_err(|_| ProposeError::Stopped)?,
             _permit: permit,
         })
+    }
+
+    /// Waits until openraft would probably accept a proposal.
+    pub(crate) async fn confirm_lead(&self) -> Result<(), ProposeError> {
+        self.confirm().await?;
+        if self.lacks_lease() {
+            Box::pin(self.wait_for_lease()).await;
+        }
+        Ok(())
+    }
+
+    /// The last entry of the log, once all earlier proposals are appended or rejected.
+    pub(crate) async fn log_end(&self) -> Result<Option<LogId>, ReadError> {
+        let end = self.core().log_end().await;
+        Ok(end
+            .map_err(|_| ReadError::Stopped)?
+            .as_ref()
+            .map(types::log_id))
+    }
+
+    /// Copies the replica's state for the leader's draft. The inner error says why the state has no copy.
+    pub(crate) async fn draft(&self) -> Result<Result<Draft, String>, ReadError> {
+        let draft = self.core().draft().await;
+        draft.map_err(|_| ReadError::Stopped)
+    }
+
+    /// Replaces the state of a replica that is behind. The log must have committed the copy's last entry.
+    pub(crate) async fn catch_up(&self, copy: Snapshot) -> std::io::Result<()> {
+        let installed = self.core().catch_up(copy).await;
+        installed.map_err(|_| std::io::Error::other(ReadError::Stopped))?
     }
 
     /// Takes no further entries from any leader. Returns the last entry that this member has taken.
@@ -736,6 +767,10 @@ impl Future for Proposed {
             Err(ClientWriteError::ForwardToLeader(forward)) => Err(ProposeError::NotLeader {
                 leader: leader(&forward),
             }),
+            // An earlier proposal was rejected, so this one would have got another index than its draft has seen.
+            Err(ClientWriteError::PreconditionFailed(_)) => {
+                Err(ProposeError::NotLeader { leader: None })
+            }
             Err(_) => Err(ProposeError::Unknown),
         })
     }

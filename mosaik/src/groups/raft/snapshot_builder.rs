@@ -16,11 +16,7 @@ use super::{
 use crate::{
     groups::{
         common::status::SnapshotFailure,
-        machine::{
-            StateImage, Unencodable,
-            recorder::{Gates, HeldCopy},
-        },
-        proto::panics::Panics,
+        machine::{StateImage, Unencodable, recorder::HeldCopy},
         snapshot::{
             format::{Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
             store::SnapshotStore,
@@ -99,9 +95,10 @@ impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = Snapshot;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Snapshot>> {
-        let recorder = self.applied.recorder();
-        recorder.until_applied(&Panics::may_save_replay).await;
-        recorder.until(Gates::allows_snapshot).await;
+        // A replica that is behind at its first entry has no state, and an operator may replace a wrong one in place.
+        if lock(&self.frozen).is_none() || !self.applied.recorder().is_sound() {
+            return Ok(self.nothing());
+        }
         if let Some(snapshot) = self.build().await? {
             return raft_snapshot(snapshot);
         }

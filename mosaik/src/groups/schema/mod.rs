@@ -34,7 +34,7 @@ pub(crate) use model::{GroupSchema, Role, STATE, SchemaId};
 pub(crate) use placed::Placed;
 pub(crate) use program::{Compound, Cursor, Members, ProgramSchema, Skip, Slot, skip};
 pub(crate) use revision::{FIRST_REVISION, Revisions, revise_fingerprint};
-pub(crate) use selector::{Relation, Selection, Selector, TimerMethods};
+pub(crate) use selector::{DigestType, Relation, Selection, Selector, TimerMethods};
 pub(crate) use settings::{EarlySends, Setting, SettingId, Settings};
 pub(crate) use store::TRANSACTION;
 pub(crate) use switch::{SchemaState, SchemaTag, Switch};

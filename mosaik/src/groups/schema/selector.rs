@@ -88,6 +88,46 @@ pub(crate) struct Selection {
     pub(crate) announced: Arc<Announced>,
     /// `None` unless the group is a placer.
     pub(crate) placed: Option<Placed>,
+    digest_type: OnceLock<Arc<DigestType>>,
+}
+
+/// What makes the digests of two programs comparable.
+#[derive(Debug)]
+pub(crate) struct DigestType {
+    /// Identifies the state's type and the ignored fields.
+    pub(crate) schema: u64,
+    /// The fields that the group's schema lacks. A restored replica has no values in these fields.
+    pub(crate) ignored: Vec<String>,
+}
+
+impl Selection {
+    pub(crate) fn digest_type(&self) -> &Arc<DigestType> {
+        self.digest_type.get_or_init(|| {
+            let ignored = self.unstored_fields();
+            let schema = self.running.schema.state().map_or(0, |running| {
+                // Strings and bytes always have a digest.
+                crate::wire::digest(&(running.schema.encode(), &ignored), &[]).unwrap_or_default()
+            });
+            Arc::new(DigestType { schema, ignored })
+        })
+    }
+
+    /// The fields of the program's state that the group's schema lacks.
+    fn unstored_fields(&self) -> Vec<String> {
+        let Some(running) = self.running.schema.state() else {
+            return Vec::new();
+        };
+        let mut fields = Vec::new();
+        let written = self.written.state();
+        if let Some(written) = written.filter(|written| written.schema != running.schema) {
+            let known = written.members();
+            fields = running.members();
+            fields.retain(|path| !known.contains(path));
+        }
+        // A stated schema does not show that this state has more collections than the states of older members.
+        fields.extend_from_slice(self.running.schema.gained_since(&self.written));
+        fields
+    }
 }
 
 /// The timer methods of the schema that the group writes, and those of the running type.
@@ -129,6 +169,22 @@ impl Selector {
         Self {
             versions,
             selection: watch::Sender::new(selection),
+            upgrade: Mutex::default(),
+            counted: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Returns a selector that begins with the same selection, and whose changes nobody sees.
+    pub(crate) fn fork(&self) -> Self {
+        let versions = Versions {
+            current: self.versions.current.clone(),
+            previous: self.versions.previous.clone(),
+            early_sends: Arc::default(),
+            relation: self.versions.relation.clone(),
+        };
+        Self {
+            versions,
+            selection: watch::Sender::new(self.get()),
             upgrade: Mutex::default(),
             counted: tokio::sync::Mutex::default(),
         }
@@ -374,6 +430,7 @@ impl Versions {
         let retired = written.retired_slots().into_iter();
         let retired = retired.filter_map(|slot| Some(current.slots.get(slot)?.number));
         Arc::new(Selection {
+            digest_type: OnceLock::new(),
             retired: retired.collect(),
             placed,
             timers: Arc::new(TimerMethods {

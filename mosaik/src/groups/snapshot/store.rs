@@ -22,7 +22,7 @@ use crate::{
         proto::{founding::charter::CharterId, log_id::LogId},
         storage::{
             GroupLog, Op, OpenError, ReadError, WriteError,
-            log_metadata::{self, SNAPSHOT_KEY},
+            log_metadata::{self, SNAPSHOT_KEY, SPARE_KEY},
         },
     },
     id::GroupId,
@@ -37,6 +37,9 @@ pub(crate) const MAX_RECEIVING: usize = 2;
 /// On disk, a pointer in the log metadata identifies the current snapshot. An install purges the
 /// log and updates the pointer in one write. The current snapshot is only ever replaced by a newer
 /// snapshot, or by a snapshot of the same entry if it is damaged.
+///
+/// Beside it, the store may keep a newer *spare* snapshot, with outcomes that a replay may not reproduce. The spare
+/// replaces no entries. It is merely a source of copies, and is valid only if the log commits its last entry.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotStore {
     pub(crate) shared: Arc<SnapshotStoreInner>,
@@ -64,6 +67,7 @@ pub(crate) struct SnapshotStoreInner {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     current: Option<Current>,
+    spare: Option<Snapshot>,
     /// Earlier snapshots that the on-disk log may still point to.
     replaced: Vec<Current>,
     /// The number of snapshots that were found damaged.
@@ -100,16 +104,24 @@ impl SnapshotStore {
     ) -> Result<Self, OpenError> {
         let group = log.group();
         let stored_pointer = log.state().metadata.get(&SNAPSHOT_KEY).cloned();
+        let spare_pointer = log.metadata(SPARE_KEY);
         let folder = dir.to_path_buf();
         let stale_files = Arc::new(StaleFiles::default());
         let (store, unused) = rt::blocking(move || {
             let open = |pointer| open_current(&folder, group, charter_id, pointer, &stale_files);
             let current = stored_pointer.map(open).transpose()?;
+            // Without the spare, the log is whole all the same. A replica that needs it says so.
+            let spare = spare_pointer.map(open).transpose();
+            let spare =
+                spare.inspect_err(|error| tracing::warn!(%error, "the spare snapshot is lost"));
+            let spare = spare.ok().flatten().map(|spare| spare.snapshot);
             let kept = current.as_ref().and_then(|held| held.snapshot.path());
             // Only the stored pointer makes a file part of the state, and its file was verified above. No start reads the others.
-            let unused = others(&folder, group, kept).map_err(|error| io_error(&folder, &error))?;
+            let unused = unused(&folder, group, kept, spare.as_ref());
+            let unused = unused.map_err(|error| io_error(&folder, &error))?;
             let state = State {
                 current,
+                spare,
                 ..State::default()
             };
             let store = Self::new(group, charter_id, Some(folder), state, stale_files);
@@ -180,6 +192,29 @@ impl SnapshotStore {
         current.map(|current| current.snapshot)
     }
 
+    pub(crate) fn spare(&self) -> Option<Snapshot> {
+        self.shared.state().spare.clone()
+    }
+
+    /// Makes a locally written snapshot the spare, unless the current snapshot is at least as new.
+    pub(crate) async fn keep_spare(&self, log: &GroupLog, snapshot: Snapshot) -> io::Result<()> {
+        let replacing = self.shared.replacing.lock().await;
+        let last = snapshot.header().last;
+        if self
+            .current()
+            .is_some_and(|current| current.header().last >= last)
+        {
+            return Ok(());
+        }
+        let pointer = Pointer::new(snapshot.header(), snapshot.name())?.encode()?;
+        let ops = vec![Op::SetMetadata(SPARE_KEY, Some(pointer))];
+        log.write(ops).await.map_err(write_error)?;
+        self.shared.state().spare = Some(snapshot);
+        drop(replacing);
+        self.shared.sweep().await;
+        Ok(())
+    }
+
     pub(crate) fn transfers(&self) -> &Transfers {
         &self.shared.transfers
     }
@@ -216,8 +251,9 @@ impl SnapshotStore {
         drop(outdated);
         self.shared.sweep().await;
         let group = self.group();
+        let spare = self.spare();
         rt::blocking(move || {
-            let is_alone = others(&dir, group, current.path())?.is_empty();
+            let is_alone = unused(&dir, group, current.path(), spare.as_ref())?.is_empty();
             if is_alone {
                 fs::sync_dir(&dir)?;
             }
@@ -350,6 +386,9 @@ impl SnapshotStore {
                     ops = replaced_by(log, current.snapshot.header().last).await?;
                 }
                 ops.push(Op::SetMetadata(SNAPSHOT_KEY, Some(current.pointer.clone())));
+                if self.spare().is_none() && log.metadata(SPARE_KEY).is_some() {
+                    ops.push(Op::SetMetadata(SPARE_KEY, None));
+                }
                 ops.extend(also);
                 log.write(ops).await.map_err(write_error)?;
             }
@@ -430,6 +469,11 @@ impl SnapshotStoreInner {
             "an older snapshot must never become current"
         );
         state.replaced.extend(replaced);
+        // The spare's file, too, must last until the log points to the new snapshot.
+        if let Some(snapshot) = state.spare.take_if(|spare| spare.header().last <= last) {
+            let pointer = Bytes::new();
+            state.replaced.push(Current { snapshot, pointer });
+        }
         Ok(current)
     }
 
@@ -464,6 +508,20 @@ async fn replaced_by(log: &GroupLog, last: LogId) -> io::Result<Vec<Op>> {
     ops.push(Op::Purge(last));
     ops.push(Op::Committed(last));
     Ok(ops)
+}
+
+/// The group's files that belong neither to the `current` snapshot nor to the spare.
+fn unused(
+    dir: &Path,
+    group: GroupId,
+    current: Option<&Path>,
+    spare: Option<&Snapshot>,
+) -> io::Result<Vec<PathBuf>> {
+    let mut files = others(dir, group, current)?;
+    if let Some(spare) = spare.and_then(Snapshot::path) {
+        files.retain(|file| file != spare && *file != events::path(spare));
+    }
+    Ok(files)
 }
 
 fn open_current(

@@ -218,6 +218,12 @@ impl GroupLog {
         }
     }
 
+    /// Whether the log has exactly this entry.
+    pub(crate) async fn holds(&self, id: LogId) -> Result<bool, ReadError> {
+        let held = self.read(id.index..id.index + 1, 1).await?;
+        Ok(held.first().is_some_and(|held| held.id == id))
+    }
+
     /// Reads all existing entries in `range`.
     pub(crate) async fn read_all(&self, range: Range<u64>) -> Result<Vec<Record>, ReadError> {
         self.read_up_to(range, usize::MAX).await

@@ -20,7 +20,7 @@ pub(crate) const VERSIONS_KEY: u8 = 4;
 /// Set when a member without a quorum yields to another charter. Holds the member's own charter id,
 /// then the other charter id.
 pub(crate) const YIELD_KEY: u8 = 5;
-/// The member's last digests: see [`comparison`](crate::groups::proto::comparison).
+/// The member's last digests before format level 6: see [`unsealed`](crate::groups::machine::unsealed).
 pub(crate) const DIGESTS_KEY: u8 = 9;
 /// The boot id of the kernel under which the member runs. A clean stop removes it.
 pub(crate) const KERNEL_KEY: u8 = 16;
@@ -34,14 +34,13 @@ pub(crate) const NAME_KEY: u8 = 24;
 pub(crate) const LEFT_KEY: u8 = 25;
 /// The id of the last charter that this writer has joined. An erased log keeps it.
 pub(crate) const HELD_KEY: u8 = 26;
-/// The commands that have panicked: see [`panics`](crate::groups::proto::panics).
+/// The commands that have panicked before format level 6.
 pub(crate) const PANICS_KEY: u8 = 32;
-/// The index of an entry that the state contradicts, if a snapshot may replace that entry.
+/// The index of an entry that the state contradicts, so that a finished effect could run again.
 pub(crate) const CONTRADICTED_KEY: u8 = 33;
-/// The builds that may have answered entries.
-pub(crate) const RUNS_KEY: u8 = 35;
-/// The runs that are known to have each undecided panic.
-pub(crate) const PANICKING_KEY: u8 = 36;
+// Earlier versions have used the keys 35 and 36, which a log may still hold.
+/// The pointer to the spare snapshot file.
+pub(crate) const SPARE_KEY: u8 = 37;
 /// The last [declaration](crate::groups::proto::declaration) of each voter.
 pub(crate) const DECLARATIONS_KEY: u8 = 44;
 /// The first entries of purged terms.

@@ -22,13 +22,13 @@ use super::{
 use crate::{
     compact::VecSet,
     groups::{
-        member::{comparison::was_contradicted, driver::rescue_copies},
+        member::driver::rescue_copies,
         proto::founding::charter::CharterId,
         storage::{
             LogId, Storage,
             aside::SNAPSHOTS,
             kept,
-            log_metadata::{NAME_KEY, charter_id},
+            log_metadata::{NAME_KEY, charter_id, contradicted},
         },
     },
     id::{GroupId, PeerId},
@@ -149,7 +149,8 @@ impl Eraser {
     /// Asks the group's [`Appraiser`]. Without a log that it can trust, all data stay.
     pub(crate) async fn appraise(&self, name: &str, files: Vec<PathBuf>) -> Result<Appraisal> {
         let log = self.log(name).await?;
-        let log = log.filter(|log| log.state.last.is_some() && !was_contradicted(&log.state));
+        let log = log
+            .filter(|log| log.state.last.is_some() && contradicted(&log.state.metadata).is_none());
         let appraiser = inventory::iter::<Appraiser>
             .into_iter()
             .find(|appraiser| name.starts_with(appraiser.prefix));
@@ -172,7 +173,8 @@ impl Eraser {
         {
             return Ok(None);
         }
-        let is_kept = state.last.is_some() && (keeps_log || was_contradicted(state));
+        let is_kept =
+            state.last.is_some() && (keeps_log || contradicted(&state.metadata).is_some());
         let members = log.members().await?;
         Ok(Some(StoredLog {
             name: name.into(),

@@ -32,10 +32,10 @@ use crate::{
             options::{Names, Options, ResolvedOptions},
             status::{GroupStatus, LocalState, Phase},
         },
+        leader::marker::Turns,
         machine::event_budget::EventBudget,
         machine::{AnyLocal, Program},
         member::{
-            comparison::Turns,
             driver::Stop,
             extra_snapshots::LastSnapshots,
             peers::{OperatorSecret, PeerTable, RestoreConfig},

@@ -109,7 +109,9 @@ impl RestingLog {
                 match applier.apply(record) {
                     Ok(_) => {}
                     Err(ApplyError::Fatal(error)) => return Err(error.into()),
-                    Err(ApplyError::Panicked { index }) => bail!("entry {index} panics"),
+                    Err(ApplyError::Failed(_) | ApplyError::Behind(_)) => {
+                        bail!("entry {} panics", record.id.index)
+                    }
                 }
             }
         }

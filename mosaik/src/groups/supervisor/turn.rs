@@ -20,7 +20,7 @@ use crate::{
             with_cursor::read_settled,
         },
         leader::permit::Permit,
-        machine::recorder::Gates,
+        machine::recorder::Standing,
         member::replica::Replica,
         proto::cursor::Cursor,
     },
@@ -112,7 +112,7 @@ impl Turn {
                 biased;
                 () = revoked.cancelled() => {}
                 () = deposed => {}
-                () = own.comparison().recorder().until(Gates::ends_turn) => {}
+                () = own.comparison().recorder().until(Standing::withholds) => {}
                 () = watch_lead(&watched, other) => {}
             }
         }
@@ -123,7 +123,7 @@ impl Turn {
             replica
                 .comparison()
                 .recorder()
-                .until(Gates::is_trusted)
+                .until(Standing::is_sound)
                 .await;
             let token = replica.leader_token().await?;
             let began = match shared.program().events() {

@@ -419,8 +419,6 @@ fn describe(facts: &GroupFacts, side: Side) -> Group {
         is_changing: membership
             .is_some_and(|membership| membership.leaving.is_some() || !membership.committed),
         differs: status.open_difference.is_some(),
-        was_outvoted: status.was_outvoted,
-        is_contradicted: status.contradiction.is_some(),
         switches: replica.map_or(0, |replica| replica.switches),
         log_bytes: replica.map_or(0, |replica| replica.log_bytes),
         timers: replica.map_or(0, |replica| replica.timers),

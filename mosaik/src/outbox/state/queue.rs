@@ -45,6 +45,8 @@ impl<T: Serialize> Outbox<T> {
 
     pub(super) fn push(&mut self, ctx: &Ctx, name: &str, message: T) {
         self.ledger.push(ctx, name);
+        let head = &self.ledger.head;
+        ctx.note_sent((&head.name, head.last.number), &message);
         if let Some(bytes) = self.bytes.0.get_mut() {
             *bytes += size(&message);
         }

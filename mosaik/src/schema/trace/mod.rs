@@ -168,6 +168,18 @@ pub(super) fn find_unordered(ty: Readable) -> Option<String> {
     })
 }
 
+/// Whether two clones of a `ty` may share a value that either can change, as far as `ty` can be traced.
+pub(super) fn has_shared_cells(ty: Readable) -> bool {
+    is_shared_cell(ty.rust_name) || trace_with_tracer(ty, Effort::Search).1.has_shared_cells
+}
+
+/// Whether a Rust type has interior mutability, which serde does not show.
+fn is_shared_cell(rust_name: &str) -> bool {
+    ["Mutex<", "RwLock<", "::Atomic", "::ArcSwap", "::Dash"]
+        .iter()
+        .any(|cell| rust_name.contains(cell))
+}
+
 /// The types that stand for values with a format, and for JSON leaves.
 pub(super) type Markers = HashMap<Type, Marked>;
 
@@ -296,6 +308,8 @@ struct Tracer {
     failed_field: Option<Position>,
     /// The first unordered collection, and the innermost named field around it.
     unordered: Option<(&'static str, Option<Position>)>,
+    /// Whether a member's Rust type is a [shared cell](is_shared_cell).
+    has_shared_cells: bool,
     /// Replaces `refused` and `took_sample`.
     search: Option<Search>,
     /// The input of this round's sample. Recorded only if samples are compared.

@@ -8,6 +8,7 @@ use super::{
     Key, Marked, MemberNames, Tracer, Trial,
     aliases::AliasProbe,
     blame::FailedMember,
+    is_shared_cell,
     lessons::FieldReader,
     samples::{BOOLS, BYTES, CHARS, Sample, Samples, TEXTS, UNITS, integers},
     search::{Position, has_own_reader},
@@ -558,6 +559,7 @@ impl Source<'static> for Round<'_> {
         self.site = Site::new(explore);
         let field = position.names.map(|names| (names, position.index));
         let field = field.map(|field| self.tracer.begin_field(field));
+        self.tracer.has_shared_cells |= is_shared_cell(rust_name);
         self.tracer.begin_member(position, rust_name);
         self.members.push(Some(OpenMember {
             rust_name,

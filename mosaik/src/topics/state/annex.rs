@@ -28,7 +28,6 @@ use crate::{
 
 /// The format levels of every durable topic.
 pub(crate) const LEVELS: Levels = Levels {
-    highest: Level::V5,
     commands: &[
         (number(AppendInRun::NAME), Level::V5),
         (number(Delay::NAME), Level::V5),
@@ -86,7 +85,7 @@ fn digest(log: &dyn Any) -> Result<Option<u64>, Unwritable> {
 fn load(log: &mut dyn Any, level: Level, fields: &[u8]) -> Result<(), DecodeError> {
     typed_mut::<Log>(log).annex = match level {
         Level::V4 => Annex::default(),
-        Level::V5 => wire::decode(fields)?,
+        Level::V5 | Level::V6 => wire::decode(fields)?,
     };
     Ok(())
 }

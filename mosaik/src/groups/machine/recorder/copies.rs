@@ -11,7 +11,7 @@ use super::{Inner, REST, Recorder};
 use crate::{
     groups::{
         machine::{Machine, guard::dropping, stored_state::FrozenState},
-        proto::comparison::Typed,
+        proto::seal::Typed,
     },
     rt::{self, COSTLY_COPY, Instant, lock},
 };
@@ -33,6 +33,8 @@ pub(crate) struct CopyBudget {
     pub(crate) last: Duration,
     /// The time of the copy before the last copy.
     earlier: Duration,
+    /// When the last copy was complete.
+    copied_at: Option<Instant>,
     /// From this time on, a further copy stays within the budget.
     pub(crate) due: Option<Instant>,
 }
@@ -43,18 +45,14 @@ impl CopyBudget {
         self.last >= COSTLY_COPY
     }
 
-    /// Whether a comparison that no operator and no panic needs may copy the state now.
+    /// Whether a comparison that nobody waits for may copy the state now.
     pub(crate) fn allows_copy(&self) -> bool {
         !self.is_costly() || self.due <= Some(rt::now())
     }
 
-    /// Whether a point with this wish gets a copy of the state now.
-    pub(crate) fn grants(&self, wish: Wish) -> bool {
-        match wish {
-            Wish::Point => false,
-            Wish::AffordableState => self.allows_copy(),
-            Wish::State => true,
-        }
+    /// The time from which a further copy keeps the copies within one part in `share` of the time.
+    pub(crate) fn due_after(&self, share: u32) -> Option<Instant> {
+        Some(self.copied_at? + self.last * share)
     }
 
     /// The shorter time of the last two copies. One slow copy may be due to a busy machine.
@@ -64,19 +62,9 @@ impl CopyBudget {
 
     fn spend(&mut self, took: Duration) {
         self.earlier = std::mem::replace(&mut self.last, took);
+        self.copied_at = Some(rt::now());
         self.due = Some(rt::now() + took * REST);
     }
-}
-
-/// The content that a point should have, from the weakest wish to the strongest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Wish {
-    /// No digest of the state.
-    Point,
-    /// A digest of the state, if the budget allows a copy once the replica has reached the point.
-    AffordableState,
-    /// A digest of the state, whatever its cost.
-    State,
 }
 
 /// A copy of the state that waits for its digest. The first access blocks, and replaces the copy with that digest.
@@ -163,7 +151,7 @@ impl Recorder {
         let turn = async {
             let room = self.room.clone().write_owned().await;
             // A snapshot may wait for days at a closed gate.
-            while self.gates().allows_snapshot() && lock(&self.inner).is_held() {
+            while self.is_sound() && lock(&self.inner).is_held() {
                 rt::sleep(WHILE_HELD).await;
             }
             ExportTurn {
@@ -240,21 +228,6 @@ mod tests {
         let recorder = Recorder::default();
         assert!(!recorder.charge(|| recorder.copy_budget().allows_copy()));
         assert!(recorder.copy_budget().allows_copy());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn wish_for_affordable_state_lapses_after_a_costly_copy() {
-        let recorder = Recorder::default();
-        for index in 1..=3 {
-            recorder.want(index, Wish::AffordableState);
-        }
-        recorder.want(3, Wish::State);
-        recorder.want(3, Wish::Point);
-        let mut inner = lock(&recorder.inner);
-        assert_eq!(inner.wanted_at(1), Some(true));
-        inner.copies.spend(COSTLY_COPY);
-        assert_eq!(inner.wanted_at(2), Some(false));
-        assert_eq!(inner.wanted_at(3), Some(true));
     }
 
     #[tokio::test(start_paused = true)]

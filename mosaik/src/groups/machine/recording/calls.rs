@@ -19,13 +19,13 @@ use crate::{
     declare::Description,
     groups::{
         machine::{
-            Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_COMMANDS, Outputs, Step,
-            entry::MAX_ITEMS, number, state::State,
+            Batch, Entry, Item, ItemReply, MAX_COMMANDS, Outputs, Step, entry::MAX_ITEMS, number,
+            state::State,
         },
         proto::{
             blob::Blob,
             group_time::MAX_TIME,
-            panics::Panic,
+            seal::Failure,
             session::{Request, Sessions, Verdict},
         },
         schema::{GroupSchema, Role, SchemaState, Switch, TRANSACTION},
@@ -153,12 +153,7 @@ impl Calls {
         visit: &mut dyn FnMut(Call) -> Result<(), E>,
     ) -> Result<(), E> {
         let index = logged.record.id.index;
-        if !matches!(
-            logged.record.kind,
-            Kind::Commands {
-                format: ENTRY_FORMAT
-            }
-        ) {
+        if !matches!(logged.record.kind, Kind::Commands { .. }) {
             return Ok(());
         }
         let entry = Entry::decode(&logged.record.payload)
@@ -166,8 +161,9 @@ impl Calls {
         self.now = self.now.max(entry.now.min(MAX_TIME));
         self.sessions.elapse(entry.uptime);
 
+        let failures = logged.failures();
         for (place, item) in (0..).zip(&entry.items) {
-            let panic = logged.panics.iter().find(|panic| panic.place.item == place);
+            let panic = failures.iter().find(|failure| failure.item == place);
             let mut call = Call {
                 index,
                 time: self.now,
@@ -191,7 +187,11 @@ impl Calls {
                 }
             } else if let Some(method) = self.track(index, place, item) {
                 call.method = method.into();
-                call.panic = panic.map(|panic| format!("the timer `{}`", panic.text));
+                call.panic = panic.map(|panic| {
+                    // A record from before the seals has only the method.
+                    let method = panic.timer.as_ref().unwrap_or(&panic.message);
+                    format!("the timer `{method}`")
+                });
                 visit(call)?;
             }
         }
@@ -246,7 +246,7 @@ impl Calls {
     fn admit(
         &mut self,
         batch: &Batch<&&[u8]>,
-        panic: Option<&Panic>,
+        panic: Option<&Failure>,
         reply: Option<&ItemReply>,
     ) -> Option<(Arc<GroupSchema>, bool)> {
         let was_refused = reply.is_some_and(|reply| {
@@ -281,7 +281,7 @@ impl Calls {
         &self,
         schema: &GroupSchema,
         batch: &Batch<&&[u8]>,
-        (panic, reply): (Option<&Panic>, Option<&ItemReply>),
+        (panic, reply): (Option<&Failure>, Option<&ItemReply>),
         template: &Call,
         visit: &mut dyn FnMut(Call) -> Result<(), E>,
     ) -> Result<(), E> {
@@ -297,7 +297,7 @@ impl Calls {
         }
         if let Some(panic) = panic.filter(|_| batch.independent) {
             // The client sends the calls after the panic again, so they appear in a later entry.
-            count = panic.place.command.saturating_add(1).min(MAX_COMMANDS);
+            count = panic.command.saturating_add(1).min(MAX_COMMANDS);
         }
 
         let mut commands: &[u8] = batch.commands;
@@ -323,8 +323,8 @@ impl Calls {
             }
 
             let own = command..=command + call.further_calls;
-            let own_panic = panic.filter(|panic| own.contains(&panic.place.command));
-            call.panic = own_panic.map(|panic| panic.text.clone());
+            let own_panic = panic.filter(|panic| own.contains(&panic.command));
+            call.panic = own_panic.map(|panic| panic.message.clone());
             call.is_undone = panic.is_some() && own_panic.is_none() && !batch.independent;
             let is_last = call.further_calls > 0;
             if let Some(outputs) = outputs.as_mut().filter(|_| own_panic.is_none()) {

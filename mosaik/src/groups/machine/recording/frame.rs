@@ -13,7 +13,12 @@ use super::error::ReplayError;
 use crate::{
     groups::{
         machine::state::{MAX_INDEX, State},
-        proto::{comparison::Point, founding::charter::CharterId, log_id::LogId, panics::Panic},
+        machine::{Entry, unsealed::Panic},
+        proto::{
+            founding::charter::CharterId,
+            log_id::LogId,
+            seal::{Failure, Point},
+        },
         schema::GroupSchema,
         storage::Record,
     },
@@ -63,10 +68,21 @@ pub(crate) struct Types {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Logged {
     pub(crate) record: Record,
-    /// The commands and timers of this entry that have panicked, and that a replay must skip.
+    /// The commands and timers that have panicked, if the entry has no seal that says so.
     pub(crate) panics: Vec<Panic>,
-    /// The digest of all results through this entry. A member remembers it only for its latest entries.
+    /// The digest of all results through this entry. Only recordings from before the seals have it.
     pub(crate) results: Option<u64>,
+}
+
+impl Logged {
+    /// The calls and timers of this entry that have failed.
+    pub(crate) fn failures(&self) -> Vec<Failure> {
+        match Entry::decode_sealed(&self.record.payload) {
+            Ok((_, Some(seal))) => seal.failures,
+            // The reader of the entry reports a malformed one.
+            Ok((_, None)) | Err(_) => self.panics.iter().map(Panic::failure).collect(),
+        }
+    }
 }
 
 /// The place at which a recording ends, and from which a member continues it.

@@ -7,7 +7,6 @@ use std::{
     collections::VecDeque,
     fmt,
     io::{BufWriter, Read, Write},
-    time::Duration,
 };
 
 use super::{
@@ -21,12 +20,12 @@ use super::{
 use crate::{
     groups::{
         machine::{
-            Application, FatalError, ImportReply, ItemReply, Machine, Program, StateType,
+            Application, Entry, FatalError, ImportReply, ItemReply, Machine, Program, StateType,
             applier::ApplyError, solo::Replica, state::State,
         },
         proto::{
-            comparison::{Aspect, Point, Typed},
             fencing,
+            seal::{Failure, Outcome, Point, Typed},
         },
         snapshot::export_file::{Export, ExportHeader},
         storage::Kind,
@@ -35,9 +34,6 @@ use crate::{
     rt::lock,
     wire,
 };
-
-/// How often a state is encoded and decoded, to learn whether equal states can have different digests.
-const STABILITY_ROUNDS: usize = 16;
 
 /// A replay whose type of state is erased.
 pub(crate) struct Rerun {
@@ -242,6 +238,11 @@ impl Rerun {
             events.sort_by_key(|event| event.emitted_by);
             transcript.add(logged, &replies, &events)?;
         }
+        if let Ok((_, Some(seal))) = Entry::decode_sealed(&logged.record.payload)
+            && let Some(sealed) = seal.outcome
+        {
+            self.compare_seal(logged.record.id.index, &sealed)?;
+        }
         if let Some(recorded) = logged.results {
             let own = self.run.replica.applier.state().digests.short();
             self.coverage
@@ -250,13 +251,38 @@ impl Rerun {
         Ok(())
     }
 
+    fn compare_seal(&mut self, index: u64, sealed: &Outcome) -> Result<(), ReplayError> {
+        self.coverage.has_events |= sealed.events.is_some();
+        let applier = &self.run.replica.applier;
+        let own = applier.outcome();
+        // A `HashSet` gives equal states different digests, which is no change of behaviour.
+        let state = own.state.filter(|_| !applier.recorder().is_unstable());
+        for (what, is_equal) in [
+            (Compared::Results, Some(own.results == sealed.results)),
+            (
+                Compared::Events,
+                Typed::are_equal(own.events, sealed.events),
+            ),
+            (Compared::States, Typed::are_equal(state, sealed.state)),
+        ] {
+            if let Some(is_equal) = is_equal {
+                self.coverage.compared(what, index, is_equal)?;
+            }
+        }
+        Ok(())
+    }
+
     fn compare(&mut self, recorded: &Point) -> Result<(), ReplayError> {
         self.coverage.has_events |= recorded.events.is_some();
-        let own = self.run.replica.point(recorded.index);
+        let own = self.run.replica.applier.recorder().point();
         let state = recorded.state.and_then(|state| self.run.has_state(state));
+        let events = own.and_then(|own| own.events);
         for (what, is_equal) in [
-            (Compared::Results, Aspect::Replies.is_equal(&own, recorded)),
-            (Compared::Events, Aspect::Events.is_equal(&own, recorded)),
+            (
+                Compared::Results,
+                own.map(|own| own.replies == recorded.replies),
+            ),
+            (Compared::Events, Typed::are_equal(events, recorded.events)),
             (Compared::States, state),
         ] {
             if let Some(is_equal) = is_equal {
@@ -287,8 +313,6 @@ impl Run {
         let group = GroupId::from_name(&start.group);
         let mut replica = Replica::new([machine.share(), machine], group, start.charter)
             .map_err(ReplayError::Unfit)?;
-        // The recording says when the state needs a digest, so the replica takes no copies by itself.
-        replica.applier.recorder().set_cost(Duration::MAX);
         if !beginning.snapshot.is_empty() {
             replica
                 .restore(&beginning.snapshot, None)
@@ -312,23 +336,13 @@ impl Run {
     fn apply(&mut self, logged: &Logged) -> Result<Vec<ItemReply>, ReplayError> {
         let applier = &mut self.replica.applier;
         let index = logged.record.id.index;
-        if !logged.panics.is_empty() {
-            applier.recorder().change_panics(|panics| {
-                panics.forget(index);
-                panics.recall(logged.panics.clone());
-            });
-        }
+        applier.recall_panics(&logged.panics);
         let replies = match applier.apply(&logged.record) {
             Ok(replies) => replies,
-            Err(ApplyError::Panicked { .. }) => {
-                let known = applier
-                    .recorder()
-                    .panics(|panics| panics.results_in(index..index + 1));
-                let is_recorded = |place| logged.panics.iter().any(|panic| panic.place == place);
-                let new = known.into_iter().find(|panic| !is_recorded(panic.place));
-                let message = new.map(|panic| panic.text).unwrap_or_default();
+            Err(ApplyError::Failed(Failure { message, .. })) => {
                 return Err(ReplayError::Panicked { index, message });
             }
+            Err(ApplyError::Behind(_)) => unreachable!("a rehearsal's own run counts"),
             Err(ApplyError::Fatal(
                 FatalError::Unknown { reason, .. } | FatalError::Switch { reason, .. },
             )) => return Err(ReplayError::Unfit(format!("in entry {index}, {reason}"))),
@@ -350,8 +364,7 @@ impl Run {
             .ok()
             .filter(|own| own.schema == recorded.schema)?;
         // A `HashSet` gives equal states different digests, which is no change of behaviour.
-        let is_stable = || (0..STABILITY_ROUNDS).all(|_| state.digest_of_copy() == Ok(own));
-        (own == recorded || is_stable()).then_some(own == recorded)
+        (own == recorded || state.is_stable()).then_some(own == recorded)
     }
 }
 

@@ -21,8 +21,6 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct SharedTimers {
     pub(crate) pending: Mutex<Timers>,
-    /// Held during an item, so that an export on another thread finds the state and its timers in step.
-    pub(crate) applying: Mutex<()>,
     /// Only the leader acts on this, so it is not replicated.
     pub(crate) last_firing: Mutex<LastFiring>,
     chains: Mutex<Chains>,

@@ -1,236 +1,174 @@
-//! Describes differences, and reports each of them once.
-//!
-//! The status quotes an alarm long after the repair, so its text must not say what the member is doing now.
+//! Says which entry a replica cannot reproduce, and which methods are in it.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tracing::{debug, info, warn};
 
-use tracing::{debug, warn};
-
+use super::Comparison;
 use crate::{
     groups::{
-        machine::{Entry, Machine},
-        proto::{
-            comparison::{Aspect, Difference},
-            panics::{Lacking, Overruled},
-        },
-        storage::{GroupLog, Kind},
+        machine::Entry,
+        proto::seal::{Aspect, Behind, Cause, Sealer},
     },
-    rt::{self, Instant},
+    rt::lock,
     status::suggest,
 };
 
-/// Minimum time between two alarms that take no member out of service. States that store a clock
-/// value may differ and agree in turn.
-const QUIET: Duration = Duration::from_secs(60);
-/// Maximum number of entries, and of their bytes, that are searched for the names of commands.
-const MAX_SEARCHED: (u64, usize) = (4096, 16 * 1024 * 1024);
-/// Maximum number of commands that a text names.
-const MAX_NAMED: usize = 8;
-/// The consequence of a contradiction, and its remedies.
-const CONTRADICTED: &str = "This member runs no outbox and no leader task, counts towards no majority, and keeps \
-     its log for the earlier build. Stop the calls, because a rollback can change their results. Start that \
-     build again, or choose a state by a repair";
-/// The refusal of a state that does not fit the completions in the log.
-pub(super) const REPEATS_EFFECTS: &str = "its outboxes may hold finished effects under new keys, so nothing has \
-     changed. Find those messages with `mosaik outbox list`, skip them, and repeat the repair with `--run-effects`, before any `--`";
+/// Maximum number of methods that a text names.
+const MAX_NAMED: usize = 5;
+/// Approximate size limit of the entries that are searched for methods: 1 MiB.
+const READ_BYTES: usize = 1024 * 1024;
 
-/// Returns the name of a command's number.
-pub(crate) type Names = Box<dyn Fn(u64) -> String + Send + Sync>;
-
-/// The alarms of one replica.
-#[derive(Debug, Default)]
-pub(super) struct Alarms {
-    /// The number of alarms, and the text of the last alarm.
-    pub(super) raised: (u32, String),
-    last_mild: Option<Instant>,
-}
-
-impl Alarms {
-    pub(super) fn raise(&mut self, text: &str) {
-        warn!("{text}");
-        self.record(text);
+impl Comparison {
+    /// Reports that the replica has fallen behind.
+    pub(crate) async fn raise(&self, behind: &Behind) {
+        // The first difference from that build has been reported.
+        if behind.cause == Cause::OtherBuild {
+            return;
+        }
+        let methods = self.methods_in(behind.index).await;
+        let mut text = self.describe_with(behind, &methods);
+        let is_harmful = !self.is_other_build(behind.sealer);
+        if behind.sealer.is_some() && is_harmful {
+            let suspects = self.narrow_suspects(methods, behind);
+            text = format!(
+                "{suspects} is not deterministic, so each such call costs a copy of the state; take the time and \
+                 random numbers from `Ctx`: {text}"
+            );
+        }
+        self.record(&text, is_harmful);
     }
 
-    /// Raises the alarm of a contradicted member. The record outlasts the contradiction, so it has only the cause.
-    pub(super) fn raise_contradiction(&mut self, cause: &str) {
-        warn!("{}", describe_contradicted(cause));
-        self.record(cause);
+    /// Reports that an entry has emitted other events than its seal records.
+    pub(super) async fn raise_events(&self, index: u64, sealer: Sealer) {
+        let methods = self.list(&self.methods_in(index).await);
+        let peer = sealer.peer.short();
+        let text = format!(
+            "the events differ: entry {index} ({methods}) has emitted other events on this member than on {peer}"
+        );
+        self.record(&text, !self.is_other_build(Some(sealer)));
     }
 
-    fn record(&mut self, text: &str) {
+    /// Describes why the replica is behind.
+    pub(super) async fn describe(&self, behind: &Behind) -> String {
+        self.describe_with(behind, &self.methods_in(behind.index).await)
+    }
+
+    /// Says how an operator gets the group past an entry that no member can reproduce.
+    pub(super) fn remedy(&self, behind: &Behind) -> String {
+        let repair = suggest("group repair --from PEER {}", &[&self.parts.group]);
+        let lossless = match (&behind.cause, behind.sealer) {
+            (_, Some(sealer)) if self.is_other_build(Some(sealer)) => {
+                format!("Start build {} on any member", sealer.build)
+            }
+            (Cause::Panicked(_) | Cause::SwitchFailed(_), None) => {
+                "Start a corrected build on any member".into()
+            }
+            (Cause::WrongState, _) => "Start the earlier build on any member".into(),
+            _ => "Start a member that has the state".into(),
+        };
+        format!(
+            "No connected member has that state. {lossless}, which loses nothing. Otherwise {repair} continues \
+             with that peer's own results"
+        )
+    }
+
+    fn describe_with(&self, behind: &Behind, methods: &[u64]) -> String {
+        let index = behind.index;
+        let cause = match &behind.cause {
+            Cause::Differs(Aspect::Results) => "the results differ".into(),
+            Cause::Differs(Aspect::Messages) => "the messages for outboxes differ".into(),
+            Cause::Differs(Aspect::State) | Cause::WrongState => "the states differ".into(),
+            Cause::Panicked(message) | Cause::PanickedUnsealed(message) => {
+                format!("a call panics with \"{}\"", message.escape_debug())
+            }
+            Cause::OtherBuild => "that build is known to behave differently".into(),
+            Cause::SwitchFailed(why) => format!("the switch to new types fails: {why}"),
+            Cause::StrayEffect => "its outboxes may hold finished effects under new keys".into(),
+        };
+        let entry = match behind.is_wrong() {
+            true => format!("the state at entry {index}"),
+            false => format!("entry {index} ({})", self.list(methods)),
+        };
+        let sealed = behind.sealer.map_or(String::new(), |sealer| {
+            let peer = sealer.peer.short();
+            format!(", which {peer} has sealed with build {}", sealer.build)
+        });
+        let own = self.parts.build;
+        format!("this member, with build {own}, cannot reproduce {entry}{sealed}: {cause}")
+    }
+
+    fn is_other_build(&self, sealer: Option<Sealer>) -> bool {
+        sealer.is_some_and(|sealer| sealer.build != self.parts.build)
+    }
+
+    /// Names the methods that were in each failed entry. An entry also holds the calls of sound methods.
+    fn narrow_suspects(&self, methods: Vec<u64>, behind: &Behind) -> String {
+        // A mark covers all commands since the last one.
+        if behind.is_wrong() {
+            return "a command".into();
+        }
+        let mut suspects = lock(&self.suspects);
+        suspects.retain(|method| methods.contains(method));
+        if suspects.is_empty() {
+            *suspects = methods;
+        }
+        let only = <[u64; 1]>::try_from(&suspects[..]).ok();
+        self.recorder().set_suspect(only.map(|[method]| method));
+        self.list(&suspects)
+    }
+
+    fn list(&self, methods: &[u64]) -> String {
+        let named = methods.iter().take(MAX_NAMED);
+        let named = named.map(|method| format!("`{}`", (self.parts.names)(*method).escape_debug()));
+        match Vec::from_iter(named).join(" or ") {
+            none if none.is_empty() => "a command or a timer".into(),
+            some => some,
+        }
+    }
+
+    fn record(&self, text: &str, is_harmful: bool) {
         #[cfg(any(test, feature = "sim"))]
-        rt::replicas::Replicas::report(text);
-        self.raised = (self.raised.0.saturating_add(1), text.into());
-    }
-
-    /// Raises an alarm for a difference that takes no member out of service.
-    pub(super) fn raise_mild(&mut self, text: &str) {
-        if self.last_mild.is_none_or(|at| at.elapsed() >= QUIET) {
-            self.last_mild = Some(rt::now());
-            self.raise(text);
+        if is_harmful {
+            crate::rt::replicas::Replicas::report(text);
+        }
+        let mut count = 0;
+        self.finding.send_modify(|finding| {
+            count = finding.alarms.0.saturating_add(1);
+            finding.alarms = (count, text.into());
+            if is_harmful {
+                finding.harmful = (finding.harmful.0.saturating_add(1), text.into());
+            }
+        });
+        // Under load, each copy is followed by another difference.
+        match (count.is_power_of_two(), is_harmful) {
+            (true, true) => warn!(count, "{text}"),
+            (true, false) => info!(count, "{text}; it follows by copies of the state"),
+            (false, _) => debug!(count, "{text}"),
         }
     }
-}
 
-/// Describes a difference from other members. `commands` are the commands in its entries.
-pub(super) fn describe(difference: &Difference, commands: &[String]) -> String {
-    let aspect = difference.aspect;
-    let first = difference.first;
-    let last = difference.last;
-    let peers: Vec<_> = difference
-        .peers
-        .iter()
-        .map(|member| member.peer.short())
-        .collect();
-    let commands = match commands {
-        [] => String::new(),
-        commands => format!(" (commands: `{}`)", commands.join("`, `")),
-    };
-    let consequence = match difference.is_outvoted {
-        true => "These members are a majority, so their state counts",
-        false if aspect == Aspect::Events => "Their event followers get different events",
-        false => {
-            "A member that a majority outvotes repairs itself. If no majority agrees, all members \
-             continue to serve: stop calling the command, repair the group, and only then deploy a \
-             corrected build"
-        }
-    };
-    format!(
-        "the {aspect} of this member and of {} differ, because of an entry from {first} to {last}{commands}. \
-         {consequence}",
-        peers.join(", ")
-    )
-}
-
-/// Begins the description of a replay that has changed acknowledged results.
-const CHANGED: &str = "changed by its restart";
-
-/// Describes a difference from the member's own stored digests. `is_cleared` says that the peers have the new results.
-pub(super) fn describe_replay(difference: &Difference, is_cleared: bool) -> String {
-    let Difference { aspect, last, .. } = difference;
-    let text = format!(
-        "the {aspect} up to entry {last} differ from those before the restart: this build behaves \
-         differently, or a command is not deterministic"
-    );
-    match is_cleared {
-        true => format!("{text}. The other members have the new {aspect}"),
-        false => format!("{CHANGED}: {text}"),
-    }
-}
-
-/// Describes an entry that was written for another state, such as the completion of an unknown effect.
-pub(super) fn describe_stray(index: u64) -> String {
-    format!(
-        "{CHANGED}: the state does not fit the results and finished effects up to entry {index}, which come \
-         from a build that behaves differently"
-    )
-}
-
-/// Adds the consequence and the remedies to the cause of a contradiction.
-pub(super) fn describe_contradicted(cause: &str) -> String {
-    format!("{cause}. {CONTRADICTED}")
-}
-
-/// Describes an entry that panics in only some builds.
-pub(super) fn describe_overruled(overruled: &Overruled) -> String {
-    let peers: Vec<_> = overruled
-        .by
-        .iter()
-        .map(|member| member.peer.short())
-        .collect();
-    let outcome = match overruled.has_panicked {
-        true => "has panicked on this member, and not on",
-        false => "has succeeded on this member, and has panicked on",
-    };
-    format!(
-        "the results differ: a command in entry {} {outcome} {}, whose state counts. If a \
-         deployment fixes that panic, finish the deployment",
-        overruled.index,
-        peers.join(", ")
-    )
-}
-
-/// Describes a panic whose verdict waits for a member that may have a success.
-pub(super) fn describe_awaited(group: &str, lacking: Lacking) -> String {
-    let (who, how, remedy) = match lacking {
-        Lacking::Build(peer) => (
-            peer.short(),
-            "with another build",
-            "Start that member again with the build that it was running at the time of the call. \
-             If it is gone, start that build on the others, one at a time, until the group answers",
-        ),
-        Lacking::SameBuild(peer) => (
-            peer.short(),
-            "with the same build, which no majority has shown to panic",
-            "Start this build again on that member, or on a majority of the voters",
-        ),
-        Lacking::Members([one, other]) => (
-            format!("{} or {}", one.short(), other.short()),
-            "with another build",
-            "Bring the absent members back if they still have their logs, until the group answers",
-        ),
-        Lacking::Settler(peer) => {
-            return format!(
-                "a command has panicked on this member, and has succeeded on another one. This member waits for \
-                 the results of its peers, because {} may have returned the panic to the caller. Bring that member \
-                 back. Or accept the panic, and give up that success: run {} with this member",
-                peer.short(),
-                suggest("group repair --from PEER {}", &[group])
-            );
-        }
-        Lacking::Comparison(peer) => {
-            return format!(
-                "a command has panicked on this member, and has succeeded on {} after other results. This member \
-                 waits until a majority agrees on one state. Bring any absent voter back, or choose a state with {}. \
-                 Choosing this member's state gives up that success",
-                peer.short(),
-                suggest("group repair --from PEER {}", &[group])
-            );
-        }
-    };
-    let repair = suggest("group repair --from PEER {}", &[group]);
-    format!(
-        "a command has panicked on this member, and {who} may have acknowledged it {how}. {remedy}. \
-         Or accept the panic, and give up any such success: run {repair} with a waiting member"
-    )
-}
-
-/// Describes a replay that has changed the results of a build which had itself changed earlier results.
-pub(super) fn describe_undone(last: u64) -> String {
-    format!(
-        "the results up to entry {last} differ from those of the last run, whose build behaved differently: \
-         commands that this member acknowledged in that run may now have other effects"
-    )
-}
-
-/// Returns the names of the commands in the last entries of a difference, as far as the log has them.
-pub(super) async fn commands(
-    difference: &Difference,
-    log: &GroupLog,
-    checker: &Arc<Machine>,
-    names: &Names,
-) -> Vec<String> {
-    let end = difference.last + 1;
-    let oldest = log.ends().0.map_or(0, |purged| purged.index + 1);
-    let first = (difference.first.max(oldest)).max(end.saturating_sub(MAX_SEARCHED.0));
-    let records = log.read_up_to(first..end.max(first), MAX_SEARCHED.1).await;
-    let records = records.inspect_err(|error| debug!(%error, "cannot name the commands"));
-    let records = records.unwrap_or_default();
-    let checker = checker.clone();
-    let numbers = rt::blocking(move || {
-        let mut numbers = BTreeSet::new();
-        let records = records.iter();
-        let records = records.filter(|record| matches!(record.kind, Kind::Commands { .. }));
-        for entry in records.filter_map(|record| Entry::decode(&record.payload).ok()) {
-            for batch in entry.items.iter().filter_map(|item| item.batch()) {
-                let add = &mut |number| numbers.extend([number]);
-                if let Err(error) = checker.check(batch.count, batch.commands, add) {
-                    debug!(%error, "cannot name a command");
+    /// The numbers of the distinct commands in an entry.
+    async fn methods_in(&self, index: u64) -> Vec<u64> {
+        let records = self.parts.log.read(index..index + 1, READ_BYTES).await;
+        let records = records.inspect_err(|error| debug!(%error, "cannot name the commands"));
+        let records = records.unwrap_or_default();
+        let entries = records.iter().filter(|record| record.id.index == index);
+        let entries = entries.filter_map(|record| Entry::decode(&record.payload).ok());
+        let mut methods = Vec::new();
+        for item in entries.flat_map(|entry| entry.items) {
+            let mut add = |method| {
+                if !methods.contains(&method) {
+                    methods.push(method);
                 }
+            };
+            if let Some(batch) = item.batch()
+                && let Err(error) = self
+                    .parts
+                    .checker
+                    .check(batch.count, batch.commands, &mut add)
+            {
+                debug!(%error, "cannot name the commands");
             }
         }
-        numbers
-    });
-    let numbers = numbers.await.into_iter().take(MAX_NAMED);
-    numbers.map(names).collect()
+        methods
+    }
 }

@@ -1,19 +1,16 @@
-//! Compares a replica with the other replicas, beside the log.
+//! Acts on a replica whose outcome is not the one that the leader has [sealed](crate::groups::proto::seal).
 //!
-//! `review` digests what the replica's recorder has captured, and lets the
-//! [judge](crate::groups::proto::comparison) decide. `pace` adds points while the log rests.
-//! `exchange` trades the resulting reports with the peers. `verify` compares on request. The driver
-//! reads the [`Finding`], and repairs the replica.
+//! The applier compares each entry with its seal. If the replica falls behind there, `catch_up` gets a copy of the
+//! state while Raft keeps running. `review` compares the state at marks. If that state is wrong, the driver reads so in
+//! the [`Finding`], and restarts the replica from a peer's snapshot. `alarm` puts both into words. `peers` has the
+//! questions that members ask each other, and `verify` compares all replicas for an operator.
 
 mod alarm;
-mod exchange;
-mod pace;
+mod catch_up;
+mod handle;
+mod peers;
 mod review;
-mod shared;
 mod verify;
 
-pub(crate) use exchange::Informers;
-pub(crate) use pace::Turns;
-pub(crate) use review::{Review, ReviewParts, forget_past, was_contradicted};
-pub(crate) use shared::{Comparison, Finding, RepairOrder};
+pub(crate) use handle::{Comparison, ComparisonParts, Finding, RepairOrder};
 pub(crate) use verify::Verified;

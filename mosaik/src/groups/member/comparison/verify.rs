@@ -1,13 +1,18 @@
-//! Compares all connected replicas on request.
+//! Compares all connected replicas on request. That needs no leader, and adds nothing to the log.
 
 use std::time::Duration;
 
+use futures::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 
-use super::shared::{Comparison, Peer};
+use super::Comparison;
 use crate::{
-    groups::proto::comparison::{Aspect, Report, Stability},
-    id::PeerId,
+    groups::{
+        machine::recorder::Capture,
+        message::peer::Question,
+        proto::seal::{Point, Typed},
+    },
+    id::{MemberId, PeerId},
     rt::{self, lock},
     wire,
 };
@@ -16,18 +21,22 @@ use crate::{
 const ATTEMPTS: u32 = 6;
 /// How long the rate of entries is measured.
 const SAMPLE: Duration = Duration::from_millis(50);
-/// How long the first attempt waits for the peers, besides the time for the digests.
+/// How long the first attempt waits for a member to reach the index.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a member may then take to digest its state.
+const DIGESTING: Duration = Duration::from_secs(20);
 /// Maximum number of members in a result.
 const MAX_MEMBERS: usize = 1024;
 
 /// Why a connected member has no digest in a result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-enum NoDigest {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub(super) enum NoDigest {
     #[error("does not answer")]
     Silent,
     #[error("sent no digest in time")]
     Late,
+    #[error("is behind, and waits for a copy of the state")]
+    Behind,
     /// This is normal during a deployment of new types.
     #[error("runs a program with another type of state")]
     OtherTypes,
@@ -41,52 +50,128 @@ pub(crate) struct Verified {
     pub(crate) has_states: bool,
     /// Each connected member with its digest, or with the reason why there is none.
     pub(crate) members: Vec<(PeerId, Result<u64, String>)>,
-    /// The members that count towards no majority.
-    pub(crate) unconfirmed: Vec<PeerId>,
     /// The members whose program has another type of state.
     pub(crate) other_types: Vec<PeerId>,
 }
 
-/// Withdraws the request for digests when it is dropped.
-struct Asking<'a>(&'a Comparison);
-
-impl Drop for Asking<'_> {
-    fn drop(&mut self) {
-        self.0.ask_for(None);
-    }
-}
+type Answer = Result<Point, NoDigest>;
 
 impl Comparison {
     /// Asks all connected members for their digests at one index.
     pub(crate) async fn verify(&self) -> Verified {
         let _turn = self.verifying.lock().await;
-        let position = || self.recorder.position().index.unwrap_or(0);
+        let position = || self.recorder().position().index.unwrap_or(0);
         let mut attempt = 1;
-        let _asking = Asking(self);
-        loop {
+        let (index, answers) = loop {
             let before = position();
             rt::sleep(SAMPLE).await;
             // Under load, choose an index that no member has reached by the time it is asked.
             let index = position() + (position() - before) * u64::from(4 * attempt);
-            if attempt == 1 {
-                self.peers.send_modify(|peers| {
-                    peers.values_mut().for_each(|peer| peer.is_earlier = true)
-                });
-            }
-            self.ask_for(Some(index));
-            let cost = self.recorder.cost();
-            let cost = if cost == Duration::MAX {
-                PATIENCE
-            } else {
-                cost
-            };
-            let limit = (PATIENCE + cost * 4) * attempt;
-            let is_complete = rt::timeout(limit, self.completed(index)).await.is_ok();
-            if is_complete || attempt == ATTEMPTS {
-                break self.verified(index).0;
+            let answers = self.ask_all(index, PATIENCE * attempt).await;
+            let is_late = |(_, answer): &(PeerId, Answer)| *answer == Err(NoDigest::Late);
+            if attempt == ATTEMPTS || !answers.iter().any(is_late) {
+                break (index, answers);
             }
             attempt += 1;
+        };
+
+        let own = answers[0].1.ok().and_then(|point| point.state);
+        let points = || answers.iter().filter_map(|(_, answer)| answer.ok());
+        let differs = points().any(|point| Typed::are_equal(own, point.state) == Some(false));
+        let mut has_states = points().all(|point| point.state.is_some());
+        if differs && has_states {
+            has_states = self.is_state_stable().await;
         }
+        if differs && has_states {
+            // The mark makes each member that differs from the leader copy its state.
+            self.ask_for_mark().await;
+        }
+        let mut verified = Verified {
+            index,
+            has_states,
+            members: Vec::new(),
+            other_types: Vec::new(),
+        };
+        for (peer, answer) in answers {
+            let digest = answer.and_then(|point| match point.state.filter(|_| has_states) {
+                Some(state) if own.is_some_and(|own| own.schema != state.schema) => {
+                    Err(NoDigest::OtherTypes)
+                }
+                Some(state) => Ok(wire::mix(point.replies, state.digest)),
+                None => Ok(point.replies),
+            });
+            if digest == Err(NoDigest::OtherTypes) {
+                verified.other_types.push(peer);
+            }
+            let digest = digest.map_err(|why| why.to_string());
+            verified.members.push((peer, digest));
+        }
+        verified
+    }
+
+    /// Returns the digests of this member, and then those of its peers. An observer asks only the voters.
+    async fn ask_all(&self, index: u64, limit: Duration) -> Vec<(PeerId, Answer)> {
+        let membership = lock(&self.view).membership.clone();
+        let votes = |member: &MemberId| membership.as_ref().is_some_and(|all| all.votes(member));
+        let mut peers = (self.parts.peers)();
+        peers.retain(|(peer, _)| votes(&self.parts.me) || votes(peer));
+        peers.truncate(MAX_MEMBERS);
+        let ask = async |(member, _): (MemberId, _)| {
+            let asked = self.ask(
+                member,
+                Question::Digests { index, limit },
+                limit + DIGESTING,
+            );
+            (member.peer, asked.await.unwrap_or(Err(NoDigest::Silent)))
+        };
+        let others = join_all(peers.into_iter().map(ask));
+        let (own, others) = join(self.digests_at(index, limit), others).await;
+        [(self.parts.me.peer, own)]
+            .into_iter()
+            .chain(others)
+            .collect()
+    }
+
+    /// Digests the local state after the entry at `index`, if the replica gets there within `limit`.
+    pub(super) async fn digests_at(&self, index: u64, limit: Duration) -> Answer {
+        let recorder = self.parts.recorder.clone();
+        let capture = match recorder.want(index) {
+            Some(wanted) => rt::timeout(limit, wanted).await.ok().and_then(Result::ok),
+            None => {
+                let checker = self.parts.checker.clone();
+                let recorder = recorder.clone();
+                rt::blocking(move || recorder.capture(index, &checker)).await
+            }
+        };
+        let Some(capture) = capture else {
+            return Err(match recorder.is_behind() {
+                true => NoDigest::Behind,
+                false => NoDigest::Late,
+            });
+        };
+        let state = recorder.digest(&capture).await;
+        Ok(Point {
+            state: state.filter(|_| !recorder.is_unstable()),
+            ..capture.point
+        })
+    }
+
+    /// Whether a digest of this clone that differs from another proves that the states differ.
+    pub(super) async fn is_stable(&self, capture: &Capture) -> bool {
+        // A later state may have too few items to show an unstable order.
+        let small = lock(&capture.state.small).take();
+        if !rt::blocking(move || small.is_none_or(|state| state.is_stable())).await {
+            self.recorder().set_unstable();
+        }
+        self.is_state_stable().await
+    }
+
+    async fn is_state_stable(&self) -> bool {
+        let checker = self.parts.checker.clone();
+        if !self.recorder().is_unstable() && !rt::blocking(move || checker.is_stable()).await {
+            self.recorder().set_unstable();
+        }
+        !self.recorder().is_unstable()
     }
 
     /// Lets the simulator compare this replica at the end of a run.
@@ -95,91 +180,15 @@ impl Comparison {
         let comparison = std::sync::Arc::downgrade(self);
         rt::replicas::Replicas::register(Box::new(move || {
             let comparison = comparison.upgrade()?;
-            // The members report a difference themselves.
-            Some(Box::pin(async move { drop(comparison.verify().await) }))
-        }));
-    }
-
-    fn ask_for(&self, index: Option<u64>) {
-        lock(&self.inbox).wanted = index;
-        self.recorder.wake();
-    }
-
-    async fn completed(&self, index: u64) {
-        let mut own = self.report.subscribe();
-        let mut peers = self.peers.subscribe();
-        while !self.verified(index).1 {
-            // `self` owns both senders, so the channels stay open.
-            tokio::select! {
-                biased;
-                _ = own.changed() => {}
-                _ = peers.changed() => {}
-            }
-        }
-    }
-
-    /// Returns the digests at `index` that are known now, and whether no more can be expected.
-    fn verified(&self, index: u64) -> (Verified, bool) {
-        let own = self.report.borrow().1.clone();
-        let peers = self.peers.borrow().clone();
-        let empty = Report::default();
-        let mut all = vec![(self.me.peer, Ok(&own))];
-        for (member, peer) in peers.iter().take(MAX_MEMBERS) {
-            let report = peer.report.as_ref().map_or(&empty, |(_, report)| report);
-            let answer = match peer.error {
-                None => Ok(report),
-                Some(_) => Err(NoDigest::Silent),
-            };
-            all.push((member.peer, answer));
-        }
-        let reports = || all.iter().filter_map(|(_, report)| report.ok());
-        let has_states = reports().all(|report| report.stability != Stability::Unstable);
-        let point = |report: &Report| {
-            let point = report.at(index).copied();
-            point.filter(|point| point.state.is_some() || !has_states)
-        };
-        let is_equal = |report: &Report| Aspect::State.is_equal(&point(&own)?, &point(report)?);
-        let digest = |report: &Report| -> Result<u64, NoDigest> {
-            let theirs = point(report).ok_or(NoDigest::Late)?;
-            match theirs.state.filter(|_| has_states) {
-                Some(_) if point(&own).is_some() && is_equal(report).is_none() => {
-                    Err(NoDigest::OtherTypes)
+            Some(Box::pin(async move {
+                let Verified { index, members, .. } = comparison.verify().await;
+                let digests =
+                    Vec::from_iter(members.into_iter().filter_map(|(_, digest)| digest.ok()));
+                if digests.iter().any(|digest| *digest != digests[0]) {
+                    let text = format!("the states differ after entry {index}");
+                    rt::replicas::Replicas::report(&text);
                 }
-                Some(state) => Ok(wire::mix(theirs.replies, state.digest)),
-                None => Ok(theirs.replies),
-            }
-        };
-        let is_suspect = has_states && reports().any(|report| is_equal(report) == Some(false));
-        let is_doubted = |peer: &Peer| {
-            peer.is_earlier
-                && peer
-                    .report
-                    .as_ref()
-                    .is_some_and(|(_, report)| digest(report) != digest(&own))
-        };
-        // A report that differs, or is of a member that is out of service, may be from before a repair.
-        let is_complete = reports().all(|report| point(report).is_some() && !report.is_out)
-            && !peers.values().any(is_doubted)
-            && !(is_suspect && own.stability == Stability::Unchecked);
-        let mut members = Vec::new();
-        let mut other_types = Vec::new();
-        for (peer, report) in &all {
-            let found = report.and_then(digest);
-            if found == Err(NoDigest::OtherTypes) {
-                other_types.push(*peer);
-            }
-            members.push((*peer, found.map_err(|why| why.to_string())));
-        }
-        let unconfirmed = all
-            .iter()
-            .filter(|(_, report)| report.is_ok_and(|report| !report.has_voice));
-        let verified = Verified {
-            unconfirmed: unconfirmed.map(|(peer, _)| *peer).collect(),
-            index,
-            has_states,
-            members,
-            other_types,
-        };
-        (verified, is_complete)
+            }))
+        }));
     }
 }

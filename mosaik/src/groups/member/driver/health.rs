@@ -9,7 +9,6 @@ use tracing::{info, warn};
 use super::{
     host::Host,
     quiesce::Quiescence,
-    repair::Repair,
     timing::{Measured, to_majority},
 };
 use crate::{
@@ -168,7 +167,7 @@ impl Checkup {
         &mut self,
         host: &Host,
         measured: &Measured,
-        repair: &Repair,
+
         quiescence: Option<&mut Quiescence>,
     ) {
         let judged = quiescence.and_then(|quiescence| {
@@ -185,7 +184,7 @@ impl Checkup {
         });
         self.judged = judged.unwrap_or_default();
         self.handicap = self.measure_handicap(host).unwrap_or_default();
-        self.moves_at = self.plan_move(host, repair);
+        self.moves_at = self.plan_move(host);
         self.send_health(host, measured);
         let is_recovered = || host.is_online() || self.began.elapsed() >= RECOVERED_AFTER;
         if self.sickness.is_some() && is_recovered() {
@@ -290,8 +289,8 @@ impl Checkup {
 
     /// On the leader, compares the links of a voter with its own links. Better links count only once they
     /// have lasted.
-    pub(super) fn reach(&self, host: &Host, repair: &Repair, voter: &MemberId) -> Reach {
-        match self.current_reach(host, repair, voter) {
+    pub(super) fn reach(&self, host: &Host, voter: &MemberId) -> Reach {
+        match self.current_reach(host, voter) {
             Reach::Better if !self.is_move_due() => Reach::Equal,
             reach => reach,
         }
@@ -302,9 +301,9 @@ impl Checkup {
         self.moves_at.is_some_and(|at| at <= rt::now())
     }
 
-    fn current_reach(&self, host: &Host, repair: &Repair, voter: &MemberId) -> Reach {
+    fn current_reach(&self, host: &Host, voter: &MemberId) -> Reach {
         let is_failing = self.judged.verdict.failing.contains_key(voter);
-        if is_failing || repair.is_out(voter) || !host.member().is_connected(voter) {
+        if is_failing || !host.member().is_connected(voter) {
             return Reach::Worse;
         }
         let by_links = host.health_of(voter).map_or(Reach::Equal, |health| {
@@ -340,7 +339,7 @@ impl Checkup {
     }
 
     /// Returns the time at which the lead may move, if this member leads and a voter has better links.
-    fn plan_move(&self, host: &Host, repair: &Repair) -> Option<Instant> {
+    fn plan_move(&self, host: &Host) -> Option<Instant> {
         let running = host.running()?;
         let unreached = &self.roll_call.unreached;
         let is_well_linked = unreached.is_empty() && self.handicap.is_zero();
@@ -350,7 +349,7 @@ impl Checkup {
         let voters = running.membership()?.voters;
         voters
             .iter()
-            .find(|voter| self.current_reach(host, repair, voter) == Reach::Better)?;
+            .find(|voter| self.current_reach(host, voter) == Reach::Better)?;
         let is_just_lost = |voter: &MemberId| {
             let (lost, ..) = host.member().departure(voter);
             lost.is_some_and(|at| at.elapsed() < BROKEN_FOR)

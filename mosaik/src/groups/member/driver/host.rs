@@ -20,7 +20,7 @@ use crate::{
     groups::{
         client::group_inner::GroupInner,
         common::options::ResolvedOptions,
-        machine::{FatalError, stored_panics},
+        machine::{FatalError, Judge},
         member::{local_member::LocalMember, peers::PeerTable, replica::Replica, stopped::Stopped},
         message::peer::{Control, LeaveReason},
         proto::{
@@ -33,8 +33,8 @@ use crate::{
             },
             health::Health,
             membership::Membership,
-            panics::{Build, Run},
             rollback::{DiskState, Extent},
+            seal::Build,
         },
         raft::{Node, RaftMachine, Status},
         schema::Selector,
@@ -78,6 +78,7 @@ pub(super) struct Host {
     /// time.
     rebuilds: (u32, Option<u64>),
     all_rebuilds: u32,
+    build: Build,
 }
 
 /// The facts that the concerns read.
@@ -193,6 +194,10 @@ impl Host {
         self.all_rebuilds
     }
 
+    pub(super) fn build(&self) -> Build {
+        self.build
+    }
+
     pub(super) fn running(&self) -> Option<&Running> {
         match &self.phase {
             ReplicaPhase::Running(running) => Some(running),
@@ -292,14 +297,10 @@ impl Host {
         let shared = parts.shared.clone();
         let resolved = parts.resolved.clone();
         let found = resolved.durable.then(|| found(&state));
-        let run = Run {
-            peer: me.peer,
-            build,
-            started: rt::unix_millis(),
-        };
-        let member = LocalMember::new(shared, resolved, parts.writer, me, record, found, run);
+        let member = LocalMember::new(shared, resolved, parts.writer, me, record, found);
         member.set_voter_declarations(voters);
         let host = Self {
+            build,
             parts,
             member,
             log,
@@ -615,22 +616,10 @@ impl Host {
         Ok(())
     }
 
-    /// Records the group and the charter of the log, and the kernel's boot id, before a replica starts. `run` is
-    /// `None` for an observer, which decides no result.
-    pub(super) async fn name_log(
-        &mut self,
-        charter_id: CharterId,
-        run: Option<Run>,
-    ) -> Result<(), DriverExit> {
+    /// Records the group and the charter of the log, and the kernel's boot id, before a replica starts.
+    pub(super) async fn name_log(&mut self, charter_id: CharterId) -> Result<(), DriverExit> {
         let name = charter_id.as_bytes().to_vec().into();
         let mut ops = vec![Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name))];
-        // An observer would never record the end of its peers' runs.
-        let met = match run {
-            Some(_) => self.member.met_runs(charter_id),
-            None => Vec::new(),
-        };
-        let runs = stored_panics::begin_run(&self.log, charter_id, run, met);
-        ops.extend(runs.map_err(DriverExit::halted)?);
         if self.parts.resolved.durable {
             let group = self.shared().name().to_owned().into();
             ops.push(Op::SetMetadata(log_metadata::NAME_KEY, Some(group)));
@@ -760,19 +749,20 @@ impl Host {
         loop {
             let progress = self.parts.shared.progress().clone();
             let machine = (self.parts.machine)();
-            let opened = RaftMachine::new(machine, before.clone(), self.log.clone(), progress);
+            let opened = RaftMachine::new(
+                machine,
+                before.clone(),
+                self.log.clone(),
+                progress,
+                Judge::Own,
+            );
             let (machine, _) = opened.map_err(DriverExit::halted)?;
             let store = match &self.parts.dir {
                 Some(dir) => SnapshotStore::fresh(Some(dir), self.group(), charter.charter_id),
                 None => self.memory_store(charter.charter_id),
             };
             // The log changes in one write, so another attempt or the next driver can start over.
-            let descended = machine.descend(
-                &charter.founders,
-                &store,
-                also.clone(),
-                self.member.run().build,
-            );
+            let descended = machine.descend(&charter.founders, &store, also.clone());
             match descended.await {
                 Err(error) if rt::is_transient(&error) => rt::sleep(backoff.delay()).await,
                 Err(error) if is_full(error.kind()) => return Err(DriverExit::storage(error)),

@@ -94,7 +94,7 @@ impl Departure {
             && host
                 .membership()
                 .is_some_and(|membership| membership.voters.len() > 1)
-            && self.began.elapsed() < HAND_OVER
+            && self.began.elapsed() < hand_over_limit(host)
     }
 
     /// Ends the intake of entries. Returns whether the last snapshot would lack an entry that this member has acknowledged.
@@ -157,6 +157,18 @@ impl Departure {
             host.peer_table()
                 .broadcast(group, &Control::Leaving { group, boot });
         }
+    }
+}
+
+/// A successor must first match the whole log. That takes a digest of a large state, and a copy if its build differs.
+fn hand_over_limit(host: &Host) -> Duration {
+    match host.replica() {
+        Some(replica) if !replica.comparison().copiers().is_empty() => REMOVAL_AT_SHUTDOWN,
+        Some(replica) => {
+            let digests = replica.comparison().recorder().cost() * 2;
+            (HAND_OVER + digests).min(REMOVAL_AT_SHUTDOWN)
+        }
+        None => HAND_OVER,
     }
 }
 

@@ -321,13 +321,13 @@ impl MembershipChanges {
                 leaving: left || rolled_back.iter().any(|(affected, _)| affected == member),
                 // Placement sets this from the member's standing.
                 preference: Preference::Neutral,
-                is_unfit: repair.is_out(member),
+                is_unfit: false,
                 site: None,
                 is_steady: false,
                 is_complete: host.member().is_complete(member),
                 program,
                 reach: match membership.votes(member) {
-                    true => health.reach(host, repair, member),
+                    true => health.reach(host, member),
                     false => Reach::Equal,
                 },
             };

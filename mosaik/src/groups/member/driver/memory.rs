@@ -395,6 +395,7 @@ async fn final_state(host: &mut Host, charter_id: CharterId) -> Result<MachineSt
         store,
         host.log().clone(),
         Arc::default(),
+        crate::groups::machine::Judge::Own,
     );
     let (mut machine, applied) = opened.map_err(DriverExit::halted)?;
     machine.replay(u64::MAX).await.map_err(DriverExit::halted)?;

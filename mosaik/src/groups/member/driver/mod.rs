@@ -11,7 +11,6 @@
 
 mod arbiter;
 mod assent;
-mod builds;
 mod catch_up;
 mod data_loss;
 mod declarations;

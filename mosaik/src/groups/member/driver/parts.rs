@@ -8,8 +8,9 @@ use crate::{
     groups::{
         client::group_inner::GroupInner,
         common::{error::Refusal, options::ResolvedOptions},
+        leader::marker::Turns,
         machine::Machine,
-        member::{comparison::Turns, extra_snapshots::LastSnapshots, peers::PeerTable},
+        member::{extra_snapshots::LastSnapshots, peers::PeerTable},
         proto::founding::message::Record,
         raft::Slots,
         storage::{GroupLog, Storage, log_metadata},

@@ -26,7 +26,7 @@ pub(super) fn share_standing(host: &Host) -> bool {
     let spreading = host.peer_table().spreading();
     let mut wishes = *host.shared().wishes().borrow();
     if let Some(replica) = host.replica() {
-        wishes.is_failing |= replica.comparison().recorder().gates().avoids_lead();
+        wishes.is_failing |= replica.comparison().finding().borrow().avoids_lead;
     }
     let standing = Standing {
         is_retiring: member.is_retiring(),

@@ -1,10 +1,10 @@
-//! Replaces a state that is odd or damaged with a peer's snapshot. The member keeps its log, its
+//! Replaces a state that is wrong or damaged with a peer's snapshot. The member keeps its log, its
 //! incarnation and its vote.
 //!
 //! Raft runs while the snapshot arrives, unless the local snapshot is damaged. The replica then restarts
-//! from the new snapshot, and is compared again.
+//! from the new snapshot. A replica that is merely behind needs no restart: see `comparison/catch_up.rs`.
 //!
-//! A repair is needed if the comparison has taken the replica out of service, if an operator orders
+//! A repair is needed if the state has failed a mark, if an operator orders
 //! one, or if the replica is [damaged](ReplicaPhase::Damaged). Each attempt then passes through the
 //! variants of [`Step`], and a failed attempt is repeated with back-off.
 
@@ -32,18 +32,17 @@ use super::{
 use crate::{
     groups::{
         common::{error::Unavailable, status::GroupStatus},
-        machine::recorder::Cause,
+        machine::unsealed,
         member::{
-            comparison::{Finding, RepairOrder, forget_past},
+            comparison::{Finding, RepairOrder},
             local_member::PeerSession,
             snapshot_copy,
         },
         message::peer::Kind,
         proto::founding::charter::{Charter, CharterId},
         snapshot::{format::Snapshot, store::SnapshotStore},
-        storage::{LogId, OpenError},
+        storage::{LogId, OpenError, log_metadata},
     },
-    id::MemberId,
     rt::{self, Instant, watch},
     status::suggest,
 };
@@ -112,15 +111,15 @@ struct Exports {
 struct History {
     /// The number of alarms, and the text of the last alarm.
     alarms: (u32, String),
-    /// Like `alarms`, without the alarms that a missed switch has caused.
+    /// Like `alarms`, for the differences within one build.
     harmful: (u32, String),
     /// The number of snapshots that a start has found damaged.
     damages: u32,
     /// The number of repairs before the latest damage.
     damaged_after: Option<u32>,
     repairs: u32,
-    /// Set once a majority has outvoted this member. Holds the reason.
-    outvoted: Option<String>,
+    /// Why the state was wrong before the last automatic repair.
+    was_wrong: Option<String>,
 }
 
 /// The change of the replica that a repair asks for.
@@ -177,12 +176,7 @@ impl Repair {
 
     /// Whether the state must be replaced, so that this member should not lead.
     pub(super) fn is_needed(&self, host: &Host) -> bool {
-        host.damage().is_some() || self.order.is_some() || self.finding.sources.is_some()
-    }
-
-    /// Whether a peer is out of service.
-    pub(super) fn is_out(&self, member: &MemberId) -> bool {
-        self.finding.out.contains(member)
+        host.damage().is_some() || self.order.is_some() || self.finding.is_wrong
     }
 
     /// Adds the alarms, the repairs and their notes to a status.
@@ -191,13 +185,10 @@ impl Repair {
         status.differences = history.alarms.clone();
         status.repairs = history.repairs;
         status.harmful_differences = history.harmful.clone();
-        status.was_outvoted =
-            history.harmful.0 > 0 && (history.outvoted.is_some() || self.finding.sources.is_some());
         status.damaged_snapshots = history.damages;
-        status.open_difference = self.finding.open_difference.clone();
-        status.contradiction = self.finding.contradiction.clone();
+        status.open_difference = self.finding.stuck.clone();
         let describe = |why| format!("repaired since its start, after this alarm: {why}");
-        status.repaired = history.outvoted.as_ref().map(describe);
+        status.repaired = history.was_wrong.as_ref().map(describe);
 
         let notes = &mut status.membership_notes;
         notes.extend(status.repaired.clone());
@@ -246,15 +237,15 @@ impl Repair {
             });
         }
         let mut why = self.finding.withheld.clone()?;
-        if self.finding.sources.is_some() {
+        if self.finding.is_wrong {
             why.push_str(". This member is out of service until it is repaired");
         }
         Some(Unavailable::Differs(why))
     }
 
     /// Reads the comparison's finding. Returns whether a repair is needed.
-    pub(super) fn update(&mut self, host: &mut Host, has_new_peers: bool) -> bool {
-        self.read_finding(host, has_new_peers);
+    pub(super) fn update(&mut self, host: &Host) -> bool {
+        self.read_finding(host);
         let is_needed = self.is_needed(host);
         if !is_needed {
             // An operator may have chosen this state as the right one during an attempt.
@@ -302,27 +293,13 @@ impl Repair {
         Some(RepairRequest::Reopen(damage.charter.clone()))
     }
 
-    /// Passes the peers to the comparison, and takes its finding.
-    fn read_finding(&mut self, host: &mut Host, has_new_peers: bool) {
-        let member = host.member().clone();
-        let me = host.me();
-        let membership = host.membership();
-        let is_online = host.is_online();
-        let Some(running) = host.running_mut() else {
+    /// Passes the membership and the leader to the comparison, and takes its finding.
+    fn read_finding(&mut self, host: &Host) {
+        let Some(running) = host.running() else {
             return;
         };
-        let comparison = running.replica().comparison().clone();
-        let is_new = comparison.set_status(membership.as_ref(), is_online);
-        if has_new_peers || is_new {
-            let votes = |member: &MemberId| {
-                membership
-                    .as_ref()
-                    .is_some_and(|membership| membership.votes(member))
-            };
-            let mut peers = member.peer_sessions();
-            peers.retain(|session| votes(&me) || votes(&session.member));
-            running.inform(&member, peers);
-        }
+        let comparison = running.replica().comparison();
+        comparison.set_view(running.membership(), running.leader());
         if let Some(findings) = &mut self.findings {
             let finding = findings.borrow_and_update().clone();
             self.history.count_alarms(&self.finding, &finding);
@@ -345,12 +322,20 @@ impl Repair {
             ReplicaPhase::Stopped | ReplicaPhase::Suspended(_) => return None,
         };
         let mut sessions = host.member().peer_sessions();
-        sessions.retain(|session| match (&self.order, &self.finding.sources) {
-            (Some(order), _) => session.member.peer == order.request,
-            (None, Some(sources)) => sources.contains(&session.member),
-            // A damaged replica compares nothing, so any member of its charter will do.
-            (None, None) => session.announces() == Some(charter.charter_id),
+        sessions.retain(|session| match &self.order {
+            Some(order) => session.member.peer == order.request,
+            // A member whose own state is wrong sends none.
+            None => session.announces() == Some(charter.charter_id),
         });
+        // The other followers may have the same wrong state, and not know that yet.
+        let leader = host.running().and_then(|running| running.leader());
+        if let Some(place) = sessions
+            .iter()
+            .position(|session| Some(session.member) == leader)
+            && (self.finding.is_wrong && self.retries.failure.is_none())
+        {
+            return Some((charter.charter_id, sessions.swap_remove(place)));
+        }
         let place = self.retries.attempts.checked_rem(sessions.len())?;
         Some((charter.charter_id, sessions.swap_remove(place)))
     }
@@ -369,11 +354,14 @@ impl Repair {
             .and_then(|position| position.index)
             .max(purged)
             .unwrap_or(0);
-        let kind = Kind::Snapshot { least };
+        let kind = Kind::Snapshot {
+            least,
+            behind: None,
+        };
         let header = header(host.member(), id, source.member, kind);
         let is_ordered = self.order.is_some();
         let has_saved = self.exports.has_current.clone();
-        // No majority backs an order, so the state that it replaces is always saved.
+        // No seal backs an order, so the state that it replaces is always saved.
         let saves = is_ordered || self.exports.is_due();
         let image = replica
             .filter(|_| saves)
@@ -391,7 +379,7 @@ impl Repair {
                     Err(error) if is_ordered || rt::is_transient(&error) => {
                         return Err(format!("its state cannot be saved: {error}"));
                     }
-                    // A majority has the right state, so this failure does not hold the repair back.
+                    // The leader has the right state, so this failure does not hold the repair back.
                     Err(error) => warn!(%error, "cannot save the state before its repair"),
                 }
             }
@@ -415,7 +403,7 @@ impl Repair {
         let restart = match host.phase() {
             ReplicaPhase::Running(running) => {
                 let recorder = running.replica().comparison().recorder();
-                recorder.change_gates(|gates| gates.set(Cause::Replaced, true));
+                recorder.change_standing(|standing| standing.is_replaced = true);
                 running.restart()
             }
             ReplicaPhase::Damaged(damage) => Request::StartRaft(damage.charter.clone()),
@@ -445,8 +433,7 @@ impl Repair {
         let is_installed = LogId::behind(host.log().ends().0) <= last.index + 1;
         if is_installed {
             let is_ordered = new.order.is_some();
-            let also = forget_past(host.log(), new.snapshot.header(), is_ordered);
-            let also = also.map_err(DriverExit::halted)?;
+            let also = vec![unsealed::forget_points(), log_metadata::contradicts(None)];
             let found = new.store.found(host.log(), new.snapshot, also).await;
             found.map_err(DriverExit::storage)?;
             info!(index = last.index, "copied the state of a peer");
@@ -502,15 +489,13 @@ impl Exports {
 impl History {
     /// Adds the alarms that one replica has raised between two of its findings.
     fn count_alarms(&mut self, before: &Finding, now: &Finding) {
-        let (count, text) = &now.alarms;
-        let raised = count.saturating_sub(before.alarms.0);
-        if raised > 0 {
-            self.alarms = (self.alarms.0.saturating_add(raised), text.clone());
-        }
-        let missed = now.missed_switches.saturating_sub(before.missed_switches);
-        if raised > missed {
-            self.harmful = (self.harmful.0.saturating_add(raised - missed), text.clone());
-        }
+        let add = |total: &mut (u32, String), before: u32, (count, text): &(u32, String)| {
+            if *count > before {
+                *total = (total.0.saturating_add(count - before), text.clone());
+            }
+        };
+        add(&mut self.alarms, before.alarms.0, &now.alarms);
+        add(&mut self.harmful, before.harmful.0, &now.harmful);
     }
 
     fn count_damage(&mut self) {
@@ -524,9 +509,9 @@ impl History {
         self.repairs = self.repairs.saturating_add(1);
         if is_ordered {
             // An operator has dealt with the difference, so the status need not mention it any more.
-            self.outvoted = None;
+            self.was_wrong = None;
         } else if why_withheld.is_some() {
-            self.outvoted = why_withheld;
+            self.was_wrong = why_withheld;
         }
     }
 }

@@ -44,7 +44,6 @@ use tracing::{info, warn};
 use super::{
     arbiter::Arbiter,
     assent::Canvass,
-    builds::Builds,
     catch_up::CatchUp,
     data_loss::{DataLoss, Rescue},
     declarations::{self, Census},
@@ -130,7 +129,6 @@ pub(crate) struct Driver {
     measured: Measured,
     promotion: Promotion,
     tokens: Tokens,
-    builds: Builds,
     wishes: watch::Receiver<Wishes>,
     restore_stage: watch::Receiver<Option<RestoreStage>>,
     /// Exists while a replica runs.
@@ -158,7 +156,6 @@ impl Driver {
         let sickness = host.peer_table().sickness(&host.group());
         Ok(Self {
             founding: Founding::new(host.shared().awaited()),
-            builds: Builds::default(),
             canvass: Canvass::new(),
             census: Census::default(),
             memory: Memory::new(),
@@ -277,11 +274,10 @@ impl Driver {
         }
         let host = &self.host;
         let rest = self.quiescence.as_mut();
-        self.health.check(host, &self.measured, &self.repair, rest);
+        self.health.check(host, &self.measured, rest);
         self.canvass.update(&self.host, &self.base, &self.memory);
         self.share_stance();
         self.publish_status()?;
-        self.builds.update(&self.host, self.has_new_peers);
         self.has_new_peers = false;
         if self.host.is_stopping() {
             let departure = self.leaving.get_or_insert_with(leave::Departure::new);
@@ -350,22 +346,16 @@ impl Driver {
             leave::plan_last_snapshot(&self.host);
         }
         self.stop_replica().await;
-        self.builds.announce_stop(&self.host);
         match ending {
             DriverExit::Asked => {
                 leave::announce_departure(&self.host, known).await;
                 leave::renew_empty_log(&self.host).await;
                 leave::note_left(&self.host, keeps_vote).await;
                 leave::save_for_host(&mut self.host).await;
-                // The two writes share one sync.
-                futures::join!(
-                    power_cut::note_clean_stop(self.host.log()),
-                    self.builds.store_stop(&self.host)
-                );
+                power_cut::note_clean_stop(self.host.log()).await;
             }
             DriverExit::Reinstated => leave::announce_restart(&self.host),
             DriverExit::Halted(_) => {
-                self.builds.store_stop(&self.host).await;
                 self.host.offer_export().await;
             }
             DriverExit::Storage(_) | DriverExit::Refused(_) => {}
@@ -576,8 +566,6 @@ impl Driver {
                 self.host.peer_table().present_again(&member);
                 self.host.secure_snapshot().await;
                 self.stop_replica().await;
-                self.builds.announce_stop(&self.host);
-                self.builds.store_stop(&self.host).await;
                 let snapshot = replica
                     .store()
                     .current()
@@ -587,7 +575,6 @@ impl Driver {
             }
             None => {
                 self.stop_replica().await;
-                self.builds.announce_stop(&self.host);
                 member.stop_writing();
                 self.erase(EraseReason::Retired { is_released }).await?;
             }
@@ -642,7 +629,7 @@ impl Driver {
     }
 
     async fn repair(&mut self) -> Result<(), DriverExit> {
-        if !self.repair.update(&mut self.host, self.has_new_peers) {
+        if !self.repair.update(&self.host) {
             return Ok(());
         }
         self.quiesce(Event::Activity);
@@ -843,9 +830,6 @@ impl Driver {
             .map(|running| self.measured.timing(running.charter()));
         if let Some(charter_id) = host.charter_id().filter(|_| status.online) {
             self.host.note_online(charter_id);
-            if let Some(replica) = self.host.replica() {
-                replica.panics().note_online();
-            }
         }
         restore::describe(&self.host, &mut status);
         if status.online {
@@ -891,8 +875,7 @@ impl Driver {
         if recovers.is_some() {
             self.host.descend(&charter, Vec::new()).await?;
         }
-        let run = self.host.member().run();
-        self.host.name_log(charter.charter_id, Some(run)).await?;
+        self.host.name_log(charter.charter_id).await?;
         let store = match self.host.open_store(charter.charter_id).await {
             Err(error @ OpenError::Damaged { .. }) => {
                 // The log and the vote are intact, so a peer's snapshot is all that is missing.
@@ -936,7 +919,7 @@ impl Driver {
     async fn follow(&mut self, charter: Charter) -> Result<(), DriverExit> {
         info!(charter_id = %charter.charter_id, "joining the charter");
         self.stop_replica().await;
-        self.host.name_log(charter.charter_id, None).await?;
+        self.host.name_log(charter.charter_id).await?;
         self.host.remember(charter.charter_id).await?;
         let store = self.host.open_store(charter.charter_id).await;
         let store = store.map_err(DriverExit::halted)?;
@@ -973,11 +956,7 @@ impl Driver {
         self.host.stop_serving();
         // Wake the quiesced members, which may have to elect another leader.
         self.quiesce(Event::Activity);
-        let replica = self.host.replica().cloned();
         self.host.stop_replica().await;
-        if let Some(replica) = replica {
-            self.builds.note_stopped(&replica);
-        }
         self.quiescence = None;
     }
 

@@ -10,9 +10,8 @@ use crate::{
         client::route::LeaderRoute,
         machine::Superseded,
         member::{
-            comparison::Informers,
             follow::FollowStatus,
-            local_member::{LocalMember, PeerSession},
+            local_member::LocalMember,
             replica::{Replica, ReplicaParts},
         },
         message::peer::{GroupHeader, Kind},
@@ -61,7 +60,6 @@ pub(super) struct Running {
     replica: Arc<Replica>,
     news: ReplicaEvents,
     tasks: Tasks,
-    informers: Informers,
     started: Instant,
     committed: bool,
     verdict: bool,
@@ -97,7 +95,6 @@ impl Running {
             ),
             replica: Replica::new(parts, node, &tasks),
             tasks,
-            informers: Informers::default(),
             started: rt::now(),
             committed: false,
             verdict: false,
@@ -143,17 +140,6 @@ impl Running {
 
     pub(super) fn replica(&self) -> &Arc<Replica> {
         &self.replica
-    }
-
-    /// Sets the peers with which the replica is compared.
-    pub(super) fn inform(&mut self, member: &LocalMember, peers: Vec<PeerSession>) {
-        let peers = peers.into_iter().map(|peer| {
-            let header = header(member, self.charter.charter_id, peer.member, Kind::Digests);
-            (header, peer.serial, peer.conn.connection.clone())
-        });
-        let comparison = self.replica.comparison();
-        let peers = peers.collect();
-        self.informers.set(comparison, peers, &self.tasks);
     }
 
     /// Whether Raft runs. Otherwise the replica follows another member's log.

@@ -12,18 +12,17 @@ use super::{
 };
 use crate::{
     groups::{
+        machine::{Judge, Machine},
         member::{
-            comparison::{Review, ReviewParts},
+            comparison::{Comparison, ComparisonParts},
             follow::{self, FollowStatus},
             local_member::LocalMember,
-            panic_poll::PanicPoll,
             replica::ReplicaParts,
         },
         message::peer::Kind,
         proto::{
             fencing,
             founding::charter::{Charter, CharterId},
-            panics::Panics,
             timing::Timing,
         },
         raft::{Config, MemberConnections, Node, OpenStreamError, Purpose, RaftLog, RaftMachine},
@@ -44,7 +43,7 @@ pub(super) async fn raft(
     timing: Timing,
 ) -> Result<Running, DriverExit> {
     let tasks = host.parts().tasks.nested();
-    let (machine, parts, review) = open_machine(host, &charter, store, is_replacing)?;
+    let (machine, parts) = open_machine(host, &charter, store, is_replacing)?;
     let is_new = host.log().ends() == (None, None);
     let mut config = Config::new(parts.me, host.group(), parts.charter_id);
     // Raft keeps the ratio of its first election timeouts, and a deployment ends with this member's declaration.
@@ -58,7 +57,6 @@ pub(super) async fn raft(
     let lines = Arc::new(PeerStreams {
         local_member: host.member().clone(),
         charter_id,
-        panics: parts.panics.clone(),
     });
     let store = parts.store.clone();
     let slots = host.parts().slots.clone();
@@ -76,7 +74,6 @@ pub(super) async fn raft(
         }
     }
     let (_, followed) = watch::channel(FollowStatus::default());
-    tasks.spawn(review.run());
     Ok(Running::new(charter, parts, Some(node), followed, tasks))
 }
 
@@ -88,8 +85,7 @@ pub(super) fn follower(
     is_replacing: bool,
 ) -> Result<(Running, impl FnOnce() + use<>), DriverExit> {
     let tasks = host.parts().tasks.nested();
-    let (machine, parts, review) = open_machine(host, &charter, store, is_replacing)?;
-    tasks.spawn(review.run());
+    let (machine, parts) = open_machine(host, &charter, store, is_replacing)?;
     let (status_tx, followed) = watch::channel(FollowStatus::default());
     let running = Running::new(charter, parts, None, followed, tasks.clone());
     let member = host.member().clone();
@@ -103,7 +99,7 @@ fn open_machine(
     charter: &Charter,
     store: SnapshotStore,
     is_replacing: bool,
-) -> Result<(RaftMachine, ReplicaParts, Box<Review>), DriverExit> {
+) -> Result<(RaftMachine, ReplicaParts), DriverExit> {
     let charter_id = charter.charter_id;
     let progress = host.shared().progress().clone();
     let machine = (host.parts().machine)();
@@ -112,26 +108,32 @@ fn open_machine(
         // Local readers are about to see an older state, and the turn publishes its status only later.
         host.shared().set_blocked();
     }
+    let judge = Judge::Seal(host.build());
     let opened = match is_replacing {
-        true => RaftMachine::replacing(machine, store.clone(), log, progress.clone()),
-        false => RaftMachine::new(machine, store.clone(), log, progress.clone()),
+        true => RaftMachine::replacing(machine, store.clone(), log, progress.clone(), judge),
+        false => RaftMachine::new(machine, store.clone(), log, progress.clone(), judge),
     };
     let (machine, applied) = opened.map_err(DriverExit::halted)?;
     let shared = host.shared().clone();
-    let review = ReviewParts {
+    let local_member = Arc::downgrade(host.member());
+    let peers = move || {
+        let sessions = local_member.upgrade().map(|member| member.peer_sessions());
+        let sessions = sessions.into_iter().flatten();
+        Vec::from_iter(sessions.map(|session| (session.member, session.conn.connection)))
+    };
+    let checker: Arc<Machine> = (host.parts().machine)().into();
+    let comparison = Comparison::new(ComparisonParts {
         group: shared.name().into(),
         me: host.me(),
+        build: host.build(),
         recorder: applied.recorder().clone(),
-        checker: (host.parts().machine)().into(),
+        checker: checker.clone(),
         log: host.log().clone(),
+        store: store.clone(),
         progress: progress.clone(),
-        turns: host.parts().turns.clone(),
         names: Box::new(move |number| shared.program().name(number)),
-    };
-    let first = store
-        .current()
-        .map_or(0, |snapshot| snapshot.header().last.index + 1);
-    let review = Review::new(review, charter, first);
+        peers: Box::new(peers),
+    });
     let parts = ReplicaParts {
         name: host.shared().name().into(),
         charter_id,
@@ -141,40 +143,14 @@ fn open_machine(
         store,
         applied,
         progress,
-        checker: (host.parts().machine)().into(),
-        comparison: review.comparison().clone(),
-        panics: panic_poll(host, charter_id, &review)?,
+        checker,
+        comparison,
+        turns: host.parts().turns.clone(),
         clocks: host.peer_table().clocks().clone(),
         alarm: host.shared().alarm.clone(),
         is_barred: restore::is_awaited(host, Some(charter_id)) || restore::is_frozen(host),
     };
-    Ok((machine, parts, review))
-}
-
-fn panic_poll(
-    host: &Host,
-    charter_id: CharterId,
-    review: &Review,
-) -> Result<Arc<PanicPoll>, DriverExit> {
-    let local_member = Arc::downgrade(host.member());
-    let session = Box::new(move |member: &MemberId| {
-        let session = local_member.upgrade()?.peer_session(member)?;
-        Some((session.serial, session.conn))
-    });
-    let comparison = review.comparison().clone();
-    if host.was_online(charter_id) {
-        // An earlier replica of this run has answered callers.
-        comparison.recorder().review_panics(Panics::note_online);
-    }
-    PanicPoll::new(
-        host.me(),
-        host.member().run(),
-        charter_id,
-        host.log().clone(),
-        comparison,
-        session,
-    )
-    .map_err(DriverExit::halted)
+    Ok((machine, parts))
 }
 
 /// Opens Raft streams to the other members.
@@ -182,7 +158,6 @@ fn panic_poll(
 struct PeerStreams {
     local_member: Arc<LocalMember>,
     charter_id: CharterId,
-    panics: Arc<PanicPoll>,
 }
 
 impl MemberConnections for PeerStreams {
@@ -193,12 +168,10 @@ impl MemberConnections for PeerStreams {
     ) -> futures::future::BoxFuture<'static, Result<(SendHalf, RecvHalf), OpenStreamError>> {
         let local_member = self.local_member.clone();
         let header = header(&local_member, self.charter_id, to, Kind::Raft(purpose));
-        let panics = self.panics.clone();
         Box::pin(async move {
             if !local_member.is_connected(&to) {
                 return Err(OpenStreamError::Down);
             }
-            panics.inform(to).await?;
             let (send, (recv, ahead)) = local_member.open(header).await?;
             debug_assert!(ahead.is_empty(), "nothing was read yet");
             Ok((send, recv))

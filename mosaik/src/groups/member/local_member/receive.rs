@@ -13,7 +13,6 @@ use crate::{
         proto::{
             founding::message::{Input, Message},
             membership::Death,
-            panics::Run,
             rollback::Rollback,
         },
     },
@@ -126,19 +125,6 @@ impl MemberState {
             },
             // The next two messages can arrive before the session opens, so they need no admitted sender.
             Control::Profile { profile, .. } => self.on_profile(conn, profile),
-            Control::Build {
-                build,
-                started,
-                end,
-                ..
-            } => {
-                let run = Run {
-                    peer,
-                    build,
-                    started,
-                };
-                self.on_run(conn, run, end);
-            }
             // The peer table holds the reason.
             Control::Sick { .. } => self.notices.push_back(Notice::PeersChanged),
             // This message goes to the handshake, which runs outside the lock.

@@ -14,7 +14,6 @@ use crate::{
                 verdict::Claim,
             },
             membership::Death,
-            panics::Run,
             versions::Announced,
         },
     },
@@ -34,10 +33,6 @@ pub(super) struct ConnectedPeer {
     pub(super) stranger: Option<u64>,
     /// Set if the peer's digests match, but do not prove that the base schemas are equal.
     pub(super) base_check: Option<BaseCheck>,
-    /// The run with which the peer answers calls.
-    pub(super) run: Option<Run>,
-    /// The charter and the incarnation with which the peer has begun to exchange entries or votes in that run.
-    pub(super) met_as: Option<(CharterId, MemberId)>,
 }
 
 impl ConnectedPeer {
@@ -48,18 +43,11 @@ impl ConnectedPeer {
             join_request: None,
             stranger: None,
             base_check: None,
-            run: None,
-            met_as: None,
         }
     }
 
     pub(super) fn session(&self) -> Option<&PeerSession> {
         self.admission.as_ref()?.session()
-    }
-
-    pub(super) fn forget_run(&mut self) {
-        self.run = None;
-        self.met_as = None;
     }
 }
 

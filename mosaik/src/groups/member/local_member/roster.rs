@@ -14,10 +14,7 @@
 //! Each remembered fact has its own limit of [`MAX_REMEMBERED`] records. With a common limit, a crowd of refused nodes
 //! could displace the proof that recovery needs.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, LazyLock},
-};
+use std::sync::{Arc, LazyLock};
 
 use super::records::{
     Admission, BaseCheck, ConnectedPeer, Incarnation, JoinRequest, KnownPeer, PeerSession, Process,
@@ -30,7 +27,7 @@ use crate::{
         message::peer::{LastMembership, Profile, Stance, Standing},
         proto::{
             absence::Attendance, declaration::Declaration, founding::charter::CharterId,
-            health::Health, membership::Death, panics::Run,
+            health::Health, membership::Death,
         },
     },
     id::{MemberId, PeerId},
@@ -136,7 +133,6 @@ impl Roster {
         }
         let record = self.connected.get_mut(&member.peer)?;
         record.stranger = None;
-        record.forget_run();
         // The goodbye of one incarnation must not shut another one out.
         let request = record
             .join_request
@@ -213,41 +209,6 @@ impl Roster {
     pub(super) fn forget_base_checks(&mut self) {
         for record in self.connected.values_mut() {
             record.base_check = None;
-        }
-    }
-
-    /// The runs of the peers with a session that may serve this charter's entries.
-    ///
-    /// `members` can lag behind Raft, so a peer that this member has met counts even if it isn't listed. A removed member
-    /// stops counting once the leader has told it, because it then becomes an observer or a new incarnation.
-    pub(super) fn runs(
-        &self,
-        charter_id: CharterId,
-        members: &BTreeSet<MemberId>,
-    ) -> impl Iterator<Item = Run> {
-        self.connected.values().filter_map(move |record| {
-            let session = record.session()?;
-            let has_met = session.writer && record.met_as == Some((charter_id, session.member));
-            record
-                .run
-                .filter(|_| has_met || members.contains(&session.member))
-        })
-    }
-
-    /// Records the run of a peer that is about to exchange entries or votes with this member.
-    pub(super) fn note_meeting(&mut self, conn: &PeerConnection, charter_id: CharterId, run: Run) {
-        // The connection may have ended during the exchange.
-        if let Some(member) = self.member_on(&conn.connection) {
-            let record = self.connect(conn);
-            record.run = Some(run);
-            record.met_as = Some((charter_id, member));
-        }
-    }
-
-    /// Records the run that a peer has announced. With tickets, its session may open only afterwards.
-    pub(super) fn note_run(&mut self, conn: &PeerConnection, run: Run) {
-        if !is_full(&self.connected, |record| record.run.is_some()) {
-            self.connect(conn).run = Some(run);
         }
     }
 }

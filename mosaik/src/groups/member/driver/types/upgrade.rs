@@ -31,8 +31,6 @@ use crate::{
 
 /// How long calls wait for a switch that has no delay, from the time that a leader is known.
 const MAX_IMMINENT: Duration = Duration::from_secs(5);
-/// How long a switch waits for the comparison of the members' states.
-const MAX_COMPARISON: Duration = Duration::from_secs(2);
 /// How long commands may wait for the last count of early values, besides twice the time of the count before.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
@@ -294,16 +292,6 @@ async fn try_switch(
     }
     let counting = began.elapsed();
     checked?;
-    // The trial speaks for the group only if this state is the majority's.
-    if rt::timeout(MAX_COMPARISON, replica.comparison().verify())
-        .await
-        .is_err()
-    {
-        debug!("the states were not compared in time; a member whose switch fails is repaired");
-    }
-    if replica.is_withheld() {
-        return Ok(());
-    }
     let mut pause = None;
     if counts {
         pause = Box::pin(pause_without_early_values(local_member, replica, counting)).await;
@@ -321,11 +309,7 @@ async fn try_switch(
     drop(pause);
     debug!(?result, "the switch was proposed");
     let selection = local_member.shared().program().schemas().get();
-    let has_failed = match result {
-        Ok((_, reply)) => matches!(reply, ItemReply::Schema(false)),
-        // A replica whose switch has failed withholds its reply.
-        Err(_) => replica.comparison().recorder().has_failed_switch(),
-    };
+    let has_failed = matches!(result, Ok((_, ItemReply::Schema(false))));
     if has_failed && selection.state.allows(&switch) {
         // A write since the trial may have caused the failure, which a new trial then names.
         replica.check_switch(switch).await?;

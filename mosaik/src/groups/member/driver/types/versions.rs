@@ -231,9 +231,9 @@ impl Versions {
             .filter(|knows| !covers(knows.as_ref(), own))
             .collect();
         let make = async move {
-            let Some(node) = replica.node() else {
+            if replica.node().is_none() {
                 return Ok(());
-            };
+            }
             if !promoted.is_empty() {
                 let used = replica.fence().await?;
                 let mut programs = promoted.iter().map(|knows| judge(&used, knows.as_ref()));
@@ -241,7 +241,7 @@ impl Versions {
                     return Err(ChangeError::Outdated);
                 }
             }
-            node.change(&change).await
+            replica.change(&change).await
         };
         make.boxed()
     }

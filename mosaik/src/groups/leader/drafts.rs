@@ -1,0 +1,110 @@
+//! Holds the leader's [`Draft`], which the proposer runs and other tasks save or discard.
+
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use crate::{
+    groups::{
+        machine::{Draft, StateImage, guard::dropping},
+        proto::log_id::LogId,
+    },
+    rt::{self, lock},
+};
+
+/// The draft of one member. A deposed leader keeps it until its last entry is shown or dropped, because no replica may be
+/// able to reproduce that entry.
+#[derive(Debug, Default)]
+pub(crate) struct Drafts {
+    /// Empty while the proposer runs an entry.
+    draft: Mutex<Option<Draft>>,
+    facts: Mutex<Option<Facts>>,
+    /// Commands see the index of their entry, so the proposer predicts it. Whoever else appends to the log holds this lock.
+    turn: tokio::sync::Mutex<()>,
+    /// The term in which the leader's own replica has failed a seal.
+    differed_in: Mutex<Option<u64>>,
+}
+
+/// What is known about the draft, also while the proposer has it.
+#[derive(Clone, Debug)]
+pub(crate) struct Facts {
+    /// The last entry that the draft has run.
+    pub(crate) last: LogId,
+    /// See [`Draft::is_small`].
+    pub(crate) is_small: bool,
+    /// Set once the log may not end with the draft's last entry. The proposer then needs a new draft.
+    pub(super) is_spoiled: Arc<AtomicBool>,
+}
+
+impl Drafts {
+    pub(crate) fn facts(&self) -> Option<Facts> {
+        lock(&self.facts).clone()
+    }
+
+    /// Keeps the proposer from appending entries until the guard is dropped.
+    pub(crate) async fn turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.turn.lock().await
+    }
+
+    /// Makes the proposer clone the replica's state before its next entry.
+    pub(crate) fn spoil(&self) {
+        if let Some(facts) = &*lock(&self.facts) {
+            facts.is_spoiled.store(true, Relaxed);
+        }
+    }
+
+    /// Frees the draft, if its last entry is still `last`.
+    pub(crate) async fn discard_at(&self, last: LogId) {
+        let _turn = self.turn().await;
+        if self.facts().is_some_and(|facts| facts.last == last) {
+            self.discard();
+        }
+    }
+
+    /// Captures the draft for a snapshot, if its last entry is `last`.
+    pub(crate) async fn freeze_at(self: &Arc<Self>, last: LogId) -> Option<StateImage> {
+        let drafts = self.clone();
+        rt::blocking(move || {
+            let draft = lock(&drafts.draft);
+            let draft = draft.as_ref().filter(|draft| draft.last() == Some(last))?;
+            draft.freeze()
+        })
+        .await
+    }
+
+    /// Records that the replica has failed a seal of this member's own draft.
+    pub(crate) fn note_difference(&self, term: u64) {
+        *lock(&self.differed_in) = Some(term);
+    }
+
+    pub(super) fn has_differed_in(&self, term: u64) -> bool {
+        *lock(&self.differed_in) == Some(term)
+    }
+
+    pub(super) fn take(&self) -> Option<Draft> {
+        lock(&self.draft).take()
+    }
+
+    /// Stores a new draft, or returns the one that was [taken](Self::take).
+    pub(super) fn put(&self, draft: Draft, last: LogId) -> Arc<AtomicBool> {
+        let mut facts = lock(&self.facts);
+        let is_spoiled = facts.take().map(|facts| facts.is_spoiled);
+        let is_spoiled = is_spoiled.unwrap_or_default();
+        *facts = Some(Facts {
+            last,
+            is_small: draft.is_small(),
+            is_spoiled: is_spoiled.clone(),
+        });
+        drop(facts);
+        *lock(&self.draft) = Some(draft);
+        is_spoiled
+    }
+
+    pub(super) fn discard(&self) {
+        *lock(&self.facts) = None;
+        let draft = self.take();
+        // The drop is user code.
+        dropping(|| drop(draft));
+    }
+}
