@@ -151,7 +151,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// If nothing depends on the order, put `#[nondeterministic_ok]` on the field of the state, on the argument, on the
 /// command for its result, or before the event's type, as in `event = #[nondeterministic_ok] Fill`. The mark changes
 /// neither the schema nor the stored data. Replicas still compare the bytes of their results, so a marked result with
-/// several items in a random order counts as a divergence. Once a field of the state is marked, the search also skips the
+/// several items in a random order counts as a difference. Once a field of the state is marked, the search also skips the
 /// state's fields with `#[cfg]`, `#[serde(with)]` or the like, and all fields of a state with a custom `Deserialize`.
 ///
 /// `ctx.emit(…)` compiles only with the type of `event`. This check covers the functions of the

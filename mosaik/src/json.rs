@@ -87,7 +87,7 @@ impl<T> Json<T> {
 
     /// Parses the text, at each call.
     ///
-    /// If a command calls this, a change of `T` changes that command, and needs a `revision`.
+    /// If a command calls this, a change of `T` changes what that command does.
     ///
     /// # Errors
     /// Fails if another program has written a text that `T` does not accept.

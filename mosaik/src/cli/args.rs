@@ -289,7 +289,7 @@ pub(super) enum Group {
     /// Compare the states of all members of a group, and fail if they differ
     #[command(after_help = GROUP_EXAMPLES)]
     Verify(Verify),
-    /// Copy the state of one member to all other members, after their states have diverged
+    /// Copy the state of one member to all other members, if no member can reproduce an entry
     #[command(after_help = GROUP_EXAMPLES)]
     Repair(Repair),
     /// Take deleted and expired data off the disks of all members now, and shrink their files

@@ -21,8 +21,8 @@ use crate::{
 ///
 /// `mosaik group record NAME FILE` saves a snapshot of a group, the log entries after it, and the
 /// digests of their results. A replay runs those entries with the same times, callers and random
-/// numbers, and fails as soon as a digest differs. So a test can *rehearse* a release, and find a change of
-/// behaviour that lacks a [revision](crate::Ctx::revision) before the members do.
+/// numbers, and fails as soon as a digest differs. So a test can *rehearse* a release, and find an unintended
+/// change of behaviour before you deploy it.
 ///
 /// ```no_run
 /// use mosaik::testing::{Compared, Replay};

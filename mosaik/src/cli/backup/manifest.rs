@@ -67,7 +67,7 @@ pub(super) struct Saved {
     digest: String,
     /// Whether a quorum has confirmed that the state holds all writes from before the backup.
     pub(super) current: bool,
-    /// Whether a replay had changed acknowledged results.
+    /// Whether the member knew its state to be wrong.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) contradicted: bool,
     /// Set on a plain group that is named like a key or a directory. A backup stores it as a [`PLAIN`] file, outside the manifest.

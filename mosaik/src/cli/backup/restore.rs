@@ -607,7 +607,7 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    /// Whether a replay has changed the group's results. Its state is then never current, and the restore may be the remedy.
+    /// Whether a member cannot reproduce an entry. Its state is then never current, and the restore may be the remedy.
     async fn is_changed(&self, group: &str) -> anyhow::Result<bool> {
         let report = self.network.groups().report(group).await?;
         Ok(report.has_leader_with_quorum()

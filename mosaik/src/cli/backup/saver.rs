@@ -227,7 +227,7 @@ async fn open(
     }
 }
 
-/// Fails if the member's replay has changed acknowledged results.
+/// Fails if the member knows its state to be wrong.
 pub(super) async fn check_replay(
     network: &Network,
     group: &str,

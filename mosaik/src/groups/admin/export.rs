@@ -268,7 +268,7 @@ pub(super) enum Assurance {
     /// A quorum has confirmed that the state holds all acknowledged commands.
     Current,
     Unconfirmed,
-    /// The member's replay has changed acknowledged results.
+    /// The member knows its state to be wrong.
     Contradicted,
 }
 
@@ -302,13 +302,13 @@ impl Exporting {
 
     /// Whether a quorum has confirmed that the state holds every command that was acknowledged before the
     /// export began. A member that is cut off cannot confirm that. Neither can a member
-    /// whose replay has changed acknowledged results.
+    /// that cannot reproduce an entry, or whose state is wrong.
     pub fn is_current(&self) -> bool {
         self.assurance == Assurance::Current
     }
 
-    /// Whether the member's replay has changed acknowledged results. A group that takes such a state may repeat
-    /// finished effects under new keys.
+    /// Whether the member knows that its state is not the one that the log records. A group that takes such a state may
+    /// repeat finished effects under new keys.
     pub fn is_contradicted(&self) -> bool {
         self.assurance == Assurance::Contradicted
     }

@@ -77,8 +77,8 @@ impl Groups {
     /// Compares the states and the results of all members of the named group, at one entry. The group
     /// continues to serve meanwhile.
     ///
-    /// Members also compare themselves without this call. A member that a majority outvotes begins its
-    /// repair.
+    /// Members also compare themselves with the leader without this call. If the call finds a difference, the leader
+    /// starts such a comparison, and each member whose state differs then copies the leader's.
     ///
     /// # Errors
     /// See [`RepairError`]. A difference is no error: see [`Verification::is_equal`].
@@ -116,8 +116,9 @@ impl Groups {
     /// Accepts the state of the member `from` as right, and copies it to the other members, one after
     /// another. Returns the members that have copied it.
     ///
-    /// Use this if the members differ and no majority agrees. Each durable member first saves its own
-    /// state as an export. A member that is away is compared when it returns.
+    /// Use this if no member can reproduce an entry, and the build that has sealed it is gone. `from` then runs the
+    /// calls since its snapshot again, so **results that callers have received can change**. Each other durable member
+    /// first saves its own state as an export. A member that is away is compared when it returns.
     ///
     /// # Errors
     /// See [`RepairError`]. The member `from` refuses if its outboxes may hold finished effects under new keys: see

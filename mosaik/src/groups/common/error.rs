@@ -61,7 +61,7 @@ pub enum GroupError {
     /// If an earlier attempt was lost in transit, the log guarantees that it will never be applied.
     #[error("{0}")]
     Unsupported(Box<Unsupported>),
-    /// The command panicked on every replica, and changed nothing. Fix the command.
+    /// The command panicked on the leader, and changed nothing. No member ever runs that call again. Fix the command.
     #[error("{} panicked: {message}{}", command_at(*.command), method_suffix(.method.as_deref()))]
     Panicked {
         /// The command's position in the batch, or 0 for a single command.
@@ -335,8 +335,8 @@ pub enum Unavailable {
     /// This node knows no other node, and a peer refuses its connections: the shared secrets or the networks differ, for
     /// example. The text names the peer and the cause. The error is transient, because that peer may be the wrong one.
     NotAdmitted(String),
-    /// The local state differs from the state of a majority, or a switch has failed here. The member
-    /// answers again once it is repaired. Other members serve meanwhile.
+    /// This member cannot reproduce the leader's outcome of an entry. It answers again once it has copied the state of
+    /// a peer. If no peer has that state, the text names the way out.
     Differs(String),
     /// The group continues without acknowledged commands that this member had applied. The member saves
     /// its state as an export, which the text names. The leader then admits it as a new, empty member.

@@ -58,10 +58,10 @@ pub enum Event {
     Rebuilt,
     /// This node no longer takes part, for the given reason.
     Ended(String),
-    /// This replica differs from other replicas, or from itself before a restart. The text names the
-    /// entries and their commands.
+    /// This replica has computed another outcome than the leader, which is normal while an edited command is deployed.
+    /// The text names the entry and its commands.
     Differs(String),
-    /// This member has replaced its state with the snapshot of a peer.
+    /// This member has replaced a wrong or damaged state with the snapshot of a peer.
     Repaired,
     /// The group continues without acknowledged commands that this node had applied, because the disks
     /// of other members lost them. The text names the export in which this node has saved its state.

@@ -14,7 +14,7 @@
 //! | switch the schema | the local member | `member/driver/types/upgrade.rs` |
 //! | transfer the leadership, or remove a member | the local member | `member/driver/goals.rs` |
 //! | copy a peer's state | the replica | `member/driver/repair.rs` |
-//! | accept the local state as right | the replica | `member/comparison/review.rs` |
+//! | accept the local state as right | the replica | `member/comparison/catch_up.rs` |
 
 use std::{
     collections::VecDeque,

@@ -583,7 +583,7 @@ impl Interface {
     /// Members that differ in this would compute different results.
     ///
     /// Stable Rust does not expose `overflow_checks`, so `debug_assertions` stands in for it. If a
-    /// release build enables overflow checks, only the reply digests detect a divergence.
+    /// release build enables overflow checks, only the seals show the difference.
     pub(crate) fn fingerprint(&self) -> Result<[u8; 32], InterfaceError> {
         if let Some(fault) = &self.fault {
             return Err(fault.clone());

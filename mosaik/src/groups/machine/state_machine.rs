@@ -10,13 +10,14 @@ use super::Ctx;
 ///
 /// Every member starts from the [`Default`] state and applies the same commands in the same order.
 /// The states stay identical if [`apply`](Self::apply) depends only on the state, the command and
-/// the [`Ctx`]. It must not use clocks, randomness, files or `HashMap` iteration order. Members
-/// compare digests of their outputs, and a member that a majority outvotes is repaired.
+/// the [`Ctx`]. It must not use clocks, randomness, files or `HashMap` iteration order. The leader
+/// runs each command twice: first on a hidden copy of the state, whose outcome the log records, and then like any
+/// other member. A member that gets another outcome copies the leader's state.
 ///
 /// # Panics
-/// If a command panics, it is undone on every member and the caller gets the panic message as an
-/// error. The group keeps running. To undo the command, each member rebuilds its state from a
-/// snapshot and the log. Reserve panics for bugs, and return a `Result` from a command that may
+/// If a command panics, it changes nothing, and the caller gets the panic message as an
+/// error. The group keeps running, but other calls wait while the leader copies its state
+/// again. Reserve panics for bugs, and return a `Result` from a command that may
 /// fail. An output that cannot be encoded or exceeds 8 MiB counts as a panic.
 ///
 /// # Example

@@ -1,7 +1,7 @@
 //! Takes snapshots before the length of the log calls for them.
 //!
-//! A restart replays the log with the code of a new build, so the replay should be short. A replica that is
-//! in doubt takes none of these snapshots, because an earlier build may need its log.
+//! A restart replays the log with the code of a new build, so the replay should be short. A replica whose
+//! state is wrong takes none of these snapshots, because an earlier build may need its log.
 
 use std::{
     io,

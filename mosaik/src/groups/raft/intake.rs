@@ -1,8 +1,8 @@
 //! Lets a follower apply all entries that it has acknowledged, before an orderly stop.
 //!
 //! The follower takes no further entries, but still learns of commits. So the last snapshots of a majority hold each
-//! acknowledged result. Otherwise two followers could apply the last entry with the next build, and outvote the leader
-//! that has answered it.
+//! acknowledged result. Otherwise they would replay the last entry with the next build, which may be unable to
+//! reproduce it.
 
 use std::sync::Mutex;
 

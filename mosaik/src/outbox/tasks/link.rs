@@ -739,7 +739,7 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Drops messages if a majority of the receiver's voters have applied them. A receipt comes from one member, which may be outvoted.
+    /// Drops messages if a majority of the receiver's voters have applied them. A receipt comes from one member, whose state a repair may replace.
     async fn drop_through(&self, position: Position) -> Result<(), Stop> {
         let is_queued = |queue: &dyn Queue| queue.ledger().find(position).is_some();
         if self.outbox.read(is_queued).await {
