@@ -290,6 +290,13 @@ impl<L: Layout> Application for Replica<L> {
     type Image = Image<L::States>;
 
     const IS_BUILT_IN: bool = true;
+    const PROBE_OPERATION: Option<fn(&Self::Operation)> = Some(|operation| match operation {
+        Operation::Write(write) => L::States::probe(write),
+        Operation::Store(StoreOperation::Transaction(transaction)) => {
+            transaction.parts.iter().for_each(|(_, part)| part.probe());
+        }
+        Operation::Store(StoreOperation::Expire) => {}
+    });
 
     const STEADY_TIME: bool = true;
     const READ_IMAGE_BY_ITEM: Option<fn(&mut Window<'_>) -> Result<(), String>> =

@@ -31,6 +31,8 @@ pub struct Slots {
     pub(super) published: Arc<Published>,
     /// Whether the state may have changed since it was last published.
     pub(super) is_dirty: bool,
+    /// Whether the running command is from before format level 6, when a counter stopped silently at its bounds.
+    pub(super) saturates: bool,
 }
 
 /// One collection of a replica.
@@ -58,6 +60,8 @@ pub trait AnyPart: Send {
     fn has_reads(&self) -> bool;
     /// Whether every read would return the same result from `state`.
     fn reads_still_valid(&self, state: &dyn Any) -> bool;
+    /// See [`State::probe`](super::state::State::probe).
+    fn probe(&self);
     /// Applies the writes to the collection at `index`.
     fn write(&mut self, index: usize, slots: &mut Slots);
 }
@@ -67,6 +71,7 @@ impl Slots {
         let empty = states.iter().map(|state| state.empty()).collect();
         Opaque::new(Self {
             slots: states.into_iter().map(Slot::new).collect(),
+            saturates: false,
             stamps,
             published: Arc::new(Published::new(empty)),
             is_dirty: true,
@@ -109,6 +114,7 @@ impl Slots {
             uptime: ctx.uptime_millis(),
         };
         self.stamps.begin(now);
+        self.saturates = !ctx.may_refuse();
         let mut expired = 0;
         for index in 0..self.slots.len() {
             if self.slots[index].state.get().expiry().is_due(now) {

@@ -42,6 +42,9 @@ pub trait States: Default + DeserializeOwned + Send + Sync + 'static {
     /// Fails if `index` is out of range or `bytes` does not start with a write.
     fn decode_write(index: usize, bytes: &[u8]) -> Result<(Self::Write, &[u8]), Unknown>;
 
+    /// See [`State::probe`].
+    fn probe(write: &Self::Write);
+
     /// Decodes a transaction's part for the state at `index`. Also returns the remaining bytes.
     ///
     /// # Errors
@@ -129,6 +132,10 @@ impl<S: State> AnyPart for Part<S> {
         typed::<S>(state).reads_still_valid(&self.read)
     }
 
+    fn probe(&self) {
+        self.writes.iter().flatten().for_each(S::probe);
+    }
+
     fn write(&mut self, index: usize, slots: &mut Slots) {
         for at in 0..self.writes.len() {
             if let Some(write) = self.writes[at].take() {
@@ -139,8 +146,11 @@ impl<S: State> AnyPart for Part<S> {
 }
 
 fn apply<S: State>(write: S::Write, index: usize, slots: &mut Slots) -> S::Wrote {
+    let saturates = slots.saturates;
     let (state, changes, stamps) = slots.edit(index);
-    typed_mut::<S>(state).write(write, &mut Changes::of(changes).edit(stamps))
+    let mut edit = Changes::of(changes).edit(stamps);
+    edit.saturates = saturates;
+    typed_mut::<S>(state).write(write, &mut edit)
 }
 
 impl States for () {
@@ -160,6 +170,8 @@ impl States for () {
     fn decode_part(index: usize, _: &[u8]) -> DecodedPart<'_> {
         Err(Unknown::method(index as u64))
     }
+
+    fn probe(_: &Never) {}
 
     fn write(write: Never, _: usize, _: &mut Slots, _: &mut Reply) -> Result<(), Unencodable> {
         match write {}
@@ -203,6 +215,13 @@ impl<S: State, R: States> States for (S, R) {
         match index.checked_sub(1) {
             None => Part::<S>::decode(bytes),
             Some(index) => R::decode_part(index, bytes),
+        }
+    }
+
+    fn probe(write: &Self::Write) {
+        match write {
+            Either::First(write) => S::probe(write),
+            Either::Rest(write) => R::probe(write),
         }
     }
 

@@ -24,7 +24,7 @@ use transaction::CounterTransaction;
 /// addition returns the resulting sum. If all additions are positive and the counter is never
 /// overwritten, these sums are unique. All operations are O(1), and a write sends a few bytes.
 ///
-/// The sum saturates at the bounds of `i128`.
+/// An `add` whose sum does not fit an `i128` fails with [`GroupError::Panicked`], and changes nothing.
 ///
 /// # Example
 /// ```no_run

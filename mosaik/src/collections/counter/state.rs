@@ -72,6 +72,11 @@ impl State for CounterState {
         let old = self.value;
         let (new, answer) = match write {
             CounterWrite::Add(number) => {
+                if old.checked_add(number).is_none() && !edit.saturates {
+                    crate::groups::layer::refuse(format!(
+                        "the sum of {old} and {number} does not fit a counter"
+                    ));
+                }
                 let sum = old.saturating_add(number);
                 (sum, sum)
             }

@@ -12,6 +12,7 @@ use crate::{
         exchange::{self, Exchanged},
         journal::Journaled,
         pager::{PageError, Pager},
+        probe_key, probe_span,
         read_set::Seen,
         rows::{self, Found, Row, Rows, Verb, Written},
         shared::Stamped,
@@ -295,6 +296,19 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
     type Change = MapChange<K, V>;
 
     const UNUSED_LEN: usize = 3;
+
+    fn probe(write: &Self::Write) {
+        match write {
+            MapWrite::Insert(key, _)
+            | MapWrite::InsertFor(key, ..)
+            | MapWrite::Remove(key)
+            | MapWrite::CompareExchange { key, .. } => probe_key(key),
+            MapWrite::Extend(entries) => entries.iter().for_each(|(key, _)| probe_key(key)),
+            MapWrite::RemoveMany(keys) => keys.iter().for_each(probe_key),
+            MapWrite::RemoveRange(span) | MapWrite::RetainRange(span) => probe_span(span),
+            MapWrite::Clear => {}
+        }
+    }
 
     fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         match write {

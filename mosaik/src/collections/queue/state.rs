@@ -16,6 +16,7 @@ use crate::{
         codec,
         journal::{JournaledHashTrie, JournaledSorted},
         pager::{PageError, Pager},
+        probe_key, probe_span,
         read_set::Seen,
         rows::{self, Found, Row, Rows, Verb, Written},
         shared::Stamped,
@@ -381,6 +382,24 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
     type Change = QueueChange<P, K, V>;
 
     const UNUSED_LEN: usize = 3;
+
+    fn probe(write: &Self::Write) {
+        match write {
+            QueueWrite::Insert(priority, key, _) | QueueWrite::UpdatePriority(key, priority) => {
+                probe_key(priority);
+                probe_key(key);
+            }
+            QueueWrite::Extend(items) => {
+                for (priority, key, _) in items {
+                    probe_key(priority);
+                    probe_key(key);
+                }
+            }
+            QueueWrite::UpdateValue(key, _) | QueueWrite::Remove(key) => probe_key(key),
+            QueueWrite::RemoveRange(span) => probe_span(span),
+            QueueWrite::Pop(_) | QueueWrite::Clear | QueueWrite::SetLimit(_) => {}
+        }
+    }
 
     fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         let count = match write {

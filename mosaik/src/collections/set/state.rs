@@ -11,6 +11,7 @@ use crate::{
         codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot},
         journal::JournaledHashTrie,
         pager::{PageError, Pager},
+        probe_key, probe_span,
         read_set::Seen,
         rows::{self, Found, Row, Rows, Verb, Written},
         stamp::Stamp,
@@ -167,6 +168,17 @@ impl<T: Key> State for SetState<T> {
     type Change = SetChange<T>;
 
     const UNUSED_LEN: usize = 2;
+
+    fn probe(write: &Self::Write) {
+        match write {
+            SetWrite::Insert(item) | SetWrite::Remove(item) => probe_key(item),
+            SetWrite::Extend(items) | SetWrite::RemoveMany(items) => {
+                items.iter().for_each(probe_key)
+            }
+            SetWrite::RemoveRange(span) | SetWrite::RetainRange(span) => probe_span(span),
+            SetWrite::Clear => {}
+        }
+    }
 
     fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         let count = match write {

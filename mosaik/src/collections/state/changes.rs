@@ -9,6 +9,8 @@ use super::stamp::Stamps;
 pub struct Edit<'a, C> {
     pub(crate) stamps: &'a mut Stamps,
     pub(crate) changes: &'a mut Changes<C>,
+    /// Whether a counter stops at its bounds, as in a transaction's own view and in old logs. Otherwise the write fails.
+    pub(crate) saturates: bool,
 }
 
 /// Collects the changes that writes make. If recording is off, the changes are not even
@@ -47,6 +49,7 @@ impl<C> Changes<C> {
 
     pub(crate) fn edit<'a>(&'a mut self, stamps: &'a mut Stamps) -> Edit<'a, C> {
         Edit {
+            saturates: true,
             stamps,
             changes: self,
         }

@@ -13,6 +13,7 @@
 //! collection from the changes alone.
 
 use std::hash::{Hash, Hasher};
+use std::ops::Bound;
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -77,6 +78,9 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     fn largest(_write: &Self::Write) -> Option<usize> {
         None
     }
+
+    /// Passes each key of a write to [`probe_key`], on the leader and before the write enters the log.
+    fn probe(_write: &Self::Write) {}
 
     /// Removes the values that have expired by the time of the current command, up to a limit per
     /// command. Returns the number removed.
@@ -175,6 +179,22 @@ pub trait Key: Ord + Hash + Clone + Serialize + DeserializeOwned + Send + Sync +
 
 #[diagnostic::do_not_recommend]
 impl<K> Key for K where K: Ord + Hash + Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
+
+/// Hashes a key, and compares it with itself. If that panics, as it may for a NaN, the key must not enter the log,
+/// where the panic would stop every replica.
+pub(crate) fn probe_key<K: Key>(key: &K) {
+    key.hash(&mut std::hash::DefaultHasher::new());
+    std::hint::black_box(key.cmp(key));
+}
+
+/// Like [`probe_key`], for the ends of a range.
+pub(crate) fn probe_span<K: Key>((start, end): &(Bound<K>, Bound<K>)) {
+    for bound in [start, end] {
+        if let Bound::Included(key) | Bound::Excluded(key) = bound {
+            probe_key(key);
+        }
+    }
+}
 
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be a value in a replicated collection",

@@ -117,10 +117,10 @@ impl SupportedCommands {
     }
 
     /// Like `admit`, for an item whose commands this member knows. If the leader may propose all
-    /// of them, skips the check.
+    /// of them, and none needs a probe, skips the check.
     pub(crate) fn admit_known(&self, item: Item) -> Result<Admitted, SubmitError> {
         let change = self.change();
-        if self.has_gaps.load(Ordering::Acquire) || self.is_closed() {
+        if self.has_gaps.load(Ordering::Acquire) || self.is_closed() || self.machine.has_probe() {
             self.check(&item)?;
         }
         self.check_room(&item)?;
@@ -192,7 +192,7 @@ impl SupportedCommands {
     fn check_commands(&self, count: u32, commands: &[u8]) -> Result<(), SubmitError> {
         let gaps = self.gaps();
         let mut lacking = None;
-        let checked = self.machine.check(count, commands, &mut |number| {
+        let checked = self.machine.admit(count, commands, &mut |number| {
             let gap = || Some((number, gaps.as_ref()?.voter_lacking(number)?.peer));
             lacking = lacking.or_else(gap);
         });
@@ -202,6 +202,7 @@ impl SupportedCommands {
                 let number = why.unknown_number().ok_or(SubmitError::Malformed)?;
                 Some((number, self.me))
             }
+            Err(CheckError::Probe { message }) => return Err(Declined::Panics { message }.into()),
             Err(_) => return Err(SubmitError::Malformed),
         };
         match lacking.or(unknown) {
