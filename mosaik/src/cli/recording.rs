@@ -362,7 +362,7 @@ impl Printer {
                 let mut print = |call: Call| {
                     if self.indexes.contains(&call.index) {
                         let line = match self.is_json {
-                            true => call.to_json(Vec::new()).into(),
+                            true => call.to_json(Vec::new(), Vec::new()).into(),
                             false => describe(&call, &names),
                         };
                         self.is_pipe_closed |= out.line(line.as_bytes())? == output::Reader::Gone;

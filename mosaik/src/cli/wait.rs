@@ -196,7 +196,7 @@ async fn compare(
     Ok(None)
 }
 
-/// Fails if a restart has changed a member's results.
+/// Fails if a member cannot reproduce an entry, and gets no copy of the state.
 fn check_restarts(report: &GroupReport) -> anyhow::Result<()> {
     for member in report.answers() {
         let Some(why) = member.changed_by_restart() else {
@@ -538,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_majority_of_voters_outvotes() {
+    fn member_is_odd_only_against_a_majority_of_voters() {
         let none = || Err("no digest".to_owned());
         for (digests, voters, expected) in [
             (vec![Ok(1), Ok(2), Ok(2)], 3, Some(1)),
@@ -547,15 +547,13 @@ mod tests {
             (vec![Ok(1), Ok(2), Ok(3)], 3, None),
             (vec![Ok(1), Ok(2), Ok(3), Ok(3)], 3, None),
             (vec![Ok(1), Ok(2)], 1, None),
-            // The fifth voter is unconfirmed.
-            (vec![Ok(1), Ok(1), Ok(2), Ok(2), Ok(2)], 5, None),
+            (vec![Ok(1), Ok(1), Ok(2), Ok(2), Ok(2)], 5, Some(1)),
         ] {
             let found = Verification {
                 other_types: Vec::new(),
                 version: 9,
                 has_states: true,
                 members: (1..).map(peer).zip(digests).collect(),
-                unconfirmed: vec![peer(5)],
             };
             let voters: Vec<_> = (1..=voters).map(peer).collect();
             assert_eq!(odd_member(&found, &voters), expected.map(peer), "{found:?}");

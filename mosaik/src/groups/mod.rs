@@ -239,7 +239,7 @@ pub(crate) mod layer {
             Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, REACHED, Worth,
         },
         machine::levels::Levels,
-        machine::{typed, typed_mut},
+        machine::{guard::refuse, typed, typed_mut},
         proto::fencing::epoch_of_id,
         proto::founding::charter::CharterId,
         proto::level::Level,

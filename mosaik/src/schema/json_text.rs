@@ -27,6 +27,11 @@ use super::{
 pub struct JsonText(pub(super) String);
 
 impl JsonText {
+    /// Takes the output of a JSON serializer.
+    pub(crate) fn of_serialized(json: String) -> Self {
+        Self(json)
+    }
+
     /// Makes an object with these members, in this order.
     pub fn object<'a>(members: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
         let members = members.into_iter();

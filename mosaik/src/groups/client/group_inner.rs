@@ -375,6 +375,11 @@ impl GroupInner {
         match why {
             Declined::Unsupported { command, peer } => self.unsupported(command, peer),
             Declined::NoRoom => GroupError::Busy,
+            Declined::Panics { message } => GroupError::Panicked {
+                command: 0,
+                method: None,
+                message,
+            },
             Declined::NeedsOperator { by } => GroupError::Refused(Refusal::Operator { by }),
         }
     }

@@ -74,6 +74,10 @@ pub trait Application: Default + Send + Sync + 'static {
     #[doc(hidden)]
     const IS_BUILT_IN: bool = false;
 
+    /// Runs the user's code in a built-in command, such as the `Ord` of a key, before the leader proposes that command.
+    #[doc(hidden)]
+    const PROBE_OPERATION: Option<fn(&Self::Operation)> = None;
+
     /// Set if an image shares its items with the state. Decoding a whole image would then double the memory.
     #[doc(hidden)]
     const READ_IMAGE_BY_ITEM: Option<ReadItems> = None;

@@ -514,7 +514,7 @@ impl Applier {
             Err(CommandError::Panicked {
                 command,
                 message,
-                is_unencodable,
+                is_refused,
             }) => {
                 // Discard the outputs of the earlier commands.
                 *outputs = Vec::new();
@@ -525,7 +525,7 @@ impl Applier {
                     message,
                     timer: None,
                 };
-                Err(self.fail(index, failure, is_unencodable))
+                Err(self.fail(index, failure, is_refused))
             }
         }
     }
@@ -611,6 +611,7 @@ impl Applier {
             settings: None,
             assigned_name: None,
             sent: None,
+            level: self.state.schema.level,
             lost_event: Default::default(),
         }
     }

@@ -11,12 +11,12 @@ use serde::Serialize;
 
 use super::{
     emitter::Emitter,
-    sent::SentMessages,
+    sent::{Sent, SentMessages},
     timers::{Scope, Timer},
 };
 use crate::{
     groups::{
-        proto::{founding::charter::CharterId, timers::AnyKey},
+        proto::{founding::charter::CharterId, level::Level, timers::AnyKey},
         schema::{FIRST_REVISION, Members, Settings},
     },
     id::PeerId,
@@ -47,6 +47,8 @@ pub struct Ctx {
     pub(super) timers: Option<Arc<Scope>>,
     pub(super) settings: Option<Arc<Settings>>,
     pub(super) assigned_name: Option<Arc<str>>,
+    /// The format level under whose rules the command runs.
+    pub(super) level: Level,
     /// Set if the state can have outboxes.
     pub(super) sent: Option<Arc<SentMessages>>,
     /// Why the first lost event of the command is lost.
@@ -140,8 +142,9 @@ impl Ctx {
 
     /// The group's revision at this place in the log. It is 1 unless the group declares `revision`.
     ///
-    /// Older and restarted members apply the same log, so a command may change its behaviour only with the
-    /// revision. A running group rises to the newest declared revision by a switch, once all members have
+    /// You can edit a command without a revision, but members of the other build then follow by copying the state.
+    /// Branch on the revision to change the behaviour at one exact moment, or to spare a very large state those
+    /// copies. A running group rises to the newest declared revision by a switch, once all members have
     /// run the new program for `upgrade_after`. A new group begins with the newest revision that all its founders have.
     ///
     /// ```
@@ -193,8 +196,8 @@ impl Ctx {
 
     /// Whether the group's schema has the `#[timer]` method of this name.
     ///
-    /// A running group gets a new timer method with the switch to the new types. Until then the timer cannot
-    /// be set, and a command must do what it does on the older members.
+    /// A running group gets a new timer method with the switch to the new types. Until then a command that
+    /// sets the timer fails and is undone, so ask this first if the command must keep working during the deployment.
     ///
     /// # Panics
     /// Panics if this program has no such timer method.
@@ -208,6 +211,7 @@ impl Ctx {
         Timer {
             scope: self.timer_scope(method, Some(key_type)),
             now: self.now,
+            may_refuse: self.may_refuse(),
             method,
             key,
         }
@@ -223,10 +227,26 @@ impl Ctx {
         scope.unwrap_or_else(|| panic!("this group has no timer `{method}`"))
     }
 
-    /// Adds a message that a command has sent to the entry's outcome. `place` identifies the outbox and the position.
-    pub(crate) fn note_sent<T: Serialize>(&self, place: (&str, u64), message: &T) {
+    /// Whether a command that would lose a part of its work must [fail](super::guard::refuse). Before format level 6 it
+    /// succeeded, and a replay of such an entry must do the same.
+    pub(crate) fn may_refuse(&self) -> bool {
+        self.level >= Level::V6
+    }
+
+    /// Adds a message that a command has sent to the entry's outcome. `place` has the outbox and the position.
+    pub(crate) fn note_sent<T: Serialize>(
+        &self,
+        place: (&str, u64),
+        message: &T,
+        json: &dyn Fn() -> String,
+    ) {
         if let Some(sent) = &self.sent {
             sent.add(place, message);
+            sent.keep_if_tapped(&|| Sent {
+                sent_by: (self.item, self.command),
+                outbox: place.0.into(),
+                json: json(),
+            });
         }
     }
 
@@ -300,6 +320,7 @@ impl Ctx {
             settings: None,
             assigned_name: None,
             sent: None,
+            level: Level::CURRENT,
             lost_event: Default::default(),
         }
     }
@@ -339,6 +360,7 @@ mod tests {
             settings: None,
             assigned_name: None,
             sent: None,
+            level: Level::CURRENT,
             lost_event: Default::default(),
         };
         ctx.begin_command(command);

@@ -46,6 +46,11 @@ impl<'a> DecodedBatch<'a> {
         self.len
     }
 
+    /// See [`Application::PROBE_OPERATION`].
+    pub(super) fn probe(&self) {
+        self.own.probe();
+    }
+
     pub(super) fn reserve(&mut self, additional: usize) {
         self.own.reserve(additional);
     }
@@ -83,6 +88,8 @@ pub(super) trait Queue {
 
     fn reserve(&mut self, additional: usize);
 
+    fn probe(&self);
+
     /// Removes the oldest command and applies it.
     fn run(&mut self, state: &mut dyn Any, ctx: &Ctx, reply: &mut Reply)
     -> Result<(), Unencodable>;
@@ -112,6 +119,13 @@ impl<M: Application> Queue for QueueOf<M> {
 
     fn reserve(&mut self, additional: usize) {
         self.0.others.reserve(additional);
+    }
+
+    fn probe(&self) {
+        if let Some(probe) = M::PROBE_OPERATION {
+            let others = self.0.others.iter().flatten();
+            self.0.first.iter().chain(others).for_each(probe);
+        }
     }
 
     fn run(

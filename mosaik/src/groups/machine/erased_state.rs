@@ -18,7 +18,7 @@ use super::{
     decoded::{DecodedBatch, Queue},
     entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},
     error::{CheckError, CommandError, QueryError, RestoreError},
-    guard::{dropping, guarded},
+    guard::{dropping, guarded, guarded_command},
     layer::{AnyState, Layer},
     levels::{decode_image, digest_image, encode_annex},
     local::{AnyLocal, SharedState, StateSlot},
@@ -132,7 +132,7 @@ impl ErasedState {
         let mut slot = self.local.shared.write();
         let mut command = 0;
         let mut reply = Reply::of_commands(self.rules.clone(), std::mem::take(output.bytes));
-        let applied = guarded(|| {
+        let applied = guarded_command(|| {
             let mut ctx = ctx.of_first_command();
             // The closure owns the batch, so a panic in the drop of a command is caught too.
             let mut batch = batch;
@@ -159,16 +159,15 @@ impl ErasedState {
         });
         *output.bytes = reply.bytes;
         output.notes.has_stray_completion = reply.has_stray_completion;
-        let is_unencodable = matches!(applied, Ok(Err(_)));
-        let applied = applied.map(|applied| applied.map_err(|Unencodable(why)| why));
+        let applied = applied.map(|applied| applied.map_err(|Unencodable(why)| (why, true)));
         let applied = applied.flatten();
         output.notes.released = reply.released.filter(|_| applied.is_ok());
-        applied.map_err(|message| {
+        applied.map_err(|(message, is_refused)| {
             self.tear(&mut slot);
             CommandError::Panicked {
                 command,
                 message,
-                is_unencodable,
+                is_refused,
             }
         })
     }
@@ -237,10 +236,16 @@ impl ErasedState {
         count: u32,
         commands: &[u8],
         numbers: Numbers<'_>,
+        probes: bool,
     ) -> Result<(), CheckError> {
         let mut checked = Ok(());
         (self.of.with_queue)(&mut |queue| {
-            checked = decode(self.of, queue, count, commands, numbers).map(drop);
+            checked = decode(self.of, queue, count, commands, numbers).and_then(|batch| {
+                let probed = guarded(|| probes.then(|| batch.probe()));
+                probed
+                    .map(drop)
+                    .map_err(|message| CheckError::Probe { message })
+            });
         });
         checked
     }

@@ -33,8 +33,8 @@ pub(crate) enum CommandError {
         command: u32,
         /// The panic message, truncated to 1 KiB.
         message: String,
-        /// Whether the command has returned, but its output is too large or has no encoding.
-        is_unencodable: bool,
+        /// Whether the library has refused the command or its output, so that no other build would succeed.
+        is_refused: bool,
     },
 }
 
@@ -56,6 +56,9 @@ pub(crate) enum FireError {
 /// Why a batch is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CheckError {
+    /// The commands are sound, but the user's code in one of them panics.
+    #[error("a key panics: {message}")]
+    Probe { message: String },
     /// The sender knows commands that this version does not, or is faulty: update this member.
     #[error("not a command of this version: {0}")]
     Unknown(#[from] Unknown),

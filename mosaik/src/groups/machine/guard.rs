@@ -5,11 +5,26 @@ use crate::rt;
 /// Panic messages are truncated to this size: 1 KiB.
 pub(super) const MAX_MESSAGE: usize = 1024;
 
+/// The payload with which [`refuse`] unwinds.
+struct Refusal(String);
+
+/// Fails the running command as a panic would, so that it is undone, but prints nothing.
+pub(crate) fn refuse(why: String) -> ! {
+    std::panic::resume_unwind(Box::new(Refusal(why)))
+}
+
 /// Runs user code and converts a panic into its message.
 pub(super) fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+    guarded_command(run).map_err(|(message, _)| message)
+}
+
+/// Like [`guarded`]. An error also says whether it is a [refusal](refuse).
+pub(super) fn guarded_command<T>(run: impl FnOnce() -> T) -> Result<T, (String, bool)> {
     rt::caught(run).map_err(|panic| {
-        let text = rt::panic_text(&*panic).unwrap_or("no message");
-        text[..text.floor_char_boundary(MAX_MESSAGE)].into()
+        let refusal = panic.downcast_ref::<Refusal>().map(|Refusal(why)| &**why);
+        let text = refusal.or(rt::panic_text(&*panic)).unwrap_or("no message");
+        let message = text[..text.floor_char_boundary(MAX_MESSAGE)].into();
+        (message, refusal.is_some())
     })
 }
 

@@ -81,7 +81,7 @@ pub(crate) struct Machine {
     pub(super) failed_builds: Arc<Mutex<VecSet<Build>>>,
     size_limit: Option<SizeLimit>,
     /// `None` if the state has no outboxes.
-    sent: Option<Arc<SentMessages>>,
+    pub(super) sent: Option<Arc<SentMessages>>,
     /// The only field that machines do not share.
     last_batch: BatchNotes,
 }
@@ -334,20 +334,46 @@ impl Machine {
         commands: &[u8],
         numbers: Numbers<'_>,
     ) -> Result<(), CheckError> {
+        self.check_with(count, commands, numbers, false)
+    }
+
+    /// Like `check`, for commands that the leader is about to propose. Also [probes](Self::has_probe) them.
+    pub(crate) fn admit(
+        &self,
+        count: u32,
+        commands: &[u8],
+        numbers: Numbers<'_>,
+    ) -> Result<(), CheckError> {
+        self.check_with(count, commands, numbers, self.has_probe())
+    }
+
+    /// Whether the commands are the library's own, and still run code of the user, as a store does with its keys.
+    pub(crate) fn has_probe(&self) -> bool {
+        self.state.current.of.has_probe
+    }
+
+    fn check_with(
+        &self,
+        count: u32,
+        commands: &[u8],
+        numbers: Numbers<'_>,
+        probes: bool,
+    ) -> Result<(), CheckError> {
         let selection = self.schemas.get();
         let (commands, _) = read_commands(&selection, count, commands)?;
         let running = self.state.running(&selection);
         if selection.retired.is_empty() {
-            return running.check(count, &commands, numbers);
+            return running.check(count, &commands, numbers, probes);
         }
         // The members have no handle of a retired collection, but `mosaik call` can send its writes.
         let mut refusal = Ok(());
-        running.check(count, &commands, &mut |number| {
+        let mut note = |number| {
             if selection.retired.contains(&number) {
                 refusal = Err(Unknown::method(number).into());
             }
             numbers(number);
-        })?;
+        };
+        running.check(count, &commands, &mut note, probes)?;
         refusal
     }
 
@@ -375,10 +401,12 @@ impl Machine {
     #[cold]
     fn record_panic(&self, selection: &Selection, count: u32, commands: &[u8], position: u32) {
         let mut numbers = Vec::new();
-        let checked = self
-            .state
-            .running(selection)
-            .check(count, commands, &mut |number| numbers.push(number));
+        let checked = self.state.running(selection).check(
+            count,
+            commands,
+            &mut |number| numbers.push(number),
+            false,
+        );
         let number = numbers.get(position as usize).filter(|_| checked.is_ok());
         let method = number.and_then(|number| declared_name(&selection.running, *number));
         self.recent_panics.record(method);

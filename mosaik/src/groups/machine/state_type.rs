@@ -63,6 +63,7 @@ pub(crate) struct StateType {
     pub(super) has_steady_time: bool,
     pub(super) is_rebuilt: bool,
     pub(super) is_built_in: bool,
+    pub(super) has_probe: bool,
     /// Whether a clone of the state may share a `Mutex` or the like with the original.
     pub(super) has_shared_cells: fn() -> bool,
 }
@@ -89,6 +90,7 @@ impl StateType {
                 has_steady_time: M::STEADY_TIME,
                 is_rebuilt: M::IS_REBUILT,
                 is_built_in: M::IS_BUILT_IN,
+                has_probe: M::PROBE_OPERATION.is_some(),
                 has_shared_cells: has_shared_cells::<M::Image>,
             }
         }

@@ -25,7 +25,7 @@ pub(crate) enum SubmitError {
 }
 
 /// Why a member does not admit a valid item.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Declined {
     /// A voter does not know one of the commands yet.
     Unsupported {
@@ -38,6 +38,8 @@ pub(crate) enum Declined {
     NoRoom,
     /// The item needs the operator's secret of the member `by`.
     NeedsOperator { by: PeerId },
+    /// A key of a store panics when it is hashed or compared.
+    Panics { message: String },
 }
 
 impl From<Declined> for SubmitError {

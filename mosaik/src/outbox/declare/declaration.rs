@@ -308,7 +308,6 @@ impl<M: 'static> Declaration<M> {
             name,
             Once {
                 id: setting.id(),
-                warning: std::sync::Once::new(),
                 setting,
                 table,
                 key,

@@ -6,7 +6,7 @@ use super::commands::{Value, cast, cast_mut};
 use crate::{
     groups::{
         Ctx, Interface, Reply, Unencodable, Unknown,
-        layer::{Decoded, LayerCommand, Setting, SettingId, Settings},
+        layer::{Decoded, LayerCommand, Setting, SettingId, Settings, refuse},
     },
     outbox::{
         fields::Fields,
@@ -20,7 +20,6 @@ pub(super) struct Once<M, A, K, V, R> {
     pub(super) setting: Setting,
     pub(super) id: SettingId,
     pub(super) table: usize,
-    pub(super) warning: std::sync::Once,
     pub(super) key: fn(&A) -> K,
     pub(super) run: fn(&mut M, &Ctx, A) -> V,
     pub(super) memo: R,
@@ -124,12 +123,14 @@ where
         let (arguments, rest) = Unknown::arguments::<A>(arguments)?;
         let run: LayerCommand = Box::new(move |state, ctx, reply| {
             let Some(window) = self.window(fields, ctx.settings(), ctx.now_millis()) else {
-                self.warning.call_once(|| {
-                    tracing::warn!(
-                        once = self.setting.names[0],
-                        "a command runs without its `once` until the switch"
-                    )
-                });
+                // The caller counts on the key, and would run the command twice with a retry.
+                if ctx.may_refuse() {
+                    refuse(format!(
+                        "the group remembers the keys of `{}` only from its switch to this release; try again after \
+                         the switch, or upgrade the group",
+                        self.setting.names[0]
+                    ));
+                }
                 return reply.put(&(self.run)(cast_mut(state), ctx, arguments));
             };
             let table = &fields.tables[self.table];

@@ -10,7 +10,10 @@ use super::{
     position::OutboxMark,
     quoted,
 };
-use crate::{groups::Ctx, wire};
+use crate::{
+    groups::{Ctx, layer::refuse},
+    wire,
+};
 
 /// Messages that leave a group. Declare it directly in the state, with `#[outbox(to = …)]` or `#[outbox(run = …)]`.
 ///
@@ -31,7 +34,9 @@ pub struct Outbox<T> {
 impl<T: Serialize> Outbox<T> {
     /// Queues a message. If the command panics, the message is undone with it.
     ///
-    /// Returns `false` only if the outbox is not [open](Self::is_open). The message is then dropped, and health reports a fault.
+    /// If the outbox is not [open](Self::is_open) yet, the command fails with
+    /// [`GroupError::Panicked`](crate::groups::GroupError::Panicked), and is undone. The result is `false` only in the
+    /// replay of a command that an earlier version of mosaik has logged without its message.
     ///
     /// # Panics
     /// Panics if this outbox is not a declared field of the state.
@@ -46,7 +51,9 @@ impl<T: Serialize> Outbox<T> {
     pub(super) fn push(&mut self, ctx: &Ctx, name: &str, message: T) {
         self.ledger.push(ctx, name);
         let head = &self.ledger.head;
-        ctx.note_sent((&head.name, head.last.number), &message);
+        ctx.note_sent((&head.name, head.last.number), &message, &|| {
+            to_json(&message)
+        });
         if let Some(bytes) = self.bytes.0.get_mut() {
             *bytes += size(&message);
         }
@@ -71,7 +78,7 @@ impl<T: Serialize> Outbox<T> {
 
 impl<T> Outbox<T> {
     /// Whether the group has this outbox. A new group has its outboxes from its founding. A running group gets a new
-    /// outbox at the switch, and until then a command must do what it does on the older members.
+    /// outbox at the switch, and until then a command that sends to it fails.
     ///
     /// # Panics
     /// Panics if this outbox is not a declared field of the state.
@@ -117,7 +124,7 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Returns the field's name if the outbox is open. Otherwise notes that a message is dropped.
+    /// Returns the field's name if the outbox is open. Otherwise fails the command, unless an old log is replayed.
     pub(super) fn admit<'a>(&self, ctx: &'a Ctx) -> Option<&'a str> {
         admit(label(&self.binding, ctx), ctx)
     }
@@ -153,6 +160,12 @@ fn admit(label: Label, ctx: &Ctx) -> Option<&str> {
     if let Some(setting) = label.in_effect(ctx) {
         return Some(&setting.names[0]);
     }
+    if ctx.may_refuse() {
+        refuse(format!(
+            "the group gets the outbox `{}` only at its switch to this release; ask `is_open` first, or upgrade the group",
+            label.name
+        ));
+    }
     if let Some(settings) = ctx.settings() {
         settings.note_early_send(label.name, ctx.index());
     }
@@ -162,6 +175,17 @@ fn admit(label: Label, ctx: &Ctx) -> Option<&str> {
 /// A message that cannot be encoded counts as empty. Its delivery reports the error.
 fn size<T: Serialize>(message: &T) -> usize {
     postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default()).unwrap_or(0)
+}
+
+/// If JSON cannot express the message, the result is a string with its encoding in hexadecimal.
+fn to_json<T: Serialize>(message: &T) -> String {
+    quoted::to_json(message).unwrap_or_else(|_| {
+        let text = match wire::encode(message) {
+            Ok(bytes) => format!("postcard:{}", data_encoding::HEXLOWER.encode(&bytes)),
+            Err(error) => error.to_string(),
+        };
+        serde_json::Value::String(text).to_string()
+    })
 }
 
 /// An [`Outbox`] without its type.
@@ -177,7 +201,7 @@ pub(crate) trait Queue: Bound + Any {
 
     fn size_of(&self, at: usize) -> usize;
 
-    /// A message as JSON. If JSON cannot express the value, the result is a string with its encoding in hexadecimal.
+    /// A message as JSON.
     fn json(&self, at: usize) -> String;
 }
 
@@ -203,13 +227,7 @@ impl<T: Serialize + 'static> Queue for Outbox<T> {
     }
 
     fn json(&self, at: usize) -> String {
-        quoted::to_json(self.get(at)).unwrap_or_else(|_| {
-            let text = match wire::encode(self.get(at)) {
-                Ok(bytes) => format!("postcard:{}", data_encoding::HEXLOWER.encode(&bytes)),
-                Err(error) => error.to_string(),
-            };
-            serde_json::Value::String(text).to_string()
-        })
+        to_json(self.get(at))
     }
 }
 

@@ -47,8 +47,8 @@ pub(super) struct Checks {
     unsealed: BTreeMap<u64, Vec<Failure>>,
     /// The last of those that only this member's metadata records.
     last_recalled: Option<u64>,
-    /// The first entry with a panic that the members of an earlier version had not agreed on.
-    unsettled: Option<Panic>,
+    /// The panics that the members of an earlier version had not agreed on. A copy may cover only the first of them.
+    unsettled: Vec<Panic>,
     /// The digests that the replay must reproduce.
     expected: Vec<Expected>,
     /// The outcome of the last entry.
@@ -97,7 +97,7 @@ impl Applier {
             failures.push(panic.failure());
             checks.last_recalled = checks.last_recalled.max(Some(panic.place.index));
         }
-        checks.unsettled = panics.iter().find(|panic| !panic.is_settled).cloned();
+        checks.unsettled = Vec::from_iter(panics.iter().filter(|panic| !panic.is_settled).cloned());
     }
 
     /// Makes the replay check the results that an earlier version has recorded beside its log.
@@ -231,11 +231,10 @@ impl Applier {
         seal: Option<&Seal>,
     ) -> Result<(), ApplyError> {
         let Some(seal) = seal else {
-            return match &self.checks.unsettled {
-                Some(panic) if panic.place.index == index => {
-                    Err(behind(index, Cause::PanickedUnsealed(panic.text.clone())))
-                }
-                _ => Ok(()),
+            let mut unsettled = self.checks.unsettled.iter();
+            return match unsettled.find(|panic| panic.place.index == index) {
+                Some(panic) => Err(behind(index, Cause::PanickedUnsealed(panic.text.clone()))),
+                None => Ok(()),
             };
         };
         let Some(outcome) = seal.outcome.filter(|_| entry.runs_user_code()) else {
@@ -416,14 +415,9 @@ impl Applier {
     }
 
     /// Handles a call or a timer that has failed, although nothing said that it would.
-    pub(super) fn fail(
-        &mut self,
-        index: u64,
-        failure: Failure,
-        is_unencodable: bool,
-    ) -> ApplyError {
-        // An output that is too large is so in each build, if no build changes the command.
-        let is_certain = is_unencodable && !self.machine.is_drafted();
+    pub(super) fn fail(&mut self, index: u64, failure: Failure, is_refused: bool) -> ApplyError {
+        // The library refuses the same commands on each member, if no build changes those commands.
+        let is_certain = is_refused && !self.machine.is_drafted();
         if matches!(self.checks.judge, Judge::Seal(_)) && !is_certain {
             let cause = match self.checks.level >= Level::V6 {
                 true => Cause::Panicked(failure.message),

@@ -69,8 +69,8 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Returns the call as a JSON object. A transcript adds the `events`.
-    pub(crate) fn to_json(&self, events: Vec<JsonText>) -> JsonText {
+    /// Returns the call as a JSON object. A transcript adds the `events`, and the `messages` for outboxes.
+    pub(crate) fn to_json(&self, events: Vec<JsonText>, messages: Vec<JsonText>) -> JsonText {
         let caller = self.caller.map(|caller| caller.to_string());
         let mut members = vec![
             ("index", json!(self.index).into()),
@@ -96,6 +96,9 @@ impl Call {
         }
         if !events.is_empty() {
             members.push(("events", JsonText::array(events)));
+        }
+        if !messages.is_empty() {
+            members.push(("messages", JsonText::array(messages)));
         }
         JsonText::object(members)
     }

@@ -72,8 +72,7 @@ pub struct Unchecked {
 pub enum Compared {
     /// The values that commands return, and which timers fire.
     ///
-    /// Results are always comparable. A recording has their digests for the member's last 1,024 entries, and
-    /// for nearly every later entry if it was made with `--follow`. Events and states have fewer digests.
+    /// Results are always comparable. Each entry of a group has their digest, and a store has one for its last entry.
     Results,
     /// The emitted events. Both builds must have the same type of event.
     Events,
@@ -84,6 +83,8 @@ pub enum Compared {
     /// A digest cannot show a difference that a later command has overwritten. An import overwrites
     /// everything, so a digest after an import covers no entry before it.
     States,
+    /// The messages that commands and timers send to outboxes. Both builds must have the same type of state.
+    Messages,
 }
 
 impl fmt::Display for Compared {
@@ -92,6 +93,7 @@ impl fmt::Display for Compared {
             Self::Results => "results",
             Self::Events => "events",
             Self::States => "states",
+            Self::Messages => "outbox messages",
         })
     }
 }
@@ -102,14 +104,16 @@ pub(super) struct Coverage {
     pub(super) report: ReplayReport,
     /// Whether the program or the recorded member has events.
     pub(super) has_events: bool,
+    /// Whether the program or the recorded member has outboxes, and the recording has their digests.
+    pub(super) has_messages: bool,
     /// For each kind of digest, the first entry that is neither covered nor listed as unchecked.
-    next: [u64; 3],
+    next: [u64; 4],
 }
 
 impl Coverage {
     /// Continues at the entry `next`, after a snapshot.
     pub(super) fn begin(&mut self, next: u64) {
-        self.next = [next; 3];
+        self.next = [next; 4];
     }
 
     /// Takes the result of comparing a digest after the entry at `index`.
@@ -126,6 +130,8 @@ impl Coverage {
             Compared::Events if index > DIGEST_EVERY => {
                 next.max(index - (index - 1) % DIGEST_EVERY)
             }
+            // Each seal has a digest of its own entry's messages only.
+            Compared::Messages => index,
             _ => next,
         };
         if !is_equal {
@@ -135,6 +141,13 @@ impl Coverage {
         self.skip(what, next..first);
         self.next[what as usize] = index + 1;
         Ok(())
+    }
+
+    /// Notes that the entry at `index` has run no command, so that it needs no digest.
+    pub(super) fn pass(&mut self, index: u64) {
+        for next in self.next.iter_mut().filter(|next| **next == index) {
+            *next += 1;
+        }
     }
 
     /// Notes that an import has replaced the state of the entries before `end`, which no later digest can cover.
@@ -149,6 +162,12 @@ impl Coverage {
             if what != Compared::Events || self.has_events {
                 self.skip(what, self.next[what as usize]..end);
             }
+        }
+        if self.has_messages {
+            self.skip(
+                Compared::Messages,
+                self.next[Compared::Messages as usize]..end,
+            );
         }
     }
 

@@ -236,12 +236,21 @@ impl Rerun {
             let mut events = Vec::from_iter(emitters.flat_map(|emitter| emitter.take_tapped()));
             // In the entry of a switch, both types may have emitted events.
             events.sort_by_key(|event| event.emitted_by);
-            transcript.add(logged, &replies, &events)?;
+            let sent = self.run.replica.reader.sent.as_ref();
+            let messages = sent.map_or_else(Vec::new, |sent| sent.take_tapped());
+            transcript.add(logged, &replies, &events, messages)?;
         }
-        if let Ok((_, Some(seal))) = Entry::decode_sealed(&logged.record.payload)
-            && let Some(sealed) = seal.outcome
-        {
-            self.compare_seal(logged.record.id.index, &sealed)?;
+        let index = logged.record.id.index;
+        let entry = match logged.record.kind {
+            Kind::Commands { .. } => Entry::decode_sealed(&logged.record.payload).ok(),
+            Kind::Blank | Kind::Membership => None,
+        };
+        let seal = entry.as_ref().and_then(|(_, seal)| seal.as_ref());
+        if let Some(sealed) = seal.and_then(|seal| seal.outcome) {
+            self.compare_seal(index, &sealed)?;
+        }
+        if !entry.is_some_and(|(entry, _)| entry.runs_user_code()) {
+            self.coverage.pass(index);
         }
         if let Some(recorded) = logged.results {
             let own = self.run.replica.applier.state().digests.short();
@@ -253,12 +262,17 @@ impl Rerun {
 
     fn compare_seal(&mut self, index: u64, sealed: &Outcome) -> Result<(), ReplayError> {
         self.coverage.has_events |= sealed.events.is_some();
+        self.coverage.has_messages |= sealed.messages.is_some();
         let applier = &self.run.replica.applier;
         let own = applier.outcome();
         // A `HashSet` gives equal states different digests, which is no change of behaviour.
         let state = own.state.filter(|_| !applier.recorder().is_unstable());
         for (what, is_equal) in [
             (Compared::Results, Some(own.results == sealed.results)),
+            (
+                Compared::Messages,
+                Typed::are_equal(own.messages, sealed.messages),
+            ),
             (
                 Compared::Events,
                 Typed::are_equal(own.events, sealed.events),
@@ -328,6 +342,9 @@ impl Run {
     fn begin_transcript(&self) -> Result<Calls, ReplayError> {
         for emitter in self.program.emitters.iter().flatten() {
             emitter.tap();
+        }
+        if let Some(sent) = &self.replica.reader.sent {
+            sent.tap();
         }
         let state = self.replica.applier.state();
         Calls::new(state, self.start.types.clone())

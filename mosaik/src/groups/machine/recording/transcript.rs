@@ -2,6 +2,8 @@
 
 use std::io::{BufWriter, Write};
 
+use serde_json::Value;
+
 use super::{
     calls::{Call, Calls, hex},
     error::ReplayError,
@@ -9,7 +11,7 @@ use super::{
 };
 use crate::{
     declare::{Description, Place},
-    groups::machine::{ItemReply, emitter::Tapped},
+    groups::machine::{ItemReply, emitter::Tapped, sent::Sent},
     schema::{JsonText, Schema},
 };
 
@@ -19,18 +21,20 @@ pub(super) struct Transcript {
 }
 
 impl Transcript {
-    /// Adds an entry that was just applied. `events` are those of that entry, in the order of their calls.
+    /// Adds an entry that was just applied. `events` and `messages` are those of that entry, in the order of their calls.
     pub(super) fn add(
         &mut self,
         logged: &Logged,
         replies: &[ItemReply],
         events: &[Tapped],
+        messages: Vec<Sent>,
     ) -> Result<(), ReplayError> {
         let description = &self.calls.description;
         let events = events
             .iter()
             .map(|event| (event, to_json(event, description)));
         let mut events = Vec::from_iter(events).into_iter().peekable();
+        let mut messages = messages.into_iter().peekable();
         self.calls.of_entry(logged, replies, &mut |call: Call| {
             let last = call.command.map(|command| command + call.further_calls);
             let end = (call.item, last.unwrap_or(u32::MAX));
@@ -38,7 +42,14 @@ impl Transcript {
             while let Some((_, json)) = events.next_if(|(event, _)| event.emitted_by <= end) {
                 own.push(json);
             }
-            Ok(writeln!(self.out, "{}", call.to_json(own))?)
+            let mut sent = Vec::new();
+            while let Some(message) = messages.next_if(|message| message.sent_by <= end) {
+                sent.push(JsonText::object([
+                    ("outbox", Value::from(message.outbox).into()),
+                    ("message", JsonText::of_serialized(message.json)),
+                ]));
+            }
+            Ok(writeln!(self.out, "{}", call.to_json(own, sent))?)
         })
     }
 }

@@ -3,7 +3,10 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::shared::Scope;
-use crate::groups::proto::{group_time::MAX_TIME, timers::AnyKey};
+use crate::groups::{
+    machine::guard::refuse,
+    proto::{group_time::MAX_TIME, timers::AnyKey},
+};
 
 /// One timer of a group: a `#[timer]` method and a key. `Self::timers(ctx).method(key)` returns it.
 ///
@@ -24,6 +27,8 @@ pub struct Timer<'a> {
     pub(in crate::groups::machine) scope: &'a Scope,
     /// The time of the command, in milliseconds since 1970.
     pub(in crate::groups::machine) now: u64,
+    /// See [`Ctx::may_refuse`](crate::Ctx::may_refuse).
+    pub(in crate::groups::machine) may_refuse: bool,
     pub(in crate::groups::machine) method: &'static str,
     pub(in crate::groups::machine) key: AnyKey,
 }
@@ -37,8 +42,10 @@ impl Timer<'_> {
     /// Sets the timer, or moves it if it is set. The time is rounded up to a millisecond. A time in the
     /// past is due at once.
     ///
-    /// If the group has not switched to a program with this timer method yet, sets nothing, logs a warning
-    /// and returns `false`. See [`Ctx::has_timer`](crate::Ctx::has_timer).
+    /// If the group has not switched to a program with this timer method yet, the command fails with
+    /// [`GroupError::Panicked`](crate::groups::GroupError::Panicked), and is undone. To avoid that, ask
+    /// [`Ctx::has_timer`](crate::Ctx::has_timer) first. The result is `false` only in the replay of a command that
+    /// an earlier version of mosaik has logged without setting the timer.
     pub fn at(&self, time: SystemTime) -> bool {
         self.set(time.duration_since(UNIX_EPOCH).unwrap_or_default())
     }
@@ -56,7 +63,16 @@ impl Timer<'_> {
 
     fn set(&self, since_1970: Duration) -> bool {
         let due = u64::try_from(since_1970.as_nanos().div_ceil(1_000_000));
-        self.scope
-            .set(self.method, self.key.clone(), due.unwrap_or(u64::MAX))
+        let is_set = self
+            .scope
+            .set(self.method, self.key.clone(), due.unwrap_or(u64::MAX));
+        if !is_set && self.may_refuse {
+            refuse(format!(
+                "the group gets the timer `{}` only at its switch to this release; ask `Ctx::has_timer` first, or \
+                 upgrade the group",
+                self.method
+            ));
+        }
+        is_set
     }
 }

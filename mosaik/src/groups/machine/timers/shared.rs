@@ -1,9 +1,6 @@
 //! The timers of one replica, which all its machines share.
 
-use std::sync::{
-    Arc, Mutex, MutexGuard,
-    atomic::{AtomicU64, Ordering},
-};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::{
     groups::{
@@ -24,8 +21,6 @@ pub(crate) struct SharedTimers {
     /// Only the leader acts on this, so it is not replicated.
     pub(crate) last_firing: Mutex<LastFiring>,
     chains: Mutex<Chains>,
-    /// The number of attempts to set a timer before its switch.
-    refused: AtomicU64,
 }
 
 /// The facts about a replica's timers that its leader and its status need.
@@ -113,16 +108,6 @@ impl Scope {
             let due = self.note_repeat(timer, position, due);
             self.timers().set(timer, key, due);
             return true;
-        }
-        let times = self.shared.refused.fetch_add(1, Ordering::Relaxed) + 1;
-        // A busy command would flood the log.
-        if times.is_power_of_two() {
-            tracing::warn!(
-                timer,
-                times,
-                "the timer is not set, because the group has not switched to this program yet; ask \
-                 `Ctx::has_timer` first, and upgrade the group"
-            );
         }
         false
     }

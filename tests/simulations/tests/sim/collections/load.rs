@@ -147,6 +147,23 @@ impl PartialOrd for Touchy {
     }
 }
 
+#[test]
+fn counter_refuses_a_sum_that_does_not_fit() {
+    Simulation::DEFAULT.run(async |world| {
+        let networks = three(world).await;
+        let counters = networks
+            .each_ref()
+            .map(|network| Counter::writer(network, "wei"));
+        within(counters[0].when().online()).await;
+        assert_eq!(within(counters[0].add(i128::MAX - 1)).await.unwrap(), i128::MAX - 1);
+        let refused = within(counters[1].add(2)).await.unwrap_err();
+        assert_eq!(refused.outcome(), mosaik::Outcome::DidNotRun, "{refused}");
+        for counter in &counters {
+            assert_eq!(within(counter.add(0)).await.unwrap(), i128::MAX - 1);
+        }
+    });
+}
+
 /// A store in which writes to `touchy` can panic.
 #[mosaik::replicated(name = "fragile store", founders = 3)]
 struct Fragile {

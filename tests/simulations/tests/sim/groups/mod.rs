@@ -30,7 +30,6 @@ mod quiesce;
 mod quiesce_absent;
 mod recording;
 mod recover;
-mod replay;
 mod restore;
 pub(crate) mod rollback;
 mod shortage;

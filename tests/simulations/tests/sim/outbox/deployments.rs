@@ -35,22 +35,30 @@ fn running_group_gains_the_fields_by_one_deployment() {
         assert_eq!(a.order(1).await.unwrap(), 1);
         b.pay([7]).await;
         b.until_flow(OutboxFlow::Down).await;
+        let mut orders = 1;
         for (at, host) in a.hosts.iter().enumerate() {
             a.replace(host, V1).await;
-            let node = &a.running()[at];
-            // Until the switch, a repeated key runs again, as it does on the older members.
-            assert_eq!(node.handle.order(1, 0).await.unwrap(), at as u64 + 2);
-            assert_eq!(node.handle.pay(vec![2], 0).await.unwrap(), [false]);
-            check_words(
-                faults(&node.seat.network).concat(),
-                "`transfers` has dropped the messages",
-            );
+            // While the older release leads, a repeated key runs again. The newer one cannot remember the key yet.
+            match a.running()[at].handle.order(1, 0).await {
+                Ok(count) => {
+                    orders += 1;
+                    assert_eq!(count, orders);
+                }
+                Err(refused) => check_words(refused.to_string(), "only from its switch"),
+            }
         }
+        let handle = a.running()[0].handle.clone();
+        let refused = handle.order(1, 0).await.unwrap_err();
+        check_words(refused.to_string(), "only from its switch");
+        let refused = handle.pay(vec![2], 0).await.unwrap_err();
+        assert_eq!(refused.outcome(), mosaik::Outcome::DidNotRun);
+        check_words(refused.to_string(), "`transfers` only at its switch");
+        drop(handle);
         b.until_fault("to `a` is down").await;
         a.until_received([]).await;
         assert_eq!(a.switch().await, Ok(1));
         for _ in 0..2 {
-            assert_eq!(a.order(3).await.unwrap(), 5);
+            assert_eq!(a.order(3).await.unwrap(), orders + 1);
             a.until_received([7]).await;
             b.until_received([3]).await;
             a.crash().await;
@@ -70,9 +78,10 @@ fn deployment_of_the_fields_rolls_back_before_the_switch() {
         b.until_flow(OutboxFlow::Down).await;
         let holds = b.operator().await.hold(&["a", "b"]).await.unwrap();
         holds.release().await.unwrap();
-        a.order(1).await.unwrap();
+        let refused = a.order(1).await.unwrap_err();
+        check_words(refused.to_string(), "only from its switch");
         a.deploy(V0).await;
-        assert_eq!(a.order(1).await.unwrap(), 3);
+        assert_eq!(a.order(1).await.unwrap(), 2);
         check_newcomers!(a, v0);
     });
 }

@@ -185,19 +185,9 @@ fn each_doubt_forbids_the_stop() {
     assert!(!check(1, 2, |it| it.term = Some(99)));
     assert!(!check(1, 2, |it| it.voters.truncate(2)));
     assert!(!check(0, 2, |it| it.voters[1].missing = Some("cut".into())));
-    // Among replicas that differ, only a member whose results count for nothing may stop.
+    // Beside a member that cannot reproduce an entry, any other may have the only copy of the state.
     for asked in 0..3 {
-        assert!(!check(asked, 2, |it| it.differs = true));
-        let is_outvoted = |it: &mut insight::Group| {
-            it.differs = true;
-            it.was_outvoted = true;
-        };
-        let is_contradicted = |it: &mut insight::Group| {
-            it.differs = true;
-            it.is_contradicted = true;
-        };
-        assert_eq!(check(asked, 2, is_outvoted), asked == 2);
-        assert_eq!(check(asked, 2, is_contradicted), asked == 2);
+        assert_eq!(check(asked, 2, |group| group.differs = true), asked == 2);
     }
     assert!(!may_stop(0, 2, &|it| it.health.is_ready = false));
     assert!(!may_stop(0, 2, &|it| it.groups.clear()));
