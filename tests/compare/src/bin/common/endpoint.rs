@@ -1,10 +1,11 @@
-//! The port, the certificate and the NATS server of one round. The programs in `bin` share this file.
+//! The port, the certificate, the cryptography and the NATS server of one round. The programs in `bin` share this file.
 
 use std::{
     fs,
     net::{SocketAddr, TcpListener},
     path::Path,
     process::Stdio,
+    sync::Arc,
     time::Duration,
 };
 
@@ -14,11 +15,18 @@ use tokio::{
     net::TcpStream,
     process::{Child, Command},
 };
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 
 /// The names of the files in the round's directory.
 pub(crate) const CERTIFICATE: &str = "certificate.pem";
 pub(crate) const KEY: &str = "key.pem";
 pub(crate) const NATS: &str = "nats-server";
+
+/// The cryptography of the TLS references.
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    #[expect(deprecated, reason = "all systems use the provider that mosaik uses")]
+    ring::default_provider().into()
+}
 
 /// Picks a free port, and writes a self-signed certificate for its address.
 pub(crate) fn prepare(dir: &Path) -> anyhow::Result<SocketAddr> {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use anyhow::Context as _;
 use bytes::Bytes;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -14,19 +13,19 @@ use tokio_rustls::{
     client::TlsStream,
     rustls::{
         ClientConfig, RootCertStore, ServerConfig,
-        crypto::CryptoProvider,
         pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     },
 };
 
 use crate::{
+    endpoint::provider,
     load::{self, Ask},
     setup::Setup,
 };
 
 pub(crate) async fn serve(setup: &Setup, stopped: impl Future<Output = ()>) -> anyhow::Result<()> {
     let chain = vec![CertificateDer::from_pem_file(setup.certificate())?];
-    let config = ServerConfig::builder_with_provider(provider()?)
+    let config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_no_client_auth();
     let config = config.with_single_cert(chain, PrivateKeyDer::from_pem_file(setup.key())?)?;
@@ -51,7 +50,7 @@ pub(crate) async fn serve(setup: &Setup, stopped: impl Future<Output = ()>) -> a
 pub(crate) async fn connect(setup: &Setup) -> anyhow::Result<impl Ask> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(setup.certificate())?)?;
-    let config = ClientConfig::builder_with_provider(provider()?)
+    let config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();
@@ -69,10 +68,4 @@ impl Ask for Arc<Mutex<TlsStream<TcpStream>>> {
         stream.read_exact(&mut answer).await?;
         Ok(answer.into())
     }
-}
-
-/// The provider that the process has installed for all systems.
-fn provider() -> anyhow::Result<Arc<CryptoProvider>> {
-    let installed = CryptoProvider::get_default();
-    installed.cloned().context("no crypto provider")
 }

@@ -18,7 +18,6 @@ use tokio_rustls::{
     TlsAcceptor, TlsConnector, TlsStream,
     rustls::{
         ClientConfig, RootCertStore, ServerConfig,
-        crypto::CryptoProvider,
         pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
         version::TLS13,
     },
@@ -28,7 +27,7 @@ use super::{
     Link,
     records::{BATCH, ByteStream, Records, WINDOW},
 };
-use crate::setup::Setup;
+use crate::{endpoint::provider, setup::Setup};
 
 /// The kind of frame whose byte count is the length of its payload.
 const DATA: u8 = 0;
@@ -51,7 +50,7 @@ pub(crate) async fn open(setup: &Setup) -> anyhow::Result<impl Link> {
     let mut streams = vec![];
     if setup.is_sender {
         let key = PrivateKeyDer::from_pem_file(setup.key())?;
-        let config = ServerConfig::builder_with_provider(provider()?)
+        let config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])?
             .with_no_client_auth()
             .with_single_cert(vec![certificate], key)?;
@@ -65,7 +64,7 @@ pub(crate) async fn open(setup: &Setup) -> anyhow::Result<impl Link> {
     } else {
         let mut roots = RootCertStore::empty();
         roots.add(certificate)?;
-        let config = ClientConfig::builder_with_provider(provider()?)
+        let config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])?
             .with_root_certificates(roots)
             .with_no_client_auth();
@@ -202,10 +201,4 @@ async fn read_frames(
             _ => bail!("unknown kind of frame: {kind}"),
         }
     }
-}
-
-/// The provider that the process has installed for all systems.
-fn provider() -> anyhow::Result<Arc<CryptoProvider>> {
-    let installed = CryptoProvider::get_default();
-    installed.cloned().context("no crypto provider")
 }

@@ -11,12 +11,11 @@ use tokio_rustls::{
     TlsAcceptor, TlsConnector, TlsStream,
     rustls::{
         ClientConfig, RootCertStore, ServerConfig,
-        crypto::{CryptoProvider, ring},
         pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     },
 };
 
-use crate::endpoint::{CERTIFICATE, KEY};
+use crate::endpoint::{CERTIFICATE, KEY, provider};
 
 /// The most bytes of one read. rustls itself reads 4 KiB at a time.
 const BUFFER: usize = 128 * 1024;
@@ -46,11 +45,6 @@ pub(super) async fn accept(dir: &Path, socket: TcpStream) -> anyhow::Result<Conn
         .with_single_cert(vec![certificate], key)?;
     let accepting = TlsAcceptor::from(Arc::new(config)).accept(buffered(socket)?);
     Ok(accepting.await?.into())
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    #[expect(deprecated, reason = "all systems use the provider that mosaik uses")]
-    ring::default_provider().into()
 }
 
 fn buffered(socket: TcpStream) -> io::Result<BufReader<TcpStream>> {
