@@ -13,14 +13,27 @@ pub(crate) struct DefaultName<'a> {
     pub(crate) text: &'a str,
     package: &'a str,
     ident: &'a str,
+    is_topic: bool,
+    /// Known only for a declared name.
+    is_store: bool,
+}
+
+/// What a log's stored types say about its declaration.
+#[derive(Clone, Debug)]
+pub(crate) enum StoredState {
+    /// The state is a type with this name.
+    Named(String),
+    /// The types of a store lack the name of its struct.
+    Store,
 }
 
 impl<'a> DefaultName<'a> {
     /// Returns the name of this group, if a declaration in this binary has it by default.
     pub(crate) fn declared(group: &'a str) -> Option<Self> {
         let name = Self::parse(group)?;
-        let has_it = |decl: &Declaration| decl.name() == name.text && ident_of(decl) == name.ident;
-        declarations().iter().any(has_it).then_some(name)
+        let has_it = |decl: &&Declaration| decl.name() == name.text && ident_of(decl) == name.ident;
+        let is_store = matches!(declarations().iter().find(has_it)?, Declaration::Store(_));
+        Some(Self { is_store, ..name })
     }
 
     /// Returns the name of this group, if no declaration in this binary has it.
@@ -30,15 +43,22 @@ impl<'a> DefaultName<'a> {
         (!declarations().iter().any(has_it)).then_some(name)
     }
 
-    /// Whether the declaration that is now called `new` may have had this name. `state` is the name of the type that
-    /// was stored under this name, if known.
-    pub(crate) fn may_precede(self, new: Self, state: Option<&str>) -> bool {
+    /// Whether the declaration that is now called `new` may have had this name. `state` is the type that was stored
+    /// under this name, if known.
+    pub(crate) fn may_precede(self, new: Self, state: Option<&StoredState>) -> bool {
         if self.package == new.package {
             // The registry lists an instance of a generic declaration only after its first use.
             return !(self.text.contains('<') && is_generic(self.ident));
         }
         // The package was renamed, unless the program has chosen this name.
-        self.ident == new.ident || state == Some(self.ident)
+        match state {
+            _ if self.ident == new.ident => true,
+            // Nothing shows whether the name of a topic or a store was chosen, so any of the same kind counts.
+            _ if self.is_topic => new.is_topic,
+            Some(StoredState::Store) => new.is_store,
+            Some(StoredState::Named(name)) => name == self.ident,
+            None => false,
+        }
     }
 
     /// The option that gives a declaration this name. An instance of a generic type appends its arguments by itself.
@@ -55,6 +75,8 @@ impl<'a> DefaultName<'a> {
             text,
             package,
             ident,
+            is_topic: group.starts_with(TOPIC_PREFIX),
+            is_store: false,
         })
     }
 }

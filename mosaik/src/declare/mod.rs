@@ -43,7 +43,7 @@ pub use topic::{
     TopicOptions, default_topic_name,
 };
 
-pub(crate) use default_name::DefaultName;
+pub(crate) use default_name::{DefaultName, StoredState};
 pub(crate) use description::{
     Arguments, Converter, Described, Description, Draft, MakeDraft, Place, Unchecked,
 };

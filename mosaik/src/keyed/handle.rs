@@ -238,7 +238,7 @@ impl Shared {
         let bad = |why: String| Some(Refusal::BadOptions(why));
         if !(1..=MAX_NAME).contains(&family.len()) || family.contains('/') {
             directory.refused = bad(format!(
-                "the name of a keyed group has 1 to {MAX_NAME} bytes, and no `/`"
+                "the name of a keyed group has 1 to {MAX_NAME} bytes, and no `/`; the default name has one, so declare `name`"
             ));
         } else if directory.options.recover_after.is_some() {
             directory.refused = bad(

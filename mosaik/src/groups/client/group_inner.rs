@@ -342,6 +342,7 @@ impl GroupInner {
             Some(
                 Unavailable::Storage { .. }
                 | Unavailable::Ticket { .. }
+                | Unavailable::UndeclaredLog(_)
                 | Unavailable::Refused { .. },
             ) => true,
             Some(Unavailable::NoQuorum { .. }) => self.is_fail_fast(),

@@ -346,7 +346,7 @@ pub enum Unavailable {
     NoProgress(String),
     /// The group is empty, and [awaits a restore](crate::Builder::await_restore).
     AwaitsRestore,
-    /// The group has a default name and is not founded, because the data directory holds a log whose default name no
+    /// This node neither founds nor joins a group with a default name, because it holds a log whose default name no
     /// declaration has. That log may be this group's from before its type or package was renamed. The text gives the `name`
     /// option that keeps the data, and the command that deletes a retired log.
     UndeclaredLog(String),

@@ -477,6 +477,11 @@ impl LocalMember {
         self.core().roster.session_with(member).is_some()
     }
 
+    /// Whether any incarnation of the peer is connected.
+    pub(crate) fn has_session_with(&self, peer: &PeerId) -> bool {
+        self.core().roster.session(peer).is_some()
+    }
+
     /// Takes the next output of the founding protocol.
     pub(crate) fn next_output(&self) -> Option<Output> {
         self.core().outputs.pop_front()

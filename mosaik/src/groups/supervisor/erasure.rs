@@ -283,7 +283,7 @@ impl Eraser {
             stored::erase_data(&self.node, group)
                 .await
                 .map_err(Error::msg)?;
-            lock(&self.node.state).unjoined.forget(group);
+            lock(&self.node.state).forget_unjoined(group);
         }
         warn!(group = erasure.name, "the group is deleted");
         Ok(())

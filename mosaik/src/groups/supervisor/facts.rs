@@ -88,7 +88,7 @@ impl NodeFacts {
             Disk::Open(storage) => storage.syncs(),
             Disk::Opening | Disk::OpenFailed { .. } => Latency::default(),
         };
-        let unjoined = lock(&node.state).unjoined.clone();
+        let unjoined = lock(&node.state).unjoined.borrow().clone();
         let marker = node.marker.borrow().clone();
         let disk_failures = node.disk_failures.borrow().clone();
         Self {

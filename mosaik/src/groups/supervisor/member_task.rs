@@ -8,6 +8,7 @@ use super::{
     disk::REOPEN,
     node::{Node, Side},
     stored,
+    unjoined::UndeclaredLogs,
 };
 use crate::{
     declare::DefaultName,
@@ -192,7 +193,47 @@ impl MemberTask {
             let text = why.clone();
             self.wait_for_storage(Some(Unavailable::Storage { dir, why }), is_full, &text);
         };
-        self.node.disk(failed).await
+        let storage = self.node.disk(failed).await?;
+        if let Some(name) = DefaultName::declared(self.shared.name()) {
+            Box::pin(self.rule_out_renaming(name)).await;
+        }
+        Some(storage)
+    }
+
+    /// Waits while the disk lacks the group's log, but has one that may be the group's under an earlier default name.
+    ///
+    /// No member runs meanwhile, so this node neither founds the group nor joins one that an empty node has founded.
+    async fn rule_out_renaming(&self, name: DefaultName<'_>) {
+        // A simulated node doesn't list its logs at its start.
+        stored::find_unjoined(self.node.clone());
+        let mut unjoined = lock(&self.node.state).unjoined.subscribe();
+        let mut is_refused = false;
+        loop {
+            let found = unjoined.borrow_and_update().undeclared_logs(name);
+            let Some(found) = found else { break };
+            if stored::has_member(&self.node, self.shared.id()).await == Ok(true) {
+                // The group has run under this name, so the other log belongs to a retired declaration.
+                break;
+            }
+            if let UndeclaredLogs::Found(why) = found {
+                if !std::mem::replace(&mut is_refused, true) {
+                    // A program that only awaits `online()` gets no error.
+                    rt::show::warning(&format!("`{}` waits: {why}", self.shared.name()));
+                }
+                // Peers found nothing beside a writer with values.
+                self.set_sickness(Some(Sickness {
+                    has_values: true,
+                    ..self.sickness(why.clone())
+                }));
+                self.shared.wait_for(Unavailable::UndeclaredLog(why));
+            }
+            // The node owns the sender, so the channel stays open.
+            let _ = unjoined.changed().await;
+        }
+        if is_refused {
+            self.set_sickness(None);
+            self.shared.wait_for(Unavailable::NotFounded);
+        }
     }
 
     /// Publishes a failure of the storage, to the handles and to the peers. With an `error`, calls fail at once.
@@ -282,15 +323,6 @@ impl MemberTask {
             .founded_by
             .take_if(|_| self.shared.assignment().is_some());
         self.shared.program().set_event_budget(&node.event_budget);
-        // A simulated node doesn't list its logs at its start.
-        if DefaultName::declared(self.shared.name()).is_some() {
-            stored::find_unjoined(node.clone());
-        }
-        let undeclared_logs = {
-            let node = node.clone();
-            let shared = self.shared.clone();
-            move || lock(&node.state).unjoined.undeclared_logs(shared.name())
-        };
         let parts = DriverParts {
             shared: self.shared.clone(),
             resolved: ResolvedOptions {
@@ -305,7 +337,6 @@ impl MemberTask {
             volatile: node.volatile.clone(),
             dir: self.snapshots(),
             marker: node.marker.subscribe(),
-            undeclared_logs: Box::new(undeclared_logs),
             slots: node.slots.clone(),
             turns: node.turns.clone(),
             last_snapshots: node.last_snapshots.clone(),

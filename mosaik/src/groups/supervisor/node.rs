@@ -161,7 +161,7 @@ pub(crate) enum Side {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) joined: VecMap<GroupId, JoinedGroup>,
-    pub(super) unjoined: Unjoined,
+    pub(super) unjoined: watch::Sender<Unjoined>,
     /// Whether the search for those groups has been started.
     pub(super) seeks_unjoined: bool,
     /// The groups of an unfinished erasure, which cannot be joined.
@@ -213,7 +213,11 @@ impl JoinedGroup {
 impl State {
     pub(crate) fn on_durable_join(&mut self, group: GroupId) {
         self.needs_disk = true;
-        self.unjoined.forget(group);
+        self.forget_unjoined(group);
+    }
+
+    pub(super) fn forget_unjoined(&self, group: GroupId) {
+        self.unjoined.send_modify(|logs| logs.forget(group));
     }
 }
 

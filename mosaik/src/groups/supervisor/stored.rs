@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    declare::DefaultName,
+    declare::{DefaultName, StoredState},
     groups::{
         member::{
             driver::stored_schemas,
@@ -69,18 +69,20 @@ pub(crate) fn find_unjoined(node: Arc<Node>) {
         return;
     }
     {
-        let mut state = lock(&node.state);
+        let state = lock(&node.state);
         let joined = state.joined.keys().copied().collect();
-        state.unjoined = Unjoined::Unknown {
+        state.unjoined.send_replace(Unjoined::Unknown {
             joined,
             failure: None,
-        };
+        });
     }
     node.tasks.clone().spawn(async move {
         loop {
             match list_unjoined(&node).await {
                 Ok(()) => return,
-                Err(why) => lock(&node.state).unjoined.on_failure(why),
+                Err(why) => lock(&node.state)
+                    .unjoined
+                    .send_modify(|logs| logs.on_failure(why)),
             }
             rt::sleep(REOPEN).await;
         }
@@ -95,12 +97,17 @@ async fn list_unjoined(node: &Arc<Node>) -> Result<(), String> {
             && let Some((storage, dir)) = open(node).await?.zip(node.config.dir.as_ref())
             && let Some(state) = state_of(&storage, *group).await?
             && let Some(types) = stored_schemas(&dir.join(SNAPSHOTS), *group, &state).await
-            && let Some(root) = types.base.state().and_then(|full| full.schema.root_name())
         {
-            state_types.insert(*group, root.to_owned());
+            if types.base.is_store() {
+                state_types.insert(*group, StoredState::Store);
+            } else if let Some(root) = types.base.state().and_then(|full| full.schema.root_name()) {
+                state_types.insert(*group, StoredState::Named(root.into()));
+            }
         }
     }
-    lock(&node.state).unjoined.on_listed(stored, state_types);
+    lock(&node.state)
+        .unjoined
+        .send_modify(|logs| logs.on_listed(stored, state_types));
     Ok(())
 }
 
@@ -145,7 +152,7 @@ pub(crate) async fn erase(node: &Arc<Node>, group: GroupId) -> Result<(), String
     erase_data(node, group).await?;
     lock(&node.failed).remove(&(group, Side::Member));
     node.has_failed.send_replace(());
-    lock(&node.state).unjoined.forget(group);
+    lock(&node.state).forget_unjoined(group);
     node.placement.on_erase();
     node.peer_table.set_sickness(group, None);
     node.peer_table.own_writers().remove(&group);

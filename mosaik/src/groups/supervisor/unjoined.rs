@@ -2,13 +2,13 @@
 
 use crate::{
     compact::{VecMap, VecSet},
-    declare::DefaultName,
-    groups::member::{driver::UndeclaredLogs, peers::Stored},
+    declare::{DefaultName, StoredState},
+    groups::member::peers::Stored,
     id::GroupId,
     status::suggest,
 };
 
-const REFUSAL: &str = "nothing is founded under a default name, because";
+const REFUSAL: &str = "nothing is founded or joined under a default name, because";
 /// The number of undeclared logs that a refusal names.
 const MAX_NAMED: usize = 5;
 
@@ -30,8 +30,16 @@ pub(crate) struct UnjoinedLog {
     /// A log from before 0.1.2 has no name.
     pub(crate) name: Option<String>,
     pub(crate) charter: Option<[u8; 16]>,
-    /// The name of the state's type. It is read only if the log may have a default name that no declaration has.
-    state_type: Option<String>,
+    /// It is read only if the log may have a default name that no declaration has.
+    state_type: Option<StoredState>,
+}
+
+/// Why a group with a default name cannot be taken for a new one.
+pub(super) enum UndeclaredLogs {
+    /// The disk is not listed yet.
+    Unknown,
+    /// The text names the logs, and the ways out.
+    Found(String),
 }
 
 impl Default for Unjoined {
@@ -58,7 +66,7 @@ impl Unjoined {
     pub(super) fn on_listed(
         &mut self,
         mut stored: Stored,
-        mut state_types: VecMap<GroupId, String>,
+        mut state_types: VecMap<GroupId, StoredState>,
     ) {
         if let Self::Unknown { joined, .. } = self {
             stored.groups.retain(|(id, _)| !joined.contains(id));
@@ -75,9 +83,8 @@ impl Unjoined {
         *self = Self::Listed(logs.collect());
     }
 
-    /// Looks for logs that may be those of `group` from before a renaming, if that group has a default name.
-    pub(super) fn undeclared_logs(&self, group: &str) -> Option<UndeclaredLogs> {
-        let new = DefaultName::declared(group)?;
+    /// Looks for logs that may be those of the group `new` from before a renaming.
+    pub(super) fn undeclared_logs(&self, new: DefaultName<'_>) -> Option<UndeclaredLogs> {
         let logs = match self {
             Self::Listed(logs) => logs,
             Self::Unknown { failure: None, .. } => return Some(UndeclaredLogs::Unknown),
@@ -91,7 +98,7 @@ impl Unjoined {
         };
         let advice = logs.values().filter_map(|log| {
             let old = DefaultName::undeclared(log.name.as_ref()?)?;
-            old.may_precede(new, log.state_type.as_deref()).then(|| {
+            old.may_precede(new, log.state_type.as_ref()).then(|| {
                 format!(
                     "no declaration has the name of the stored log `{}`: if its type or package was renamed, add {} to \
                      the declaration; if it is retired, run {} while the nodes run with an operator's secret",
@@ -105,6 +112,8 @@ impl Unjoined {
         if advice.is_empty() {
             return None;
         }
-        Some(UndeclaredLogs::Found(format!("{REFUSAL} {advice}")))
+        Some(UndeclaredLogs::Found(format!(
+            "{REFUSAL} {advice}; otherwise give the new declaration a `name` of its own"
+        )))
     }
 }

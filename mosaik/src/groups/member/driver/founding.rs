@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use super::{host::Host, memory, parts::UndeclaredLogs, types::base::BaseSchema};
+use super::{host::Host, memory, types::base::BaseSchema};
 use crate::{
     compact::VecMap,
     discovery::Entry,
     groups::{
         common::{
-            error::{Refusal, Unavailable},
+            error::Refusal,
             status::{GroupStatus, PeerRefusal, Phase},
         },
         member::local_member::FOUNDING_TIMEOUT,
@@ -43,7 +43,6 @@ pub(super) struct Founding {
     began: Instant,
     /// When the bootstrap peers were last found silent, unless they have answered promptly.
     last_silence: Option<Instant>,
-    has_shown_logs: bool,
 }
 
 /// A writer that holds a history of the group, which this member cannot join. A founding beside it would serve an empty state.
@@ -53,7 +52,9 @@ struct Holder {
     /// `None` if the writer has values, but serves no replica now.
     charter: Option<CharterId>,
     is_on_disk: bool,
-    /// When this member stops waiting, if the writer has gone.
+    /// Whether the writer has stopped showing the group.
+    has_gone: bool,
+    /// When this member stops waiting, if the writer's node runs without the group.
     expires: Option<Instant>,
 }
 
@@ -73,7 +74,6 @@ impl Founding {
             holder: None,
             began: rt::now(),
             last_silence: None,
-            has_shown_logs: false,
         }
     }
 
@@ -127,11 +127,11 @@ impl Founding {
             *text = match &holder.why {
                 Closed::Refused(why) => format!("the group exists on {peer}, but {why}"),
                 Closed::Sick(why) => format!(
-                    "the group exists on {peer}, whose member does not run ({why}); mend that node. If it stays away for a minute, this node founds an empty group"
+                    "the group exists on {peer}, whose member does not run ({why}); mend that node"
                 ),
             };
-            if holder.expires.is_some() {
-                text.push_str("; that node has gone, and has a minute to return");
+            if holder.has_gone {
+                text.push_str("; that member has gone, so start it again, or restart this node to give its data up");
             }
         } else if let Phase::Founding(text) = &mut status.phase
             && status.held.is_none()
@@ -142,16 +142,12 @@ impl Founding {
         } else if let Phase::Founding(text) = &mut status.phase
             && !status.is_held_elsewhere
             && wants_to_found(host)
+            && let Some(peers) = host.silent_bootstrap()
         {
-            if let Some(UndeclaredLogs::Found(why)) = (host.parts().undeclared_logs)() {
-                text.clone_from(&why);
-                status.unavailable = Some(Unavailable::UndeclaredLog(why));
-            } else if let Some(peers) = host.silent_bootstrap() {
-                *text = format!(
-                    "no bootstrap peer has admitted this node yet ({peers}), and the group may exist there, so this \
-                     node founds nothing; start or reach one of them, or list none on a node that is to start alone"
-                );
-            }
+            *text = format!(
+                "no bootstrap peer has admitted this node yet ({peers}), and the group may exist there, so this node \
+                 founds nothing; start or reach one of them, or list none on a node that is to start alone"
+            );
         }
     }
 
@@ -178,13 +174,12 @@ impl Founding {
             let mut holders = refused_holders(host, base, &refused);
             holders.extend(sick_holders(host));
             let former = former.filter(|holder| !base.will_yield(&holder.peer));
-            self.holder = next_holder(holders, former);
+            self.holder = next_holder(host, holders, former);
             let may_found = !self.is_meeting_members(host)
                 && host.may_found()
                 && self.holder.is_none()
                 && !base.needs_snapshot(host);
             local_member.set_may_found(may_found);
-            self.show_undeclared_logs(host);
         }
         // Only the catalog shows whether a refused peer holds a charter.
         refused.retain(|(peer, _)| catalog.get(peer).is_some());
@@ -210,17 +205,6 @@ impl Founding {
             }
             !done
         });
-    }
-
-    /// Warns once, because a program that only awaits `online()` gets no error.
-    fn show_undeclared_logs(&mut self, host: &Host) {
-        if !self.has_shown_logs
-            && wants_to_found(host)
-            && let Some(UndeclaredLogs::Found(why)) = (host.parts().undeclared_logs)()
-        {
-            self.has_shown_logs = true;
-            rt::show::warning(&format!("`{}` waits: {why}", host.shared().name()));
-        }
     }
 
     /// Whether the node was admitted only just now, and the group may yet turn out to exist. The protocol waits for
@@ -282,6 +266,7 @@ fn refused_holders(
             why: Closed::Refused(why),
             charter,
             is_on_disk: charter.is_none_or(|id| !peer_table.is_in_memory(host.group(), id)),
+            has_gone: false,
             expires: None,
         })
     });
@@ -301,19 +286,31 @@ fn sick_holders(host: &Host) -> Vec<Holder> {
         why: Closed::Sick(sickness.why),
         charter: None,
         is_on_disk: true,
+        has_gone: false,
         expires: None,
     });
     holders.collect()
 }
 
-/// Chooses the holder to wait for. A charter on a disk exists also while its `former` holder restarts.
-fn next_holder(present: Vec<Holder>, former: Option<Holder>) -> Option<Holder> {
+/// Chooses the holder to wait for. A charter on a disk exists also while its `former` holder is away.
+fn next_holder(host: &Host, present: Vec<Holder>, former: Option<Holder>) -> Option<Holder> {
     let former = former.filter(|holder| holder.is_on_disk);
     if let Some(mut holder) = present.into_iter().max_by_key(|holder| holder.is_on_disk) {
         holder.is_on_disk |= former.is_some();
         return Some(holder);
     }
     let mut former = former?;
+    let peer = former.peer;
+    if matches!(former.why, Closed::Sick(_)) && host.member().has_session_with(&peer) {
+        // The member runs again, and so tells the founding protocol what it holds.
+        return None;
+    }
+    former.has_gone = true;
+    if host.peer_table().catalog().get(&peer).is_none() {
+        // Silence doesn't prove that the disk is lost.
+        former.expires = None;
+        return Some(former);
+    }
     let now = rt::now();
     let expires = *former.expires.get_or_insert(now + KEEPS_CHARTER);
     (now < expires).then_some(former)

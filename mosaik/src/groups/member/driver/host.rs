@@ -503,9 +503,7 @@ impl Host {
             // generation as unfounded, and the member serves nothing until that founding is committed.
             return assignment.gate == Gate::MayFound && self.held().is_none();
         }
-        !self.is_banned()
-            && self.silent_bootstrap().is_none()
-            && (self.parts.undeclared_logs)().is_none()
+        !self.is_banned() && self.silent_bootstrap().is_none()
     }
 
     /// Whether this writer leaves the founding to other nodes.

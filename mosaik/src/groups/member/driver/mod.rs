@@ -47,7 +47,7 @@ mod timing;
 mod tokens;
 mod types;
 
-pub(crate) use parts::{DriverExit, DriverParts, MakeMachine, Stop, UndeclaredLogs};
+pub(crate) use parts::{DriverExit, DriverParts, MakeMachine, Stop};
 pub(crate) use run::Driver;
 pub(crate) use save_state::{ExpiringState, expiring_states, rescue_copies};
 pub(crate) use types::file::{may_have_run, stored_schemas};

@@ -37,8 +37,6 @@ pub(crate) struct DriverParts {
     pub(crate) dir: Option<PathBuf>,
     /// The marker that forbids founding durable groups, while it exists.
     pub(crate) marker: watch::Receiver<Option<PathBuf>>,
-    /// Looks for logs that may be this group's under an earlier name. They forbid the founding.
-    pub(crate) undeclared_logs: Box<dyn Fn() -> Option<UndeclaredLogs> + Send + Sync>,
     pub(crate) slots: Slots,
     pub(crate) turns: Turns,
     pub(crate) last_snapshots: LastSnapshots,
@@ -109,14 +107,6 @@ impl DriverParts {
         self.resolved.durable = false;
         self.resolved.terms.durable = false;
     }
-}
-
-/// Why a group with a default name cannot be taken for a new one.
-pub(crate) enum UndeclaredLogs {
-    /// The disk is not listed yet.
-    Unknown,
-    /// The text names the logs, and the ways out.
-    Found(String),
 }
 
 /// A stop request from the group's handles.

@@ -130,7 +130,7 @@ fn empty_writer_waits_for_a_sick_holder() {
 
 #[test]
 #[ignore = "long"]
-fn empty_writer_founds_once_the_sick_holder_has_gone() {
+fn empty_writer_awaits_an_absent_holder_until_its_own_restart() {
     with_writers(1, 2, async |writers: &mut Writers| {
         writers.options = alone;
         writers.found(1).await;
@@ -140,7 +140,16 @@ fn empty_writer_founds_once_the_sick_holder_has_gone() {
         let is_waiting = || writers.says(1, "mend that node");
         writers.until_within(secs(30), "a wait", is_waiting).await;
         writers.kill([0]).await;
-        writers.online(90).await;
+        writers.stay_offline(&[1], 90).await;
+        assert!(
+            writers.says(1, "restart this node"),
+            "{}",
+            writers.explain()
+        );
+        writers.kill([1]).await;
+        let network = writers.build(1, 1..2).await;
+        writers.join(1, network);
+        writers.online(30).await;
         writers.count_on(0).await;
     });
 }

@@ -250,12 +250,14 @@ fn writer_without_key_awaits_restart_of_holder() {
         fleet.nodes[0].shutdown().await;
         check_waits().await;
         let explanation = open.explain().to_string();
-        assert!(explanation.contains("a minute to return"), "{explanation}");
+        assert!(explanation.contains("restart this node"), "{explanation}");
         let restarted = fleet.restart(0).await;
         let holder = counts(&restarted).key("old").join();
         assert_eq!(holder.query(()).await.unwrap(), 5);
         check_waits().await;
         restarted.shutdown().await;
+        // The holder has given the group up.
+        let _without_group = fleet.restart(0).await;
         Wait::at_most(Duration::from_secs(90))
             .every_millis(200)
             .until(|| open.is_online())
