@@ -53,7 +53,8 @@ impl Client {
     ///
     /// `Vec<u8>` and arrays below 16 bytes stay arrays of numbers. A wide integer in a newtype may or may not be signed, so
     /// its values that have the top bit set are returned in hexadecimal. A `serde_json::Value`, and an enum with `tag` or
-    /// `untagged`, have no known types inside, and pass unchanged.
+    /// `untagged`, have no known types inside. There, a number that JavaScript would round is returned as
+    /// `{"$number":"9007199254740993"}`, which is also valid input.
     #[must_use]
     pub fn readable(mut self, is_readable: bool) -> Self {
         self.dialect = match is_readable {

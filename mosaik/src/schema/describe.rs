@@ -264,7 +264,6 @@ impl Builder<'_> {
                         default: default.and_then(|bytes| self.exact_json(field.ty, bytes)),
                         has_other_default: self.knows_defaults && is_option && !is_none,
                         form: self.form(field.ty, marked.ty),
-                        ..Member::default()
                     });
                 }
                 Form::Members(members)

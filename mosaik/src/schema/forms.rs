@@ -3,13 +3,16 @@
 //! Forms lie beside a schema, and enter no fingerprint and no log. A conversion walks both together, and matches members
 //! by name. So the forms of today's type also serve messages of older types. Forms may come from a faulty peer.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tracing::warn;
 
-use super::{format::Format, leaf::Outline, model::OR};
+use super::{
+    format::Format,
+    leaf::Outline,
+    model::{OR, Type},
+};
 
 /// The forms of a type and of its nested types. The first is the root. Newtypes are left out.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -89,8 +92,6 @@ pub(super) struct Member {
     #[serde(default)]
     pub(super) has_other_default: bool,
     pub(super) form: usize,
-    #[serde(skip)]
-    pub(super) warned: Arc<OnceLock<()>>,
 }
 
 /// The JSON that stands for a value.
@@ -213,17 +214,12 @@ impl<'a> Guide<'a> {
         self.find(names)?.default.as_deref()
     }
 
-    /// Scripts rely on an omitted `Option` being `None`, whatever its default.
-    pub(super) fn note_omitted_option(self, names: &str) {
-        if let Some(member) = self.find(names)
-            && member.has_other_default
-            && member.warned.set(()).is_ok()
-        {
-            warn!(
-                field = names,
-                "an omitted `Option` is sent as `None`, which is not its default; give a value or `null`"
-            );
-        }
+    /// Whether a field of the type `ty` is `None` if it is left out.
+    pub(super) fn defaults_to_none(self, names: &str, ty: &Type) -> bool {
+        matches!(ty, Type::Option(_))
+            && self
+                .find(names)
+                .is_none_or(|member| !member.has_other_default)
     }
 
     fn find(self, names: &str) -> Option<&'a Member> {

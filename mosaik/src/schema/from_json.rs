@@ -15,7 +15,7 @@ use super::{
     Kind, Schema, SchemaError, Type,
     format::Format,
     forms::{Guide, Style},
-    leaf::{self, Node, Outline, PARSED},
+    leaf::{self, MAX_EXACT, Node, Outline, PARSED},
     lengths,
     model::{Body, Field, Ref, Table, Variant, is_named},
     render,
@@ -34,8 +34,6 @@ const SYNTAX_CONTEXT: usize = 20;
 /// Many tools on Windows begin each text with this character.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// JavaScript holds each integer up to this one exactly. A greater number may have been rounded on its way.
-pub(super) const MAX_EXACT: u64 = (1 << 53) - 1;
 /// The floats that JSON has no number for.
 pub(super) const NOT_FINITE: [&str; 3] = ["NaN", "inf", "-inf"];
 
@@ -43,7 +41,7 @@ const AMBIGUOUS: &str =
     "the object fits both the argument and the list of arguments: give all fields";
 
 impl Schema {
-    /// Encodes one JSON value, which errors call `name`. A field may be left out if it is an `Option`, or has a described default.
+    /// Encodes one JSON value, which errors call `name`. A field may be left out if it has a described default, or is a plain `Option`.
     pub(crate) fn encode_json(&self, name: &str, json: &str) -> Result<Vec<u8>, String> {
         let json = checked(name, json)?;
         self.write(|writer| writer.root(name, json))
@@ -388,13 +386,12 @@ impl<'a> Writer<'a> {
     fn json_leaf(&mut self, ty: &Type, path: &str, json: &str) -> Written {
         let unsendable = |why| format!("`{path}` cannot be sent: {why}");
         let mut plain = Vec::new();
-        let json = match self.outline.or(self.guide.outline()) {
-            Some(outline) => {
-                leaf::copy(json, Some(outline), &plain_integer, &mut plain).map_err(unsendable)?;
-                str::from_utf8(&plain).expect("only whole strings are copied")
-            }
-            None => json,
+        let outline = self.outline.or(self.guide.outline());
+        let respell = |scalar: &str, ty: Option<&Type>| {
+            leaf::unmark(scalar).or_else(|| plain_integer(scalar, ty))
         };
+        leaf::copy(json, outline, &respell, &mut plain).map_err(unsendable)?;
+        let json = str::from_utf8(&plain).expect("only whole strings are copied");
         let sorted = Node::parse(json).and_then(|node| node.sorted());
         let sorted = sorted.map_err(unsendable)?;
         // Only the text of a wrapper is compared. Elsewhere the order of keys may have a meaning.
@@ -451,13 +448,10 @@ impl<'a> Writer<'a> {
         }
         for (index, (field, value)) in fields.iter().zip(values).enumerate() {
             let path = member(path, &field.name);
-            let is_optional = matches!(self.table.get(field.ty), Type::Option(_));
-            let value = if is_optional && value.is_none() {
-                self.guide.note_omitted_option(&field.name);
-                Some("null")
-            } else {
-                value
-            };
+            let is_none = self
+                .guide
+                .defaults_to_none(&field.name, self.table.get(field.ty));
+            let value = value.or(is_none.then_some("null"));
             match (value, self.guide.default_of(&field.name)) {
                 (Some(value), _) => {
                     self.guided(self.guide.field(index, &field.name), field.ty, &path, value)?;

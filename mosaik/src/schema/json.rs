@@ -209,13 +209,19 @@ impl<'a> Reader<'a> {
         // One of these signs precedes each nested value.
         let values = text.matches(['[', '{', ',', ':']).count();
         self.spend(values.saturating_mul(VALUE_COST).saturating_add(text.len()))?;
+        let uses_formats = self.uses_formats;
         let quote = |scalar: &str, ty: Option<&Type>| {
             let is_number = scalar.starts_with(|sign: char| sign == '-' || sign.is_ascii_digit());
-            // The only opaque type that an outline reports is a decimal.
-            let is_wide = ty.is_some_and(|ty| ty.is_wide() || ty.is_json());
-            // A number that no `Value` can hold is always a string, as it is outside a leaf.
-            let is_quoted = is_number && (is_wide || leaf::to_value(scalar).is_string());
-            is_quoted.then(|| format!("\"{scalar}\""))
+            let quoted = || format!("\"{scalar}\"");
+            match ty {
+                // The only opaque type that an outline reports is a decimal.
+                Some(ty) if is_number && (ty.is_wide() || ty.is_json()) => Some(quoted()),
+                // The type rounds the number itself.
+                Some(Type::F32 | Type::F64) if is_number => None,
+                _ if uses_formats => leaf::mark(scalar),
+                // A number that no `Value` can hold is a string, as it is outside a leaf.
+                _ => (is_number && leaf::to_value(scalar).is_string()).then(quoted),
+            }
         };
         let start = self.out.len();
         let outline = self.outline.or(self.guide.outline());

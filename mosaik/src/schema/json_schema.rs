@@ -8,9 +8,9 @@ use super::{
     Kind, Schema, SchemaError, Type,
     format::Format,
     forms::{Guide, Style},
-    from_json::{MAX_EXACT, NOT_FINITE},
+    from_json::NOT_FINITE,
     json::shown_name,
-    leaf::{Outline, Owner},
+    leaf::{MAX_EXACT, Outline, Owner},
     model::{Body, Field, Ref, Table, Variant},
 };
 use crate::compact::VecMap;
@@ -309,7 +309,7 @@ impl Walk<'_> {
                 }
                 None => {
                     let siblings = fields.iter().map(|sibling| &sibling.name);
-                    let has_default = matches!(self.table.get(field.ty), Type::Option(_))
+                    let has_default = guide.defaults_to_none(&field.name, self.table.get(field.ty))
                         || guide.default_of(&field.name).is_some();
                     let is_required = self.direction == Direction::Output || !has_default;
                     (shown_name(guide, &field.name, siblings), is_required)

@@ -2,6 +2,8 @@
 
 use super::tree::Node;
 
+/// JavaScript holds each integer up to this one exactly. A greater number may have been rounded on its way.
+pub(in crate::schema) const MAX_EXACT: u64 = (1 << 53) - 1;
 /// The most digits that tools print for an `f64`.
 const FLOAT_DIGITS: usize = 17;
 

@@ -3,12 +3,15 @@
 use serde_json::{Map, Value};
 
 use super::{
+    marked::Marked,
     outline::{Cursor, Outline},
     tree::{self, Content, MAX_DEPTH, Node, skip_separators, take_end, take_string, take_word},
 };
 use crate::schema::model::{Table, Type};
 
 /// Takes the JSON of a scalar, and its type if the outline has one. Returns other JSON for it, or `None` to keep it.
+///
+/// A [marked](super::marked) number counts as a scalar.
 pub(in crate::schema) type Respell<'a> = &'a dyn Fn(&str, Option<&Type>) -> Option<String>;
 
 /// Appends `text` to `out`, without spaces and with the members in their order.
@@ -34,13 +37,15 @@ fn copy_value(
 ) -> Result<(), String> {
     skip_separators(rest);
     let start = *rest;
+    let marked = Marked::parse(start);
     let [opening, closing] = match start.bytes().next() {
-        Some(b'[' | b'{') if depth == MAX_DEPTH => return Err(tree::too_deep()),
+        Some(b'[' | b'{') if marked.is_none() && depth == MAX_DEPTH => return Err(tree::too_deep()),
         Some(b'[') => *b"[]",
-        Some(b'{') => *b"{}",
+        Some(b'{') if marked.is_none() => *b"{}",
         first => {
-            match first {
-                Some(b'"') => drop(take_string(rest)?),
+            match (first, marked) {
+                (_, Some(marked)) => *rest = marked.rest,
+                (Some(b'"'), _) => drop(take_string(rest)?),
                 _ => take_word(rest),
             }
             let scalar = &start[..start.len() - rest.len()];

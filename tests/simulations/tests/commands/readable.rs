@@ -197,18 +197,16 @@ fn one_day() -> Option<u8> {
 }
 
 #[test]
-fn given_key_and_none_stay_with_warnings() {
+fn given_key_stays_with_warning_and_omitted_option_gets_default() {
     simulate(async {
         let site = start_site().await;
         within(Pass::topic_builder(&site.nodes[0]).join().when().online()).await;
         let mut publisher = site.command(&["pub", "passes", "--key", "b"]);
         publisher.feed(r#"{"site":"a"}"#);
         let notes = publisher.err.rest().await.join("\n");
-        for words in ["not its default", "differs from `--key`"] {
-            assert!(notes.contains(words), "{notes}");
-        }
+        assert!(notes.contains("differs from `--key`"), "{notes}");
         let stored = ask(&site, "sub passes --key b --to-end").await;
-        assert_eq!(stored, json!({ "site": "a", "days": null }));
+        assert_eq!(stored, json!({ "site": "a", "days": 1 }));
     });
 }
 
