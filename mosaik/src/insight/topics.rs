@@ -417,10 +417,10 @@ fn of_pause(subject: &Subject, share: &TopicReader) -> Option<Problem> {
 fn of_suspects(subject: &Subject, share: &TopicReader) -> Option<Problem> {
     (share.suspects > 0).then(|| {
         let cause = format!(
-            "workers of {share} have died repeatedly with the same {} job(s), which now run in smaller groups",
+            "workers of {share} have died repeatedly with the same {} job(s), or dropped them beside others, so they now run in smaller groups",
             share.suspects
         );
-        let remedy = "find out why the workers die; if one of these jobs kills them, it becomes a dead letter by itself";
+        let remedy = "find out why the workers fail; if one of these jobs is the cause, it becomes a dead letter by itself";
         subject.risk(Code::JobsSuspected, cause, remedy)
     })
 }

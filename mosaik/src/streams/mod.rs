@@ -153,6 +153,7 @@ pub(crate) use topic::check_name;
 pub(crate) use {
     api::{handlers::run_handlers, job::StoredTries},
     proto::{
+        blame::Blame,
         key::Key,
         receipt::{Outcome, RETRY_DELAY, Terms},
         share::{Standing, Suspicion, retry_delay},

@@ -19,9 +19,11 @@ const MAX_REASON: usize = 256;
 
 /// A message that its worker must acknowledge. Dereferences to the message.
 ///
-/// Dropping a job without [`ack`](Self::ack) counts as a failed try, and so does its `ack_timeout`. The exception is a
-/// job that you received while you held an earlier job of its key. Unless you have acknowledged that earlier job, the
-/// later one goes back without using up a try. So when a job fails, you can simply drop the jobs behind it.
+/// Dropping a job without [`ack`](Self::ack) counts as a failed try, and so does its `ack_timeout`.
+///
+/// If you hold several jobs and one fails, you can simply drop the rest. Only the first job that ends uses up a try, and
+/// a job behind an unacknowledged job of its key never does. Before a job that was dropped from a batch becomes a dead
+/// letter, it runs once more, alone. `recv` returns no other job meanwhile, so don't wait without a limit for a full batch.
 #[derive(Debug)]
 #[must_use = "a job that is dropped without `ack` has failed, and is delivered again"]
 pub struct Job<T> {

@@ -25,7 +25,10 @@ use super::receipts::{Receipts, Ticket};
 use crate::{
     id::PeerId,
     rt::{self, Instant, Tasks, lock},
-    streams::proto::receipt::{KeyLimit, Outcome, Pause, Receipt, Terms},
+    streams::proto::{
+        blame::Blame,
+        receipt::{KeyLimit, Outcome, Pause, Receipt, Terms},
+    },
 };
 
 /// The interval at which a job tracker with jobs checks its times.
@@ -73,6 +76,8 @@ struct State {
     has_freed_key: bool,
     /// The number of jobs that the application has taken so far.
     taken: u64,
+    /// Set for a loop around `recv`. A handler has only one job, so its failure needs no guess.
+    blame: Option<Blame>,
     /// The pause of all subscriptions.
     pause: Option<Pause>,
     has_asked: bool,
@@ -132,6 +137,7 @@ struct RunningJob {
     handler: Option<Waker>,
     /// Whether an earlier job of the key has ended without an acknowledgement since this job was taken.
     follows_failure: bool,
+    is_last_try: bool,
 }
 
 impl RunningJob {
@@ -144,10 +150,14 @@ impl RunningJob {
 
 impl JobTracker {
     pub(crate) fn new(terms: Terms, key_limit: Option<KeyLimit>) -> Self {
+        let state = State {
+            blame: key_limit.is_none().then(Blame::default),
+            ..State::default()
+        };
         Self {
             terms,
             key_limit,
-            state: Mutex::default(),
+            state: Mutex::new(state),
             arrival: Notify::new(),
             ending: Notify::new(),
         }
@@ -290,7 +300,12 @@ impl JobTracker {
         if self.key_limit.is_some() {
             state.busy_keys.extend(ticket.key());
         }
+        let held = state.running.len();
+        if let Some(blame) = &mut state.blame {
+            blame.note_take(held);
+        }
         let job = RunningJob {
+            is_last_try: ticket.header.failures.saturating_add(1) >= self.terms.tries,
             ticket,
             taken_at,
             renewed_at,
@@ -478,6 +493,9 @@ impl State {
             Some(mut outcome) => {
                 if self.note_failure(number, &job) {
                     outcome = outcome.behind_earlier_job();
+                }
+                if let Some(blame) = &mut self.blame {
+                    outcome = blame.judge(outcome, job.is_last_try);
                 }
                 job.wake_handler();
                 job.ticket.give_back(outcome);

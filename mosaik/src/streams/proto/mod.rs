@@ -1,5 +1,6 @@
 //! The protocol of streams, without clocks, sockets and tasks: the ring, its losses, flow control and messages.
 
+pub(crate) mod blame;
 pub(crate) mod credit;
 pub(crate) mod history;
 pub(crate) mod key;

@@ -87,6 +87,8 @@ pub(crate) enum Outcome {
     Snoozed(Duration),
     /// Like `Dropped`, with the text of the application's error.
     Error(String),
+    /// The job's last try has ended in a batch, where another job may have been the cause. The job must run again, alone.
+    Suspected,
 }
 
 impl Outcome {

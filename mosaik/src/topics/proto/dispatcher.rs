@@ -99,7 +99,7 @@ pub(crate) struct Dispatcher {
     bury_unreadable_after: Option<Millis>,
     /// The jobs that have waited behind a buried job of their key. Each is buried as soon as the same workers find it unreadable.
     followers: BTreeSet<u64>,
-    /// The jobs that a worker held when it died.
+    /// The jobs that a worker held when it died, or has dropped from a batch in their last try.
     suspicions: BTreeMap<u64, Suspicion>,
     /// The suspects that wait for the end of a trial, or for room in a group.
     suspects: BTreeSet<u64>,
@@ -325,6 +325,8 @@ impl Dispatcher {
         match end {
             End::Done => worker.standing.count_success(now),
             End::Unreadable => _ = worker.unreadable.insert(offset),
+            // An ordinary trial admits other jobs after a while, and would then decide nothing.
+            End::Suspected => _ = self.suspicions.insert(offset, Suspicion::Isolated),
             End::Failed(_) | End::Errored(..) => {
                 worker.failed.insert(offset);
                 // A job that has failed before says little about this worker.

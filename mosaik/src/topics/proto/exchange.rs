@@ -134,6 +134,8 @@ pub(crate) enum End {
     Snoozed(Duration),
     /// Like `Failed`, with the text of the application's error.
     Errored(Duration, String),
+    /// The job's last try has ended in a batch, where another job may have been the cause. The job must run again, alone.
+    Suspected,
 }
 
 impl End {

@@ -11,7 +11,7 @@ use std::{
 
 use super::exchange::{Answer, Demand, End, Greeting, LEASE, Lane, Report, Try};
 use crate::{
-    streams::{AbandonReason, Outcome, Terms, retry_delay},
+    streams::{AbandonReason, Blame, Outcome, Terms, retry_delay},
     topics::state::share::StoredJob,
 };
 
@@ -62,6 +62,7 @@ pub(crate) struct WorkerJobs {
     /// The number of jobs that the worker asks for beyond those that it can start.
     lookahead: u32,
     taken: u64,
+    blame: Blame,
     /// The jobs through this number belong to another history.
     foreign: u64,
     unreported: Vec<(Try, End)>,
@@ -114,6 +115,7 @@ impl WorkerJobs {
             busy_keys: BTreeMap::new(),
             lookahead: terms.prefetch,
             taken: 0,
+            blame: Blame::default(),
             foreign: 0,
             unreported: Vec::new(),
             unstored: VecDeque::new(),
@@ -142,6 +144,7 @@ impl WorkerJobs {
         self.is_waiting = false;
         self.unseen_bytes -= stored.payload.len();
         self.taken += 1;
+        self.blame.note_take(self.running.len());
         let running = Running {
             job,
             since: now,
@@ -223,6 +226,10 @@ impl WorkerJobs {
         let job = running.job;
         let failures = job.failures.saturating_add(1);
         let is_last = failures >= self.terms.tries;
+        // A handler has only one job, so its failure needs no guess.
+        if !self.has_handlers() {
+            outcome = self.blame.judge(outcome, is_last);
+        }
         let dead = |failures, reason: AbandonReason| End::Dead {
             failures,
             reason: reason.to_string(),
@@ -230,6 +237,7 @@ impl WorkerJobs {
         let end = match outcome {
             Outcome::Unseen | Outcome::Fenced => End::Returned,
             Outcome::Unreadable => End::Unreadable,
+            Outcome::Suspected => End::Suspected,
             Outcome::Rejected(why) => dead(job.failures, AbandonReason::Rejected(why)),
             Outcome::Snoozed(delay) => End::Snoozed(delay),
             Outcome::Error(text) if is_last => dead(failures, AbandonReason::Error(text)),

@@ -1,5 +1,6 @@
 //! Networks in simulated worlds.
 
+mod batches;
 mod collections;
 mod discovery;
 mod dynamic;

@@ -423,6 +423,10 @@ impl<M: Copy + Ord> Share<M> {
         }
         match outcome {
             Outcome::Unseen => self.retry(seq),
+            Outcome::Suspected => {
+                job.suspicion = Some(Suspicion::Alone);
+                self.retry(seq);
+            }
             Outcome::Unreadable => {
                 job.unreadable_by.push(profile.id);
                 let deadline = now.saturating_add(profile.all_delays());

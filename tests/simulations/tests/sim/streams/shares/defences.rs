@@ -60,7 +60,11 @@ fn jobs_given_back_behind_bad_job_use_up_no_try() {
                     later.iter().for_each(|job| Job::control(job).give_back());
                 }
             }
-            let work = worker.for_each(async |job| _ = job.ack());
+            let work = worker.for_each(async |job| {
+                if job.id != 0 {
+                    job.ack();
+                }
+            });
             let flushed = beside(work, producer.flush()).await;
             assert_eq!(flushed, Err(SendError::Undelivered(1)));
         });

@@ -1,9 +1,12 @@
-//! Jobs that a worker has received behind a failed job of their key.
+//! Jobs that a worker has received together with a job that fails.
 
 use super::scene::{ROOMY, SECOND, job};
-use crate::topics::{
-    queues::{SHARE, dead},
-    store::{soon, with_store},
+use crate::{
+    batches::{BAD, Style, work_in_batches},
+    topics::{
+        queues::{SHARE, dead},
+        store::{soon, with_store},
+    },
 };
 
 #[test]
@@ -24,10 +27,10 @@ fn stored_jobs_behind_failed_job_keep_their_tries() {
             }
             drop(held);
 
-            for number in 2..=4 {
+            for number in 1..=4 {
                 let next = soon(worker.recv()).await.expect(ending).unwrap();
                 assert_eq!((next.number, next.failures()), (number, 0), "{ending}");
-                // The job 2 fails by itself.
+                // The jobs 1 and 2 fail by themselves.
                 if number > 2 {
                     next.ack();
                 }
@@ -35,5 +38,25 @@ fn stored_jobs_behind_failed_job_keep_their_tries() {
             topic.until_open(0).await;
             assert_eq!(dead(&topic.desk).await.len(), 2, "{ending}");
         });
+    }
+}
+
+#[test]
+fn dropped_batch_buries_only_the_bad_job() {
+    for style in Style::ALL {
+        for (tries, keys) in [(1, 8), (3, 8), (3, 1)] {
+            with_store(1, ROOMY, async |topic| {
+                let jobs = (1..=8).map(|number| job(number % keys, number));
+                topic.send_jobs(jobs).await;
+                let builder = topic.reader().share(SHARE).tries(tries);
+                let worker = builder.ack_timeout(3 * SECOND).build();
+                tokio::select! {
+                    biased;
+                    () = topic.until_open(0) => {}
+                    () = work_in_batches(worker, style, |item| item.number) => unreachable!(),
+                }
+                assert_eq!(dead(&topic.desk).await, [BAD], "{style:?}");
+            });
+        }
     }
 }
