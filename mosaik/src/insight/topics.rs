@@ -370,7 +370,7 @@ fn of_absent_queue(subject: &Subject, name: &str, absence: QueueAbsence) -> Prob
         ),
         QueueAbsence::Removed => (
             "an operator has removed it",
-            "remove it from `queues`, or start a worker, which creates it again and by default repeats all retained jobs".into(),
+            "remove it from `queues`, or create it again by a worker with a start such as `latest()`".into(),
         ),
     };
     let cause = format!("the declared queue `{name}` does not exist, because {why}");

@@ -66,6 +66,8 @@ pub(crate) enum Request {
     Order(String, QueueOrder),
     /// Returns an `Open<DelayedPage>`.
     Delayed(DelayedQuery),
+    /// Returns whether an operator has removed this share, and no worker has created it again. Sees all earlier commands.
+    IsRemoved(String),
 }
 
 /// Selects up to `limit` open jobs with offsets from `first` to `last`.

@@ -113,7 +113,8 @@ impl<T: DurableTopic> TopicBuilder<T> {
 
     /// Replaces the declared queues, which exist from the topic's first message on. Only a member's value counts.
     ///
-    /// The leader creates each queue once, beginning with the oldest message. If an operator removes a queue, only a worker creates it again.
+    /// The leader creates each queue once, beginning with the oldest message. If an operator removes a queue, only a worker
+    /// that chooses a start creates it again.
     pub fn queues(mut self, names: impl IntoIterator<Item: Into<String>>) -> Self {
         self.queues.names = names.into_iter().map(Into::into).collect();
         self

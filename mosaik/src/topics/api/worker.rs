@@ -103,6 +103,7 @@ impl<T> DurableWorkerBuilder<T> {
     }
 
     /// Creates the worker. The first worker of a name creates the share, which stays until an operator removes it.
+    /// After that, a worker is refused unless it chooses a start, such as `latest()`, because it would repeat finished jobs.
     ///
     /// You then call [`recv`](DurableWorker::recv) in a loop. To run several jobs at once, prefer [`run`](Self::run).
     pub fn build(self) -> DurableWorker<T> {
@@ -489,7 +490,7 @@ impl Claimant {
         let claimed = tokio::select! {
             biased;
             () = self.session.is_dismissed(&self.shift) => return ReadError::Closed,
-            claimed = reader.claim(&self.session.share, self.role) => claimed,
+            claimed = reader.claim_queue(&self.session.share, self.role) => claimed,
         };
         match claimed {
             Ok(claimed) => self.send(Update::Joined(claimed.layouts)).await,

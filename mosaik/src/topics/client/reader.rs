@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::access::{Access, Host, RETRY, insist};
 use crate::{
@@ -71,6 +71,42 @@ impl Reader {
                 Some(claimed) => return Ok(claimed),
                 None => if_new = IfNew::After(self.fetch().await?.after),
             }
+        }
+    }
+
+    /// Like [`claim`](Self::claim), for a worker. Only a worker that chooses its start creates a removed queue again.
+    pub(crate) async fn claim_queue(
+        &mut self,
+        name: &str,
+        role: Role,
+    ) -> Result<Claimed, ReadError> {
+        if self.read.start == Start::Oldest {
+            if let Some(claimed) = self.claim_with(name, role, IfNew::Decline).await? {
+                return Ok(claimed);
+            }
+            if Box::pin(self.is_removed(name)).await? {
+                return Err(ReadError::Refused(format!(
+                    "an operator has removed the queue `{name}`, and a new one would repeat its finished jobs: \
+                     retire this worker, or give it a start such as `latest()`, or another queue name"
+                )));
+            }
+        }
+        self.claim(name, role).await
+    }
+
+    /// Waits while the topic has no leader.
+    async fn is_removed(&self, queue: &str) -> Result<bool, ReadError> {
+        let request = Request::IsRemoved(queue.into());
+        let mut retry = RETRY;
+        loop {
+            self.access.check_open()?;
+            if let Some(leader) = self.access.group().leader() {
+                match self.access.ask(leader, &request).await {
+                    Ok(is_removed) => return Ok(is_removed),
+                    Err(failure) => debug!(queue, %failure, "a new queue waits for the leader"),
+                }
+            }
+            rt::sleep(retry.delay()).await;
         }
     }
 

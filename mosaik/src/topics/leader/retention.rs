@@ -10,7 +10,7 @@ use crate::{
     rt,
     topics::{
         client::access::insist,
-        member::{queue_record::has_existed, replica::TopicReplica},
+        member::{queue_record::is_removed, replica::TopicReplica},
         state::{
             consumer::{Claim, DEFAULT_TRIES, IfNew, MAX_SHARES, Role},
             limits::Limits,
@@ -90,7 +90,7 @@ async fn create_queues(
     let mut refused = Vec::new();
     for name in names {
         // A queue that an operator has removed would repeat its finished jobs.
-        let is_known = |log: &Log| log.shares.contains_key(name) || has_existed(replica, log, name);
+        let is_known = |log: &Log| log.shares.contains_key(name) || is_removed(replica, log, name);
         if replica.look(is_known).await {
             continue;
         }

@@ -1,7 +1,7 @@
 //! Stores the record that a queue has existed as a link in the topic's inbox.
 //!
-//! An operator makes the record before it removes a queue. The record keeps a declaration from creating
-//! that queue again, which would repeat all retained jobs.
+//! An operator makes the record before it removes a queue. The record keeps a declaration, or a worker without
+//! a start, from creating that queue again, which would repeat all retained jobs.
 //!
 //! The record is a link from the topic to itself, with the queue's name in place of the name of an outbox. A
 //! topic has no outbox, so no real link has such an id. The link never carries a message, and a backup
@@ -18,10 +18,10 @@ use crate::{
     topics::state::log::Log,
 };
 
-/// Whether a declared queue has existed. If the topic lacks that queue, an operator has removed it.
-pub(crate) fn has_existed(replica: &TopicReplica, log: &Log, queue: &str) -> bool {
+/// Whether an operator has removed a queue, and no worker has created it again.
+pub(crate) fn is_removed(replica: &TopicReplica, log: &Log, queue: &str) -> bool {
     let QueueRecord(link) = QueueRecord::new(replica.group.name(), queue);
-    log.inbox.links.contains_key(&link)
+    !log.shares.contains_key(queue) && log.inbox.links.contains_key(&link)
 }
 
 /// The record that one queue of one topic has existed.

@@ -1,6 +1,6 @@
 //! Describes a member's replica and files for the node's status.
 
-use super::{queue_record::has_existed, replica::TopicReplica};
+use super::{queue_record::is_removed, replica::TopicReplica};
 use crate::{
     compact::Order as _,
     rt,
@@ -92,7 +92,7 @@ fn absent_queues(log: &Log, replica: &TopicReplica) -> Vec<(String, QueueAbsence
     let absence = |name: &str| {
         if log.shares.contains_key(name) {
             None
-        } else if has_existed(replica, log, name) {
+        } else if is_removed(replica, log, name) {
             Some(QueueAbsence::Removed)
         } else {
             (log.shares.len() >= MAX_SHARES).then_some(QueueAbsence::NoRoom)

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::Serialize;
 
-use super::{pages, queue_orders::Setback, queues::Queue, replica::TopicReplica, report, seek};
+use super::{
+    pages, queue_orders::Setback, queue_record::is_removed, queues::Queue, replica::TopicReplica,
+    report, seek,
+};
 use crate::{
     groups::{
         Refusal,
@@ -137,6 +140,9 @@ async fn execute(replica: &TopicReplica, request: Request) -> Result<Vec<u8>, En
         Request::Holdings => encode(Ok(&*replica.holdings.borrow())),
         Request::Jobs(share, query) => encode(Box::pin(list_jobs(replica, &share, query)).await),
         Request::Order(share, order) => encode(Box::pin(carry_out(replica, &share, order)).await),
+        Request::IsRemoved(share) => {
+            encode(current(replica, |log| is_removed(replica, log, &share)).await)
+        }
         Request::Delayed(query) => {
             encode(current(replica, |log| Open(DelayedPage::of(log, query))).await)
         }

@@ -162,7 +162,7 @@ impl Connection {
         }
     }
 
-    /// Records the share before it removes that share, so that no declaration creates it again.
+    /// Records the share before it removes that share, so that nothing creates it again by accident.
     pub(super) async fn forget_share(&self, name: &str) -> Result<(), OperatorError> {
         // A mistyped name must leave no record, because a later release may declare that name.
         let summary = self.summary().await?;

@@ -130,7 +130,8 @@ impl Operator {
         self.change(topic, Order::ForgetConsumer(name.into())).await
     }
 
-    /// Removes a share with its open jobs and dead letters. Only a new worker creates it again, even if it is declared in `queues`.
+    /// Removes a share with its open jobs and dead letters. Only a new worker that chooses a start, such as `latest()`,
+    /// creates it again. Other workers are refused, and a declaration in `queues` has no effect.
     ///
     /// # Errors
     /// Fails if the topic has no such share.

@@ -1,6 +1,9 @@
 //! Leases, retries, dead letters, and jobs that no worker survives or can read.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use mosaik::{
     Network,
@@ -217,7 +220,7 @@ fn lease_outlasts_a_restore_and_a_removed_share() {
                 store.crash().await;
                 store.start(PLAIN).await;
             }
-            let mut worker = store.reader().share(SHARE).build();
+            let mut worker = store.reader().since(UNIX_EPOCH).share(SHARE).build();
             let job = worker.recv().await.unwrap();
             assert!(!Job::control(&stale).still_working());
             assert!(Job::control(&job).still_working());
@@ -246,7 +249,7 @@ fn queue_without_a_stray_lease_delivers_at_once() {
     with_store(1, PLAIN, async |store| {
         let work = async |number| {
             store.send(number..=number).await;
-            let mut worker = store.reader().share(SHARE).build();
+            let mut worker = store.reader().since(UNIX_EPOCH).share(SHARE).build();
             let job = soon(worker.recv()).await.expect("the queue waits");
             job.unwrap().ack();
             worker.drain().await.unwrap();

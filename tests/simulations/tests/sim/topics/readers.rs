@@ -368,6 +368,29 @@ fn forgotten_queue_stays_away_despite_its_declaration() {
 }
 
 #[test]
+fn worker_of_forgotten_queue_needs_a_start() {
+    with_store(1, PLAIN, async |store| {
+        store.send(1..=1).await;
+        let mut worker = store.reader().share("mail").build();
+        worker.recv().await.unwrap().ack();
+        worker.drain().await.unwrap();
+        store.orders().forget_share(TOPIC, "mail").await.unwrap();
+
+        let mut restarted = store.reader().share("mail").build();
+        let repeated = restarted.recv().await.map(|job| job.number);
+        check_words(repeated.unwrap_err(), "`latest()`");
+        store.check_no_queue().await;
+
+        let mut chosen = store.reader().latest().share("mail").build();
+        chosen.when().online().await;
+        chosen.drain().await.unwrap();
+        store.send(2..=2).await;
+        let mut plain = store.reader().share("mail").build();
+        assert_eq!(plain.recv().await.unwrap().ack().number, 2);
+    });
+}
+
+#[test]
 fn forgotten_queue_needs_no_record_by_a_member() {
     with_store(1, PLAIN, async |store| {
         store.send(1..=1).await;
