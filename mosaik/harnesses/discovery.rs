@@ -40,7 +40,7 @@ fn body() -> Body {
         produces: vec![topic("produced", [2; 32])],
         consumes: vec![topic("consumed", [3; 32])],
         groups: vec![group()],
-        offers: vec![Offer::Fence("produced".into(), [1, 2, 3])],
+        offers: vec![Offer::Fence("produced".into(), [1, 2, 3], Some(4))],
         tickets: vec![ticket],
         ..Body::new(NETWORK, addr, 1, 1)
     }

@@ -115,7 +115,15 @@ impl Entry {
     /// The fencing token with which the peer produces the named topic.
     pub fn fence(&self, topic: &str) -> Option<u64> {
         match self.record.offer(OfferKey::Fence(topic))? {
-            Offer::Fence(_, [token, ..]) => Some(*token),
+            Offer::Fence(_, [token, ..], _) => Some(*token),
+            _ => None,
+        }
+    }
+
+    /// Identifies the group or the store that has issued that token, if the peer knows it.
+    pub(crate) fn issuer(&self, topic: &str) -> Option<u64> {
+        match self.record.offer(OfferKey::Fence(topic))? {
+            Offer::Fence(.., issuer) => *issuer,
             _ => None,
         }
     }
@@ -123,7 +131,7 @@ impl Entry {
     /// The topic, token, epoch and round of the peer's latest fenced producer of each topic.
     pub(crate) fn turns(&self) -> impl Iterator<Item = (&str, [u64; 3])> {
         self.offers().iter().filter_map(|offer| match offer {
-            Offer::Fence(topic, turn) | Offer::EndedTurn(topic, turn) => Some((&**topic, *turn)),
+            Offer::Fence(topic, turn, _) | Offer::EndedTurn(topic, turn) => Some((&**topic, *turn)),
             _ => None,
         })
     }

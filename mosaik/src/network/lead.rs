@@ -9,6 +9,9 @@ use crate::{
 
 impl<M: Leadable> Lead<M> {
     /// Creates a producer that is [fenced](crate::streams::ProducerBuilder::fence) by this lead's token.
+    ///
+    /// The tokens of different groups can't be compared. So while a task of another group or lock produces the topic, this
+    /// producer's sends fail with [`SendError::Refused`](crate::streams::SendError::Refused).
     pub fn producer<T: Topic>(&self) -> Producer<T> {
         self.hold.producer()
     }
@@ -22,9 +25,12 @@ impl<M: Leadable> Lead<M> {
 
 impl Hold {
     /// Creates a producer that is [fenced](crate::streams::ProducerBuilder::fence) by the lock's token.
+    ///
+    /// Like [`Lead::producer`], it is refused while a task of another group or store produces the topic.
     pub fn producer<T: Topic>(&self) -> Producer<T> {
         T::producer_builder(&self.network())
             .fence(self.token())
+            .issued_by(self.issuer)
             .build()
     }
 

@@ -9,7 +9,7 @@ use tracing::warn;
 use super::{
     consumer::receive_queue::ReceiveQueue,
     node::{Node, Subscription},
-    proto::turns::Turn,
+    proto::{fence::Fence, turns::Turn},
     session::{serve, subscribe::Session},
     topic::{MAX_TOPICS, Topic},
 };
@@ -86,6 +86,7 @@ async fn announce(node: Node) {
             Some(Offer::Fence(
                 topic.name.clone(),
                 [topic.fence?, epoch, round],
+                topic.issuer,
             ))
         });
         let ended = ended.iter().filter_map(|&(ref topic, epoch, round)| {
@@ -154,7 +155,8 @@ async fn note_turns(node: Node) {
     }
 }
 
-/// Closes each local producer for which the catalog shows a producer with a greater fencing token.
+/// Closes each local producer for which the catalog shows a producer with a greater fencing token. If two issuers
+/// have begun at once, the one with the greater token gives way, so both nodes decide alike.
 async fn fence_producers(node: Node) {
     let mut catalog = node.discovery().snapshots();
     let mut changes = node.changes();
@@ -164,14 +166,20 @@ async fn fence_producers(node: Node) {
         let current = fenced.of(&catalog.borrow_and_update(), Entry::has_fence);
         let mut is_pending = false;
         for topic in node.produced() {
-            let is_rival = |entry: &Entry| {
-                entry.peer() != node.peer()
-                    && entry.produces(topic.id).is_some()
-                    && greater_token(&topic, entry, topic.fence.unwrap_or(0), &mut is_pending)
-                        .is_some()
+            let own = topic.own_fence();
+            let prevails = |theirs: Fence| match theirs.conflicts_with(own) {
+                true => (theirs.token, theirs.issuer) < (own.token, own.issuer),
+                false => theirs.outranks(own),
             };
-            if let Some(rival) = current.iter().find(is_rival) {
-                node.fence(&topic, rival.peer());
+            let rival = current
+                .iter()
+                .filter(|entry| entry.peer() != node.peer() && entry.produces(topic.id).is_some())
+                .find_map(|entry| {
+                    let theirs = admitted_fence(&topic, &entry, prevails, &mut is_pending)?;
+                    Some((entry.peer(), theirs))
+                });
+            if let Some((peer, theirs)) = rival {
+                node.give_way(&topic, peer, theirs);
             }
         }
         tokio::select! {
@@ -303,22 +311,22 @@ async fn report_gone_producers(node: &Node, receive_queue: &ReceiveQueue) {
 /// Takes a producer's fencing token from the catalog.
 fn learn_fence(receive_queue: &ReceiveQueue, producer: &Entry, is_pending: &mut bool) {
     let topic = receive_queue.topic();
-    let known = receive_queue.fence();
-    if let Some(token) = greater_token(topic, producer, known, is_pending) {
-        receive_queue.raise_fence(token);
+    let is_new = |fence| !receive_queue.fences().has(fence);
+    if let Some(fence) = admitted_fence(topic, producer, is_new, is_pending) {
+        receive_queue.raise_fence(fence);
     }
 }
 
-/// Returns a producer's fencing token if it exceeds `known`, and consumers would admit that producer.
+/// Returns a producer's fencing token if it `matters`, and consumers would admit that producer.
 /// Sets `is_pending` if the answer depends on a ticket that is still being verified.
-fn greater_token(
+fn admitted_fence(
     topic: &Topic,
     producer: &Entry,
-    known: u64,
+    matters: impl Fn(Fence) -> bool,
     is_pending: &mut bool,
-) -> Option<u64> {
-    let token = producer.fence(&topic.name).filter(|token| *token > known)?;
+) -> Option<Fence> {
+    let fence = topic.fence_of(producer).filter(|fence| matters(*fence))?;
     let is_admitted = topic.may_consume_from(producer);
     *is_pending |= is_admitted.is_none();
-    is_admitted?.then_some(token)
+    is_admitted?.then_some(fence)
 }

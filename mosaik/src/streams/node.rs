@@ -17,6 +17,7 @@ use super::{
         topic_producer::{Announcement, TopicProducer},
     },
     proto::{
+        fence::Fence,
         subscription::{Filter, Position, Presence},
         turns::Listing,
     },
@@ -216,15 +217,22 @@ impl Node {
             .collect()
     }
 
-    /// Closes a live producer because `by` has a greater fencing token.
-    pub(super) fn fence(&self, topic: &Arc<Topic>, by: PeerId) {
+    /// Closes a live producer because `by` has a greater fencing token, or a token of another issuer.
+    pub(super) fn give_way(&self, topic: &Arc<Topic>, by: PeerId, theirs: Fence) {
         let mut state = self.state();
         if let Some((live, _)) = state.topic_producers.get(&topic.id)
             && Arc::ptr_eq(live.topic(), topic)
             && let Some((topic_producer, _)) = state.topic_producers.remove(&topic.id)
         {
-            warn!(topic = topic.name, by = %by.short(), "a producer with a greater fencing token has taken over");
-            topic_producer.fence();
+            if theirs.conflicts_with(topic.own_fence()) {
+                let reason = topic.conflict();
+                warn!(topic = topic.name, by = %by.short(), reason, "producer refused");
+                // The messages so far are not stale, so consumers and workers still get them.
+                topic_producer.refuse(reason);
+            } else {
+                warn!(topic = topic.name, by = %by.short(), "a producer with a greater fencing token has taken over");
+                topic_producer.fence();
+            }
             state.former_shares.keep(&topic_producer);
             state.closed_producers.push(topic_producer);
         }
@@ -514,6 +522,10 @@ impl Node {
 
     /// Returns a guard for the topic's `TopicProducer`, creating the producer if needed.
     pub(super) fn guard(&self, topic: Topic) -> Arc<ProducerGuard> {
+        if self.has_other_issuer(&topic) {
+            let reason = topic.conflict();
+            return self.refused_guard(topic, reason);
+        }
         let mut state = self.state();
         if state.closed {
             drop(state);
@@ -563,10 +575,10 @@ impl Node {
             }),
             None => self.unregistered(topic, None),
         };
-        let fence = guard.topic_producer.topic().fence;
+        let fence = guard.topic_producer.topic().own_fence();
         for earlier in earlier
             .iter()
-            .filter(|producer| producer.topic().fence < fence)
+            .filter(|producer| fence.outranks(producer.topic().own_fence()))
         {
             earlier.fence();
         }
@@ -580,6 +592,22 @@ impl Node {
         drop(state);
         self.changed();
         guard
+    }
+
+    /// Whether another node produces the topic with a token of another issuer, and consumers would admit that node.
+    fn has_other_issuer(&self, topic: &Topic) -> bool {
+        let own = topic.own_fence();
+        let conflicts = |entry: &Entry| {
+            entry.peer() != self.peer()
+                && (topic.fence_of(entry)).is_some_and(|theirs| theirs.conflicts_with(own))
+                && topic.may_consume_from(entry) == Some(true)
+        };
+        own.issuer.is_some()
+            && self
+                .discovery()
+                .catalog()
+                .iter()
+                .any(|entry| conflicts(&entry))
     }
 
     pub(super) fn refused_guard(&self, topic: Topic, reason: String) -> Arc<ProducerGuard> {

@@ -4,6 +4,7 @@ use std::{any::TypeId, sync::Arc};
 
 use serde::de::DeserializeOwned;
 
+use super::proto::fence::Fence;
 use crate::{
     declare::{self, AnyMessage, Codec, TopicDecl, TopicOptions, checked, traced},
     discovery::Entry,
@@ -33,6 +34,8 @@ pub(crate) struct Topic {
     pub(crate) options: TopicOptions,
     /// The fencing token of a producer.
     pub(crate) fence: Option<u64>,
+    /// The [issuer](Fence::issuer) of that token.
+    pub(crate) issuer: Option<u64>,
 }
 
 /// The reason why a topic that travels as JSON does not fit a topic without a schema, which travels as postcard.
@@ -105,6 +108,7 @@ impl Topic {
             unchecked,
             options: TopicOptions::default(),
             fence: None,
+            issuer: None,
         }
     }
 
@@ -133,6 +137,7 @@ impl Topic {
             unchecked: None,
             options: TopicOptions::default(),
             fence: None,
+            issuer: None,
         }
     }
 
@@ -159,6 +164,7 @@ impl Topic {
             unchecked: None,
             options: decl.options.clone(),
             fence: None,
+            issuer: None,
         })
     }
 
@@ -204,6 +210,31 @@ impl Topic {
         Some(schema.with_aliases().fingerprint())
     }
 
+    /// The producer's token with its issuer. A producer without a token has token 0.
+    pub(crate) fn own_fence(&self) -> Fence {
+        Fence {
+            token: self.fence.unwrap_or(0),
+            issuer: self.issuer,
+        }
+    }
+
+    /// The token with which a peer produces the topic.
+    pub(super) fn fence_of(&self, producer: &Entry) -> Option<Fence> {
+        Some(Fence {
+            token: producer.fence(&self.name)?,
+            issuer: producer.issuer(&self.name),
+        })
+    }
+
+    /// The reason for refusing a producer whose token has another issuer than that of a live producer.
+    pub(super) fn conflict(&self) -> String {
+        format!(
+            "a task of another group or lock produces `{}`, and their fencing tokens can't be compared: give each \
+             its own topic, or let all of them use a plain producer, which is not fenced",
+            self.name
+        )
+    }
+
     /// Checks that another producer on this node can share or replace this producer's buffer.
     pub(crate) fn admits_producer(&self, other: &Self) -> Result<(), String> {
         self.compare(other.schema.as_ref())?;
@@ -212,6 +243,9 @@ impl Topic {
             return Err(format!(
                 "only one of this node's producers of `{name}` has a key"
             ));
+        }
+        if self.own_fence().conflicts_with(other.own_fence()) {
+            return Err(self.conflict());
         }
         match self.fence {
             Some(token) if other.fence < self.fence => Err(format!(

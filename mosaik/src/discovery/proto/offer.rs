@@ -8,8 +8,8 @@ use crate::id::{GroupId, GroupKind};
 /// A service of a node, or a detail of its topics or groups.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Offer {
-    /// A topic that the node produces, with its fencing token, epoch and round.
-    Fence(String, [u64; 3]),
+    /// A topic that the node produces, with its fencing token, epoch and round, and the issuer of that token.
+    Fence(String, [u64; 3], Option<u64>),
     /// The node's last fenced producer of a topic, which has closed.
     EndedTurn(String, [u64; 3]),
     /// The open jobs of a producer whose last handle was dropped.
@@ -71,7 +71,7 @@ impl RestoreStage {
 impl Offer {
     pub(crate) fn key(&self) -> OfferKey<'_> {
         match self {
-            Self::Fence(topic, _) => OfferKey::Fence(topic),
+            Self::Fence(topic, ..) => OfferKey::Fence(topic),
             Self::EndedTurn(topic, _) => OfferKey::EndedTurn(topic),
             Self::OpenJobs(topic) => OfferKey::OpenJobs(&topic.name),
             Self::Service { name, .. } => OfferKey::Service(name),
@@ -85,7 +85,7 @@ impl Offer {
     /// The name of the topic or the service, if the offer is about one.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
-            Self::Fence(name, _) | Self::EndedTurn(name, _) | Self::Service { name, .. } => {
+            Self::Fence(name, ..) | Self::EndedTurn(name, _) | Self::Service { name, .. } => {
                 Some(name)
             }
             Self::OpenJobs(topic) => Some(&topic.name),

@@ -35,6 +35,8 @@ const RETRY: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug)]
 pub struct Hold {
     pub(crate) grant: Grant,
+    /// The same on all nodes whose tasks have comparable tokens.
+    pub(crate) issuer: u64,
     pub(super) control: TaskControl,
     /// The node, whose type belongs to a higher layer.
     pub(crate) network: Arc<dyn Any + Send + Sync>,

@@ -35,8 +35,10 @@ use crate::{
             task_failures::{Retry, TaskFailures, TaskRecords, moves_lead},
         },
         leader::task_gate::Stage,
+        machine::number,
     },
     rt::{self, Backoff, Instant, lock, watch},
+    wire,
 };
 
 /// The delay between two turns, which grows with each failure.
@@ -324,6 +326,8 @@ impl Supervisor {
         control.set_unfit(self.is_marked());
         let hold = Hold {
             grant,
+            // A store's leaders and its locks count their tokens separately.
+            issuer: wire::mix(number(self.shared.name()), self.leads().into()),
             control: control.clone(),
             network,
         };

@@ -18,6 +18,7 @@ use crate::{
         error::RecvError,
         node::Subscription,
         proto::{
+            fence::Fence,
             key::Key,
             receipt::{KeyLimit, Terms},
             subscription::{Filter, Preferences, Presence},
@@ -150,6 +151,9 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
     /// [`Event::Fenced`](crate::streams::Event::Fenced). A producer without a token counts as token 0. A greater
     /// token closes the other producers of the topic, on any node. On one node, a smaller token is refused.
     ///
+    /// A bare number doesn't say who has issued it, so all such tokens of a topic must come from one group or lock. In a task,
+    /// prefer [`Lead::producer`](crate::Lead::producer), which checks that.
+    ///
     /// A consumer that is older than the producer gets the messages from the first, or an event for the gap.
     ///
     /// That includes passive consumers, consumers with key filters, and consumer groups. If the
@@ -162,6 +166,14 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
     pub fn fence(mut self, token: u64) -> Self {
         if let Ok(topic) = &mut self.topic {
             topic.fence = Some(token);
+        }
+        self
+    }
+
+    /// Names the group or the store that has issued the [token](Self::fence).
+    pub(crate) fn issued_by(mut self, issuer: u64) -> Self {
+        if let Ok(topic) = &mut self.topic {
+            topic.issuer = Some(issuer);
         }
         self
     }
@@ -448,7 +460,10 @@ impl Request {
         let filter = self.filter(share);
         let refused = self.refused.or(filter.as_ref().err().cloned());
         let queue = ReceiveQueue::new(Arc::new(self.topic), self.window as u64, refused);
-        queue.raise_fence(self.resume.fence);
+        queue.raise_fence(Fence {
+            token: self.resume.fence,
+            issuer: None,
+        });
         let filter = filter.unwrap_or_default();
         let queue = queue.selecting(
             filter,

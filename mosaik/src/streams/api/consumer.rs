@@ -404,7 +404,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         Position {
             topic: self.topic().into(),
             producers,
-            fence: queue.fence(),
+            fence: queue.fences().common(),
         }
     }
 
@@ -540,11 +540,11 @@ impl<T: DeserializeOwned> Consumer<T> {
             return None;
         }
         let current = self.current.as_mut()?;
-        if current.envelope.fence < self.subscription.receive_queue().fence() {
+        let queue = self.subscription.receive_queue();
+        if queue.is_fenced(current.envelope.fence) {
             let producer = current.peer;
-            let token = current.envelope.fence;
+            let token = current.envelope.fence.token;
             let dropped = self.current.take()?.discard();
-            let queue = self.subscription.receive_queue();
             queue.count_fenced(producer, token, dropped);
             self.skipped = Some(Skipped::Fenced { producer, dropped });
             return None;

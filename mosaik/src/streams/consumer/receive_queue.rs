@@ -35,6 +35,7 @@ use crate::{
         consumed::ConsumedBytes,
         info::{ChannelInfo, ChannelState, Counters, Totals},
         proto::{
+            fence::{Fence, Fences},
             receipt::{KeyLimit, Outcome},
             subscription::{Filter, Position, Preferences},
             turns::Turns,
@@ -72,8 +73,9 @@ pub(crate) struct ReceiveQueue {
     tracker: Option<Arc<JobTracker>>,
     /// The number of messages that were dropped for their fencing token.
     fenced: AtomicU64,
-    /// The greatest fencing token that is known.
+    /// The greatest fencing token that is known. Messages with that token need no look at `fences`.
     fence: AtomicU64,
+    fences: Mutex<Fences>,
     /// Whether a warning has said that a history lacked keys for this consumer.
     has_logged_history: AtomicBool,
     pub(in crate::streams) totals: Arc<Totals>,
@@ -205,8 +207,7 @@ pub(crate) enum Item {
 pub(crate) struct Envelope {
     /// Set if the producer's type differs.
     pub(crate) plan: Option<Arc<Plan>>,
-    /// The producer's fencing token, or 0.
-    pub(crate) fence: u64,
+    pub(crate) fence: Fence,
     /// Set if the record is a job.
     pub(crate) job: Option<Ticket>,
 }
@@ -232,6 +233,7 @@ impl ReceiveQueue {
             tracker: None,
             fenced: AtomicU64::new(0),
             fence: AtomicU64::new(0),
+            fences: Mutex::default(),
             has_logged_history: AtomicBool::new(false),
             totals: Arc::default(),
             undecodable: Undecodable::default(),
@@ -466,8 +468,19 @@ impl ReceiveQueue {
         self.fence.load(Ordering::Acquire)
     }
 
-    pub(crate) fn raise_fence(&self, token: u64) {
-        self.fence.fetch_max(token, Ordering::AcqRel);
+    /// Whether the consumer drops the messages with this token.
+    #[inline]
+    pub(crate) fn is_fenced(&self, fence: Fence) -> bool {
+        fence.token < self.fence() && self.fences().outrank(fence)
+    }
+
+    pub(crate) fn raise_fence(&self, fence: Fence) {
+        self.fences().raise(fence);
+        self.fence.fetch_max(fence.token, Ordering::AcqRel);
+    }
+
+    pub(crate) fn fences(&self) -> MutexGuard<'_, Fences> {
+        rt::lock(&self.fences)
     }
 
     /// The position before the first queued message or gap of each producer, departed producers first.

@@ -464,7 +464,8 @@ impl Channels {
         let attached = (self.ring).attach(from.filter(|from| self.may_catch_up(consumer, *from)));
         let history_end = preferences.marks_history_end.then(|| self.ring.next());
         let reports_lost_keys = self.topic.options.key.is_some();
-        let mut reader = Reader::new(keys, self.topic.fence, history_end, reports_lost_keys);
+        let fence = self.topic.fence.map(|_| self.topic.own_fence());
+        let mut reader = Reader::new(keys, fence, history_end, reports_lost_keys);
         let first = match next {
             _ if is_from_zero => self.rewind(&mut reader, filter, attached.first),
             Some(next) => reader.resume(&self.history, next, attached.first),

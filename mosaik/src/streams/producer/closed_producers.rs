@@ -43,6 +43,7 @@ struct Length {
     epoch: u64,
     next: u64,
     token: Option<u64>,
+    issuer: Option<u64>,
     began: Instant,
     round: u64,
     starts: Vec<(Instant, u64)>,
@@ -58,6 +59,7 @@ impl Length {
             epoch: producer.epoch(),
             next: state.ring.next(),
             token: producer.topic().fence,
+            issuer: producer.topic().issuer,
             began: producer.began,
             round: state.opening.round,
             starts: state.opening.starts.clone(),
@@ -70,6 +72,7 @@ impl Length {
         Epoch {
             id: self.epoch,
             token: self.token,
+            issuer: self.issuer,
             round: self.round,
             starts: self
                 .starts
@@ -182,6 +185,7 @@ impl ClosedProducers {
     ) -> Option<Arc<TopicProducer>> {
         let is_same = |old: &Topic| {
             (old.id, old.fence, old.fingerprint()) == (topic.id, topic.fence, topic.fingerprint())
+                && old.issuer == topic.issuer
                 && old.options == topic.options
                 && old.compare_lengths(topic.lengths()).is_ok()
         };

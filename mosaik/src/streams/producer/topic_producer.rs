@@ -5,7 +5,7 @@
 
 use std::{
     any::type_name,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, OnceLock},
     time::Duration,
 };
 
@@ -55,7 +55,7 @@ pub(crate) struct TopicProducer {
     epoch: u64,
     pub(super) began: Instant,
     /// If set, the handle was refused and every send fails with this reason.
-    refused: Option<String>,
+    refused: OnceLock<String>,
     state: Mutex<Channels>,
     budget: SendBudget,
     /// Notified when the ring may have room, the number of channels changes, or the producer
@@ -85,7 +85,7 @@ impl TopicProducer {
         Self {
             epoch: rt::random_u64(),
             began: rt::now(),
-            refused,
+            refused: refused.map_or_else(OnceLock::new, OnceLock::from),
             state: Mutex::new(Channels::new(topic.clone())),
             budget: SendBudget::new(options),
             changed: Notify::new(),
@@ -110,7 +110,7 @@ impl TopicProducer {
     }
 
     pub(crate) fn refused(&self) -> Option<&str> {
-        self.refused.as_deref()
+        self.refused.get().map(String::as_str)
     }
 
     pub(crate) fn status(&self) -> watch::Receiver<Status> {
@@ -136,7 +136,7 @@ impl TopicProducer {
 
     /// Accepts writes again if the last handle was dropped while jobs were open. Returns whether it does.
     pub(crate) fn reopen(&self) -> bool {
-        let is_reopened = {
+        let is_reopened = self.refused().is_none() && {
             let mut state = self.state();
             let has_work = state.shares.has_work();
             let dropped = |(code, _): &mut (CloseCode, _)| has_work && *code == CloseCode::Done;
@@ -144,6 +144,12 @@ impl TopicProducer {
         };
         self.refresh();
         is_reopened
+    }
+
+    /// Fails all further sends with `reason`, and delivers the earlier messages as a dropped producer does.
+    pub(crate) fn refuse(&self, reason: String) {
+        self.refused.get_or_init(|| reason);
+        self.close(CloseCode::Done, "the producer was refused");
     }
 
     /// Closes the producer, because another producer has a greater fencing token.
@@ -175,7 +181,7 @@ impl TopicProducer {
         let has_news = || {
             let mut state = self.state();
             letter = state.shares.letters.read();
-            let is_closed = state.closing.is_some() || self.refused.is_some();
+            let is_closed = state.closing.is_some() || self.refused().is_some();
             letter.is_some() || is_closed && !state.shares.has_work()
         };
         self.until(has_news).await;
@@ -212,8 +218,8 @@ impl TopicProducer {
         writing: &MessageEncoder,
         is_tombstone: bool,
     ) -> Result<(), Refusal> {
-        if let Some(reason) = &self.refused {
-            return Err(Refusal::Refused(reason.clone()));
+        if let Some(reason) = self.refused() {
+            return Err(Refusal::Refused(reason.into()));
         }
         let unencodable = |error| self.unencodable(type_name::<T>(), &error);
         let key = writing.key(message, Key::EMPTY).map_err(unencodable)?;
@@ -449,7 +455,7 @@ impl TopicProducer {
         let state = self.state();
         let subscribers = state.peers().into_iter();
         let subscribers: Vec<_> = subscribers.map(|peer| Subscriber { peer }).collect();
-        let online = self.refused.is_none()
+        let online = self.refused().is_none()
             && state.closing.is_none()
             && subscribers.len() >= self.topic.options.online_when;
         let status = Status {
@@ -487,7 +493,7 @@ pub(crate) enum Refusal {
     NoWorker(String),
     /// A producer with a greater fencing token has replaced this one.
     Fenced,
-    /// The handle was refused from the start.
+    /// The handle was refused.
     Refused(String),
     /// Encoding failed. The message includes the cause, the type and the topic.
     Encode(String),

@@ -2,6 +2,7 @@
 
 pub(crate) mod blame;
 pub(crate) mod credit;
+pub(crate) mod fence;
 pub(crate) mod history;
 pub(crate) mod key;
 pub(crate) mod lease;

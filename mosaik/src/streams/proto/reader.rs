@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 
 use super::{
+    fence::Fence,
     history::{History, PAGE, Past, View},
     key::{Key, RingKeys},
     record::{self, Control, Piece},
@@ -45,11 +46,11 @@ struct Replay {
 impl Reader {
     pub(crate) fn new(
         keys: Option<BTreeSet<Key>>,
-        fence: Option<u64>,
+        fence: Option<Fence>,
         history_end: Option<u64>,
         reports_lost_keys: bool,
     ) -> Self {
-        let fence = fence.map(|token| Piece::Control(Control::Fence { token }));
+        let fence = fence.map(|fence| Piece::Control(Control::Fence(fence)));
         Self {
             keys,
             selected: fence.into_iter().collect(),

@@ -10,7 +10,7 @@ use std::ops::Range;
 use bytes::{Buf as _, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::{lease::Grant, subscription::MAX_SEQUENCE};
+use super::{fence::Fence, lease::Grant, subscription::MAX_SEQUENCE};
 use crate::wire::{self, DecodeError, EncodeError, HEADER_LEN, MAX_FRAME};
 
 /// The header bit that marks a control message.
@@ -34,7 +34,7 @@ pub(crate) enum Control {
     /// The consumer has not asked for the next messages.
     Skip { count: u64 },
     /// The fencing token of all messages of this subscription.
-    Fence { token: u64 },
+    Fence(Fence),
     /// The next record is a job for this member of a share.
     Job(JobHeader),
     /// The member took too long. Its jobs go to other members, and it gets none until it is ready.

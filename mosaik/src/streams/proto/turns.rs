@@ -42,6 +42,8 @@ pub(crate) struct Listing {
 pub(crate) struct Epoch {
     pub(crate) id: u64,
     pub(crate) token: Option<u64>,
+    /// The [issuer](super::fence::Fence::issuer) of the token.
+    pub(crate) issuer: Option<u64>,
     pub(crate) round: u64,
     /// The age and the first sequence number of the latest rounds, the oldest first.
     pub(crate) starts: Vec<(Duration, u64)>,

@@ -5,6 +5,7 @@ use crate::{
     streams::{
         consumer::receive_queue::ReceiveQueue,
         proto::{
+            fence::Fence,
             subscription::Position,
             turns::{Epoch, Listing, Turns},
         },
@@ -98,7 +99,9 @@ impl Choice {
                 );
                 next = turns.counted(epoch.id);
             }
-            let is_readable = epoch.is_served && epoch.token >= Some(queue.fence());
+            let issuer = epoch.issuer;
+            let is_current = |token| !queue.is_fenced(Fence { token, issuer });
+            let is_readable = epoch.is_served && epoch.token.is_some_and(is_current);
             match epoch.length {
                 Some(length) if length <= next || !is_readable => {
                     queue.report_missed_turn(peer, turns.count(epoch.id, length));

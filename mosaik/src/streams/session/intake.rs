@@ -12,6 +12,7 @@ use crate::{
             receive_queue::{Envelope, Item, ReceiveQueue, Start},
         },
         proto::{
+            fence::Fence,
             receipt::Receipt,
             record::{Control, Piece},
         },
@@ -23,7 +24,7 @@ pub(super) struct Intake<'a> {
     queue: &'a ReceiveQueue,
     peer: PeerId,
     plan: Option<Arc<Plan>>,
-    fence: u64,
+    fence: Fence,
     /// Describes the next record.
     job: Option<Ticket>,
     /// Whether the producer knows that the consumer drops its messages.
@@ -52,7 +53,7 @@ impl<'a> Intake<'a> {
             queue,
             peer,
             plan,
-            fence: 0,
+            fence: Fence::default(),
             job: None,
             knows_fence: false,
             has_messages: false,
@@ -65,7 +66,7 @@ impl<'a> Intake<'a> {
 
     /// Returns `true` once if the producer must learn that the consumer drops its messages.
     pub(super) fn take_fencing(&mut self) -> bool {
-        let is_fenced = self.has_messages && self.fence < self.queue.fence();
+        let is_fenced = self.has_messages && self.queue.is_fenced(self.fence);
         is_fenced && !std::mem::replace(&mut self.knows_fence, true)
     }
 
@@ -116,9 +117,9 @@ impl<'a> Intake<'a> {
                 queue.skip(peer, count);
                 return count;
             }
-            Piece::Control(Control::Fence { token }) => {
-                self.fence = token;
-                queue.raise_fence(token);
+            Piece::Control(Control::Fence(fence)) => {
+                self.fence = fence;
+                queue.raise_fence(fence);
             }
             Piece::Control(Control::Job(header)) => self.job = Some(self.receipts.ticket(header)),
             Piece::Control(Control::Lease(grant)) => {

@@ -5,6 +5,7 @@ mod delivery;
 mod handles;
 mod handover;
 mod history;
+mod issuers;
 mod lag;
 mod lossless;
 mod missed_datums;
