@@ -88,9 +88,6 @@ impl fmt::Display for StreamsExplanation {
             if producer.is_json {
                 writeln!(f, "  {}", leaf::EXPLAINED)?;
             }
-            if let Some(reason) = &producer.unchecked {
-                writeln!(f, "  unchecked: {reason}")?;
-            }
             describe(f, &self.names, &producer.channels, "message(s) behind")?;
             notes(f, producer)?;
         }
@@ -108,9 +105,6 @@ impl fmt::Display for StreamsExplanation {
             }
             if consumer.is_json {
                 writeln!(f, "  {}", leaf::EXPLAINED)?;
-            }
-            if let Some(reason) = &consumer.unchecked {
-                writeln!(f, "  unchecked: {reason}")?;
             }
             describe(f, &self.names, &consumer.channels, "byte(s) not read yet")?;
             if let (token, dropped @ 1..) = consumer.fenced {

@@ -67,8 +67,6 @@ impl Facts {
 #[derive(Clone, Debug)]
 pub(super) struct ProducerFacts {
     pub(super) topic: String,
-    /// Why the topic's type is not compared.
-    pub(super) unchecked: Option<String>,
     pub(super) is_json: bool,
     pub(super) waits: Option<Missing>,
     pub(super) online_when: usize,
@@ -96,7 +94,6 @@ impl ProducerFacts {
         let state = producer.state();
         Self {
             topic: topic.name.clone(),
-            unchecked: topic.unchecked.as_ref().map(ToString::to_string),
             is_json: topic.is_json(),
             waits,
             online_when: topic.options.online_when,
@@ -118,8 +115,6 @@ impl ProducerFacts {
 pub(super) struct ConsumerFacts {
     pub(super) topic: String,
     pub(super) share: Option<String>,
-    /// Why the topic's type is not compared.
-    pub(super) unchecked: Option<String>,
     pub(super) is_json: bool,
     pub(super) waits: Option<Missing>,
     /// Why a recent message could not be decoded.
@@ -143,7 +138,6 @@ impl ConsumerFacts {
         Self {
             topic: topic.name.clone(),
             share: queue.share().map(Into::into),
-            unchecked: topic.unchecked.as_ref().map(ToString::to_string),
             is_json: topic.is_json(),
             waits: node.why_consumer_waits(queue),
             undecodable: queue.undecodable.current(),

@@ -363,7 +363,6 @@ async fn faulty_producer_is_reported_and_isolated() {
         epoch: 1,
         first: 0,
         ack_every: 1,
-        has_schema: true,
         allows_gaps: false,
     }));
     let oversized = (u32::MAX >> 1).to_le_bytes();
@@ -395,7 +394,6 @@ async fn undecodable_message_is_reported_as_gap() {
         epoch: 1,
         first: 0,
         ack_every: 1,
-        has_schema: true,
         allows_gaps: false,
     }));
     let mut undecodable = vec![];
@@ -446,7 +444,6 @@ async fn producer_ignoring_credit_is_bounded_by_window() {
         epoch: 1,
         first: 0,
         ack_every: 1,
-        has_schema: true,
         allows_gaps: false,
     }));
     let flood = datum(u64::MAX).repeat(4096);
@@ -580,7 +577,6 @@ async fn consumer_survives_absurd_control_records() {
             epoch: 1,
             first: 0,
             ack_every: 0,
-            has_schema: true,
             allows_gaps: false,
         }));
         let garbage = vec![1, 0, 0, 0x80, 99];
@@ -609,7 +605,6 @@ async fn next_skips_undecodable_message_inside_batch() {
         epoch: 1,
         first: 0,
         ack_every: 1,
-        has_schema: true,
         allows_gaps: false,
     }));
     let undecodable = record::of_payload(&[0xff; 11]);

@@ -11,7 +11,7 @@ use crate::{
     discovery::MAX_LISTED,
     id::TopicId,
     schema::{
-        Fingerprint, Lengths, Origin, Plan, Readable, Schema, SchemaError,
+        Fingerprint, Lengths, Origin, Plan, Readable, Schema,
         leaf::{self, Outline},
     },
     wire,
@@ -29,18 +29,12 @@ pub(crate) struct Topic {
     pub(crate) decode: Option<DecodeAny>,
     /// The type, for the check of a message that was made without it.
     pub(crate) origin: Option<Origin>,
-    /// Why the schema is missing, for diagnostics.
-    pub(crate) unchecked: Option<SchemaError>,
     pub(crate) options: TopicOptions,
     /// The fencing token of a producer.
     pub(crate) fence: Option<u64>,
     /// The [issuer](Fence::issuer) of that token.
     pub(crate) issuer: Option<u64>,
 }
-
-/// The reason why a topic that travels as JSON does not fit a topic without a schema, which travels as postcard.
-pub(crate) const ONE_SIDED_JSON: &str = "one side uses JSON, and the other side has no schema: declare `codec = json` \
-     on both sides";
 
 /// [`Schema::resolve`] for the topic's type.
 type Resolve = fn(&Schema, &Schema) -> Result<Plan, String>;
@@ -84,32 +78,37 @@ impl Topic {
                 place = origin.location,
             ));
         }
-        Ok(Self::undeclared::<T>(
-            declare::default_topic_name::<T>(),
-            Codec::Automatic,
-        ))
+        Self::undeclared::<T>(declare::default_topic_name::<T>(), Codec::Automatic)
     }
 
     /// A topic of any name for messages of type `T`.
-    pub(crate) fn undeclared<T: DeserializeOwned + 'static>(name: &str, codec: Codec) -> Self {
-        let (schema, unchecked) = match (codec, traced::<T>()) {
-            (Codec::Automatic, Ok(schema)) => (Some(schema), None),
-            // The trace has ended before it found a need for JSON, so the type travels as postcard, unchecked.
-            (Codec::Automatic, Err(error)) if !error.forbids_carrying() => (None, Some(error)),
-            _ => (Some(Schema::json(None)), None),
+    ///
+    /// # Errors
+    /// Fails if `T` cannot be traced. Without a schema, a consumer with other fields would read wrong values.
+    pub(crate) fn undeclared<T: DeserializeOwned + 'static>(
+        name: &str,
+        codec: Codec,
+    ) -> Result<Self, String> {
+        let schema = match (codec, traced::<T>()) {
+            (Codec::Automatic, Ok(schema)) => schema,
+            (Codec::Automatic, Err(error)) if !error.forbids_carrying() => {
+                return Err(format!(
+                    "{error}; for a type without a declaration, call `samples` or `schema` on `streams().topic(name)`"
+                ));
+            }
+            _ => Schema::json(None),
         };
-        Self {
+        Ok(Self {
             id: TopicId::from_name(name),
             name: name.into(),
-            schema,
+            schema: Some(schema),
             resolve: Some(Schema::resolve::<T>),
             decode: Some(decode_any::<T>),
             origin: Some(Readable::of::<T>().into()),
-            unchecked,
             options: TopicOptions::default(),
             fence: None,
             issuer: None,
-        }
+        })
     }
 
     /// A topic of any name whose schema is stated as `version`.
@@ -134,7 +133,6 @@ impl Topic {
             resolve: None,
             decode: None,
             origin: None,
-            unchecked: None,
             options: TopicOptions::default(),
             fence: None,
             issuer: None,
@@ -161,7 +159,6 @@ impl Topic {
             resolve: Some(Schema::resolve::<T>),
             decode: Some(decode_any::<T>),
             origin: Some(Readable::of::<T>().into()),
-            unchecked: None,
             options: decl.options.clone(),
             fence: None,
             issuer: None,
@@ -265,8 +262,7 @@ impl Topic {
         }
     }
 
-    /// Compares the producer's schema with a consumer's schema. Succeeds if either is missing, unless the other
-    /// is JSON.
+    /// Compares the producer's schema with a consumer's schema. Succeeds if either is missing.
     ///
     /// # Errors
     /// Returns a description of the difference.
@@ -274,9 +270,6 @@ impl Topic {
         let (mine, other) = match (&self.schema, consumers) {
             (_, Some(other)) if other.is_any_bytes() => return Ok(()),
             (Some(mine), Some(other)) => (mine, other),
-            (Some(only), None) | (None, Some(only)) if only.is_json() => {
-                return self.refusal(Some(ONE_SIDED_JSON.into()));
-            }
             _ => return Ok(()),
         };
         self.compare_lengths(other.lengths())?;
@@ -385,7 +378,7 @@ mod tests {
     }
 
     fn topic<T: DeserializeOwned + 'static>() -> Topic {
-        Topic::undeclared::<T>("orders", Codec::Automatic)
+        Topic::undeclared::<T>("orders", Codec::Automatic).unwrap()
     }
 
     #[test]

@@ -140,7 +140,7 @@ impl<T: DeserializeOwned + Send + 'static> NamedTopic<T> {
         }
         let topic = match &self.stated {
             Some(version) => Topic::stated::<T>(&self.name, version, options.codec)?,
-            None => Topic::undeclared::<T>(&self.name, options.codec),
+            None => Topic::undeclared::<T>(&self.name, options.codec)?,
         };
         Ok(Topic { options, ..topic })
     }

@@ -1,9 +1,8 @@
 //! Chooses the schema with which a consumer subscribes to one producer.
 //!
 //! If the producer announces another fingerprint, the consumer fetches the producer's schema and
-//! plans how to read it by name. The consumer then subscribes with that schema. A producer with a
-//! schema accepts only that schema, so the plan matches its bytes. A producer without a schema
-//! says so when it accepts, and the consumer drops the plan.
+//! plans how to read it by name. The consumer then subscribes with that schema. A producer
+//! accepts only its own schema, so the plan matches its bytes.
 
 use std::sync::Arc;
 
@@ -36,7 +35,7 @@ enum Reading {
 
 impl Negotiation {
     /// Whether to fetch the producer's schema before subscribing. A plan is confirmed each time,
-    /// because the catalog may be stale and a producer without a schema accepts any schema.
+    /// because the catalog may be stale.
     pub(crate) fn needs_schema(&self, topic: &Topic, announced: Option<Fingerprint>) -> bool {
         if topic.schema.is_none() || topic.is_stated() {
             return false;

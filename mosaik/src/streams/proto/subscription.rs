@@ -162,8 +162,6 @@ pub(crate) struct Accept {
     pub(crate) first: u64,
     /// The number of messages after which the consumer should acknowledge.
     pub(crate) ack_every: u64,
-    /// Whether the producer has a schema. Without one, it has not compared the types.
-    pub(crate) has_schema: bool,
     /// Whether the producer's options let a slow consumer miss messages.
     pub(crate) allows_gaps: bool,
 }

@@ -24,7 +24,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Description {
     /// The topic's name.
     pub name: String,
-    /// The schema of its messages; `None` when the producer's type cannot be traced.
+    /// The schema of its messages. Each producer has one.
     pub schema: Option<Schema>,
 }
 

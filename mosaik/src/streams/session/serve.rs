@@ -257,7 +257,6 @@ async fn subscribed(
         epoch: topic_producer.epoch(),
         first: slot.first,
         ack_every: topic_producer.ack_every(),
-        has_schema: topic_producer.topic().schema.is_some(),
         allows_gaps: topic_producer.topic().options.allows_gaps(),
     });
     link.tx.send(&acceptance).await?;

@@ -37,7 +37,6 @@ use crate::{
                 Subscribe,
             },
         },
-        topic::ONE_SIDED_JSON,
     },
     transport::{CloseCode, ConnectError, Connection, Link, LinkError, LinkSender, tcp, within},
 };
@@ -535,15 +534,6 @@ impl Session {
                 return Err(self.epoch_ended(next, &start));
             }
             answer => return Err(refusal(answer)),
-        };
-        let negotiation = if accept.has_schema {
-            negotiation.clone()
-        } else if topic.is_json() {
-            let reason = ONE_SIDED_JSON.into();
-            return Err(AttemptEnd::Refused(CloseCode::SchemaMismatch, reason));
-        } else {
-            // The plan belongs to another producer.
-            Negotiation::default()
         };
         if choice.is_outdated_by(accept.epoch, &self.receive_queue) {
             // Without a listing, the producer could not refuse, and has given the consumer a slot.

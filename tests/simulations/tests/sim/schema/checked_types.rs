@@ -7,9 +7,8 @@ use mosaik::{
     collections::Map,
     declare::{Codec, Resolver, Schema},
     services::Method,
-    streams::ChannelState,
 };
-use mosaik_tests::{simulate, until, within};
+use mosaik_tests::{simulate, within};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{self, DeserializeOwned, Error as _, Visitor},
@@ -516,7 +515,8 @@ fn untraced_type_refuses_a_skipped_variant() {
     simulate(1, 1, async |fleet| {
         let topic = fleet.nodes[0]
             .streams()
-            .topic::<(Side, Renamed, Only<70_008>)>("drafts");
+            .topic::<(Side, Renamed, Only<70_008>)>("drafts")
+            .schema("v1");
         let producer = topic.produce();
         let mut consumer = topic.consume();
         let order = |side| (side, Renamed::One, Only(70_008));
@@ -527,37 +527,44 @@ fn untraced_type_refuses_a_skipped_variant() {
 }
 
 #[test]
+fn untraced_type_without_a_version_is_refused() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Old {
+        venue: Only<70_019>,
+        price: u64,
+        size: u64,
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Swapped {
+        venue: Only<70_019>,
+        size: u64,
+        price: u64,
+    }
+    simulate(1, 1, async |fleet| {
+        let streams = fleet.nodes[0].streams();
+        let producer = streams.topic::<Old>("orders").produce();
+        let mut consumer = streams.topic::<Swapped>("orders").consume();
+        let order = Old {
+            venue: Only(70_019),
+            price: 100,
+            size: 1,
+        };
+        let sent = producer.send(order).await;
+        let received = consumer.recv().await;
+        for why in [
+            received.unwrap_err().to_string(),
+            sent.unwrap_err().to_string(),
+        ] {
+            assert!(why.contains("cannot be traced"), "{why}");
+        }
+    });
+}
+
+#[test]
 fn unchecked_topic_is_not_saved_as_json() {
     type Datum = (Only<70_003>, Option<serde_json::Value>);
     let saved = ProgramSchemas::default().with_topic::<Datum>("unchecked");
     assert!(saved.unwrap_err().to_string().contains("self-describing"));
-}
-
-#[test]
-fn json_and_unchecked_handles_refuse_each_other() {
-    simulate(1, 2, async |fleet| {
-        let topic = |at: usize, name: &str, codec| {
-            let streams = fleet.nodes[at].streams();
-            streams.topic::<Only<70_009>>(name).codec(codec)
-        };
-        for (name, written, read) in [
-            ("json", Codec::Json, Codec::Automatic),
-            ("unchecked", Codec::Automatic, Codec::Json),
-        ] {
-            let _producer = topic(0, name, written).produce();
-            for at in [0, 1] {
-                let consumer = topic(at, name, read).consume();
-                let is_refused = || {
-                    consumer.producers().iter().any(|channel| {
-                        matches!(&channel.state, ChannelState::Refused(why) if why.contains("JSON"))
-                    })
-                };
-                until(is_refused).await;
-            }
-            let second = topic(0, name, read).produce();
-            assert!(within(second.send(Only(70_009))).await.is_err());
-        }
-    });
 }
 
 #[test]

@@ -76,7 +76,6 @@ macro_rules! checked {
 checked!(Symbol, "String", String, |text| text
     .starts_with(char::is_uppercase));
 checked!(Amount, "String", String, |text| text.parse::<u64>().is_ok());
-checked!(Venue, "String", String, |text| text == "XETR");
 checked!(Moment, "(i32, u16, u8)", (i32, u16, u8), |at| at.1 > 0
     && at.2 < 24);
 checked!(Span, "(u8, u8)", (u8, u8), |span| span.0 < span.1);
@@ -197,42 +196,6 @@ fn consumer_with_other_length_is_refused() {
     simulate(1, 2, async |fleet| {
         check::<Order<Fixed<20>>>(&fleet, "by position").await;
         check::<Earlier<Fixed<20>>>(&fleet, "by name").await;
-    });
-}
-
-#[test]
-fn plan_is_dropped_for_producer_without_schema() {
-    simulate(1, 2, async |fleet| {
-        let [from, to] = [0, 1].map(|at| fleet.nodes[at].streams());
-        let mut consumer = to.topic::<Order<String>>("orders").consume();
-        let order = |price| Order {
-            price,
-            lots: 2,
-            venue: Venue("XETR".into()),
-        };
-        let first = from.topic::<Order<Venue>>("orders").produce();
-        first.send(order(800)).await.unwrap();
-        assert_eq!(consumer.recv().await.unwrap().price, 800);
-
-        // The consumer resumes the first producer with the plan for the second.
-        fleet.world.cut(&fleet.hosts[0], &fleet.hosts[1]);
-        first.send(order(900)).await.unwrap();
-        first.when().offline().await;
-        consumer.when().offline().await;
-        drop(first);
-        let second = from.topic::<Earlier<String>>("orders").produce();
-        fleet.world.heal_all();
-        second
-            .send(Earlier {
-                lots: 2,
-                price: 1000,
-                venue: "XETR".into(),
-            })
-            .await
-            .unwrap();
-        for price in [900, 1000] {
-            assert_eq!(consumer.recv().await.unwrap().price, price);
-        }
     });
 }
 
