@@ -626,7 +626,7 @@ fn run_registers(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
         };
         let healed = tokio::select! {
             biased;
-            never = run.check_returns(schedule) => match never {},
+            never = run.check_returns(schedule) => never,
             healed = healing => healed,
         };
         let last_error = run.last_error.lock().unwrap().clone();

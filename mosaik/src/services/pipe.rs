@@ -317,7 +317,7 @@ async fn read<R: Recipient>(
         tokio::select! {
             biased;
             () = outbox.until_writable() => {}
-            never = receiver.pause() => match never {},
+            never = receiver.pause() => never,
         }
         if buffer.capacity() - buffer.len() < read_size / 4 {
             buffer.reserve(read_size);

@@ -353,9 +353,10 @@ impl RecvHalf {
     /// Reads nothing, but keeps a TCP socket alive. Cancel-safe.
     pub(super) async fn pause(&mut self) -> ! {
         if let Self::Layered(layer) = self {
-            layer.pause().await;
+            layer.pause().await
+        } else {
+            std::future::pending().await
         }
-        std::future::pending().await
     }
 
     /// Asks the peer to stop sending.

@@ -13,8 +13,7 @@ use ::iroh::{
     EndpointAddr, TransportAddr, Watcher as _,
     endpoint::{
         self, ConnectOptions, ConnectionError, IdleTimeout, LocalTransportAddr,
-        QuicTransportConfig, QuicTransportConfigBuilder, ReadError, RecvStream, SendStream, VarInt,
-        WriteError,
+        QuicTransportConfig, ReadError, RecvStream, SendStream, VarInt, WriteError,
     },
 };
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -155,7 +154,7 @@ impl Endpoint {
         let inner = builder
             .secret_key(::iroh::SecretKey::from_bytes(&identity.key().to_bytes()))
             .alpns(Alpn::accepted_names(PROTOCOL))
-            .transport_config(transport_config(&reach).build())
+            .transport_config(transport_config(&reach))
             .bind()
             .await
             .map_err(|error| BindError::Address {
@@ -247,7 +246,7 @@ impl Endpoint {
         let connection = tokio::select! {
             biased;
             connected = self.shared.handshakes.begin(handshake) => connected.unwrap_or(Err(ConnectError::Closed))?,
-            never = routes.connections.free_stale_path(addr, peer) => match never {},
+            never = routes.connections.free_stale_path(addr, peer) => never,
         };
         Ok(Connection(routes.connections.add(connection)))
     }
@@ -507,7 +506,7 @@ impl RecvHalf {
     }
 }
 
-fn transport_config(reach: &Reach) -> QuicTransportConfigBuilder {
+fn transport_config(reach: &Reach) -> QuicTransportConfig {
     // noq warns if the last path times out before its connection. Only a fallback to a relay needs that order.
     let path_idle = match reach.has_relays() {
         true => PATH_IDLE,
@@ -522,8 +521,8 @@ fn transport_config(reach: &Reach) -> QuicTransportConfigBuilder {
         .default_path_max_idle_timeout(path_idle)
         .default_path_keep_alive_interval(KEEP_ALIVE);
     match IdleTimeout::try_from(CONNECTION_IDLE) {
-        Ok(idle) => builder.max_idle_timeout(Some(idle)),
-        Err(_) => builder,
+        Ok(idle) => builder.max_idle_timeout(Some(idle)).build(),
+        Err(_) => builder.build(),
     }
 }
 

@@ -125,7 +125,7 @@ impl Writer {
                 tokio::select! {
                     biased;
                     () = task.run() => {}
-                    never = shrinking => match never {},
+                    never = shrinking => never,
                 }
             });
         }

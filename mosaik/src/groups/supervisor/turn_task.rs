@@ -347,7 +347,7 @@ impl Supervisor {
         let shared = self.shared.clone();
         let error = tokio::select! {
             biased;
-            never = control.follow_fitness(|is_unfit| mark(&shared, id, is_unfit)) => match never {},
+            never = control.follow_fitness(|is_unfit| mark(&shared, id, is_unfit)) => never,
             () = turn.lost => {
                 if in_step.load(Relaxed) {
                     error!(group = self.shared.name(), "{} has lost its turn while the shutdown waited for its step", self.task.name);

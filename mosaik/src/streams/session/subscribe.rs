@@ -651,7 +651,7 @@ impl ActiveSubscription<'_> {
                 tokio::select! {
                     biased;
                     closed = connection.closed() => Err(LinkError::Connection(closed)),
-                    never = self.half.pause() => match never {},
+                    never = self.half.pause() => never,
                 }
             };
             tokio::select! {

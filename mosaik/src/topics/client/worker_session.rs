@@ -257,8 +257,8 @@ impl WorkerSession {
         tokio::select! {
             biased;
             () = self.follow_leaders() => {}
-            never = self.keep_time() => match never {},
-            never = self.follow_shift(shift) => match never {},
+            never = self.keep_time() => never,
+            never = self.follow_shift(shift) => never,
             () = self.farewell_is_over() => {}
         }
     }

@@ -168,8 +168,8 @@ impl Feeder<'_> {
             biased;
             ended = self.keep_committing(&queue, &mut notes) => ended?,
             Err(error) = self.complete_register(origin, stray_lease) => return Err(error),
-            never = self.keep_feeding(&queue) => match never {},
-            never = self.keep_copying(&queue) => match never {},
+            never = self.keep_feeding(&queue) => never,
+            never = self.keep_copying(&queue) => never,
         }
         self.store(&queue, &mut notes).await
     }

@@ -85,7 +85,7 @@ impl Receiver {
                 let limit = usize::try_from(self.remaining).unwrap_or(usize::MAX);
                 let len = tokio::select! {
                     biased;
-                    never = poll_fn(|cx| self.state.poll_paused(cx, self.route.as_deref())) => match never {},
+                    never = poll_fn(|cx| self.state.poll_paused(cx, self.route.as_deref())) => never,
                     read = self.half.read_up_to(buffer, limit) => read?,
                 };
                 self.remaining -= len as u64;
@@ -199,7 +199,7 @@ impl State {
                 Err(error) => self.close(&error, route),
             }
         }
-        self.poll_paused(cx, route).map(|never| match never {})
+        self.poll_paused(cx, route).map(|never| never)
     }
 
     /// Continues a handshake, or keeps a socket alive.

@@ -300,7 +300,7 @@ fn paused_reader_keeps_its_socket_and_does_not_block_finish() {
             tokio::select! {
                 biased;
                 () = write => {}
-                never = receiver.pause() => match never {},
+                never = receiver.pause() => never,
             }
             assert_eq!(read_all(&mut receiver).await.unwrap(), "xx");
         },
