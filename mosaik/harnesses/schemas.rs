@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::{encode, harness};
 use crate::{
     schema::{
-        Dropped, FullSchema, Lengths, Schema, Transcoder,
+        Dropped, FullSchema, Lengths, Readable, Schema, Transcoder,
         leaf::{self, Node},
     },
     wire,
@@ -132,7 +132,10 @@ fn resolve(bytes: &[u8]) -> Option<()> {
     let written = Schema::decode(written).ok()?;
     #[cfg(any(feature = "cli", fuzzing))]
     drop(written.to_json(message));
-    let plan = NEW.schema.resolve::<New>(&written).ok()?;
+    let plan = NEW
+        .schema
+        .resolve_readable(Readable::of::<New>(), &written)
+        .ok()?;
     let resolved: New = plan.decode(message).ok()?;
     let transcoder = Transcoder::new(&Arc::new(FullSchema::bare(&written)), &NEW).ok()?;
     let converted = transcoder.convert(message, Dropped::Ignored).ok()?;

@@ -153,7 +153,11 @@ impl Converter {
     /// Returns `None` if the written type is the declared type, or does not fit it.
     pub(crate) fn conversion_from(&self, written: &Arc<FullSchema>) -> Option<Transcoder> {
         let differs = written.differs_from(&self.full);
-        differs.then(|| Transcoder::new(written, &self.full).ok())?
+        differs.then(|| {
+            Transcoder::new(written, &self.full)
+                .and_then(Transcoder::without_renames)
+                .ok()
+        })?
     }
 
     /// Returns `None` for a value that keeps its own type, such as one with a variant that the declared type lacks.

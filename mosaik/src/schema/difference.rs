@@ -20,34 +20,15 @@ pub(super) enum Purpose {
     Reading,
 }
 
-/// A field that vanishes while another appears in the same struct, as after a rename without an alias.
+/// Describes a written field that the reader lacks, beside a field of the reader that isn't written.
 ///
-/// If both have defaults, each version reads the other's values without an error, but loses that field.
-#[derive(Clone, Debug)]
-pub(crate) struct Replaced {
-    /// The struct or the variant.
-    pub(crate) owner: String,
-    pub(super) old: String,
-    pub(super) new: String,
-}
-
-impl Replaced {
-    pub(super) fn new(owner: &str, old: &str, new: &str) -> Self {
-        Self {
-            owner: owner.into(),
-            old: old.into(),
-            new: new.into(),
-        }
-    }
-
-    /// Describes the harm, and its remedy.
-    pub(crate) fn objection(&self) -> String {
-        let Self { owner, old, new } = self;
-        format!(
-            "`{owner}.{old}` vanishes while `{owner}.{new}` appears, so its values don't reach the other release; \
-             after a rename, declare `#[serde(rename = {old:?})]`"
-        )
-    }
+/// A rename looks like that, and would silently turn each value into the reader's default. `attribute` is the attribute of
+/// serde that keeps the values.
+pub(super) fn replaced(owner: &str, written: &str, read: &str, attribute: &str) -> String {
+    format!(
+        "`{owner}.{written}` is written, but `{owner}.{read}` is read in its place; if that is a rename, give the field its \
+         earlier name in `#[serde({attribute} = \"…\")]`, and otherwise remove and add fields in separate deployments"
+    )
 }
 
 /// The difference that is nearest to the root.

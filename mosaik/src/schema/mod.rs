@@ -34,7 +34,6 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::wire::{self, Rules};
 use difference::Purpose;
-pub(crate) use difference::Replaced;
 pub(crate) use forms::{Dialect, Forms, Style};
 pub use given::{DeclaredSamples, Sample, add_samples};
 pub(crate) use given::{sample_count, samples_setter};

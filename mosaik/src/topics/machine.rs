@@ -26,6 +26,8 @@ use crate::{
 
 /// The start of the name of a topic's group.
 pub(crate) const GROUP_PREFIX: &str = crate::id::TOPIC_PREFIX;
+/// The number of the only query, which returns an `Option<Layout>`.
+pub(super) const NEWEST_LAYOUT: u64 = number("topic.newest_layout");
 
 type Operation = Box<dyn FnOnce(&mut Log, &Ctx, &mut Reply) -> Result<(), Unencodable> + Send>;
 type Decoded<'a> = Result<(Operation, &'a [u8]), Unknown>;
@@ -139,8 +141,11 @@ impl Application for Log {
         operation(self, ctx, reply)
     }
 
-    fn ask(_: &Here<'_, Self>, query: &[u8], _: &mut Reply) -> Result<(), AskError> {
-        Err(Unknown::method(Unknown::number(query)?.0).into())
+    fn ask(here: &Here<'_, Self>, query: &[u8], reply: &mut Reply) -> Result<(), AskError> {
+        match Unknown::number(query)?.0 {
+            NEWEST_LAYOUT => Ok(reply.put(&here.look(Self::newest_layout)?)?),
+            number => Err(Unknown::method(number).into()),
+        }
     }
 
     fn image(&self) -> Self {

@@ -178,7 +178,7 @@ pub(crate) struct Page {
     pub(crate) through: TopicPosition,
     /// The last offset of the topic.
     pub(crate) end: u64,
-    /// The layouts that the reader lacked.
+    /// The layouts that the reader lacked. If there are any, the layout of the topic's newest message follows them.
     pub(crate) layouts: Vec<Layout>,
     pub(crate) runs: Vec<Run>,
 }

@@ -80,6 +80,12 @@ impl Summary {
             members: Vec::new(),
         }
     }
+
+    /// The layout of the newest message.
+    pub(crate) fn newest_layout(&self) -> Option<Layout> {
+        let newest = self.layouts.iter().max_by_key(|(_, last)| *last);
+        newest.map(|(layout, _)| layout.clone())
+    }
 }
 
 /// Open jobs, each with its message if the leader can read that.

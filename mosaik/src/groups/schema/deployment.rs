@@ -11,7 +11,7 @@ use super::{
     selector::Selector,
 };
 use crate::{
-    schema::{FullSchema, Replaced, Schema, Transcoder, ValueChange},
+    schema::{FullSchema, Schema, Transcoder, ValueChange},
     wire,
 };
 
@@ -137,21 +137,6 @@ impl GroupTypes {
         }
     }
 
-    /// The fields of queries and events that seem to be renamed. Any other field can only vanish with `previous`.
-    pub(crate) fn replaced_fields(&self, deployed: &Self) -> Vec<Replaced> {
-        let mut replaced = Vec::new();
-        for ((role, _), old, new) in deployed.current.differences(&self.current) {
-            if !role.is_replicated() {
-                replaced.extend(Transcoder::replaced_fields(&old.full, &new.full));
-            }
-        }
-        // `check_events` reports a damaged type.
-        if let (Ok(Some(Some(old))), Ok(Some(Some(new)))) = (deployed.events(), self.events()) {
-            replaced.extend(Transcoder::replaced_fields(&old, &new));
-        }
-        replaced
-    }
-
     /// The commands of `deployed` that this program could not apply if the log held them.
     pub(crate) fn removed_commands<'a>(&'a self, deployed: &'a Self) -> Vec<&'a str> {
         match runs(&self.current, self.previous.as_deref(), &deployed.current) {
@@ -191,11 +176,17 @@ impl GroupTypes {
         }
         for ((role, _), a, b) in old.differences(new) {
             let is_call = !matches!(role, Role::Keys | Role::State | Role::Reads);
-            if is_call
-                && !old.never_writes(a)
-                && let Err(why) =
-                    Transcoder::new(&a.full, &b.full).and(Transcoder::new(&b.full, &a.full))
-            {
+            if !is_call || old.never_writes(a) {
+                continue;
+            }
+            let both = Transcoder::new(&a.full, &b.full)
+                .and_then(|forward| Transcoder::new(&b.full, &a.full).and(Ok(forward)));
+            let is_convertible = both.is_ok();
+            if let Err(why) = both.and_then(Transcoder::without_renames) {
+                // A query may change at will, but a forgotten alias is rarely meant.
+                if is_convertible && !role.is_replicated() {
+                    return Err(format!("{}: {why}", a.what));
+                }
                 text += &format!(
                     "; calls between the versions can fail, because of {}: {why}",
                     a.what

@@ -53,6 +53,7 @@ impl Translation {
             let plan = |from, to| {
                 group
                     .transcoder(key.0, from, to)
+                    .and_then(Transcoder::without_renames)
                     .map(Arc::new)
                     .map_err(|why| format!("{}: {why}", own.what))
             };

@@ -76,8 +76,6 @@ impl SchemaDiff {
     /// This also confirms a new variant in a service's request or response, such as `Side::Short`. Old nodes fail only
     /// the calls that hold the variant, so deploy everywhere before you send it. In a type that travels as JSON, it
     /// confirms any change that affects only some messages, such as a narrower integer.
-    ///
-    /// With the name of a struct, it confirms that a field which vanishes there is not the same as one which appears.
     #[must_use]
     pub fn accepting(mut self, leaf: &str) -> Self {
         self.accepted.push(leaf.into());
@@ -272,7 +270,6 @@ impl ProgramSchemas {
         };
         let mut verdict =
             Verdict::from(compare_messages(old, new)).with_values(old.value_changes(new));
-        verdict.add_replaced(Transcoder::replaced_fields(old, new));
         let harms = [
             "new consumers cannot read old producers",
             "deploy the consumers first",
@@ -298,7 +295,6 @@ fn compare_groups(group: &str, old: &GroupTypes, new: &GroupTypes) -> Verdict {
             ),
         });
     }
-    verdict.add_replaced(new.replaced_fields(old));
     verdict.note_json(new.json_places());
     verdict.with_values(new.value_changes(old))
 }
@@ -382,7 +378,6 @@ fn compare_json(
             }
         }
     }
-    verdict.add_replaced(old.replaced_fields(&new));
     if old != new {
         verdict.note_changed_json();
     }
@@ -417,7 +412,6 @@ fn compare_methods(old: &MethodTypes, new: &MethodTypes) -> Result<Verdict, Stri
                 name,
             });
         }
-        verdict.add_replaced(Transcoder::replaced_fields(old, new));
         note = "read by name in both directions; a call that sets an argument needs a server that knows it";
     }
     verdict.notes.push(note.into());

@@ -1,11 +1,7 @@
 //! Says when each edit of an option takes effect, or why it cannot be deployed node by node.
 
 use super::saved::{KeyMark, SavedLimits, SavedMember, SavedTopic};
-use crate::{
-    id::keyed,
-    schema::{Replaced, ValueChange},
-    status::suggest,
-};
+use crate::{id::keyed, schema::ValueChange, status::suggest};
 
 /// The findings about one name.
 #[derive(Clone, Debug, Default)]
@@ -60,20 +56,6 @@ impl Verdict {
             Err(why) => self.objections.push(why),
         }
         self
-    }
-
-    /// Objects to each field that seems to be renamed, unless the user accepts that for its struct.
-    pub(super) fn add_replaced(&mut self, fields: Vec<Replaced>) {
-        for field in fields {
-            let text = field.objection();
-            if self.conditional.iter().all(|known| known.text != text) {
-                self.conditional.push(Conditional {
-                    confirmation: Confirmation::Accepting,
-                    name: field.owner,
-                    text,
-                });
-            }
-        }
     }
 
     pub(super) fn note_json(&mut self, places: Vec<String>) {

@@ -61,6 +61,7 @@ use crate::compact::VecSet;
 /// These limits also apply to the consumers of a topic:
 ///
 /// - Two versions of a struct or enum must share the name of at least one field or variant.
+/// - A struct can't lose one field and gain another at once, because a rename without an alias looks the same.
 /// - A unit or tuple variant can't gain fields.
 /// - If a message contains two different structs with equal names and fields, only the first is checked
 ///   for defaults. If the second lacks a default, consumers miss those messages.
@@ -110,9 +111,16 @@ impl<T> fmt::Debug for Resolver<T> {
 impl Schema {
     /// Plans how `T`, whose schema this is, reads values of `written`. An error gives the reason.
     pub(crate) fn resolve<T: DeserializeOwned>(&self, written: &Self) -> Result<Plan, String> {
-        self.resolve_readable(Readable::of::<T>(), written)
+        self.resolve_strictly(Readable::of::<T>(), written)
     }
 
+    fn resolve_strictly(&self, ty: Readable, written: &Self) -> Result<Plan, String> {
+        let plan = self.resolve_readable(ty, written)?;
+        plan.check_renames()?;
+        Ok(plan)
+    }
+
+    /// Like [`resolve`](Self::resolve), but leaves [`Plan::check_renames`] to the caller.
     pub(crate) fn resolve_readable(&self, ty: Readable, written: &Self) -> Result<Plan, String> {
         let (plan, trials) = self.plan_with_trials(written)?;
         trace::run_trials(ty, trials)?;

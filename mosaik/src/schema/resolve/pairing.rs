@@ -4,7 +4,10 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use crate::schema::model::{Body, OR, Ref, Table, Type, Variant};
+use crate::schema::{
+    difference::replaced,
+    model::{Body, Field, OR, Ref, Table, Type, Variant},
+};
 
 /// The maximum number of types and members to pair. A peer's schema can cause quadratically many.
 const MAX_WORK: usize = 64 * 1024;
@@ -27,6 +30,8 @@ pub(super) struct Pairing<'a, S> {
     /// The innermost written variant around the current pair, if the planner tracks it.
     pub(super) variant: Option<(Ref, usize)>,
     pub(super) work: usize,
+    /// Describes the first field that seems to be renamed without an alias.
+    pub(super) replaced: Option<String>,
 }
 
 /// Two types that need a step.
@@ -67,6 +72,7 @@ impl<'a, S> Pairing<'a, S> {
             in_key: false,
             variant: None,
             work: 0,
+            replaced: None,
         };
         pairing.pair("the value", Table::ROOT, Table::ROOT);
         pairing
@@ -176,6 +182,32 @@ impl<'a, S> Pairing<'a, S> {
         let matches = match_names(owner, &read, &written)?;
         let positions = matches.iter().map(|found| found.map(|(at, _)| at));
         let is_unchanged = positions.eq((0..read.len()).map(Some));
+        Ok((matches, is_unchanged))
+    }
+
+    /// Like [`members`](Self::members), and notes a struct in which each side has a field that the other lacks.
+    pub(super) fn fields<'n>(
+        &mut self,
+        owner: &str,
+        sides: [&'n [Field]; 2],
+    ) -> Result<(Vec<Match<'n>>, bool), String> {
+        let [written, read] = sides;
+        let (matches, is_unchanged) = self.members(owner, sides, |field| &field.name)?;
+        let mut is_written = vec![false; read.len()];
+        for (at, _) in matches.iter().flatten() {
+            is_written[*at] = true;
+        }
+        if self.replaced.is_none()
+            && let Some(lost) = matches.iter().position(Option::is_none)
+            && let Some(added) = is_written.iter().position(|is_written| !is_written)
+        {
+            self.replaced = Some(replaced(
+                owner,
+                &written[lost].name,
+                &read[added].name,
+                "alias",
+            ));
+        }
         Ok((matches, is_unchanged))
     }
 

@@ -20,6 +20,7 @@ pub(crate) struct Plan {
     pub(super) writer: Table,
     /// The steps that skip a field which the reader lacks. Each has the writer's field and its path.
     pub(super) unknown: VecMap<StepId, (FieldId, String)>,
+    pub(super) replaced: Option<String>,
 }
 
 /// The instruction for one value.
@@ -61,6 +62,7 @@ impl Plan {
             let step = planner.step(&pair)?;
             planner.pairs.set(&pair, step);
         }
+        let replaced = planner.pairs.replaced.take();
         let steps = planner.pairs.finish();
         let trials = planner.trials;
         let unknown = planner.unknown;
@@ -69,9 +71,15 @@ impl Plan {
                 steps,
                 writer,
                 unknown,
+                replaced,
             },
             trials,
         ))
+    }
+
+    /// Fails if a field seems to be renamed without an alias, so that the reader would get its default.
+    pub(crate) fn check_renames(&self) -> Result<(), String> {
+        self.replaced.clone().map_or(Ok(()), Err)
     }
 }
 
@@ -142,7 +150,7 @@ impl Planner<'_> {
         sides: [&[Field]; 2],
     ) -> Result<Step, String> {
         let [written, read] = sides;
-        let (matches, is_unchanged) = self.pairs.members(owner, sides, |field| &field.name)?;
+        let (matches, is_unchanged) = self.pairs.fields(owner, sides)?;
         let mut steps = Vec::new();
         let mut keys = Vec::new();
         for (index, (field, found)) in written.iter().zip(matches).enumerate() {

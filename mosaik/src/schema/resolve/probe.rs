@@ -203,6 +203,7 @@ impl<'a> Prober<'a> {
             steps,
             writer: table.clone(),
             unknown: VecMap::new(),
+            replaced: None,
         };
         let mut prober = Self {
             plan,

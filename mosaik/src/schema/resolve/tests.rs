@@ -1,6 +1,6 @@
 //! Changes that resolve, changes that are refused, and input that is no value.
 
-use std::{collections::BTreeMap, fmt::Debug, num::NonZeroU32};
+use std::{collections::BTreeMap, fmt::Debug, marker::PhantomData, num::NonZeroU32};
 
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::Resolver;
 use crate::{
     schema::{
-        Kind, Schema, SchemaError,
+        Kind, Readable, Schema, SchemaError,
         model::{Body, Field, Table, Type},
     },
     wire,
@@ -93,6 +93,7 @@ fn unsafe_changes_are_refused_with_reason() {
     check_refused::<Plain, With>("missing field `memo`");
     check_refused::<Optional, Strict>("unknown field `memo`");
     check_refused::<Plain, Unrelated>("shares no name");
+    check_refused::<Optional, Renamed>("`Renamed.memo` is written, but `Renamed.size` is read");
     check_refused::<Both, Renamed>("duplicate field");
     check_refused::<Renamed, Both>("matches two members");
     check_refused::<(u8, u8), (u8, u8, u8)>("cannot be read");
@@ -261,7 +262,14 @@ fn orders(depth: usize) -> BoxedStrategy<OldOrder> {
 /// CBOR writes the names, so serde alone decides what the new type reads.
 #[test]
 fn resolved_value_equals_cbor_value() {
-    let resolver = resolver::<OldOrder, NewOrder>().unwrap();
+    // The types lose and gain fields at once, as those in the history of a durable topic may.
+    let written = Schema::trace::<OldOrder>().unwrap();
+    let own = Schema::trace::<NewOrder>().unwrap();
+    let plan = own.resolve_readable(Readable::of::<NewOrder>(), &written);
+    let resolver = Resolver::<NewOrder> {
+        plan: Some(plan.unwrap()),
+        reader: PhantomData,
+    };
     proptest!(|(order in orders(2), cut in any::<prop::sample::Index>())| {
         let mut cbor = Vec::new();
         ciborium::into_writer(&order, &mut cbor).unwrap();

@@ -16,9 +16,10 @@ use crate::{
     rt::{self, Backoff},
     topics::{
         error::ReadError,
-        machine::GROUP_PREFIX,
+        machine::{GROUP_PREFIX, NEWEST_LAYOUT},
         message::{Failure, Request},
-        state::log::Command,
+        state::{block::Layout, log::Command},
+        summary::Summary,
     },
     wire,
 };
@@ -136,6 +137,21 @@ pub(crate) async fn call<C: Command>(
 ) -> Result<C::Output, GroupError> {
     let bytes = caller.encode_call(const { number(C::NAME) }, command)?;
     Box::pin(caller.clone().run(1, bytes, decode_all)).await
+}
+
+/// Asks for the layout of the topic's newest message.
+pub(super) async fn newest_layout(caller: &Caller) -> Result<Option<Layout>, Failure> {
+    let Some(own) = caller.shared.responder() else {
+        let query = NEWEST_LAYOUT.to_le_bytes().to_vec();
+        return caller
+            .query(query.into())
+            .await
+            .map_err(Failure::unavailable);
+    };
+    // Only a client can send a query, so a member asks itself.
+    let mut member = Host(Line::Local(own));
+    let summary: Summary = Box::pin(member.ask(&Request::Summary)).await?;
+    Ok(summary.newest_layout())
 }
 
 /// Applies a command, however long the group is unavailable.

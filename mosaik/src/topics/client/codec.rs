@@ -9,7 +9,7 @@ use crate::{
     declare::{KeyOf, MessageEncoder, TopicDecl},
     groups::GroupExplanation,
     rt,
-    schema::{FullSchema, Plan, Schema, Transcoder, leaf},
+    schema::{FullSchema, Plan, Readable, Schema, Transcoder, leaf},
     streams::Key,
     topics::state::block::Layout,
     wire,
@@ -57,7 +57,8 @@ impl Codec {
             layout,
             own: Some((
                 Arc::new(FullSchema::of::<T>(&schema, encoder.rules())),
-                Schema::resolve::<T>,
+                // Whether a field was renamed depends on the topic's newest layout too.
+                |own, written| own.resolve_readable(Readable::of::<T>(), written),
             )),
             declared: None,
             encoder: encoder.with_key(key.clone()),
@@ -104,11 +105,38 @@ impl Codec {
         Ok(transcoder.changes().lost_variants.clone())
     }
 
+    /// Fails if the own type seems to have renamed a field of a layout without an alias.
+    ///
+    /// Only the layout of the topic's newest message settles that. An older layout also fails if one release has removed a
+    /// field, and a later release has added another.
+    pub(super) fn check_renames(&self, written: &Layout) -> Result<(), String> {
+        let own = self.own.as_ref().map(|(own, _)| own);
+        if let Some(own) = own.or(self.declared.as_ref())
+            && written.schema != self.layout.schema
+            && let Ok(written) = written.decode()
+            && let written = Transcoder::without_changed_variants(written, own)
+            && let Ok(plan) = own.schema.plan_of_peer(&written.schema)
+        {
+            return plan.check_renames();
+        }
+        Ok(())
+    }
+
+    /// Plans how to read these layouts. The last one must be that of the topic's newest message.
     pub(crate) fn learn(&mut self, layouts: &[Layout]) {
+        let Some(newest) = layouts.last() else {
+            return;
+        };
+        let has_renamed = self.check_renames(newest).is_err();
         for layout in layouts {
-            if !self.knows(layout.id()) {
-                self.plans.insert(layout.id(), self.plan(layout));
+            if self.knows(layout.id()) {
+                continue;
             }
+            let mut plan = self.plan(layout);
+            if has_renamed && let Ok(Some(by_name)) = &plan {
+                plan = by_name.check_renames().and(plan);
+            }
+            self.plans.insert(layout.id(), plan);
         }
     }
 

@@ -44,7 +44,7 @@ async fn store(access: &Access, writer: &Writer, mut delay: Delay) -> Result<(),
             Err(Declined::Full(why)) => return Err(AppendError::Full(why)),
             Err(Declined::Invalid(why)) => return Err(AppendError::Refused(why)),
             Err(Declined::Unregistered(known)) => {
-                delay.registration = Some(writer.registration(&known)?);
+                delay.registration = Some(writer.registration(&known).await?);
             }
             Err(Declined::Later(why)) => {
                 let error = AppendError::Unavailable(why);

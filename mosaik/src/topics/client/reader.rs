@@ -7,7 +7,7 @@ use std::{
 
 use tracing::{debug, warn};
 
-use super::access::{Access, Host, RETRY, insist};
+use super::access::{Access, Host, RETRY, insist, newest_layout};
 use crate::{
     groups::GroupError,
     rt::{self, lock},
@@ -129,6 +129,15 @@ impl Reader {
                     if why.lacks_ticket() && began.elapsed() < PATIENCE =>
                 {
                     rt::sleep(REFUSED_PAUSE).await
+                }
+                // A worker's codec needs the newest layout last, and the stored result of a claim has no order.
+                Ok(Ok(Some(mut claimed))) if claimed.layouts.len() > 1 => {
+                    if let Ok(newest) = newest_layout(&self.access.caller).await {
+                        claimed.layouts.extend(newest);
+                        return Ok(Some(claimed));
+                    }
+                    // The next claim waits for the topic, or says why the handle has ended.
+                    rt::sleep(REFUSED_PAUSE).await;
                 }
                 result => {
                     return result

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    access::{RETRY, call},
+    access::{RETRY, call, newest_layout},
     codec::Codec,
 };
 use crate::{
@@ -107,7 +107,7 @@ impl Writer {
                 }
                 Err(Declined::Invalid(why)) => return Err(AppendError::Refused(why)),
                 Err(Declined::Unregistered(known)) => {
-                    batch.registration = Some(self.registration(&known)?)
+                    batch.registration = Some(self.registration(&known).await?)
                 }
                 Err(Declined::Later(why)) => {
                     if declined_at.get_or_insert_with(rt::now).elapsed() >= self.caller.timeout {
@@ -153,12 +153,19 @@ impl Writer {
     }
 
     /// Lists the layouts that the own type reads. Fails unless those include all retained layouts.
-    pub(super) fn registration(
+    pub(super) async fn registration(
         &self,
         known: &[(Layout, bool)],
     ) -> Result<Registration, AppendError> {
+        let unfit = |why| {
+            AppendError::Refused(format!(
+                "its type cannot read the messages that the topic retains: {why}"
+            ))
+        };
         let mut readable = Vec::new();
+        let mut may_have_renamed = false;
         for (layout, is_retained) in known {
+            may_have_renamed |= *is_retained && self.codec.check_renames(layout).is_err();
             match self.codec.check_reads(layout) {
                 Ok(variants) => {
                     if *is_retained && !variants.is_empty() {
@@ -166,12 +173,16 @@ impl Writer {
                     }
                     readable.push(layout.id());
                 }
-                Err(why) if *is_retained => {
-                    return Err(AppendError::Refused(format!(
-                        "its type cannot read the messages that the topic retains: {why}"
-                    )));
-                }
+                Err(why) if *is_retained => return Err(unfit(why)),
                 Err(_) => {}
+            }
+        }
+        // After this type's first message, consumers could no longer tell a rename from a removal and a later addition.
+        if may_have_renamed {
+            let newest = newest_layout(&self.caller).await;
+            let newest = newest.map_err(|error| AppendError::Unavailable(error.to_string()))?;
+            if let Some(newest) = newest {
+                self.codec.check_renames(&newest).map_err(unfit)?;
             }
         }
         Ok((self.codec.layout.clone(), readable))

@@ -89,9 +89,14 @@ async fn page(replica: &TopicReplica, read: &Read) -> Result<Page, Failure> {
         select(block, offset, read.keys.as_ref(), &mut runs);
     }
     let is_new = |id| !read.layouts.contains(&id) && runs.iter().any(|run| run.layout == id);
-    let (end, layouts) = replica
-        .look(|log| (log.end.offset, log.layouts_where(is_new)))
-        .await;
+    let look = |log: &Log| {
+        let mut layouts = log.layouts_where(is_new);
+        if !layouts.is_empty() {
+            layouts.extend(log.newest_layout());
+        }
+        (log.end.offset, layouts)
+    };
+    let (end, layouts) = replica.look(look).await;
     Ok(Page {
         after,
         through: blocks.last().map_or(after, Block::end),

@@ -43,8 +43,7 @@ impl RawProducer {
         declared: Option<Arc<FullSchema>>,
     ) -> Result<Self, OperatorError> {
         let summary = topic.summary().await?;
-        let newest = summary.layouts.into_iter().max_by_key(|(_, last)| *last);
-        let newest = newest.map(|(layout, _)| layout);
+        let newest = summary.newest_layout();
         let mut declared_layout = None;
         if let Some(declared) = &declared {
             // During a deployment, the member that answers may declare another type.

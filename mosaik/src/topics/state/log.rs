@@ -198,6 +198,12 @@ impl Log {
             .collect()
     }
 
+    /// The layout of the newest message.
+    pub(crate) fn newest_layout(&self) -> Option<Layout> {
+        let newest = self.layouts.values().max_by_key(|(_, last)| *last);
+        newest.map(|(layout, _)| layout.clone())
+    }
+
     pub(crate) fn is_pressed(&self) -> bool {
         self.tail_bytes >= PRESSING_SEGMENTS * self.limits.segment_bytes()
     }

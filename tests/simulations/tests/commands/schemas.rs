@@ -134,7 +134,7 @@ fn renamed_optional_field_does_not_fit() {
     let text = diff.to_string();
     assert!(!diff.fits(), "{text}");
     assert!(text.contains("memo") && text.contains("note"), "{text}");
-    assert!(diff.accepting("New").fits());
+    assert!(!diff.accepting("New").fits());
 }
 
 #[test]
@@ -162,9 +162,11 @@ fn renamed_optional_field_in_json_does_not_fit() {
     let deployed = none().with_topic::<Priced>("orders").unwrap();
     let next = none().with_topic::<Renamed>("orders").unwrap();
     let diff = deployed.diff(&next);
-    assert!(diff.to_string().contains(".memo` vanishes"), "{diff}");
-    assert!(!diff.fits());
-    assert!(diff.accepting("Renamed").fits());
+    assert!(
+        diff.to_string().contains(".memo` is written, but"),
+        "{diff}"
+    );
+    assert!(!diff.accepting("Renamed").fits());
 
     // Old consumers don't know the alias.
     let diff = deployed.diff(&none().with_topic::<Aliased>("orders").unwrap());

@@ -2,14 +2,15 @@
 //!
 //! JSON tolerates many differences: fields may have any order, an unknown field is ignored, and a `u64` can be read as
 //! a `u32` while it is small. Programs may rely on all of that. So a misfit is *certain* only if it spoils every
-//! message, and only then do two nodes reject each other. Other misfits, such as a new variant or a change inside an
-//! `Option`, are reported by `schema diff`, and by the health of a consumer that meets such a message.
+//! message, or if a renamed field would silently get its default, and only then do two nodes reject each other. Other
+//! misfits, such as a new variant or a change inside an `Option`, are reported by `schema diff`, and by the health of a
+//! consumer that meets such a message.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use super::model::{Outline, Owner};
 use crate::schema::{
-    Replaced,
+    difference::replaced,
     model::{Body, Field, Ref, Table, Type, Variant, is_named},
     render::expression,
     resolve::widens,
@@ -24,12 +25,12 @@ pub(crate) struct Misfit {
     /// The place, as `Type.field` or `Type::Variant`.
     pub(crate) name: String,
     pub(crate) text: String,
-    /// Whether the reader rejects every message.
+    /// Whether the reader rejects every message, or would lose a value without an error.
     pub(crate) is_certain: bool,
 }
 
 impl Outline {
-    /// Fails if `reader` can read none of the messages of this type.
+    /// Fails if `reader` can read none of the messages of this type, or seems to have renamed a field.
     pub(crate) fn check_reader(&self, reader: &Self) -> Result<(), String> {
         let mut misfits = self.misfits(reader).into_iter();
         match misfits.find(|misfit| misfit.is_certain) {
@@ -40,22 +41,6 @@ impl Outline {
 
     /// Lists the places at which `reader` may reject a message of this type.
     pub(crate) fn misfits(&self, reader: &Self) -> Vec<Misfit> {
-        self.compare_with(reader).misfits
-    }
-
-    /// Lists the fields of this type that `next` seems to have renamed.
-    pub(crate) fn replaced_fields(&self, next: &Self) -> Vec<Replaced> {
-        let mut replaced = self.compare_with(next).replaced;
-        // An alias lets `next` read the old name, but this type still ignores the new one.
-        for reversed in next.compare_with(self).replaced {
-            if replaced.iter().all(|known| known.old != reversed.new) {
-                replaced.push(Replaced::new(&reversed.owner, &reversed.new, &reversed.old));
-            }
-        }
-        replaced
-    }
-
-    fn compare_with<'a>(&'a self, reader: &'a Self) -> Comparison<'a> {
         let mut comparison = Comparison {
             writer: self,
             reader,
@@ -63,7 +48,6 @@ impl Outline {
             queue: VecDeque::new(),
             work: 0,
             misfits: Vec::new(),
-            replaced: Vec::new(),
         };
         comparison.enqueue("value", [Table::ROOT; 2], true);
         while let Some(pair) = comparison.queue.pop_front() {
@@ -73,7 +57,7 @@ impl Outline {
                 break;
             }
         }
-        comparison
+        comparison.misfits
     }
 }
 
@@ -92,7 +76,6 @@ struct Comparison<'a> {
     queue: VecDeque<Pair>,
     work: usize,
     misfits: Vec<Misfit>,
-    replaced: Vec<Replaced>,
 }
 
 impl Comparison<'_> {
@@ -174,7 +157,10 @@ impl Comparison<'_> {
         let reader = self.reader.members_of(owners[1]);
         // `Serialize` may write other fields than `Deserialize` reads, which only a written sample rules out.
         // And no trace shows all that a hand-written visitor accepts.
-        let is_certain = is_certain && writer.written.is_some() && reader.is_derived;
+        let is_traced = writer.written.is_some() && reader.is_derived;
+        let is_certain = is_certain && is_traced;
+        // A struct with `flatten` doesn't list its names, so the reader may take a field under an alias.
+        let are_names_known = !writer.is_partial && !reader.is_partial;
         self.work += written.len() * read.len();
 
         let mut ignored = VecDeque::new();
@@ -208,14 +194,19 @@ impl Comparison<'_> {
             let is_option = matches!(self.reader.table.get(field.ty), Type::Option(_));
             if reader.required.contains(&index) {
                 let what = "is not written, and the reader has no default for it";
-                // A struct with `flatten` doesn't list its names, so the reader may take this field under an alias.
-                let are_names_known = !writer.is_partial && !reader.is_partial;
                 self.report(&name, what, is_certain && are_names_known);
             } else if reader.may_require_more && !is_option {
                 self.report(&name, "is not written, and may lack a default", false);
             } else if let Some(old) = ignored.pop_front() {
                 let new = reader.spellings(&field.name)[0];
-                self.replaced.push(Replaced::new(owner, old, new));
+                // An alias wouldn't help the older reader, because JSON has only the name that was written.
+                let text = replaced(owner, old, new, "rename");
+                self.work += text.len();
+                self.misfits.push(Misfit {
+                    name,
+                    text,
+                    is_certain: is_traced && are_names_known,
+                });
             }
         }
     }

@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 
 use super::Outline;
 use crate::{
-    schema::{Definitions, Dialect, Direction, Schema, Selection, Style, leaf},
+    schema::{
+        Definitions, Dialect, Direction, Schema, Selection, Style, difference::replaced, leaf,
+    },
     wire,
 };
 
@@ -218,11 +220,9 @@ fn connects<W: Message, R: Message>(message: Value, misfits: &[&str]) {
 fn types_that_read_each_other_connect() {
     let fill = || json!({ "qty": 1, "price": "2.5" });
     connects::<Fill, Aliased>(fill(), &[]);
-    connects::<Fill, Defaulted>(fill(), &[]);
     connects::<Fill, Optional>(fill(), &[]);
     connects::<Fill, Qty>(fill(), &[]);
     connects::<Fill, Lenient>(fill(), &[]);
-    connects::<Fill, Either<true, false>>(fill(), &[]);
     connects::<Qty, Careless>(json!({ "qty": 1 }), &[]);
     connects::<Fill, Flat>(fill(), &[]);
     connects::<Flat, Fill>(fill(), &[]);
@@ -243,6 +243,7 @@ fn types_that_read_some_messages_connect_and_list_the_rest() {
     connects::<Fill, Narrow>(fill(), &["Narrow.qty"]);
     connects::<Optional, Fill>(fill(), &["Fill.qty"]);
     connects::<Fill, OpenAliased>(fill(), &["OpenAliased.size"]);
+    connects::<Fill, Either<true, false>>(fill(), &["Either.size"]);
     connects::<Open, Qty>(json!({ "id": 1, "qty": 1 }), &["Qty.qty"]);
     connects::<Vec<Fill>, Vec<Renamed>>(json!([]), &["Renamed.size"]);
     connects::<Option<Fill>, Option<Texted>>(json!(null), &["Texted.qty"]);
@@ -274,6 +275,7 @@ fn types_that_read_no_message_are_rejected() {
     check::<Held<Fill>, Held<Option<Renamed>>>(&lacking("Renamed.size"));
     // The alias helps only the reader that has it.
     check::<Aliased, Fill>(&lacking("Fill.qty"));
+    check::<Fill, Defaulted>(&replaced("Defaulted", "qty", "size", "rename"));
     check::<Fill, Texted>("`Texted.qty` is written as u64, and read as str");
     check::<Fill, Closed>("`Closed.price` is written, and the reader denies unknown fields");
 }
@@ -299,7 +301,7 @@ fn wide_integers_take_both_forms_and_return_quoted() {
     type Row = (Option<Id>, Fill, Vec<Term>, u8);
     let given = r#"["18446744073709551615", {"qty": 5.0, "price": {"z": 9007199254740993, "a": "7"}}, [{"One":"-3"}], 1e1]"#;
     let plain = r#"[18446744073709551615,{"qty":5,"price":{"z":9007199254740993,"a":"7"}},[{"One":-3}],10]"#;
-    let quoted = r#"["18446744073709551615",{"qty":"5","price":{"z":9007199254740993,"a":"7"}},[{"One":"-3"}],10]"#;
+    let quoted = r#"["18446744073709551615",{"qty":"5","price":{"z":{"$number":"9007199254740993"},"a":"7"}},[{"One":"-3"}],10]"#;
     for input in [given, plain, quoted] {
         let bytes = portable::<Row>().encode_json("row", input).unwrap();
         assert_eq!(wire::decode(&bytes), Ok(plain));

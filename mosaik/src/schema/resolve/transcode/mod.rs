@@ -14,7 +14,7 @@ use self::{
     plan::{Changes, Plan},
 };
 use super::{full::FullSchema, input::most_values};
-use crate::schema::{Kind, Replaced};
+use crate::schema::Kind;
 
 const STATED: &str = "a stated schema cannot be read by name";
 
@@ -61,7 +61,7 @@ impl Transcoder {
 
     /// Checks that a reader with the schema `to` reads every value of the schema `from`.
     pub(crate) fn check_reader(from: &Arc<FullSchema>, to: &Arc<FullSchema>) -> Result<(), String> {
-        let transcoder = Self::new(from, to)?;
+        let transcoder = Self::new(from, to)?.without_renames()?;
         transcoder.check_common_variants()?;
         match transcoder.changes.lost_variants.first() {
             Some(name) => Err(format!("the consumer lacks `{name}`")),
@@ -69,9 +69,9 @@ impl Transcoder {
         }
     }
 
-    /// Lists the fields of `from` that `to` seems to have renamed. Types that cannot be converted have none.
-    pub(crate) fn replaced_fields(from: &Arc<FullSchema>, to: &Arc<FullSchema>) -> Vec<Replaced> {
-        Self::new(from, to).map_or_else(|_| Vec::new(), |transcoder| transcoder.changes.replaced)
+    /// Fails if a field seems to be renamed without an alias, so that the target would get its default.
+    pub(crate) fn without_renames(mut self) -> Result<Self, String> {
+        self.changes.replaced.take().map_or(Ok(self), Err)
     }
 
     /// Returns `from` as if `to` lacked each variant whose fields it cannot read.

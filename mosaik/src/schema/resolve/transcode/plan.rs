@@ -5,7 +5,6 @@ use std::{mem, slice};
 use crate::{
     compact::VecSet,
     schema::{
-        Replaced,
         model::{Body, Field, Ref, Table, Type, Variant},
         render::expression,
         resolve::{
@@ -69,8 +68,8 @@ pub(crate) struct Changes {
     pub(crate) kept: Vec<String>,
     /// The fields that the target lacks.
     pub(crate) lost_fields: Vec<String>,
-    /// The lost fields in whose struct the target has a new field.
-    pub(crate) replaced: Vec<Replaced>,
+    /// Describes a lost field in whose struct the target has a new field.
+    pub(super) replaced: Option<String>,
     /// The variants that the target lacks.
     pub(crate) lost_variants: Vec<String>,
     /// A lost field of a struct that denies unknown fields.
@@ -98,6 +97,7 @@ pub(super) fn plan(
         };
         planner.pairs.set(&pair, step);
     }
+    planner.changes.replaced = planner.pairs.replaced.take();
     let mut plan = Plan {
         steps: planner.pairs.finish(),
         bodies: Vec::new(),
@@ -253,14 +253,13 @@ impl<'a> Planner<'a> {
         [from, to]: [&[Field]; 2],
     ) -> Result<Step, String> {
         let owner = &names[0];
-        let (matches, is_unchanged) = self.pairs.members(owner, [from, to], |field| &field.name)?;
+        let (matches, is_unchanged) = self.pairs.fields(owner, [from, to])?;
         check_distinct(owner, &matches, |at| &to[at].name)?;
         if !is_unchanged {
             self.rewrites(&format!("`{owner}`"))?;
         }
         let mut steps = Vec::new();
         let mut found = vec![None; to.len()];
-        let mut lost = Vec::new();
         for (index, (field, matched)) in from.iter().zip(matches).enumerate() {
             let label = format!("`{owner}.{}`", field.name);
             let paths = paths(names, ".", &field.name);
@@ -270,7 +269,6 @@ impl<'a> Planner<'a> {
                 steps.push(self.pairs.pair(&label, field.ty, to[at].ty));
                 continue;
             }
-            lost.push(&field.name);
             self.changes.lost_fields.extend_from_slice(&paths);
             if self.to.closed.contains(&target) {
                 self.changes.denied = Some(label.clone());
@@ -282,7 +280,6 @@ impl<'a> Planner<'a> {
             }));
         }
         let mut order = Vec::new();
-        let mut lost = lost.into_iter();
         for (index, (field, found)) in to.iter().zip(found).enumerate() {
             order.push(found.unwrap_or(steps.len()));
             if found.is_none() {
@@ -294,10 +291,6 @@ impl<'a> Planner<'a> {
                     )
                 })?;
                 steps.push(self.pairs.push(Step::Fill(default.clone())));
-                if let Some(old) = lost.next() {
-                    let replaced = Replaced::new(owner, old, &field.name);
-                    self.changes.replaced.push(replaced);
-                }
             }
         }
         Ok(self.arrange(&steps, from.len(), &order))
