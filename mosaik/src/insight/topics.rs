@@ -370,7 +370,7 @@ fn of_absent_queue(subject: &Subject, name: &str, absence: QueueAbsence) -> Prob
         ),
         QueueAbsence::Removed => (
             "an operator has removed it",
-            "remove it from `queues`, or start a worker, which creates it again and by default repeats all retained jobs".into(),
+            "remove it from `queues`, or create it again by a worker with a start such as `latest()`".into(),
         ),
     };
     let cause = format!("the declared queue `{name}` does not exist, because {why}");
@@ -417,10 +417,10 @@ fn of_pause(subject: &Subject, share: &TopicReader) -> Option<Problem> {
 fn of_suspects(subject: &Subject, share: &TopicReader) -> Option<Problem> {
     (share.suspects > 0).then(|| {
         let cause = format!(
-            "workers of {share} have died repeatedly with the same {} job(s), which now run in smaller groups",
+            "workers of {share} have died repeatedly with the same {} job(s), or dropped them beside others, so they now run in smaller groups",
             share.suspects
         );
-        let remedy = "find out why the workers die; if one of these jobs kills them, it becomes a dead letter by itself";
+        let remedy = "find out why the workers fail; if one of these jobs is the cause, it becomes a dead letter by itself";
         subject.risk(Code::JobsSuspected, cause, remedy)
     })
 }

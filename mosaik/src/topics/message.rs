@@ -66,6 +66,8 @@ pub(crate) enum Request {
     Order(String, QueueOrder),
     /// Returns an `Open<DelayedPage>`.
     Delayed(DelayedQuery),
+    /// Returns whether an operator has removed this share, and no worker has created it again. Sees all earlier commands.
+    IsRemoved(String),
 }
 
 /// Selects up to `limit` open jobs with offsets from `first` to `last`.
@@ -176,7 +178,7 @@ pub(crate) struct Page {
     pub(crate) through: TopicPosition,
     /// The last offset of the topic.
     pub(crate) end: u64,
-    /// The layouts that the reader lacked.
+    /// The layouts that the reader lacked. If there are any, the layout of the topic's newest message follows them.
     pub(crate) layouts: Vec<Layout>,
     pub(crate) runs: Vec<Run>,
 }

@@ -1,6 +1,8 @@
 //! The protocol of streams, without clocks, sockets and tasks: the ring, its losses, flow control and messages.
 
+pub(crate) mod blame;
 pub(crate) mod credit;
+pub(crate) mod fence;
 pub(crate) mod history;
 pub(crate) mod key;
 pub(crate) mod lease;

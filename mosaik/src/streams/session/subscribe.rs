@@ -37,7 +37,6 @@ use crate::{
                 Subscribe,
             },
         },
-        topic::ONE_SIDED_JSON,
     },
     transport::{CloseCode, ConnectError, Connection, Link, LinkError, LinkSender, tcp, within},
 };
@@ -536,15 +535,6 @@ impl Session {
             }
             answer => return Err(refusal(answer)),
         };
-        let negotiation = if accept.has_schema {
-            negotiation.clone()
-        } else if topic.is_json() {
-            let reason = ONE_SIDED_JSON.into();
-            return Err(AttemptEnd::Refused(CloseCode::SchemaMismatch, reason));
-        } else {
-            // The plan belongs to another producer.
-            Negotiation::default()
-        };
         if choice.is_outdated_by(accept.epoch, &self.receive_queue) {
             // Without a listing, the producer could not refuse, and has given the consumer a slot.
             if let Err(error) = within(LEAVE_TIMEOUT, link.tx.finish()).await {
@@ -661,7 +651,7 @@ impl ActiveSubscription<'_> {
                 tokio::select! {
                     biased;
                     closed = connection.closed() => Err(LinkError::Connection(closed)),
-                    never = self.half.pause() => match never {},
+                    never = self.half.pause() => never,
                 }
             };
             tokio::select! {

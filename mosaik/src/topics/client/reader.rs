@@ -5,9 +5,9 @@ use std::{
     time::Duration,
 };
 
-use tracing::warn;
+use tracing::{debug, warn};
 
-use super::access::{Access, Host, RETRY, insist};
+use super::access::{Access, Host, RETRY, insist, newest_layout};
 use crate::{
     groups::GroupError,
     rt::{self, lock},
@@ -74,6 +74,42 @@ impl Reader {
         }
     }
 
+    /// Like [`claim`](Self::claim), for a worker. Only a worker that chooses its start creates a removed queue again.
+    pub(crate) async fn claim_queue(
+        &mut self,
+        name: &str,
+        role: Role,
+    ) -> Result<Claimed, ReadError> {
+        if self.read.start == Start::Oldest {
+            if let Some(claimed) = self.claim_with(name, role, IfNew::Decline).await? {
+                return Ok(claimed);
+            }
+            if Box::pin(self.is_removed(name)).await? {
+                return Err(ReadError::Refused(format!(
+                    "an operator has removed the queue `{name}`, and a new one would repeat its finished jobs: \
+                     retire this worker, or give it a start such as `latest()`, or another queue name"
+                )));
+            }
+        }
+        self.claim(name, role).await
+    }
+
+    /// Waits while the topic has no leader.
+    async fn is_removed(&self, queue: &str) -> Result<bool, ReadError> {
+        let request = Request::IsRemoved(queue.into());
+        let mut retry = RETRY;
+        loop {
+            self.access.check_open()?;
+            if let Some(leader) = self.access.group().leader() {
+                match self.access.ask(leader, &request).await {
+                    Ok(is_removed) => return Ok(is_removed),
+                    Err(failure) => debug!(queue, %failure, "a new queue waits for the leader"),
+                }
+            }
+            rt::sleep(retry.delay()).await;
+        }
+    }
+
     pub(crate) async fn claim_with(
         &mut self,
         name: &str,
@@ -93,6 +129,15 @@ impl Reader {
                     if why.lacks_ticket() && began.elapsed() < PATIENCE =>
                 {
                     rt::sleep(REFUSED_PAUSE).await
+                }
+                // A worker's codec needs the newest layout last, and the stored result of a claim has no order.
+                Ok(Ok(Some(mut claimed))) if claimed.layouts.len() > 1 => {
+                    if let Ok(newest) = newest_layout(&self.access.caller).await {
+                        claimed.layouts.extend(newest);
+                        return Ok(Some(claimed));
+                    }
+                    // The next claim waits for the topic, or says why the handle has ended.
+                    rt::sleep(REFUSED_PAUSE).await;
                 }
                 result => {
                     return result
