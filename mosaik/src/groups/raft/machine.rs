@@ -375,7 +375,10 @@ impl RaftMachine {
             if records.is_empty() {
                 return Ok(());
             }
-            self.follow(&records).await.map_err(io::Error::other)?;
+            // A recovery also replays entries that never committed, so no local caller gets these results.
+            for record in &records {
+                self.follow_one(record).await.map_err(io::Error::other)?;
+            }
         }
     }
 
