@@ -5,21 +5,22 @@
 mod formats;
 
 use super::{
+    machine::unsealed,
     member::schema_status::{SchemaStatus, StoredSchemas},
     message::{
         client, peer,
         request::{Request, Response},
     },
-    proto::{comparison, founding, journal, versions::StoredVersions},
+    proto::{founding, journal, versions::StoredVersions},
     storage::GroupState,
 };
 use crate::fuzz::round_trips;
 
 round_trips!("frames":
     peer::Header, peer::Control, client::Hello, client::Welcome, client::ServedSchema,
-    Request, Response, SchemaStatus, comparison::Report, journal::Page,
+    Request, Response, SchemaStatus, journal::Page,
 );
 
 round_trips!("records":
-    GroupState, founding::message::Record, StoredVersions, StoredSchemas, comparison::Memory,
+    GroupState, founding::message::Record, StoredVersions, StoredSchemas, unsealed::Memory,
 );

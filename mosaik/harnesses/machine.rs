@@ -19,6 +19,7 @@ use crate::{
     groups::{
         proto::{
             founding::charter::CharterId,
+            seal::Seal,
             session::{Request, SessionId},
         },
         schema::GroupTypes,
@@ -71,7 +72,11 @@ fn replica() -> Applier {
 }
 
 /// Applies the entries that follow one another in `bytes`.
-fn apply(replica: &mut Applier, mut bytes: &[u8]) -> Option<()> {
+fn apply(replica: &mut Applier, bytes: &[u8]) -> Option<()> {
+    apply_in(ENTRY_FORMAT, replica, bytes)
+}
+
+fn apply_in(format: u8, replica: &mut Applier, mut bytes: &[u8]) -> Option<()> {
     while !bytes.is_empty() {
         let (_, rest) = wire::decode_first::<Entry<&[u8]>>(bytes).ok()?;
         let record = Record {
@@ -79,9 +84,7 @@ fn apply(replica: &mut Applier, mut bytes: &[u8]) -> Option<()> {
                 term: replica.last().map_or(1, |last| last.term),
                 index: replica.next(),
             },
-            kind: Kind::Commands {
-                format: ENTRY_FORMAT,
-            },
+            kind: Kind::Commands { format },
             payload: Bytes::copy_from_slice(&bytes[..bytes.len() - rest.len()]),
         };
         replica.apply(&record).ok()?;
@@ -147,7 +150,7 @@ fn logs() -> Vec<Vec<u8>> {
     ]
 }
 
-round_trips!("entries": Item, ItemReply);
+round_trips!("entries": Item, ItemReply, Seal);
 
 harness!("entries", log, logs);
 

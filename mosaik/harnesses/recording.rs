@@ -11,12 +11,17 @@ use super::{
 use crate::{
     fuzz::{encode, harness, round_trips},
     groups::{
-        machine::{ENTRY_FORMAT, Entry, Item, entry::MAX_ITEMS, number, state::State},
+        machine::{
+            Entry, Item,
+            entry::{MAX_ITEMS, UNSEALED_FORMAT},
+            number,
+            state::State,
+            unsealed::{Panic, Place},
+        },
         proto::{
-            comparison::{Point, Typed},
             founding::charter::CharterId,
             log_id::LogId,
-            panics::{Panic, Place},
+            seal::{Point, Typed},
             session::{Request, SessionId},
         },
         schema::{ProgramSchema, Role},
@@ -70,7 +75,7 @@ fn read(file: &[u8]) -> Result<(Vec<String>, bool), ReplayError> {
                         .as_mut()
                         .unwrap()
                         .of_entry(logged, &[], &mut |call: Call| {
-                            let line = String::from(call.to_json(Vec::new()));
+                            let line = String::from(call.to_json(Vec::new(), Vec::new()));
                             assert!(!line.contains('\n'), "{line}");
                             lines.push(line);
                             Ok::<_, ReplayError>(())
@@ -133,7 +138,7 @@ fn seed() -> Vec<Frame> {
         record: Record {
             id: LogId { term: 1, index: 7 },
             kind: Kind::Commands {
-                format: ENTRY_FORMAT,
+                format: UNSEALED_FORMAT,
             },
             payload: entry.encode().unwrap(),
         },
@@ -168,6 +173,33 @@ fn seed() -> Vec<Frame> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::groups::{
+        machine::ENTRY_FORMAT,
+        proto::seal::{Build, Seal, Sealer},
+    };
+
+    #[test]
+    fn sealed_failure_is_listed_like_recorded_panic() {
+        let mut frames = seed();
+        let Frame::Entries(entries) = &mut frames[3] else {
+            panic!("the seed has its entry after the snapshot");
+        };
+        let Logged { record, panics, .. } = &mut entries[0];
+        let seal = Seal {
+            by: Sealer {
+                peer: PeerId::from_bytes([1; 32]),
+                build: Build::default(),
+            },
+            failures: vec![panics.remove(0).failure()],
+            outcome: None,
+            mark: None,
+        };
+        let format = ENTRY_FORMAT;
+        record.kind = Kind::Commands { format };
+        record.payload = Entry::sealed(&record.payload, &seal).unwrap();
+        let lines = |frames: &[Frame]| read(&file_of(frames)).unwrap();
+        assert_eq!(lines(&frames), lines(&seed()));
+    }
 
     #[test]
     fn repeated_batch_is_listed_once_with_its_panic() {

@@ -15,6 +15,9 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Without one of these features, the library lacks some formats that have samples.
 const HAS_ALL_FORMATS: bool = cfg!(all(feature = "cli", feature = "dht", feature = "lan"));
 
+/// Stored formats that released versions wrote, and that this build neither reads nor writes.
+const RETIRED: [&str; 2] = ["metadata/runs", "metadata/builds that panic"];
+
 const CHANGED: &str = "\
     A pinned format has changed, so released peers or stored data would be misread. Undo the change, \
     and append a variant or add a new type instead. If you only renamed a field or a variant, rename \
@@ -120,6 +123,12 @@ fn assert_no_sample_is_orphaned(folder: &Folder, formats: &[&Format]) {
     let mut labels: BTreeSet<_> = samples.map(|pinned| pinned.label).collect();
     for format in formats {
         labels.remove(format.label);
+    }
+    for label in RETIRED {
+        assert!(
+            labels.remove(label),
+            "`{label}` is registered, or has no sample"
+        );
     }
     assert!(
         labels.is_empty(),

@@ -8,17 +8,16 @@ use crate::{
     groups::{
         Cursor, Refusal, Version,
         client::pages::PageRequest,
+        machine::unsealed::{Memory, Panic},
         member::schema_status::{RunningTypes, SchemaStatus, StoredSchemas},
         message::{
             client, peer,
             request::{Request, Response},
         },
         proto::{
-            comparison,
             declaration::Voters,
             founding::{self, charter::CharterId},
             journal::Page,
-            panics::{Panic, Panicking, Place, Question, Reply, Runs},
             versions::StoredVersions,
         },
         schema::Count,
@@ -39,9 +38,7 @@ pin_types! {
     "groups/schema status": SchemaStatus,
     "groups/running types": RunningTypes,
     "groups/count of early values": Count,
-    "groups/comparison of digests": ((u64, u64), comparison::Report),
-    "groups/question about a panic": Option<Question>,
-    "groups/reply to a poll of panics": Option<Reply>,
+    "groups/question about outcomes": peer::Question,
     "groups/proof of a line": Result<[u8; 32], Refusal>,
     "groups/request for events after a cursor": PageRequest,
     "groups/page of events": (Page, Cursor),
@@ -49,17 +46,16 @@ pin_types! {
     "metadata/founding": founding::message::Record,
     "metadata/versions": StoredVersions,
     "metadata/types": StoredSchemas,
-    "metadata/digests": (CharterId, comparison::Memory),
+    "metadata/digests": (CharterId, Memory),
     "metadata/round trips": VecMap<PeerId, Duration>,
     "metadata/panics": (CharterId, Vec<Panic>),
-    "metadata/runs": (CharterId, Runs),
-    "metadata/builds that panic": (CharterId, Vec<(Place, Panicking)>),
     "metadata/declarations": Voters,
     "metadata/purged terms": (CharterId, Vec<LogId>),
 }
 
 pin_layouts! {
     "metadata/keys": keys,
+    "metadata/key of the spare snapshot": || vec![log_metadata::SPARE_KEY],
     "metadata/values without a type": plain_values,
 }
 
@@ -81,7 +77,8 @@ fn keys() -> Vec<u8> {
         ("held", HELD_KEY),
         ("panics", PANICS_KEY),
         ("contradicted", CONTRADICTED_KEY),
-        ("runs", RUNS_KEY),
+        // No build reads this key any more, but a log may still hold it.
+        ("runs", 35),
         ("declarations", DECLARATIONS_KEY),
         ("terms", TERMS_KEY),
     ];

@@ -1,24 +1,29 @@
 //! The pinned log entries of groups, their results, and the content of a snapshot.
 
-use super::{apply, logs, replica, restore, save};
+use super::{apply_in, logs, replica, restore, save};
 use crate::{
     fuzz::formats::{pin_layouts, pin_types},
     groups::{
         machine::{
-            Entry, ItemReply, Machine, Outputs, lost_event,
+            Entry, ItemReply, Machine, Outputs,
+            entry::UNSEALED_FORMAT,
+            lost_event,
             state::State,
             tests::levels::{Noted, WITH_ANNEX},
             timers::trailer,
         },
         proto::{
             level::Level,
+            seal::{Build, Seal, Sealer},
             timers::{AnyKey, Timers},
         },
     },
+    id::PeerId,
 };
 
 pin_types! {
     "machine/log entry": Entry,
+    "machine/seal": Seal,
     "machine/reply to an item": ItemReply,
     "machine/state of the runtime": State,
     "machine/timers": Timers,
@@ -27,12 +32,14 @@ pin_types! {
 pin_layouts! {
     "machine/outputs with a lost event": outputs,
     "machine/timers after a state": timers_trailer,
-    "machine/snapshot during an import": || snapshot_after(1),
-    "machine/snapshot after a switch of types": || snapshot_after(3),
+    "machine/snapshot during an import": || snapshot_after(UNSEALED_FORMAT, 1),
+    "machine/snapshot after a switch of types": || snapshot_after(UNSEALED_FORMAT, 3),
     "machine/format and content of the raise to level 5": raise,
     "machine/beginning of a snapshot at level 5": beginning_at_level_5,
     "machine/annex after a state": || with_annex().export(0).into_bytes().unwrap(),
     "machine/digest of a state with an annex": digest_with_annex,
+    "machine/format and content of a sealed entry": sealed_entry,
+    "machine/snapshot at level 6": || snapshot_after(Level::V6.number(), 1),
 }
 
 fn outputs() -> Vec<u8> {
@@ -59,22 +66,46 @@ fn timers_trailer() -> Vec<u8> {
 /// The content of a snapshot after one of the harness's logs, which must therefore not change.
 ///
 /// The content includes the digest of the log's results, which members of different versions compare.
-fn snapshot_after(log: usize) -> Vec<u8> {
+fn snapshot_after(format: u8, log: usize) -> Vec<u8> {
     let mut replica = replica();
-    apply(&mut replica, &logs()[log]).unwrap();
+    apply_in(format, &mut replica, &logs()[log]).unwrap();
     let content = save(&replica).unwrap();
     assert_eq!(save(&restore(&content).unwrap()).as_ref(), Some(&content));
     content
 }
 
+fn empty_entry() -> bytes::Bytes {
+    let entry = Entry {
+        now: 0,
+        uptime: 0,
+        check: None,
+        items: Vec::new(),
+    };
+    entry.encode().unwrap()
+}
+
+/// Version 0.1.5 wrote this entry, which is now read as an ordinary entry without items.
 fn raise() -> Vec<u8> {
-    let mut bytes = vec![Level::V5.number()];
-    bytes.extend_from_slice(&Entry::raise());
-    bytes
+    [&[Level::V5.number()], &empty_entry()[..]].concat()
+}
+
+fn sealed_entry() -> Vec<u8> {
+    let seal = Seal {
+        by: Sealer {
+            peer: PeerId::from_bytes([1; 32]),
+            build: Build([2; 8]),
+        },
+        failures: Vec::new(),
+        outcome: None,
+        mark: None,
+    };
+    let sealed = Entry::sealed(&empty_entry(), &seal).unwrap();
+    assert_eq!(Entry::decode_sealed(&sealed).unwrap().1, Some(seal));
+    [&[Level::V6.number()], &sealed[..]].concat()
 }
 
 fn state_at_level_5() -> State {
-    let (mut state, _) = State::decode(&snapshot_after(1)).unwrap();
+    let (mut state, _) = State::decode(&snapshot_after(UNSEALED_FORMAT, 1)).unwrap();
     state.schema.level = Level::V5;
     state.schema.is_held = true;
     state

@@ -192,3 +192,6 @@ impl Comparison {
         }));
     }
 }
+
+#[cfg(test)]
+crate::fuzz::formats::pin_types!("groups/answer with digests": Answer);
