@@ -516,6 +516,29 @@ mod tests {
     }
 
     #[test]
+    fn bounded_digest_is_the_whole_digest_or_none() {
+        fn check<T: Serialize>(value: &T, words: usize) {
+            assert_eq!(digest_within(value, &[], words + 8), Some(of(value)));
+            assert_eq!(digest_within(value, &[], words - 1), None);
+        }
+        check(&vec![7_u64; 100], 100);
+        check(&"x".repeat(800), 100);
+        check(&HashSet::<u32>::from_iter(0..100), 100);
+        check(&BTreeMap::from_iter((0..50).map(|n| (n, n))), 100);
+    }
+
+    #[test]
+    fn bounded_digest_gives_up_early() {
+        struct Endless;
+        impl Serialize for Endless {
+            fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+                output.collect_seq((0..u64::MAX).inspect(|number| assert!(*number <= 100)))
+            }
+        }
+        assert_eq!(digest_within(&Endless, &[], 100), None);
+    }
+
+    #[test]
     fn only_the_outer_type_decides_the_order() {
         for (name, expected) in [
             ("&std::collections::hash::set::HashSet<u8>", true),

@@ -116,8 +116,10 @@ mod tests {
             HELD_KEY,
             PANICS_KEY,
             CONTRADICTED_KEY,
-            RUNS_KEY,
-            PANICKING_KEY,
+            // The keys of earlier versions.
+            35,
+            36,
+            SPARE_KEY,
             DECLARATIONS_KEY,
             TERMS_KEY,
         ];

@@ -399,7 +399,7 @@ fn machine_validates_batches_and_queries() {
 proptest! {
     /// Any payload is either applied or stops the replica with an error.
     #[test]
-    fn arbitrary_payload_does_not_panic(format in 0u8..3, bytes: Vec<u8>) {
+    fn arbitrary_payload_does_not_panic(format in 0..=ENTRY_FORMAT + 1, bytes: Vec<u8>) {
         let record = Journal::default().push_record(Kind::Commands { format }, bytes.into());
         drop(fresh().apply(&record));
     }
@@ -412,7 +412,7 @@ proptest! {
         let item = Item::Commands { request: request(session(0, 0), 0, 0), count, commands: commands.into() };
         let record = journal.push(vec![item]);
         let applied = replica.applier.apply(&record);
-        let named = matches!(applied, Ok(_) | Err(ApplyError::Panicked { .. } | ApplyError::Fatal(FatalError::Unknown { .. })));
+        let named = matches!(applied, Ok(_) | Err(ApplyError::Failed(_) | ApplyError::Fatal(FatalError::Unknown { .. })));
         prop_assert!(named, "{:?}", applied);
     }
 }

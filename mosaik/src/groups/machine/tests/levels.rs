@@ -1,4 +1,4 @@
-//! Tests of the format level: the entry that raises it, the snapshots of each level, and the annex.
+//! Tests of the format level: the entries that raise it, the snapshots of each level, and the annex.
 
 use std::any::Any;
 
@@ -14,7 +14,7 @@ use crate::{
         storage::Storage,
     },
     rt::Tasks,
-    wire::{DecodeError, EncodeError, Window},
+    wire::{DecodeError, EncodeError},
 };
 
 const ADD: u64 = number("add");
@@ -35,7 +35,6 @@ impl Application for Noted {
     type Image = Self;
 
     const __LEVELS: Option<Levels> = Some(Levels {
-        highest: Level::V5,
         commands: &[(NOTE, Level::V5)],
         store_annex: store_note,
         digest_annex: |image| Ok(Some(typed::<Noted>(image).note).filter(|note| *note != 0)),
@@ -102,6 +101,8 @@ struct Member {
     machine: Machine,
     journal: Journal,
     store: SnapshotStore,
+    /// The format number of the entries with items.
+    format: u8,
 }
 
 impl Member {
@@ -113,9 +114,13 @@ impl Member {
             machine,
             journal: Journal::default(),
             store: SnapshotStore::memory(group(), CHARTER_ID),
+            format: match level {
+                Level::V4 | Level::V5 => UNSEALED_FORMAT,
+                Level::V6 => level.number(),
+            },
         };
         member.apply(vec![open()]);
-        if level > Level::V4 {
+        if level == Level::V5 {
             member.raise(level.number()).unwrap();
         }
         member
@@ -129,12 +134,12 @@ impl Member {
     }
 
     fn apply(&mut self, items: Vec<Item>) -> Vec<ItemReply> {
-        self.applier.apply(&self.journal.push(items)).unwrap()
+        let record = self.journal.push_in(self.format, items);
+        self.applier.apply(&record).unwrap()
     }
 
     fn raise(&mut self, format: u8) -> Result<Vec<ItemReply>, ApplyError> {
-        let kind = Kind::Commands { format };
-        let record = self.journal.push_record(kind, Entry::raise());
+        let record = self.journal.push_in(format, Vec::new());
         self.applier.apply(&record)
     }
 
@@ -146,7 +151,7 @@ impl Member {
     /// The level in a snapshot. The applier must report the same level.
     fn level(&self) -> Level {
         let (state, _) = State::decode(&self.content()).unwrap();
-        assert_eq!(state.schema.level, self.applier.level());
+        assert_eq!(state.schema.level, self.applier.state().schema.level);
         state.schema.level
     }
 
@@ -193,11 +198,11 @@ fn raise_sets_level_and_is_no_command() {
 #[test]
 fn raise_to_unknown_level_stops_replica() {
     // No entry states level 4, because every group begins there.
-    for found in [4, 6] {
+    for found in [4, 7] {
         let expected = FatalError::Format {
             index: 1,
             found,
-            known: Level::V5,
+            known: Level::V6,
         };
         let raised = Member::at(Level::V4).raise(found);
         assert_eq!(raised, Err(ApplyError::Fatal(expected)));
@@ -205,20 +210,30 @@ fn raise_to_unknown_level_stops_replica() {
 }
 
 #[test]
-fn raise_of_type_without_levels_stops_replica() {
-    let record = Journal::default().push_record(Kind::Commands { format: 5 }, Entry::raise());
-    let expected = FatalError::Format {
-        index: 0,
-        found: 5,
-        known: Level::V4,
-    };
-    assert_eq!(fresh().apply(&record), Err(expected));
+fn entry_raises_level_before_its_commands_run() {
+    let mut member = Member::at(Level::V4);
+    member.format = ENTRY_FORMAT;
+    member.apply(vec![calls(0, &[("add", 9), ("note", 7)])]);
+    assert_eq!(member.level(), Level::V6);
+    assert_eq!(member.export(), WITH_ANNEX);
 }
 
 #[test]
-fn raise_decodes_as_entry_without_items() {
-    let payload = Entry::raise();
-    assert!(Entry::decode(&payload).unwrap().items.is_empty());
+fn entry_of_earlier_format_keeps_level() {
+    for format in [UNSEALED_FORMAT, Level::V5.number()] {
+        let mut member = Member::at(Level::V6);
+        member.raise(format).unwrap();
+        assert_eq!(member.level(), Level::V6, "{format}");
+    }
+}
+
+#[test]
+fn first_entry_raises_type_without_annex() {
+    let mut replica = fresh();
+    let record = Journal::default().push(vec![open()]);
+    replica.apply(&record).unwrap();
+    assert_eq!(replica.contents().0.schema.level, Level::V6);
+    assert!(!replica.applier.has_commands());
 }
 
 #[test]
@@ -228,6 +243,8 @@ fn snapshot_states_only_a_level_above_4() {
         (Level::V4, true, 2),
         (Level::V5, false, 5),
         (Level::V5, true, 5),
+        (Level::V6, false, 6),
+        (Level::V6, true, 6),
     ] {
         let mut member = Member::at(level);
         member.apply(vec![Item::Hold(is_held)]);
@@ -255,7 +272,7 @@ async fn snapshot_at_5_restores_level_hold_and_annex() {
 async fn snapshot_of_later_level_is_no_damage() {
     let mut member = Member::noted();
     let mut content = member.content();
-    content[0] = 6;
+    content[0] = 7;
     let mut image = member.applier.freeze().unwrap();
     image.encode = Box::new(move |write| write.write_all(&content));
     image.read_back = Box::new(|_| Ok(()));
@@ -265,22 +282,14 @@ async fn snapshot_of_later_level_is_no_damage() {
     let Err(FatalError::Restore { reason }) = &restored else {
         panic!("{restored:?}");
     };
-    assert!(reason.contains("format level 6"), "{reason}");
-}
-
-#[test]
-fn snapshot_at_5_stops_type_without_levels() {
-    let content = Member::at(Level::V5).content();
-    let restore = fresh().applier.restoring();
-    let fatal = restore(&mut Window::of(&content)).err().unwrap();
-    assert!(fatal.to_string().contains("format level 5"), "{fatal}");
+    assert!(reason.contains("format level 7"), "{reason}");
 }
 
 #[test]
 fn annex_changes_export_and_digest_only_if_filled() {
     // The serde form has no note, so this is the digest of the state alone.
     let plain = wire::digest(&NOTED, &[]).unwrap();
-    for level in [Level::V4, Level::V5] {
+    for level in [Level::V4, Level::V5, Level::V6] {
         let mut member = Member::at(level);
         member.apply(vec![calls(0, &[("add", 9)])]);
         assert_eq!(member.export(), WITHOUT_ANNEX);
@@ -305,7 +314,7 @@ async fn undo_of_panic_keeps_level_and_annex() {
             _ => {}
         }
         let batch = calls(1, &[("note", 8), ("fail", 0)]);
-        let record = member.journal.push(vec![batch]);
+        let record = member.journal.push_in(member.format, vec![batch]);
         // Without the entries, an undo that has ignored its source fails.
         let purged = Journal::default();
         let log = match source {
@@ -314,7 +323,7 @@ async fn undo_of_panic_keeps_level_and_annex() {
         };
         let replies = replay::apply(&mut member.applier, &record, &member.store, log).await;
         let expected = panicked(1, "broken on purpose");
-        assert_eq!(replies, Ok(vec![expected]), "{source}");
+        assert_eq!(replies, Ok(Ok(vec![expected])), "{source}");
         assert_eq!(member.state(), NOTED, "{source}");
         assert_eq!(member.level(), Level::V5, "{source}");
     }
@@ -325,7 +334,8 @@ fn check_of_state_accepts_each_known_level() {
     let machine = Machine::plain::<Noted>();
     machine.check_state(WITHOUT_ANNEX).unwrap();
     machine.check_state(WITH_ANNEX).unwrap();
-    machine.check_state(&[9, 6, 7]).unwrap_err();
+    machine.check_state(&[9, 6, 7]).unwrap();
+    machine.check_state(&[9, 7, 7]).unwrap_err();
 }
 
 #[test]
@@ -338,6 +348,8 @@ fn import_of_annex_needs_level_and_keeps_it() {
         (Level::V5, WITHOUT_ANNEX, Some(&without_note)),
         (Level::V5, WITH_ANNEX, Some(&NOTED)),
         (Level::V5, of_later_level, None),
+        (Level::V6, WITH_ANNEX, Some(&NOTED)),
+        (Level::V6, &[9, 7, 7], None),
     ] {
         let mut member = Member::at(level);
         let reply = member.apply(steps(stored)).pop().unwrap();

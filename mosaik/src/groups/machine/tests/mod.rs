@@ -8,6 +8,7 @@ pub(in crate::groups) mod levels;
 mod panics;
 mod properties;
 mod restores;
+mod seals;
 mod snapshots;
 mod values;
 pub(in crate::groups) mod versions;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::{
     Applier, ApplyError, Ctx, ENTRY_FORMAT, Entry, FatalError, Item, ItemReply, Local, Machine,
     StateImage, StateMachine,
+    entry::UNSEALED_FORMAT,
     replay::{self, Records},
     state::State,
 };
@@ -160,6 +162,16 @@ impl<const SKEW: u64> StateMachine for Tally<SKEW> {
     }
 }
 
+fn encoded_entry(items: Vec<Item>) -> Bytes {
+    let entry = Entry {
+        now: 0,
+        uptime: 0,
+        check: None,
+        items,
+    };
+    entry.encode().unwrap()
+}
+
 /// An in-memory log.
 #[derive(Debug, Default)]
 struct Journal {
@@ -169,12 +181,11 @@ struct Journal {
 impl Journal {
     /// Appends an entry with these items; returns it.
     fn push(&self, items: Vec<Item>) -> Record {
-        self.push_entry(&Entry {
-            now: 0,
-            uptime: 0,
-            check: None,
-            items,
-        })
+        self.push_in(ENTRY_FORMAT, items)
+    }
+
+    fn push_in(&self, format: u8, items: Vec<Item>) -> Record {
+        self.push_record(Kind::Commands { format }, encoded_entry(items))
     }
 
     fn push_entry(&self, entry: &Entry) -> Record {
@@ -212,7 +223,7 @@ impl Records for Journal {
     }
 }
 
-/// A replica without Raft.
+/// A replica without Raft, whose own run counts.
 #[derive(Debug)]
 struct Replica<const SKEW: u64 = 0> {
     applier: Applier,
@@ -241,7 +252,7 @@ impl<const SKEW: u64> Replica<SKEW> {
             .apply(record)
             .map_err(|interrupted| match interrupted {
                 ApplyError::Fatal(fatal) => fatal,
-                ApplyError::Panicked { index } => panic!("entry {index} panicked"),
+                other => panic!("{other:?}"),
             })
     }
 
@@ -249,7 +260,7 @@ impl<const SKEW: u64> Replica<SKEW> {
     async fn apply_any(&mut self, record: &Record, journal: &impl Records) -> Vec<ItemReply> {
         let applied = replay::apply(&mut self.applier, record, &self.store, journal).await;
         self.applier.settle();
-        applied.unwrap()
+        applied.unwrap().unwrap()
     }
 
     async fn catch_up(&mut self, journal: &Journal) {
@@ -272,7 +283,7 @@ impl<const SKEW: u64> Replica<SKEW> {
     fn contents(&self) -> (State, Tally<SKEW>) {
         let mut content = Vec::new();
         (self.freeze().encode)(&mut content).unwrap();
-        let (state, rest) = postcard::take_from_bytes(&content).unwrap();
+        let (state, rest) = State::decode(&content).unwrap();
         (state, wire::decode(rest).unwrap())
     }
 }

@@ -1,4 +1,4 @@
-//! Tests that every replica undoes exactly the items that panic.
+//! Tests that a replica whose own run counts undoes exactly the items that panic.
 
 use std::{
     assert_matches,

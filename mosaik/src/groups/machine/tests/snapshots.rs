@@ -15,7 +15,10 @@ use crate::{
             },
             receive::Receiving,
         },
-        storage::{GroupLog, Op, OpenError, Storage, log_metadata::SNAPSHOT_KEY},
+        storage::{
+            GroupLog, Op, OpenError, Storage,
+            log_metadata::{SNAPSHOT_KEY, SPARE_KEY},
+        },
     },
     rt::{Tasks, fs, simulated},
 };
@@ -555,5 +558,72 @@ fn sweep_that_outlives_its_store_keeps_current_snapshot() {
         let folder = dir.path().to_path_buf();
         let files = crate::rt::blocking(move || fs::list(&folder)).await;
         assert_eq!(files.unwrap(), [kept]);
+    });
+}
+
+impl StoreFixture {
+    async fn reopen(self) -> Self {
+        let dir = self.dir.clone();
+        self.storage.close().await;
+        drop(self);
+        Self::open(dir.as_deref()).await.unwrap()
+    }
+
+    async fn publish(&self, index: u64) {
+        let snapshot = self.write(index, 300).await;
+        self.store.publish(&self.log, snapshot).await.unwrap();
+    }
+
+    async fn keep_spare(&self, index: u64) {
+        let spare = self.write(index, 300).await;
+        self.store.keep_spare(&self.log, spare).await.unwrap();
+    }
+
+    /// The last entries of the current snapshot and of the spare.
+    fn held(&self) -> [Option<u64>; 2] {
+        let held = [self.store.current(), self.store.spare()];
+        held.map(|snapshot| Some(snapshot?.header().last.index))
+    }
+}
+
+#[test]
+fn spare_survives_reopen_and_goes_once_covered() {
+    simulated(1, async |_| {
+        let mut home = StoreFixture::open(Some(Path::new("d"))).await.unwrap();
+        home.publish(3).await;
+        home.keep_spare(5).await;
+        home.keep_spare(8).await;
+        home.publish(7).await;
+        assert!(home.store.remove_older().await.unwrap());
+        assert_eq!(home.files().len(), 2);
+
+        home = home.reopen().await;
+        assert_eq!(home.held(), [Some(7), Some(8)]);
+        let kept = home.store.spare().unwrap().content().await.unwrap();
+        assert_eq!(kept, content(8, 300));
+
+        home.publish(8).await;
+        assert_eq!(home.held(), [Some(8), None]);
+        assert_eq!(home.log.metadata(SPARE_KEY), None);
+        assert_eq!(home.files().len(), 1);
+        home.keep_spare(8).await;
+        assert_eq!(home.held(), [Some(8), None]);
+        home = home.reopen().await;
+        assert_eq!(home.held(), [Some(8), None]);
+        assert_eq!(home.files().len(), 1);
+    });
+}
+
+#[test]
+fn spare_that_becomes_current_keeps_its_file() {
+    simulated(1, async |_| {
+        let mut home = StoreFixture::open(Some(Path::new("d"))).await.unwrap();
+        home.keep_spare(5).await;
+        let spare = home.store.spare().unwrap();
+        home.store.publish(&home.log, spare).await.unwrap();
+        home = home.reopen().await;
+        assert_eq!(home.held(), [Some(5), None]);
+        let kept = home.store.current().unwrap().content().await.unwrap();
+        assert_eq!(kept, content(5, 300));
     });
 }

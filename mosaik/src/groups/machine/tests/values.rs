@@ -107,7 +107,7 @@ fn digests(rules: &Arc<Rules>, sides: &[u8]) -> State {
     }
     let mut content = Vec::new();
     (applier.freeze().unwrap().encode)(&mut content).unwrap();
-    postcard::take_from_bytes(&content).unwrap().0
+    State::decode(&content).unwrap().0
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn repeated(rules: &Arc<Rules>) -> (Vec<ItemReply>, State) {
     let replies = applier.apply(&record).unwrap();
     let mut content = Vec::new();
     (applier.freeze().unwrap().encode)(&mut content).unwrap();
-    (replies, postcard::take_from_bytes(&content).unwrap().0)
+    (replies, State::decode(&content).unwrap().0)
 }
 
 #[test]

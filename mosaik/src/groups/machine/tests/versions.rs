@@ -173,7 +173,7 @@ fn used_commands_survive_snapshot_and_panic() {
     for replica in [&mut replica, &mut other] {
         replica.keep();
         let panicked = replica.apply(&records[2]);
-        assert_eq!(panicked, Err(ApplyError::Panicked { index: 2 }));
+        assert_matches!(panicked, Err(ApplyError::Failed(failure)) if failure.item == 0);
         assert!(replica.roll_back());
         let replies = replica.apply(&records[2]).unwrap();
         assert_matches!(replies[..], [ItemReply::Panicked { .. }]);

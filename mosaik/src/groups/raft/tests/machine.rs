@@ -23,14 +23,17 @@ use crate::{
     compact::VecMap,
     groups::{
         machine::{
-            Ctx, DIGEST_EVERY, ENTRY_FORMAT, Entry, FatalError, Item, ItemReply, Local, MAX_ITEMS,
-            Machine, StateMachine, applied_index::AppliedIndex,
+            Ctx, DIGEST_EVERY, Draft, ENTRY_FORMAT, Entry, FatalError, Item, ItemReply, Judge,
+            Local, MAX_ITEMS, Machine, StateMachine, applied_index::AppliedIndex,
         },
         proto::{
             founding::charter::CharterId,
+            seal::{Aspect, Behind, Build, Cause, Failure, Outcome, Seal, Sealer},
             session::{Request, SessionId},
         },
-        raft::{Applied as Watched, RaftMachine, read_ahead::MAX_AHEAD},
+        raft::{
+            Applied as Watched, RaftMachine, dyn_raft::SnapshotSource as _, read_ahead::MAX_AHEAD,
+        },
         snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{GroupLog, Kind, Op, Record},
     },
@@ -39,6 +42,8 @@ use crate::{
 };
 
 const CHARTER_ID: CharterId = CharterId::from_bytes([3; 16]);
+const BUILD: Build = Build([1; 8]);
+const JUDGE: Judge = Judge::Seal(BUILD);
 /// Timeout for every wait in these tests.
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -61,6 +66,8 @@ enum Command {
     Panic,
     /// Takes 20 ms, and returns the index that readers of `SLOW_REPLICA` see.
     Slow,
+    /// Stores and returns another number in each run.
+    Roll(u8),
 }
 
 static SLOW_REPLICA: OnceLock<Watched> = OnceLock::new();
@@ -85,6 +92,12 @@ impl StateMachine for Sums {
                     std::thread::yield_now();
                 }
                 SLOW_REPLICA.get().unwrap().index().unwrap()
+            }
+            Command::Roll(key) => {
+                static RUNS: AtomicU64 = AtomicU64::new(0);
+                let number = RUNS.fetch_add(1, Ordering::Relaxed);
+                self.0.insert(key, number);
+                number
             }
             Command::Panic => {
                 self.0.clear();
@@ -166,7 +179,7 @@ impl Member {
         let log = storage.open_group(store.group()).await.unwrap();
         let machine = hosted.share();
         let (machine, applied) =
-            RaftMachine::new(machine, store.clone(), log.clone(), Arc::default()).unwrap();
+            RaftMachine::new(machine, store.clone(), log.clone(), Arc::default(), JUDGE).unwrap();
         let config = Config {
             heartbeat_interval: 20,
             election_timeout_min: 50,
@@ -196,7 +209,11 @@ impl Member {
     }
 
     async fn write(&self, items: Vec<Item>) -> (u64, Vec<ItemReply>) {
-        let written = self.raft.client_write(proposal(items)).await.unwrap();
+        self.propose(proposal(items)).await
+    }
+
+    async fn propose(&self, proposal: Proposal) -> (u64, Vec<ItemReply>) {
+        let written = self.raft.client_write(proposal).await.unwrap();
         let index = written.log_id.index;
         assert!(
             self.applied.index() >= Some(index),
@@ -236,6 +253,18 @@ fn proposal(items: Vec<Item>) -> Proposal {
     }
 }
 
+fn sealed(mut proposal: Proposal, failures: Vec<Failure>, outcome: Option<Outcome>) -> Proposal {
+    let peer = me().peer;
+    let seal = Seal {
+        by: Sealer { peer, build: BUILD },
+        failures,
+        outcome,
+        mark: None,
+    };
+    proposal.bytes = Entry::sealed(&proposal.bytes, &seal).unwrap();
+    proposal
+}
+
 fn batch(session: SessionId, sequence: u64, commands: &[Command]) -> Item {
     let encoded = commands
         .iter()
@@ -271,7 +300,7 @@ async fn seen<T: Clone>(mut watch: watch::Receiver<T>, wanted: impl Fn(&T) -> bo
     rt::timeout(LIMIT, wait).await.unwrap()
 }
 
-/// Writes commands, one of which panics, and compacts the log. Returns the session, which has
+/// Writes commands, one of which is sealed as failed, and compacts the log. Returns the session, which has
 /// answers up to sequence number 29.
 async fn first_run(member: &Member) -> SessionId {
     let opened = Item::Open { peer: me().peer };
@@ -291,8 +320,15 @@ async fn first_run(member: &Member) -> SessionId {
         } else {
             Command::Add(2, n)
         };
-        let beside = batch(session, n, &[commands]);
-        let (_, replies) = member.write(vec![beside]).await;
+        let failure = (n == 25).then(|| Failure {
+            item: 0,
+            command: 0,
+            message: "no".into(),
+            timer: None,
+        });
+        let entry = proposal(vec![batch(session, n, &[commands])]);
+        let entry = sealed(entry, Vec::from_iter(failure), None);
+        let (_, replies) = member.propose(entry).await;
         assert_eq!(matches!(replies[0], ItemReply::Panicked { .. }), n == 25);
     }
     let sums = member.sums();
@@ -333,7 +369,7 @@ async fn restart_in_memory_restores_state() {
     // Readers never see the state go backwards.
     let log = storage.open_group(store.group()).await.unwrap();
     let machine = hosted.share();
-    drop(RaftMachine::new(machine, store.clone(), log, Arc::default()).unwrap());
+    drop(RaftMachine::new(machine, store.clone(), log, Arc::default(), JUDGE).unwrap());
     assert_eq!(member.local.read(Clone::clone), None);
     let member = Member::start(&storage, &store, &hosted).await;
     second_run(&member, session).await;
@@ -485,8 +521,6 @@ fn snapshot_write_error_is_reported_and_retried() {
         let (storage, store) = storage_in("d".as_ref()).await;
         let member = Member::start(&storage, &store, &Machine::plain::<Sums>()).await;
         first_run(&member).await;
-        // The panic of the first run has asked for a snapshot too.
-        member.applied.recorder().snapshot_wanted().await;
         disk.disk().set_faults(|faults| faults.opens_left = Some(0));
         member.raft.trigger().snapshot().await.unwrap();
         let failed = seen(member.applied.watch(), |progress| {
@@ -525,7 +559,7 @@ impl BareReplica {
         let hosted = Machine::plain::<Sums>();
         let local = hosted.local().typed::<Sums>();
         let progress = Arc::<AppliedIndex>::default();
-        let opened = RaftMachine::new(hosted, store.clone(), log.clone(), progress.clone());
+        let opened = RaftMachine::new(hosted, store.clone(), log.clone(), progress.clone(), JUDGE);
         let (machine, applied) = opened.unwrap();
         Self {
             machine,
@@ -557,6 +591,22 @@ impl BareReplica {
         assert_eq!(self.applied.index(), Some(last));
         let applied = self.applied.watch().borrow().applied;
         assert_eq!(applied.map(|id| id.index), Some(last));
+    }
+
+    /// Adds entries to the log, and passes them to the replica as Raft does.
+    async fn commit(&mut self, entries: Vec<RaftEntry>) {
+        let records = entries
+            .iter()
+            .map(|entry| types::record(entry.clone()).unwrap());
+        let append = Op::Append(records.collect());
+        self.log.write(vec![append]).await.unwrap();
+        let entries = entries.into_iter().map(|entry| Ok((entry, None)));
+        let applied = self.machine.apply(futures::stream::iter(entries));
+        applied.await.unwrap();
+    }
+
+    fn sums(&self) -> VecMap<u8, u64> {
+        self.local.read(|sums| sums.0.clone()).unwrap()
     }
 
     async fn install(&mut self, from: &BareReplica) -> io::Result<()> {
@@ -669,17 +719,125 @@ async fn local_waiter_gets_only_committed_results() {
     let store = SnapshotStore::memory(GroupId::from_name("g"), CharterId::from_bytes([4; 16]));
     let founders = BTreeSet::from([me()]);
     let machine = descends.machine;
-    machine
-        .descend(
-            &founders,
-            &store,
-            vec![],
-            crate::groups::proto::panics::Build([0; 8]),
-        )
-        .await
-        .unwrap();
+    machine.descend(&founders, &store, vec![]).await.unwrap();
     assert_eq!(store.current().unwrap().header().last.index, 1);
     assert!(expected.now_or_never().is_none());
+}
+
+/// Runs a command on a draft. Returns the sealed entry, and the command's result.
+fn drafted(draft: &mut Draft, command: Command) -> (RaftEntry, u64) {
+    let index = draft.last().unwrap().index + 1;
+    let id = LogId { term: 1, index };
+    let unsealed = proposal(vec![batch(SessionId(0), index, &[command])]);
+    let (outcome, replies) = draft.run(id, &unsealed.bytes, &[]).unwrap();
+    let entry = RaftEntry {
+        log_id: types::raft_log_id(id),
+        payload: EntryPayload::Normal(sealed(unsealed, Vec::new(), Some(outcome))),
+    };
+    (entry, sum(&replies[0]))
+}
+
+/// A replica that has accepted the entries through 3, and cannot reproduce entry 2.
+struct Stuck {
+    replica: BareReplica,
+    draft: Draft,
+    /// The draft after entry 1.
+    early: Snapshot,
+    /// The draft after entry 2.
+    copy: Snapshot,
+    /// The draft's result of entry 2.
+    rolled: u64,
+}
+
+impl Stuck {
+    async fn new() -> Self {
+        let mut replica = BareReplica::new().await;
+        let open = Item::Open { peer: me().peer };
+        replica.commit(vec![entry(open, 0)]).await;
+        let mut draft = replica.machine.draft().unwrap();
+        let (first, _) = drafted(&mut draft, Command::Add(1, 5));
+        let early = replica.store.write(draft.freeze().unwrap()).await.unwrap();
+        let (second, rolled) = drafted(&mut draft, Command::Roll(2));
+        let copy = replica.store.write(draft.freeze().unwrap()).await.unwrap();
+        let (third, _) = drafted(&mut draft, Command::Add(1, 1));
+        replica.commit(vec![first, second, third]).await;
+        assert_behind_at(&replica, 2);
+        assert_eq!(replica.sums(), VecMap::from([(1, 5)]));
+        Self {
+            replica,
+            draft,
+            early,
+            copy,
+            rolled,
+        }
+    }
+}
+
+#[track_caller]
+fn assert_behind_at(replica: &BareReplica, index: u64) {
+    let peer = me().peer;
+    let expected = Behind {
+        index,
+        cause: Cause::Differs(Aspect::Results),
+        sealer: Some(Sealer { peer, build: BUILD }),
+    };
+    assert_eq!(replica.applied.recorder().standing().behind, Some(expected));
+    assert_eq!(replica.applied.index(), Some(index - 1));
+}
+
+#[tokio::test]
+async fn replica_that_is_behind_installs_copy_and_continues() {
+    let mut stuck = Stuck::new().await;
+    let replica = &mut stuck.replica;
+    replica.machine.catch_up(stuck.early).await.unwrap();
+    assert_behind_at(replica, 2);
+
+    replica.machine.catch_up(stuck.copy).await.unwrap();
+    assert!(!replica.machine.is_behind());
+    assert_eq!(replica.applied.index(), Some(3));
+    assert_eq!(replica.sums(), VecMap::from([(1, 6), (2, stuck.rolled)]));
+    // A restart would fail the same seal without this snapshot.
+    assert_eq!(replica.store.current().unwrap().header().last.index, 2);
+
+    let (next, _) = drafted(&mut stuck.draft, Command::Add(1, 1));
+    replica.commit(vec![next]).await;
+    assert_eq!(replica.applied.index(), Some(4));
+    assert_eq!(replica.sums(), VecMap::from([(1, 7), (2, stuck.rolled)]));
+}
+
+#[tokio::test]
+async fn copy_is_shown_although_later_entry_differs_again() {
+    let mut stuck = Stuck::new().await;
+    let replica = &mut stuck.replica;
+    let (next, _) = drafted(&mut stuck.draft, Command::Roll(2));
+    replica.commit(vec![next]).await;
+    assert_behind_at(replica, 2);
+
+    replica.machine.catch_up(stuck.copy).await.unwrap();
+    assert_behind_at(replica, 4);
+    assert_eq!(replica.sums(), VecMap::from([(1, 6), (2, stuck.rolled)]));
+}
+
+#[tokio::test]
+async fn replay_starts_from_spare_only_if_log_has_its_entry() {
+    for is_in_log in [true, false] {
+        let stuck = Stuck::new().await;
+        let BareReplica { store, log, .. } = &stuck.replica;
+        let mut spare = stuck.copy;
+        if !is_in_log {
+            let mut image = stuck.draft.freeze().unwrap();
+            image.last.term = 2;
+            spare = store.write(image).await.unwrap();
+        }
+        store.keep_spare(log, spare).await.unwrap();
+
+        let hosted = Machine::plain::<Sums>();
+        let opened = RaftMachine::new(hosted, store.clone(), log.clone(), Arc::default(), JUDGE);
+        let (mut machine, applied) = opened.unwrap();
+        machine.replay(4).await.unwrap();
+        assert_eq!(machine.is_behind(), !is_in_log);
+        assert_eq!(applied.index(), Some(if is_in_log { 3 } else { 1 }));
+    }
 }
 
 async fn build(mut builder: super::super::snapshot_builder::Builder) -> u64 {
@@ -751,13 +909,8 @@ async fn reply_digest_survives_snapshot_transfer() {
     one.apply_to(DIGEST_EVERY + 1).await;
     build(one.machine.get_snapshot_builder().await).await;
     other.install(&one).await.unwrap();
-    let taken = [&one, &other].map(|replica| {
-        let recorder = replica.applied.recorder();
-        recorder.capture(recorder.position().index.unwrap(), None);
-        let taken = recorder.take();
-        (taken.captures.last().unwrap().point, taken.is_copied)
-    });
-    assert_eq!(taken, [(taken[0].0, false), (taken[0].0, true)]);
+    let point = |replica: &BareReplica| replica.applied.recorder().point().unwrap();
+    assert_eq!(point(&other), point(&one));
 }
 
 #[tokio::test]
@@ -765,7 +918,8 @@ async fn empty_replica_builds_no_snapshot() {
     let mut member = BareReplica::new().await;
     let mut builder = member.machine.try_create_snapshot_builder(true).await;
     let built = builder.as_mut().unwrap().build_snapshot().await;
-    assert_eq!(built.unwrap_err().kind(), io::ErrorKind::NotFound);
+    // An error would stop openraft, which ignores a snapshot without a last entry.
+    assert_eq!(built.unwrap().meta.last_log_id, None);
     assert!(
         member
             .machine
