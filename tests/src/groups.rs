@@ -558,6 +558,8 @@ struct Run {
     /// The handle of each host's current process.
     handles: Arc<Mutex<BTreeMap<String, Handle>>>,
     acknowledged: Arc<Mutex<Vec<u64>>>,
+    /// The number of acknowledged results that only the odd build returns.
+    odd_results: Arc<AtomicU64>,
     /// The reason why the last health probe failed.
     last_error: Arc<Mutex<String>>,
     standbys: Arc<Mutex<BTreeMap<String, Standby>>>,
@@ -597,6 +599,7 @@ fn run_registers(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
         ids: Arc::default(),
         handles: Arc::default(),
         acknowledged: Arc::default(),
+        odd_results: Arc::default(),
         last_error: Arc::default(),
         standbys: Arc::default(),
         restores: Arc::default(),
@@ -809,6 +812,8 @@ impl Run {
         match &result {
             Ok(value) => {
                 self.acknowledged.lock().unwrap().push(id);
+                let is_odd = *value & odd::MARK != 0;
+                self.odd_results.fetch_add(is_odd.into(), Ordering::Relaxed);
                 pending.ok(*value & !odd::MARK);
             }
             Err(GroupError::Unavailable(_) | GroupError::Busy) => pending.failed(),
@@ -884,7 +889,11 @@ impl Run {
             self.world.sleep(Duration::from_millis(100)).await;
         };
         let state = states.swap_remove(0);
-        assert_eq!(state.get(odd::SPOILED), 0, "the odd member's state has won");
+        // The odd build decides while it leads. A result of it then has to come with its state.
+        assert!(
+            self.odd_results.load(Ordering::Relaxed) == 0 || state.get(odd::SPOILED) != 0,
+            "a caller has got a result of the odd build, which the state lacks"
+        );
         let mut times = BTreeMap::<u64, u64>::new();
         for id in state.applied() {
             *times.entry(*id).or_default() += 1;

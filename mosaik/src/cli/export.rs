@@ -70,7 +70,7 @@ pub(super) fn warn_if_contradicted(exporting: &Exporting) {
 
 pub(super) fn describe_contradicted(group: &str) -> String {
     format!(
-        "a restart has changed acknowledged results in this state of `{}`, so a group that takes the state may repeat \
+        "this state of `{}` is not the one that its log records, so a group that takes the state may repeat \
          finished effects under new keys",
         printable(group)
     )

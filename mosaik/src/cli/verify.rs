@@ -54,7 +54,10 @@ async fn verify(target: Target<'_>) -> anyhow::Result<()> {
     }
     for member in report.answers() {
         if let Some(why) = member.changed_by_restart() {
-            note(format_args!("{prefix}{} was {why}", member.peer.short()));
+            note(format_args!(
+                "{prefix}{} reports that {why}",
+                member.peer.short()
+            ));
         }
     }
     if !report.has_leader_with_quorum() {

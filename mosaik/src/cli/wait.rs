@@ -92,15 +92,14 @@ async fn one_group(
             let what = format!("the members of `{group}` to compare their states");
             match announced(what, compare(network, args, &report)).await? {
                 None => break,
-                Some(why) if attempt == ATTEMPTS => bail!("not compared: {}", printable(&why)),
+                Some(why) if attempt == ATTEMPTS => bail!("{}", printable(&why)),
                 Some(_) => rt::sleep(RETRY).await,
             }
             is_comparing = false;
         }
         is_comparing = false;
         // A member may have been repaired meanwhile.
-        let (version, report) = wait(network, group, &mut catch_up).await?;
-        check_restarts(&report)?;
+        let (version, _) = wait(network, group, &mut catch_up).await?;
         anyhow::Ok(version)
     });
     let version = match args.timeout {
@@ -144,7 +143,7 @@ async fn search(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyho
     }
 }
 
-/// Fails if a member differs from a majority. A member that has just started may not have been compared yet.
+/// Compares the members' states, because a member that has just started may not have passed a mark yet.
 /// Returns the reason if another attempt is needed.
 async fn compare(
     network: &Network,
@@ -163,22 +162,23 @@ async fn compare(
             return Ok(None);
         }
         Err(error @ RepairError::Refused(_)) => return Err(error.into()),
-        Err(error) => return Ok(Some(error.to_string())),
+        Err(error) => return Ok(Some(format!("not compared: {error}"))),
     };
     let version = found.version;
     let voters = voters(report);
     if let Some(peer) = odd_member(&found, &voters) {
-        bail!(
+        // The comparison makes the leader set a mark, which starts a repair.
+        return Ok(Some(format!(
             "the state of {} differs from the state of the majority at version {version}",
             peer.short()
-        );
+        )));
     }
     let mut digests = BTreeSet::new();
     for (peer, digest) in &found.members {
         match digest {
             Ok(digest) => drop(digests.insert(digest)),
             Err(why) if voters.contains(peer) && !found.other_types.contains(peer) => {
-                return Ok(Some(format!("{} {why}", peer.short())));
+                return Ok(Some(format!("not compared: {} {why}", peer.short())));
             }
             Err(why) => {
                 let peer = peer.short();
@@ -194,22 +194,6 @@ async fn compare(
         ));
     }
     Ok(None)
-}
-
-/// Fails if a member cannot reproduce an entry, and gets no copy of the state.
-fn check_restarts(report: &GroupReport) -> anyhow::Result<()> {
-    for member in report.answers() {
-        let Some(why) = member.changed_by_restart() else {
-            continue;
-        };
-        let message = format!("{} was {why}", member.peer.short());
-        // A single voter confirms its own results, also if they hold a clock value.
-        if voters(report).len() > 1 {
-            bail!(message);
-        }
-        note(format_args!("{message}"));
-    }
-    Ok(())
 }
 
 /// Fails if a voter has stopped for good, and so cannot catch up.
@@ -364,6 +348,9 @@ impl CatchUp {
                         && let Some(why) = reported.sickness() =>
                 {
                     MemberProgress::Waits(format!("is sick: {why}"))
+                }
+                Ok(reported) if let Some(why) = reported.changed_by_restart() => {
+                    MemberProgress::Waits(format!("reports that {why}"))
                 }
                 Ok(reported) if reported.role == MemberRole::Ended => continue,
                 Ok(reported) => self.progress(reported),

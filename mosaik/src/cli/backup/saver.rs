@@ -227,7 +227,7 @@ async fn open(
     }
 }
 
-/// Fails if the member knows its state to be wrong.
+/// Fails if the member cannot reproduce an entry, and has no copy of the state.
 pub(super) async fn check_replay(
     network: &Network,
     group: &str,
@@ -244,7 +244,7 @@ pub(super) async fn check_replay(
 
 fn contradicted(member: PeerId) -> Failure {
     Failure::Passing(anyhow!(
-        "{} was changed by its restart; see `mosaik status`. `--allow-stale` accepts the state, whose restore may repeat finished effects",
+        "{} cannot reproduce an entry; see `mosaik status`. `--allow-stale` accepts the state, whose restore may repeat finished effects",
         member.short()
     ))
 }

@@ -55,6 +55,7 @@ impl LockWriter {
         let task = TurnTask {
             name: format!("the lock task at {}", Location::caller()),
             declared: None,
+            counter: self.0.0.number(),
             pass_lead: None,
             next_turn: Box::new(move || lock.clone().next_turn(lease).boxed()),
             body,

@@ -202,6 +202,7 @@ fn supervise(
     let task = TurnTask {
         name: format!("the leader task {name}"),
         declared,
+        counter: 0,
         pass_lead: Some(|shared| transfer::to_next_voter(shared).boxed()),
         next_turn: Box::new(move || Turn::of_leader(shared.clone()).map(Ok).boxed()),
         body,

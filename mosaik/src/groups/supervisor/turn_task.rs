@@ -86,6 +86,8 @@ pub(crate) struct TurnTask {
     pub(crate) name: String,
     /// The name under which the group's state declares the task. It is the same on all nodes.
     pub(crate) declared: Option<&'static str>,
+    /// Tells the locks of a store from each other, and from its leaders, because each counts its own tokens.
+    pub(crate) counter: u64,
     /// Moves the lead to another voter. `None` if the turns are those of a lock.
     pub(crate) pass_lead: Option<PassLead>,
     /// Waits for a turn. The future must be cancel-safe.
@@ -326,8 +328,7 @@ impl Supervisor {
         control.set_unfit(self.is_marked());
         let hold = Hold {
             grant,
-            // A store's leaders and its locks count their tokens separately.
-            issuer: wire::mix(number(self.shared.name()), self.leads().into()),
+            issuer: wire::mix(number(self.shared.name()), self.task.counter),
             control: control.clone(),
             network,
         };

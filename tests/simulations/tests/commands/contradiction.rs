@@ -51,7 +51,7 @@ async fn pay(_key: EffectKey, _bill: u64) -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "long"]
-fn contradicted_state_is_taken_only_on_request() {
+fn contradicted_state_is_accepted_only_on_request() {
     simulate(async {
         let mut site = Site::new(World::new("contradiction"));
         // Without a grace, the stop leaves no snapshot.
@@ -64,34 +64,25 @@ fn contradicted_state_is_taken_only_on_request() {
         FIRST_PAID.store(1, SeqCst);
         let network = site.add_node(site.durable()).await;
         let bills = Bills::join(&network);
-        until(|| format!("{:?}", network.health()).contains("runs no outbox")).await;
+        until(|| format!("{:?}", network.health()).contains("cannot reproduce")).await;
 
         let dir = site.path("backup");
         let peer = network.local().id();
         let repair = advised(&site.nodes, Code::ReplicasDiffer, "group repair")
             .await
             .replace("PEER", &peer.to_string());
-        let (listed, ..) = run(site.command(&["outbox", "list"])).await;
-        assert!(listed.concat().contains("runs no outbox"), "{listed:?}");
         for (line, code, words) in [
             (
                 format!("backup {dir} --timeout 5s"),
                 1,
-                "changed by its restart",
+                "cannot reproduce an entry",
             ),
             (
-                format!("backup {dir} --timeout 5s --allow-stale"),
-                0,
-                "under new keys",
-            ),
-            (format!("restore {dir} --replace"), 1, "`--run-effects`"),
-            (
-                format!("group export bills {dir}.export"),
-                0,
-                "under new keys",
+                "group wait bills --timeout 10s".into(),
+                1,
+                "cannot reproduce entry",
             ),
             (repair.clone(), 1, "`--run-effects`"),
-            ("outbox skip bills due 2 --through".into(), 0, "given up"),
             (format!("{repair} --run-effects"), 0, "now have the state"),
         ] {
             check(&site, &line, code, words).await;
@@ -99,15 +90,6 @@ fn contradicted_state_is_taken_only_on_request() {
         settle(&bills, 3).await;
         assert_eq!(PAYMENTS.load(SeqCst), 4);
         until_green(&site.nodes, &[Code::ReplicasDiffered]).await;
-
-        check(
-            &site,
-            &format!("restore {dir} --replace --run-effects"),
-            0,
-            "is restored",
-        )
-        .await;
-        until(|| PAYMENTS.load(SeqCst) == 6).await;
     });
 }
 

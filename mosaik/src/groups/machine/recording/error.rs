@@ -30,7 +30,7 @@ pub enum ReplayError {
     Unfit(String),
     /// This build behaves differently from the recorded member.
     #[error(
-        "the {what} differ from the recording within the entries {} to {}; a change of behaviour needs a `revision`",
+        "the {what} differ from the recording within the entries {} to {}; this build behaves differently",
         entries.start(),
         entries.end()
     )]

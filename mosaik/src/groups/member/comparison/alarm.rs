@@ -127,9 +127,7 @@ impl Comparison {
 
     fn record(&self, text: &str, is_harmful: bool) {
         #[cfg(any(test, feature = "sim"))]
-        if is_harmful {
-            crate::rt::replicas::Replicas::report(text);
-        }
+        crate::rt::replicas::Replicas::report(text);
         let mut count = 0;
         self.finding.send_modify(|finding| {
             count = finding.alarms.0.saturating_add(1);

@@ -192,6 +192,13 @@ impl Repair {
 
         let notes = &mut status.membership_notes;
         notes.extend(status.repaired.clone());
+        if let (count @ 1.., latest) = &history.alarms
+            && self.finding.stuck.is_none()
+        {
+            notes.push(format!(
+                "{count} difference(s) so far, the latest: {latest}"
+            ));
+        }
         notes.extend_from_slice(&self.finding.notes);
         if let Some(why) = &self.retries.failure
             && self.is_needed(host)
@@ -414,7 +421,8 @@ impl Repair {
             store,
             snapshot,
             order: self.order.take(),
-            why: self.finding.withheld.clone(),
+            // A difference between two builds is part of a deployment, and needs no lasting note.
+            why: (self.finding.withheld.clone()).filter(|_| self.finding.harmful.0 > 0),
             was_readable: host.running().is_some(),
         };
         Some(RepairRequest::Install(restart, Box::new(replacement)))

@@ -5,12 +5,11 @@ use std::time::Duration;
 use mosaik::{
     Ctx, Group,
     groups::{Application, DeclaredGroup, Upgrade},
-    insight::Code,
 };
 use mosaik_tests::within;
 
 use super::Banks;
-use crate::{remedies::until_green, terminal::simulate};
+use crate::terminal::simulate;
 
 mod old {
     use super::*;
@@ -137,7 +136,7 @@ fn newer_program_restores_a_backup_between_switches() {
 
 #[test]
 #[ignore = "long"]
-fn remedy_opens_an_outbox_that_drops_messages() {
+fn command_that_sends_fails_until_the_upgrade() {
     simulate(async {
         let site = Banks::new(0).await;
         let bank = old::BankGroup::from(site.join("b0"));
@@ -146,11 +145,13 @@ fn remedy_opens_an_outbox_that_drops_messages() {
         site.nodes[0].shutdown().await;
 
         let site = Banks::within(site.site.world, 2, false).await;
-        site.pay(0, 10).await;
-        site.follow(Code::MessagesDropped, "group upgrade", "")
-            .await;
+        let refused = within(site.banks[0].pay(10)).await.unwrap_err();
+        assert!(
+            refused.to_string().contains("upgrade the group"),
+            "{refused}"
+        );
+        site.run(0, &["group", "upgrade", "b0"]).await;
         site.pay(0, 100).await;
-        assert_eq!(site.settled().await, [-111, 100]);
-        until_green(&site.nodes, &[Code::MessagesDropped]).await;
+        assert_eq!(site.settled().await, [-101, 100]);
     });
 }

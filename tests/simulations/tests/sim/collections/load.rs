@@ -155,7 +155,10 @@ fn counter_refuses_a_sum_that_does_not_fit() {
             .each_ref()
             .map(|network| Counter::writer(network, "wei"));
         within(counters[0].when().online()).await;
-        assert_eq!(within(counters[0].add(i128::MAX - 1)).await.unwrap(), i128::MAX - 1);
+        assert_eq!(
+            within(counters[0].add(i128::MAX - 1)).await.unwrap(),
+            i128::MAX - 1
+        );
         let refused = within(counters[1].add(2)).await.unwrap_err();
         assert_eq!(refused.outcome(), mosaik::Outcome::DidNotRun, "{refused}");
         for counter in &counters {

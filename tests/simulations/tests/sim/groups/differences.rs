@@ -1,14 +1,47 @@
 //! Members whose builds behave differently.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use mosaik::{
     Ctx, Group, Network,
     groups::{Cursor, Durability, Followed, StateMachine},
     sim::{Damage, Host, World},
 };
-use mosaik_tests::{build_on, within};
+use mosaik_tests::{build_on, until, within};
 use serde::{Deserialize, Serialize};
+
+/// Returns another result in each run of its command.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Dice;
+
+impl StateMachine for Dice {
+    type Command = ();
+    type Output = u64;
+    type Query = ();
+    type Answer = ();
+    type Snapshot = ();
+
+    fn apply(&mut self, _: &Ctx, (): ()) -> u64 {
+        roll()
+    }
+
+    fn query(&self, (): ()) {}
+
+    fn snapshot(&self) {}
+
+    fn restore((): ()) -> Self {
+        Self
+    }
+}
+
+/// Never returns the same number twice.
+pub(crate) fn roll() -> u64 {
+    static ROLLS: AtomicU64 = AtomicU64::new(0);
+    ROLLS.fetch_add(1, Ordering::Relaxed)
+}
 
 /// Each command adds its amount and the build's `SKEW`. No result shows the sum.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -74,15 +107,6 @@ impl<const SKEW: u64> Member<SKEW> {
         within(asked).await.unwrap().unwrap()
     }
 
-    async fn explains(&self, world: &World, words: &str) {
-        let explained = async {
-            while !self.group.explain().to_string().contains(words) {
-                world.sleep(Duration::from_millis(10)).await;
-            }
-        };
-        within(explained).await;
-    }
-
     /// A member that has just started may not be connected yet.
     async fn until_verified(&self, world: &World) {
         let verified = async {
@@ -114,39 +138,21 @@ async fn founded<const A: u64, const B: u64, const C: u64>(
 }
 
 #[test]
-#[ignore = "long"]
-fn odd_member_is_repaired_from_the_majority() {
+fn members_of_three_builds_take_the_state_of_the_leader() {
     for seed in 0..3 {
         let world = World::new(seed);
         world.run(async {
             let mut hosts = world.make_hosts(3);
             hosts.rotate_left(seed as usize);
-            let (odd, b, c) = founded::<1, 0, 0>(&world, &hosts).await;
+            let (a, b, c) = founded::<0, 1, 2>(&world, &hosts).await;
+            let leader = a.group.leader();
+            let skew = hosts.iter().position(|it| Some(it.peer()) == leader);
             b.add(10).await;
-            odd.explains(&world, "repaired since its start").await;
-            assert_eq!([odd.sum().await, b.sum().await, c.sum().await], [10; 3]);
+            let sum = 10 + skew.unwrap() as u64;
+            assert_eq!([a.sum().await, b.sum().await, c.sum().await], [sum; 3]);
             b.until_verified(&world).await;
-            assert!(!b.group.explain().to_string().contains("repaired since"));
         });
     }
-}
-
-#[test]
-fn members_without_majority_serve_until_repair() {
-    let world = World::new(1);
-    world.run(async {
-        let hosts = world.make_hosts(3);
-        let (a, b, c) = founded::<0, 1, 2>(&world, &hosts).await;
-        a.add(10).await;
-        a.explains(&world, "differ").await;
-        assert!(!a.is_verified().await);
-        assert_eq!([a.sum().await, b.sum().await, c.sum().await], [10, 11, 12]);
-        let (groups, from) = (a.network.groups().clone(), b.host.peer());
-        let repaired = (a.host).run(async move { groups.repair("ledger", from, None).await });
-        assert_eq!(within(repaired).await.unwrap().unwrap().len(), 2);
-        assert_eq!([a.sum().await, b.sum().await, c.sum().await], [11; 3]);
-        assert!(a.is_verified().await);
-    });
 }
 
 #[test]
@@ -189,49 +195,20 @@ fn queries_during_an_ordered_repair_miss_no_command() {
 
 #[test]
 #[ignore = "long"]
-fn member_that_was_away_during_repair_is_outvoted() {
+fn majority_that_restarts_with_a_new_build_keeps_the_old_state() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(3);
-        let (a, _b, _c) = founded::<0, 1, 2>(&world, &hosts).await;
-        a.add(10).await;
-        a.explains(&world, "differ").await;
-        hosts[2].crash().await;
-        within(a.group.when().online()).await;
-        let (groups, from) = (a.network.groups().clone(), a.host.peer());
-        let repaired = (a.host).run(async move { groups.repair("ledger", from, None).await });
-        assert_eq!(within(repaired).await.unwrap().unwrap(), [hosts[1].peer()]);
-        let c = Member::<2>::start(&world, &hosts[2]).await;
-        c.explains(&world, "repaired since its start").await;
-        assert_eq!(c.sum().await, 10);
-    });
-}
-
-#[test]
-#[ignore = "long"]
-fn replays_of_a_new_build_outvote_nobody() {
-    let world = World::new(1);
-    world.run(async {
-        let hosts = world.make_hosts(3);
-        let (a, _b, sound) = founded::<0, 0, 0>(&world, &hosts).await;
+        let (a, _b, old) = founded::<0, 0, 0>(&world, &hosts).await;
         a.add(10).await;
         a.until_verified(&world).await;
-        // The members store their digests after the comparison.
-        world.sleep(Duration::from_secs(1)).await;
         hosts[0].crash().await;
         hosts[1].crash().await;
         let a = Member::<1>::start(&world, &hosts[0]).await;
         let b = Member::<1>::start(&world, &hosts[1]).await;
-        a.explains(&world, "before the restart").await;
-        b.explains(&world, "before the restart").await;
-        sound.explains(&world, "differ").await;
-        assert_eq!(sound.sum().await, 10);
-        world.sleep(Duration::from_secs(1)).await;
-        hosts[0].crash().await;
-        let a = Member::<0>::start(&world, &hosts[0]).await;
-        b.explains(&world, "repaired since its start").await;
-        assert_eq!([a.sum().await, b.sum().await], [10; 2]);
-        a.explains(&world, "may now have other effects").await;
+        within(a.group.when().online()).await;
+        within(b.group.when().online()).await;
+        assert_eq!([a.sum().await, b.sum().await, old.sum().await], [10; 3]);
     });
 }
 
@@ -240,10 +217,12 @@ fn member_with_damaged_snapshot_keeps_its_incarnation() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(3);
-        let (a, b, _c) = founded::<1, 0, 0>(&world, &hosts).await;
+        let (a, b, _c) = founded::<0, 0, 0>(&world, &hosts).await;
         b.add(10).await;
         // The repair leaves a snapshot in place of the log.
-        a.explains(&world, "repaired since its start").await;
+        let (groups, from) = (b.network.groups().clone(), b.host.peer());
+        let repaired = (b.host).run(async move { groups.repair("ledger", from, None).await });
+        within(repaired).await.unwrap().unwrap();
         assert_eq!(a.sum().await, 10);
         let voters = |text: String| {
             text.lines()
@@ -268,9 +247,9 @@ fn member_with_damaged_snapshot_keeps_its_incarnation() {
 
 /// Declares one build of a group, whose events carry the sum.
 macro_rules! tally {
-    ($build:ident, $skew:literal) => {
+    ($build:ident, $skew:literal, $preference:ident) => {
         mod $build {
-            #[mosaik::group(name = "tally", founders = 3, event = u64)]
+            #[mosaik::group(name = "tally", founders = 3, event = u64, preference = $preference)]
             #[derive(Debug, Default)]
             pub(super) struct Tally(u64);
 
@@ -286,13 +265,12 @@ macro_rules! tally {
     };
 }
 
-tally!(sound, 0);
-tally!(odd, 1);
-tally!(odder, 2);
+tally!(sound, 0, prefer);
+tally!(odd, 1, avoid);
 
 #[test]
 #[ignore = "long"]
-fn client_of_a_repaired_member_gets_a_reset() {
+fn client_of_a_member_that_copies_gets_a_reset() {
     for (is_ordered, is_local) in [(false, false), (false, true), (true, false)] {
         println!("ordered: {is_ordered}, local: {is_local}");
         let world = World::new(1);
@@ -304,12 +282,13 @@ fn client_of_a_repaired_member_gets_a_reset() {
             };
             let nodes = futures::future::join_all(hosts.iter().map(start)).await;
             let first = sound::Tally::join(&nodes[0]);
-            let _odd = odd::Tally::join(&nodes[1]);
-            let _third = match is_ordered {
-                true => (None, Some(odder::Tally::join(&nodes[2]))),
-                false => (Some(sound::Tally::join(&nodes[2])), None),
+            let _second = match is_ordered {
+                true => (Some(sound::Tally::join(&nodes[1])), None),
+                false => (None, Some(odd::Tally::join(&nodes[1]))),
             };
+            let _third = sound::Tally::join(&nodes[2]);
             within(first.when().online().voters(3)).await;
+            until(|| is_ordered || first.leader().is_some_and(|it| it != hosts[1].peer())).await;
             for other in [0, 2] {
                 world.cut(&hosts[3], &hosts[other]);
             }
@@ -321,8 +300,8 @@ fn client_of_a_repaired_member_gets_a_reset() {
                 Followed::Events { events, .. } => Some(events[0]),
                 Followed::Reset(_) => None,
             };
-            assert_eq!(next().await, Some(11));
             if is_ordered {
+                assert_eq!(next().await, Some(10));
                 let repair = nodes[0].groups().repair("tally", hosts[0].peer(), None);
                 within(Box::pin(repair)).await.unwrap();
             }

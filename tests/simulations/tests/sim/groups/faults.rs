@@ -130,7 +130,7 @@ mod campaign {
 
     #[test]
     #[ignore = "long"]
-    fn groups_repair_an_odd_member_under_faults() {
+    fn groups_agree_with_an_odd_member_under_faults() {
         survive("durable, 3, an odd member", campaign_seeds(17_001..17_007));
         survive("volatile, 5, an odd member", campaign_seeds(18_001..18_003));
     }

@@ -28,6 +28,12 @@ impl Purse {
         self.cents = std::mem::take(&mut self.cents) / parts;
     }
 
+    /// No replica can reproduce the leader's result, so each undoes the entry.
+    #[command]
+    fn gamble(&mut self) -> u64 {
+        super::differences::roll()
+    }
+
     #[command]
     fn deposit_and_split_later(&mut self, ctx: &Ctx) {
         self.deposit();
@@ -150,7 +156,7 @@ fn undo_without_snapshot_is_offline() {
         let at = purses.iter().position(|it| !it.is_leader()).unwrap();
         let disk = fleet.hosts[at].disk();
         disk.fail_reads(Some(io::ErrorKind::OutOfMemory));
-        within(purses[(at + 1) % 3].split(0)).await.unwrap_err();
+        within(purses[(at + 1) % 3].gamble()).await.unwrap();
         until(|| !is_whole(&purses[at])).await;
         assert!(!purses[at].is_online());
         let health = || format!("{:?}", fleet.nodes[at].health());

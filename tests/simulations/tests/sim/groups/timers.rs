@@ -296,7 +296,10 @@ fn running_group_gets_timers_with_the_switch() {
         let client = AlarmsClient::from(Alarms::group_builder(&network).connect());
         assert_eq!(client.set("early".into(), 0).await.unwrap(), None);
         let (_, group) = deploy::<Alarms>(world).await;
-        let refused = AlarmsGroup::from(group.clone()).set("early".into(), 0).await.unwrap_err();
+        let refused = AlarmsGroup::from(group.clone())
+            .set("early".into(), 0)
+            .await
+            .unwrap_err();
         assert_eq!(refused.outcome(), mosaik::Outcome::DidNotRun);
         let why = refused.to_string();
         assert!(why.contains("the timer `ring` only at its switch"), "{why}");

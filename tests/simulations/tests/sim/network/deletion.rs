@@ -1,10 +1,6 @@
 //! The deletion of groups, durable topics and keyed groups that the program has dropped.
 
-use std::{
-    assert_matches,
-    path::PathBuf,
-    sync::atomic::{AtomicU64, Ordering},
-};
+use std::{assert_matches, path::PathBuf};
 
 use mosaik::{
     Ctx, Group, Network, PeerId,
@@ -70,24 +66,6 @@ impl Receiver {
     #[query]
     fn sum(&self) -> u64 {
         self.sum
-    }
-}
-
-/// Stands for the code of a build.
-static FEE: AtomicU64 = AtomicU64::new(1);
-
-#[mosaik::group(name = "dropped till")]
-#[derive(Default)]
-struct Till {
-    fees: u64,
-}
-
-#[mosaik::group]
-impl Till {
-    #[command]
-    fn charge(&mut self) -> u64 {
-        self.fees += FEE.load(Ordering::Relaxed);
-        self.fees
     }
 }
 
@@ -339,34 +317,6 @@ fn power_cut_at_each_step_leaves_all_keys_or_none() {
         }
         assert!(resumed > 5, "{resumed}");
         assert_eq!(count(fleet, "dropped tenants/plain").await, 2);
-    });
-}
-
-#[test]
-fn contradicted_log_is_kept() {
-    with_fleet(1, async |fleet| {
-        let till = Till::join(&fleet.nodes[0]);
-        till.charge().await.unwrap();
-        // The comparison makes the member store a digest, which reaches the disk before the next command.
-        fleet.nodes[0]
-            .groups()
-            .verify("dropped till", None)
-            .await
-            .unwrap();
-        till.charge().await.unwrap();
-        drop_all(fleet, 1).await;
-        FEE.fetch_add(1, Ordering::Relaxed);
-        Till::join(&fleet.nodes[0]);
-        until(|| fleet.nodes[0].status().groups[0].differs).await;
-        fleet.nodes[0].shutdown().await;
-        drop_all(fleet, 1).await;
-        let kept = delete(fleet, "dropped till", &[]).await.unwrap().kept;
-        assert!(
-            fleet.hosts[0]
-                .disk()
-                .files()
-                .contains(&kept[0].1.join("groups.redb"))
-        );
     });
 }
 

@@ -4,6 +4,7 @@ use std::{assert_matches, time::Duration};
 
 use mosaik::{
     Network, Producer, Topic as _,
+    collections::Lock,
     groups::{Lead, Leadable},
     streams::SendError,
 };
@@ -80,6 +81,34 @@ fn producer_of_second_group_is_refused() {
             }
         });
     }
+}
+
+#[mosaik::replicated(name = "issuers.doors")]
+struct Doors {
+    front: Lock,
+    back: Lock,
+}
+
+#[test]
+fn producer_of_second_lock_of_a_store_is_refused() {
+    simulate(1, 2, async |fleet| {
+        let doors = Doors::writer(&fleet.nodes[0]);
+        let mut fills = Fill::consumer(&fleet.nodes[1]);
+        let mut producers = Vec::new();
+        for lock in [&doors.front, &doors.back] {
+            let (sender, mut holds) = mpsc::channel(1);
+            let task = lock.hold(move |hold| {
+                assert!(sender.try_send(hold).is_ok());
+                std::future::pending()
+            });
+            task.detach();
+            producers.push(within(holds.recv()).await.unwrap().producer());
+            fleet.world.sleep(SETTLE).await;
+        }
+        check_refused(&producers[1]).await;
+        within(producers[0].send(Fill(1))).await.unwrap();
+        assert_eq!(within(fills.recv()).await.unwrap().0, 1);
+    });
 }
 
 #[test]

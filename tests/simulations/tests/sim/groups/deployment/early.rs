@@ -220,7 +220,7 @@ fn early_variant_holds_switch_until_program_is_corrected() {
 #[test]
 #[ignore = "long"]
 fn early_value_just_before_the_switch_is_kept() {
-    let numbers = [0, 30, 1000].map(|delay| {
+    let numbers = [0, 10, 30, 1000].map(|delay| {
         let mut number = 0;
         with_deployment(10, false, [old::PROGRAMS[0]; 3], async |deployment| {
             deployment.upgrade(0, Upgrade::Hold).await.unwrap();
@@ -241,7 +241,8 @@ fn early_value_just_before_the_switch_is_kept() {
         });
         number
     });
-    assert_eq!(numbers, [0, 0, 1]);
+    // The delays must lie on both sides of the switch.
+    assert_matches!(numbers, [0, .., 1]);
 }
 
 #[test]

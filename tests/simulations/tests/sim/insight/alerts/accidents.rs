@@ -7,7 +7,7 @@ use mosaik::{groups::Upgrade, sim::Damage};
 use super::{rules::check_alerts, *};
 use crate::groups::{
     deployment::programs::{Desk, fragile, v2, v3},
-    differences::Ledger,
+    differences::Dice,
     lost_entries::lose_entries,
 };
 
@@ -117,16 +117,11 @@ pub(super) fn lasting(metrics: &[String]) -> Vec<(String, String)> {
 /// Lets an accident happen. Returns the node concerned, or `None` for the leader.
 async fn cause(site: &mut Founders, accident: &str) -> Option<usize> {
     match accident {
-        "One member differs" => skew::<1, 0>(site).await,
-        "All members differ" => skew::<1, 2>(site).await,
-        "A restart changes earlier results" => {
-            skew::<0, 0>(site).await;
-            // The members compare and store their digests meanwhile.
-            site.world.sleep(SECOND * 5).await;
-            site.hosts[1].kill().await;
-            site.member::<Ledger<1>>(0).await;
-            site.member::<Ledger<1>>(1).await;
+        "A command is not deterministic" => {
+            let groups = site.found::<Dice>().await;
+            within(groups[0].execute(())).await.unwrap();
         }
+        "No member can reproduce an entry" => drop(site.restart_with_edit().await),
         "A switch fails on one member" => fail_switch(site).await,
         "Log files are damaged or missing" | "The only member is damaged" => {
             site.counters().await;
@@ -203,15 +198,6 @@ async fn cause(site: &mut Founders, accident: &str) -> Option<usize> {
         _ => panic!("no scenario causes `{accident}`"),
     }
     Some(0)
-}
-
-/// Runs a command on three builds, of which the first two add `A` and `B` too much.
-async fn skew<const A: u64, const B: u64>(site: &mut Founders) {
-    site.member::<Ledger<A>>(0).await;
-    site.member::<Ledger<B>>(1).await;
-    let sound = site.member::<Ledger<0>>(2).await;
-    site.until_sound().await;
-    within(sound.execute(10)).await.unwrap();
 }
 
 /// Restarts the first node after damage to its files with this extension.

@@ -16,6 +16,8 @@ use mosaik::{
 };
 use mosaik_tests::{Observed, Simulation, Wait, build_on, machines::Counter, within};
 
+use crate::groups::differences::Ledger;
+
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Durable nodes, all of which are founders.
@@ -80,6 +82,19 @@ impl Founders {
         let groups = self.found::<Counter>().await;
         within(groups[0].execute(1)).await.unwrap();
         groups
+    }
+
+    /// Kills all members after a command, and starts them with a build in which that command has another effect.
+    async fn restart_with_edit(&mut self) -> Group<Ledger<1>> {
+        let groups = self.found::<Ledger<0>>().await;
+        within(groups[0].execute(10)).await.unwrap();
+        for host in &self.hosts {
+            host.kill().await;
+        }
+        for at in 1..self.hosts.len() {
+            self.member::<Ledger<1>>(at).await;
+        }
+        self.member(0).await
     }
 
     fn running(&self) -> impl Iterator<Item = &Network> {
