@@ -121,20 +121,23 @@ const HIGHER_WORDS: [&str; 8] = [
     "outbox",
 ];
 /// The places in `groups` that keep such a word: each a file, and a part of the line.
-const RELEASED_WORDS: [(&str, &str); 13] = [
+const RELEASED_WORDS: [(&str, &str); 16] = [
     ("common/error.rs", "Self::UnknownKey(_) => Outcome"),
     // Names in the API, on the wire, and in the log.
     ("api/caller.rs", "GroupError::UnknownKey"),
     ("common/error.rs", "UnknownKey(String)"),
     ("api/declared.rs", "IS_KEYED"),
     ("machine/layer.rs", "\"outbox."),
+    ("machine/recording/transcript.rs", "(\"outbox\", "),
     ("schema/settings.rs", "outbox = field"),
     // Sentences for people.
     ("admin/export.rs", "durable topic"),
     ("api/handle.rs", "a keyed group"),
     ("common/error.rs", "a full outbox"),
     ("common/status.rs", " segment"),
+    ("machine/recording/coverage.rs", "outbox messages"),
     ("member/comparison/alarm.rs", " outbox"),
+    ("member/comparison/catch_up.rs", "its outboxes"),
     ("proto/membership/steer.rs", "lacks segments"),
     ("schema/settings.rs", "its outbox"),
 ];
@@ -362,10 +365,11 @@ fn handle_method_names_are_reserved() {
 }
 
 /// The dispatcher of queues decides on the replicated state, and shares the plain types of jobs. None of these does I/O.
-const QUEUE_PROTO_PATHS: [&str; 9] = [
+const QUEUE_PROTO_PATHS: [&str; 10] = [
     "topics::state",
     "groups::Ctx",
     "streams::AbandonReason",
+    "streams::Blame",
     "streams::Key",
     "streams::Outcome",
     "streams::Standing",

@@ -244,7 +244,7 @@ impl Ctx {
             sent.add(place, message);
             sent.keep_if_tapped(&|| Sent {
                 sent_by: (self.item, self.command),
-                outbox: place.0.into(),
+                destination: place.0.into(),
                 json: json(),
             });
         }

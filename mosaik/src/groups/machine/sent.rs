@@ -25,7 +25,8 @@ pub(super) struct SentMessages {
 pub(super) struct Sent {
     /// The position of the item in its entry, and of the command in that item.
     pub(super) sent_by: (u32, u32),
-    pub(super) outbox: String,
+    /// The name of the outbox.
+    pub(super) destination: String,
     /// The message as JSON.
     pub(super) json: String,
 }

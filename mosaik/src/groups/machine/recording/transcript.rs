@@ -45,7 +45,7 @@ impl Transcript {
             let mut sent = Vec::new();
             while let Some(message) = messages.next_if(|message| message.sent_by <= end) {
                 sent.push(JsonText::object([
-                    ("outbox", Value::from(message.outbox).into()),
+                    ("outbox", Value::from(message.destination).into()),
                     ("message", JsonText::of_serialized(message.json)),
                 ]));
             }

@@ -51,9 +51,8 @@ impl Comparison {
                 .standing()
                 .behind
                 .filter(|behind| !behind.is_wrong());
-            let (Some(node), Some(behind)) = (&node, behind) else {
-                continue;
-            };
+            let Some(node) = &node else { continue };
+            let Some(behind) = behind else { continue };
             if reported.replace(behind.index) != Some(behind.index) {
                 Box::pin(self.raise(&behind)).await;
                 retry.reset();
