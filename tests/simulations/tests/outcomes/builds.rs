@@ -1,4 +1,6 @@
-//! The builds of a group that pays invoices through an effect.
+//! The builds of a group that charges a fee for each sale, and collects it through an effect.
+//!
+//! Each build is a Rust type of its own, and all have the same group name.
 
 use std::{
     cell::Cell,
@@ -9,179 +11,233 @@ use std::{
 
 use futures::future::BoxFuture;
 use mosaik::{
-    Ctx, GroupError, Network, PeerId, Version,
+    Ctx, GroupError, Network, PeerId,
     outbox::{EffectKey, Outbox},
 };
 
+pub(super) const GROUP: &str = "till";
+
 thread_local! {
-    /// Makes the builds `moody` and `fickle` diverge. A simulation runs on one thread.
-    pub(super) static IS_MOODY: Cell<bool> = const { Cell::new(false) };
+    /// The last value of [`entropy`]. A simulation runs on one thread, and resets this so that its seed repeats it.
+    pub(super) static ENTROPY: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The keys under which each invoice was paid.
-#[derive(Clone, Default)]
-pub(super) struct Bank(pub(super) Arc<Mutex<BTreeMap<u64, BTreeSet<EffectKey>>>>);
+/// Stands for a clock or a random number: no two calls return the same value, and no value equals a fee.
+fn entropy() -> u64 {
+    ENTROPY.set(ENTROPY.get() + 1);
+    1000 + ENTROPY.get()
+}
 
-async fn pay(key: EffectKey, invoice: u64, bank: &Bank) -> anyhow::Result<()> {
+/// A sale and its charge.
+pub(super) type Payment = (u64, u64);
+
+/// The payments that were made under each key.
+#[derive(Clone, Default)]
+pub(super) struct Bank(pub(super) Arc<Mutex<BTreeMap<EffectKey, BTreeSet<Payment>>>>);
+
+async fn pay(key: EffectKey, payment: Payment, bank: &Bank) -> anyhow::Result<()> {
     let mut payments = bank.0.lock().unwrap();
-    payments.entry(invoice).or_default().insert(key);
+    payments.entry(key).or_default().insert(payment);
     Ok(())
 }
 
-/// The result of each applied invoice, and the number of invoices that are not paid yet.
-pub(super) type Books = (BTreeMap<u64, u64>, usize);
-pub(super) type Build = fn(&Network) -> Arc<dyn Member>;
-
-pub(super) trait Member: Send + Sync {
-    /// Returns the sum of all instalments so far.
-    fn settle(&self, invoice: u64, parts: u64) -> BoxFuture<'_, Result<u64, GroupError>>;
-    /// Lets a timer settle an invoice in no parts.
-    fn settle_later(&self, invoice: u64) -> BoxFuture<'_, Result<(), GroupError>>;
-    fn hand_over(&self, to: PeerId) -> BoxFuture<'_, ()>;
-    /// Reads the books through a member, an observer and a client of this build, on one of these nodes each.
-    fn read_on<'a>(&self, nodes: &'a [Network]) -> BoxFuture<'a, Result<[Books; 3], GroupError>>;
-    fn books(&self) -> Books;
-    fn revision(&self) -> u64;
-    fn version(&self) -> Version;
-    fn is_loaded(&self) -> bool;
-    fn is_online(&self) -> bool;
-    fn is_leader(&self) -> bool;
+/// The ways to make a sale. `parts` divides the fee, so 0 makes the build [`BUGGY`] panic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Call {
+    /// Stores the fee, which shows in no result and no message.
+    Sell,
+    /// Stores, collects and returns the fee.
+    Bill { parts: u64 },
+    /// Sets a timer that does the same.
+    BillLater { parts: u64 },
+    /// Stores, collects and returns a random number.
+    Draw,
+    /// Stores the time, which shows in no result and no message.
+    Stamp,
 }
 
-/// `$instalment` computes the amount, and `$is_paid` says whether an invoice goes to the bank.
+impl Call {
+    pub(super) const BILL: Self = Self::Bill { parts: 1 };
+    pub(super) const BAD_BILL: Self = Self::Bill { parts: 0 };
+}
+
+/// The charge of each sale, and the number of charges that are not collected yet.
+pub(super) type Books = (BTreeMap<u64, u64>, usize);
+
+#[derive(Clone, Copy)]
+pub(super) struct Build {
+    pub(super) name: &'static str,
+    pub(super) fee: u64,
+    pub(super) join: fn(&Network) -> Arc<dyn Replica>,
+    pub(super) observe: fn(&Network) -> Arc<dyn Replica>,
+}
+
+/// The handle of any build.
+pub(super) trait Replica: Send + Sync {
+    /// Returns the charge, if the command does.
+    fn make(&self, sale: u64, call: Call) -> BoxFuture<'_, Result<Option<u64>, GroupError>>;
+    fn query_charge(&self, sale: u64) -> BoxFuture<'_, Result<Option<u64>, GroupError>>;
+    /// Makes the state too large for a digest in each seal.
+    fn enlarge(&self) -> BoxFuture<'_, Result<(), GroupError>>;
+    fn hand_over(&self, to: PeerId) -> BoxFuture<'_, ()>;
+    /// Reads the local state, if it is loaded.
+    fn local_books(&self) -> Option<Books>;
+    /// Each member, and whether it votes.
+    fn roster(&self) -> BTreeMap<PeerId, bool>;
+    fn serves(&self) -> bool;
+    fn leads(&self) -> bool;
+}
+
+/// `$least_parts` is the lower bound of the divisor, and `$first_paid` is the first sale whose charge is collected.
 macro_rules! build {
-    ($name:ident, $instalment:expr, $is_paid:expr $(, $($options:tt)*)?) => {
-        pub(super) mod $name {
+    ($build:ident, $name:ident, $fee:literal, $least_parts:literal, $first_paid:literal) => {
+        pub(super) const $build: Build = $name::BUILD;
+
+        mod $name {
             use super::*;
 
-            #[mosaik::group(name = "invoices", founders = 3, upgrade_after = "2s" $(, $($options)*)?)]
+            pub(super) const BUILD: Build = Build {
+                name: stringify!($name),
+                fee: $fee,
+                join: |network| Arc::new(Till::join(network)),
+                observe: |network| Arc::new(Till::observe(network)),
+            };
+
+            #[mosaik::group(name = "till", voters = 3)]
             #[derive(Default)]
-            struct Invoices {
-                #[outbox(run = pay, then = Self::paid)]
-                due: Outbox<u64>,
-                results: BTreeMap<u64, u64>,
-                sum: u64,
-                revision: u64,
+            struct Till {
+                #[outbox(run = pay)]
+                due: Outbox<Payment>,
+                charges: BTreeMap<u64, u64>,
+                /// The parts of each bill that waits for its timer.
+                postponed: BTreeMap<u64, u64>,
+                ballast: Vec<u64>,
             }
 
             #[mosaik::group]
-            impl Invoices {
+            impl Till {
                 #[command]
-                fn settle(&mut self, ctx: &Ctx, invoice: u64, parts: u64) -> u64 {
-                    const INSTALMENT: fn(u64, u64) -> u64 = $instalment;
-                    const IS_PAID: fn(u64) -> bool = $is_paid;
-                    if IS_PAID(invoice) {
-                        self.due.send(ctx, invoice);
-                    }
-                    self.revision = ctx.revision().into();
-                    self.sum += INSTALMENT(parts, self.revision);
-                    self.results.insert(invoice, self.sum);
-                    self.sum
+                fn sell(&mut self, sale: u64) {
+                    self.charges.insert(sale, BUILD.fee);
                 }
 
                 #[command]
-                fn settle_later(&mut self, ctx: &Ctx, invoice: u64) {
-                    Self::timers(ctx).late(invoice).after(Duration::from_millis(1));
+                fn bill(&mut self, ctx: &Ctx, sale: u64, parts: u64) -> u64 {
+                    // A panic leaves this behind, unless the call is undone.
+                    self.charges.insert(sale, 0);
+                    let charge = BUILD.fee / divisor(parts, $least_parts);
+                    self.charges.insert(sale, charge);
+                    if ($first_paid..).contains(&sale) {
+                        self.due.send(ctx, (sale, charge));
+                    }
+                    charge
+                }
+
+                #[command]
+                fn bill_later(&mut self, ctx: &Ctx, sale: u64, parts: u64) {
+                    let delay = Duration::from_millis(50);
+                    self.postponed.insert(sale, parts);
+                    Self::timers(ctx).late(sale).after(delay);
                 }
 
                 #[timer]
-                fn late(&mut self, ctx: &Ctx, invoice: u64) {
-                    self.settle(ctx, invoice, 0);
+                fn late(&mut self, ctx: &Ctx, sale: u64) {
+                    let parts = self.postponed.remove(&sale).unwrap();
+                    self.bill(ctx, sale, parts);
                 }
 
-                fn paid(&mut self, _invoice: u64, _output: ()) {}
+                #[command]
+                fn draw(&mut self, ctx: &Ctx, sale: u64) -> u64 {
+                    let charge = entropy();
+                    self.charges.insert(sale, charge);
+                    self.due.send(ctx, (sale, charge));
+                    charge
+                }
+
+                #[command]
+                fn stamp(&mut self, sale: u64) {
+                    self.charges.insert(sale, entropy());
+                }
+
+                #[command]
+                fn add_ballast(&mut self) {
+                    self.ballast.extend(0..3000);
+                }
 
                 #[query]
-                fn view(&self) -> (Books, u64) {
-                    ((self.results.clone(), self.due.len()), self.revision)
+                fn charge(&self, sale: u64) -> Option<u64> {
+                    self.charges.get(&sale).copied()
+                }
+
+                #[query]
+                fn books(&self) -> Books {
+                    (self.charges.clone(), self.due.len())
                 }
             }
 
-            impl Member for InvoicesGroup {
-                fn settle(&self, invoice: u64, parts: u64) -> BoxFuture<'_, Result<u64, GroupError>> {
-                    Box::pin(async move { Self::settle(self, invoice, parts).await })
+            impl Replica for TillGroup {
+                fn make(
+                    &self,
+                    sale: u64,
+                    call: Call,
+                ) -> BoxFuture<'_, Result<Option<u64>, GroupError>> {
+                    Box::pin(async move {
+                        match call {
+                            Call::Sell => self.sell(sale).await.map(|()| None),
+                            Call::Bill { parts } => self.bill(sale, parts).await.map(Some),
+                            Call::BillLater { parts } => {
+                                self.bill_later(sale, parts).await.map(|()| None)
+                            }
+                            Call::Draw => self.draw(sale).await.map(Some),
+                            Call::Stamp => self.stamp(sale).await.map(|()| None),
+                        }
+                    })
                 }
 
-                fn settle_later(&self, invoice: u64) -> BoxFuture<'_, Result<(), GroupError>> {
-                    Box::pin(async move { Self::settle_later(self, invoice).await })
+                fn query_charge(
+                    &self,
+                    sale: u64,
+                ) -> BoxFuture<'_, Result<Option<u64>, GroupError>> {
+                    Box::pin(async move { self.charge(sale).await })
+                }
+
+                fn enlarge(&self) -> BoxFuture<'_, Result<(), GroupError>> {
+                    Box::pin(async move { self.add_ballast().await })
                 }
 
                 fn hand_over(&self, to: PeerId) -> BoxFuture<'_, ()> {
                     Box::pin(async move { self.transfer_leadership(to).await.unwrap() })
                 }
 
-                fn read_on<'a>(&self, nodes: &'a [Network]) -> BoxFuture<'a, Result<[Books; 3], GroupError>> {
-                    Box::pin(async move {
-                        Ok([
-                            Invoices::join(&nodes[0]).view().await?.0,
-                            Invoices::observe(&nodes[1]).view().await?.0,
-                            Invoices::connect(&nodes[2]).view().await?.0,
-                        ])
-                    })
+                fn local_books(&self) -> Option<Books> {
+                    self.is_loaded().then(|| self.local().books())
                 }
 
-                fn books(&self) -> Books {
-                    self.local().view().0
+                fn roster(&self) -> BTreeMap<PeerId, bool> {
+                    let members = self.members().into_iter();
+                    members.map(|member| (member.peer, member.voter)).collect()
                 }
 
-                fn revision(&self) -> u64 {
-                    self.local().view().1
+                fn serves(&self) -> bool {
+                    self.is_online()
                 }
 
-                fn version(&self) -> Version {
-                    (**self).version()
+                fn leads(&self) -> bool {
+                    self.is_leader()
                 }
-
-                fn is_loaded(&self) -> bool {
-                    (**self).is_loaded()
-                }
-
-                fn is_online(&self) -> bool {
-                    (**self).is_online()
-                }
-
-                fn is_leader(&self) -> bool {
-                    (**self).is_leader()
-                }
-            }
-
-            pub(crate) fn join(network: &Network) -> Arc<dyn Member> {
-                Arc::new(Invoices::join(network))
             }
         }
     };
 }
 
-// Panics for an invoice in no parts.
-build!(buggy, |parts, _| 100 / parts, |_| true);
-// Another build, which behaves exactly like `buggy`.
-build!(rebuilt, |parts, _| 100 / parts, |_| true);
-build!(fixed, |parts, _| 100 / parts.max(1), |_| true);
-// Has the fix, unless the member applies the call while `IS_MOODY` is set. Its results then differ too.
-build!(
-    moody,
-    |parts, _| match IS_MOODY.get() {
-        true => 200 / parts,
-        false => 100 / parts.max(1),
-    },
-    |_| true
-);
-// Loses the fix while `IS_MOODY` is set, and no earlier result shows that.
-build!(
-    fickle,
-    |parts, _| match IS_MOODY.get() {
-        true => 100 / parts,
-        false => 100 / parts.max(1),
-    },
-    |_| true
-);
-// An unmarked change, which shows in no result: the first invoice is not paid.
-build!(changed, |parts, _| 100 / parts, |invoice| invoice != 0);
-// An unmarked change of each result.
-build!(dearer, |parts, _| 200 / parts, |_| true);
-build!(
-    revised,
-    |parts, revision| 100 * revision / parts.max(1),
-    |_| true,
-    revision = 1..=2
-);
+fn divisor(parts: u64, least: u64) -> u64 {
+    parts.max(least)
+}
+
+// Panics for a bill in no parts.
+build!(BUGGY, buggy, 100, 0, 0);
+build!(FIXED, fixed, 100, 1, 0);
+// An edit of the fee, without a revision.
+build!(DEARER, dearer, 200, 1, 0);
+// An edit that only an outbox shows: the first charge is not collected.
+build!(WAIVING, waiving, 100, 1, 1);

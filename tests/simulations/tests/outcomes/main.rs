@@ -1,8 +1,9 @@
-//! A new build replays the log, and must not change what an earlier build has acknowledged.
+//! The leader's run of a call is its only outcome, whatever the other members and later builds make of that call.
 
-mod absent_fix;
-mod behaviour;
 mod builds;
 mod campaign;
+mod edits;
 mod office;
 mod panics;
+mod random;
+mod restarts;

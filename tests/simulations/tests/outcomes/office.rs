@@ -1,10 +1,13 @@
-//! Nodes that run the builds, and the record of all that they have acknowledged.
+//! Nodes that run the builds, and the record of all that anybody has been told.
 
 use std::{
-    collections::BTreeMap,
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    env,
+    fmt::{self, Write as _},
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -12,13 +15,17 @@ use std::{
 use futures::future::join_all;
 use mosaik::{
     GroupError, Network,
-    groups::Exporting,
-    insight::Severity,
+    insight::Code,
     sim::{Host, World},
 };
-use mosaik_tests::{Observed, Wait, build_on};
+use mosaik_tests::{Observed, Wait};
+use tokio::time::Instant;
+use tracing_subscriber::{EnvFilter, fmt::format::Writer};
 
-use super::builds::{Bank, Build, Member};
+use super::builds::{Bank, Build, Call, ENTROPY, GROUP, Replica};
+
+/// The hosts of the founders.
+pub(super) const ALL: &[usize] = &[0, 1, 2];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
@@ -27,118 +34,99 @@ pub(super) enum Stop {
     PowerCut,
 }
 
-type Node = (Network, Arc<dyn Member>);
+/// What a caller is told.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// Has the charge, if the command returns it.
+    Done(Option<u64>),
+    Panicked,
+    /// Any other error, or the end of the caller's node.
+    Failed(String),
+}
+
+/// Whose reads must agree with all that was told before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trust {
+    Everyone,
+    /// A follower of another build shows its own silent difference in a large state, until the next mark.
+    Leader,
+    /// If the leader crashes before that mark, the state of its successor stands.
+    Nobody,
+}
+
+type Node = (Network, Arc<dyn Replica>);
 
 pub(super) struct Office {
     pub(super) world: World,
     pub(super) bank: Bank,
     /// The build with which each host starts next.
     builds: Mutex<BTreeMap<usize, Build>>,
+    observers: Mutex<BTreeSet<usize>>,
     nodes: Mutex<BTreeMap<usize, Node>>,
-    invoices: AtomicU64,
-    /// The acknowledged result of each invoice, or `None` for a panic.
-    results: Mutex<BTreeMap<u64, Option<u64>>>,
+    trust: Mutex<Trust>,
+    next_sale: AtomicU64,
+    /// The first sale that no repair has changed.
+    first_kept: AtomicU64,
+    /// The first charge that anybody has seen for each sale, or `None` after a panic, and who saw it.
+    told: Mutex<BTreeMap<u64, (Option<u64>, String)>>,
+    acknowledged: Mutex<BTreeMap<u64, Call>>,
 }
 
+/// Starting and stopping.
 impl Office {
-    /// Starts a build on the first three hosts.
+    /// Founds the group on the first three hosts, or on the only one.
     pub(super) async fn open(world: &World, build: Build) -> Arc<Self> {
+        print_logs();
+        ENTROPY.set(0);
         let office = Arc::new(Self {
             world: world.clone(),
             bank: Bank::default(),
             builds: Mutex::default(),
+            observers: Mutex::default(),
             nodes: Mutex::default(),
-            invoices: AtomicU64::default(),
-            results: Mutex::default(),
+            trust: Mutex::new(Trust::Everyone),
+            next_sale: AtomicU64::default(),
+            first_kept: AtomicU64::default(),
+            told: Mutex::default(),
+            acknowledged: Mutex::default(),
         });
-        join_all((0..3).map(|at| office.add(at, build))).await;
+        let founders = 0..world.hosts().len().min(3);
+        join_all(founders.map(|at| office.add(at, build))).await;
         office
     }
 
-    /// Starts a build on a host that has had no node.
+    /// Starts a member on a host that has had no node.
     pub(super) async fn add(self: &Arc<Self>, at: usize, build: Build) {
         self.builds.lock().unwrap().insert(at, build);
         let office = self.clone();
-        self.host(at)
-            .start(move |host| office.clone().program(host, at));
+        let program = move |host| office.clone().program(host, at);
+        self.host(at).start(program);
         self.until_online(at).await;
+    }
+
+    pub(super) async fn add_observer(self: &Arc<Self>, at: usize, build: Build) {
+        self.observers.lock().unwrap().insert(at);
+        self.add(at, build).await;
     }
 
     async fn program(self: Arc<Self>, host: Host, at: usize) {
         self.nodes.lock().unwrap().remove(&at);
-        let network = loop {
-            let builder = host.builder("replay", &self.world.hosts());
-            // The disk may fail at the start.
-            match builder
-                .data_dir("data")
-                .resource(self.bank.clone())
-                .build()
-                .await
-            {
-                Ok(network) => break network,
-                Err(_) => self.world.sleep(Duration::from_secs(1)).await,
-            }
+        let hosts = self.world.hosts();
+        let builder = host.builder("outcomes", &hosts).data_dir("data");
+        let builder = builder.founders(if hosts.len() == 1 { 1 } else { 3 });
+        let network = builder.resource(self.bank.clone()).build().await.unwrap();
+        let build = self.build(at);
+        let replica = match self.observers.lock().unwrap().contains(&at) {
+            true => (build.observe)(&network),
+            false => (build.join)(&network),
         };
-        let member = self.builds.lock().unwrap()[&at](&network);
-        self.nodes.lock().unwrap().insert(at, (network, member));
-    }
-
-    pub(super) fn host(&self, at: usize) -> Host {
-        self.world.hosts()[at].clone()
-    }
-
-    pub(super) fn node(&self, at: usize) -> Option<Node> {
-        let node = self.nodes.lock().unwrap().get(&at).cloned();
-        node.filter(|_| self.host(at).is_up())
-    }
-
-    fn running(&self) -> Vec<Node> {
-        let hosts = 0..self.world.hosts().len();
-        hosts.filter_map(|at| self.node(at)).collect()
-    }
-
-    pub(super) fn leader(&self) -> Option<usize> {
-        (0..3).find(|at| self.node(*at).is_some_and(|(_, it)| it.is_leader()))
-    }
-
-    pub(super) async fn give_lead(&self, to: usize) {
-        let (_, leader) = self.node(self.leader().unwrap()).unwrap();
-        leader.hand_over(self.host(to).peer()).await;
-    }
-
-    pub(super) async fn repair_from(&self, at: usize) {
-        let (network, _) = self.node(at).unwrap();
-        let repaired = network
-            .groups()
-            .repair("invoices", self.host(at).peer(), None);
-        assert_eq!(
-            Box::pin(repaired).await.unwrap().len(),
-            self.running().len() - 1
-        );
-    }
-
-    /// Waits until each member counts towards a majority again, after any repair.
-    pub(super) async fn until_confirmed(&self) {
-        let (network, _) = self.node(0).unwrap();
-        let is_confirmed = async || {
-            let verified = Box::pin(network.groups().verify("invoices", None)).await;
-            verified.is_ok_and(|it| it.is_equal() && it.unconfirmed.is_empty())
-        };
-        self.until_async("confirmed members", is_confirmed).await;
-    }
-
-    /// Exports the state of a host through the first host.
-    pub(super) async fn export(&self, at: usize) -> Exporting {
-        let (network, _) = self.node(0).unwrap();
-        let export = network
-            .groups()
-            .export("invoices", Some(self.host(at).peer()), None);
-        Box::pin(export).await.unwrap()
+        self.nodes.lock().unwrap().insert(at, (network, replica));
     }
 
     pub(super) async fn stop(&self, at: usize, stop: Stop) {
+        println!("{:?}: {stop:?} of host {at}", self.world.elapsed());
         let host = self.host(at);
-        if let Some((network, _)) = self.node(at).filter(|_| stop == Stop::Orderly) {
+        if let (Stop::Orderly, Some((network, _))) = (stop, self.node(at)) {
             // A fault may crash the host first.
             host.run(async move { network.shutdown().await }).await.ok();
         }
@@ -149,128 +137,296 @@ impl Office {
         self.nodes.lock().unwrap().remove(&at);
     }
 
-    pub(super) async fn start(&self, at: usize, build: Build) {
-        self.launch(at, build).await;
-        self.until_online(at).await;
-    }
-
-    /// Like `start`, without waiting for the member.
+    /// Starts a build on a stopped host.
     pub(super) async fn launch(&self, at: usize, build: Build) {
+        let now = self.world.elapsed();
+        println!("{now:?}: host {at} starts `{}`", build.name);
         self.builds.lock().unwrap().insert(at, build);
         self.host(at).restart().await;
     }
 
     /// Stops all of these hosts, and then starts a build on them.
-    pub(super) async fn deploy(&self, hosts: &[usize], stop: Stop, build: Build) {
+    pub(super) async fn replace(&self, hosts: &[usize], stop: Stop, build: Build) {
         join_all(hosts.iter().map(|at| self.stop(*at, stop))).await;
-        join_all(hosts.iter().map(|at| self.start(*at, build))).await;
+        join_all(hosts.iter().map(|at| self.launch(*at, build))).await;
     }
 
-    async fn until_online(&self, at: usize) {
-        let is_online = || self.node(at).is_some_and(|(_, it)| it.is_online());
-        self.until("an online member", is_online).await;
+    /// Like `replace`, and waits until those hosts are online.
+    pub(super) async fn deploy(&self, hosts: &[usize], stop: Stop, build: Build) {
+        self.replace(hosts, stop, build).await;
+        join_all(hosts.iter().map(|at| self.until_online(*at))).await;
     }
 
-    /// Settles a new invoice through a host. Returns whether that has succeeded, or `None` without an answer.
-    pub(super) async fn settle(&self, at: usize, parts: u64) -> Option<bool> {
-        let (_, member) = self.node(at)?;
-        let invoice = self.invoices.fetch_add(1, Relaxed);
-        let settled = async move { member.settle(invoice, parts).await };
-        let result = match self.host(at).run(settled).await.ok()? {
-            Ok(sum) => Some(sum),
-            Err(GroupError::Panicked { .. }) => None,
-            Err(_) => return None,
+    pub(super) async fn until_online(&self, at: usize) {
+        let what = format!("host {at} online");
+        self.watch_until(&what, || self.is_online(at)).await;
+    }
+
+    pub(super) async fn give_lead(&self, to: usize) {
+        let (_, leader) = self.node(self.leader()).unwrap();
+        leader.hand_over(self.host(to).peer()).await;
+    }
+
+    /// Retires a member, as `mosaik drain` does. It joins again at its next start.
+    pub(super) async fn drain(&self, at: usize) -> Result<(), String> {
+        println!("{:?}: drain of host {at}", self.world.elapsed());
+        let (network, _) = self.node(at).ok_or("the host is down")?;
+        let drain = async move { Box::pin(network.drain()).await.map(drop) };
+        let drained = self.host(at).run(drain).await;
+        let drained = drained.map_err(|_| "the host has crashed")?;
+        drained.map_err(|error| error.to_string())
+    }
+
+    pub(super) async fn repair_from(&self, at: usize) -> Result<(), String> {
+        println!("{:?}: repair from host {at}", self.world.elapsed());
+        let (network, _) = self.node(at).unwrap();
+        let groups = network.groups();
+        let repaired = Box::pin(groups.repair(GROUP, self.host(at).peer(), None)).await;
+        repaired.map(drop).map_err(|error| error.to_string())
+    }
+}
+
+/// The present state.
+impl Office {
+    pub(super) fn host(&self, at: usize) -> Host {
+        self.world.hosts()[at].clone()
+    }
+
+    pub(super) fn build(&self, at: usize) -> Build {
+        self.builds.lock().unwrap()[&at]
+    }
+
+    pub(super) fn node(&self, at: usize) -> Option<Node> {
+        if !self.host(at).is_up() {
+            return None;
+        }
+        self.nodes.lock().unwrap().get(&at).cloned()
+    }
+
+    fn running(&self) -> Vec<(usize, Node)> {
+        let hosts = 0..self.world.hosts().len();
+        hosts.filter_map(|at| Some((at, self.node(at)?))).collect()
+    }
+
+    pub(super) fn is_online(&self, at: usize) -> bool {
+        self.node(at).is_some_and(|(_, replica)| replica.serves())
+    }
+
+    pub(super) fn leader(&self) -> usize {
+        let mut running = self.running().into_iter();
+        let leader = running.find(|(_, (_, replica))| replica.leads());
+        let (at, _) = leader.unwrap_or_else(|| panic!("no leader\n{}", self.explain()));
+        at
+    }
+
+    /// Whether the host `at` votes, as far as the host `asked` knows. `None` if it is no member.
+    pub(super) fn votes(&self, asked: usize, at: usize) -> Option<bool> {
+        let (_, replica) = self.node(asked)?;
+        replica.roster().get(&self.host(at).peer()).copied()
+    }
+
+    /// The cause of a host's problem of this kind.
+    pub(super) fn problem(&self, at: usize, code: Code) -> Option<String> {
+        let mut problems = self.node(at)?.0.health().problems.into_iter();
+        Some(problems.find(|problem| problem.code == code)?.cause)
+    }
+
+    /// Waits until each of these hosts reports an entry that it cannot pass.
+    pub(super) async fn until_stuck(&self, hosts: &[usize]) {
+        let is_stuck = |at: &usize| self.problem(*at, Code::ReplicasDiffer).is_some();
+        let are_stuck = || hosts.iter().all(is_stuck);
+        self.watch_until("members that wait", are_stuck).await;
+    }
+}
+
+/// Calls and their record.
+impl Office {
+    /// Makes a new sale through a host, and reads it back.
+    pub(super) async fn call(&self, at: usize, call: Call) -> Answer {
+        let Some((_, replica)) = self.node(at) else {
+            return Answer::Failed("the host is down".into());
         };
-        self.results.lock().unwrap().insert(invoice, result);
-        Some(result.is_some())
-    }
-
-    /// Settles three sound invoices, and waits until all invoices are paid.
-    pub(super) async fn work(&self, at: usize) {
-        for _ in 0..3 {
-            assert_eq!(self.settle(at, 1).await, Some(true), "{}", self.explain());
-        }
-        let has_paid = |(_, member): &Node| !member.is_loaded() || member.books().1 == 0;
-        let is_paid = || self.running().iter().all(has_paid);
-        self.until("paid invoices", is_paid).await;
-    }
-
-    /// Forgets the result of the last invoice, which an operator gives up.
-    pub(super) fn give_up_last(&self) {
-        let (invoice, _) = self.results.lock().unwrap().pop_last().unwrap();
-        self.bank.0.lock().unwrap().remove(&invoice);
-    }
-
-    /// Lets a timer panic.
-    pub(super) async fn fail_timer(&self, at: usize) {
-        let (network, member) = self.node(at).unwrap();
-        let invoice = self.invoices.fetch_add(1, Relaxed);
-        member.settle_later(invoice).await.unwrap();
-        let has_panicked = || format!("{:?}", network.health()).contains("have panicked");
-        self.until("a timer's panic", has_panicked).await;
-        self.results.lock().unwrap().insert(invoice, None);
-    }
-
-    pub(super) fn faults(&self, at: usize) -> Vec<String> {
-        let problems = self.node(at).unwrap().0.health().problems.into_iter();
-        let faults = problems.filter(|it| it.severity == Severity::Fault);
-        faults.map(|it| it.cause).collect()
-    }
-
-    /// The names of a host's snapshots.
-    pub(super) fn snapshots(&self, at: usize) -> Vec<std::path::PathBuf> {
-        let mut files = self.host(at).disk().files();
-        files.retain(|file| file.extension().is_some_and(|it| it == "snapshot"));
-        files
-    }
-
-    pub(super) fn check_keys(&self) {
-        for (invoice, keys) in &*self.bank.0.lock().unwrap() {
-            assert_eq!(keys.len(), 1, "the keys of invoice {invoice}");
-        }
-    }
-
-    /// Checks that all replicas have the acknowledged results, and that exactly their invoices were paid, under one key each.
-    pub(super) async fn check(&self) {
-        let books = || Vec::from_iter(self.running().iter().map(|(_, it)| it.books()));
-        let is_calm = || {
-            if !self.running().iter().all(|(_, member)| member.is_online()) {
-                return false;
+        let sale = self.next_sale.fetch_add(1, Relaxed);
+        let caller = replica.clone();
+        let made = async move { caller.make(sale, call).await };
+        let charge = match self.host(at).run(made).await {
+            Ok(Ok(charge)) => charge,
+            Ok(Err(GroupError::Panicked { .. })) => {
+                self.note(sale, None, "the caller", at);
+                return Answer::Panicked;
             }
+            Ok(Err(error)) => return Answer::Failed(error.to_string()),
+            Err(_) => return Answer::Failed("the host has crashed".into()),
+        };
+        self.acknowledged.lock().unwrap().insert(sale, call);
+        if charge.is_some() {
+            self.note(sale, charge, "the caller", at);
+        }
+        self.watch();
+
+        let is_stored = !matches!(call, Call::BillLater { .. });
+        if is_stored && *self.trust.lock().unwrap() == Trust::Everyone && self.node(at).is_some() {
+            let query = async move { replica.query_charge(sale).await };
+            if let Ok(Ok(charge)) = self.host(at).run(query).await {
+                assert!(charge.is_some(), "a query on host {at} misses sale {sale}");
+                self.note(sale, charge, "a query", at);
+            }
+        }
+        Answer::Done(charge)
+    }
+
+    /// Makes a call that must get this answer.
+    pub(super) async fn expect(&self, at: usize, call: Call, expected: Answer) {
+        let answer = self.call(at, call).await;
+        assert_eq!(answer, expected, "{call:?} on {at}\n{}", self.explain());
+    }
+
+    /// Bills three sales at this fee, and waits until all charges are collected.
+    pub(super) async fn work(&self, at: usize, fee: u64) {
+        for _ in 0..3 {
+            self.expect(at, Call::BILL, Answer::Done(Some(fee))).await;
+        }
+        self.check().await;
+    }
+
+    /// Runs `operation` while each host makes calls, with random pauses up to `pause`. Returns the longest time in
+    /// which no call was answered.
+    pub(super) async fn under_load(
+        &self,
+        pause: Duration,
+        next_call: &dyn Fn() -> Call,
+        operation: impl Future<Output = ()>,
+    ) -> Duration {
+        let is_over = AtomicBool::new(false);
+        let answered_at = Mutex::new(vec![self.world.elapsed()]);
+        let note_time = || answered_at.lock().unwrap().push(self.world.elapsed());
+        let caller = async |at| {
+            while !is_over.load(Relaxed) {
+                if !matches!(self.call(at, next_call()).await, Answer::Failed(_)) {
+                    note_time();
+                }
+                let pause = self.world.random_duration(pause) + Duration::from_millis(1);
+                self.world.sleep(pause).await;
+            }
+        };
+        let operate = async {
+            Box::pin(operation).await;
+            note_time();
+            is_over.store(true, Relaxed);
+        };
+        let callers = join_all((0..self.world.hosts().len()).map(&caller));
+        futures::join!(operate, callers);
+        let times = answered_at.into_inner().unwrap();
+        let gaps = times.windows(2).map(|pair| pair[1] - pair[0]);
+        gaps.max().unwrap()
+    }
+
+    /// Waits until the load has had this many further calls acknowledged.
+    pub(super) async fn until_served(&self, count: usize) {
+        let goal = self.served() + count;
+        let is_served = || self.served() >= goal;
+        self.watch_until("further answers", is_served).await;
+    }
+
+    pub(super) fn served(&self) -> usize {
+        self.acknowledged.lock().unwrap().len()
+    }
+
+    pub(super) async fn enlarge(&self) {
+        self.node(0).unwrap().1.enlarge().await.unwrap();
+    }
+
+    pub(super) fn trust(&self, trust: Trust) {
+        *self.trust.lock().unwrap() = trust;
+    }
+
+    /// Forgets all sales so far, because an operator is about to give their results up.
+    pub(super) fn give_up_the_past(&self) {
+        self.first_kept.store(self.next_sale.load(Relaxed), Relaxed);
+    }
+
+    /// Waits for a condition, and meanwhile compares all local states with the record.
+    pub(super) async fn watch_until(&self, what: &str, holds: impl Fn() -> bool) {
+        let watch = || {
+            self.watch();
+            holds()
+        };
+        self.until(what, watch).await;
+    }
+
+    fn watch(&self) {
+        let trust = *self.trust.lock().unwrap();
+        for (at, (_, replica)) in self.running() {
+            if trust == Trust::Everyone || (trust == Trust::Leader && replica.leads()) {
+                let (charges, _) = replica.local_books().unwrap_or_default();
+                for (sale, charge) in charges {
+                    self.note(sale, Some(charge), "a local read", at);
+                }
+            }
+        }
+    }
+
+    /// Fails if anybody was told something else about this sale.
+    fn note(&self, sale: u64, charge: Option<u64>, reader: &str, at: usize) {
+        if sale < self.first_kept.load(Relaxed) {
+            return;
+        }
+        let witness = || format!("{reader} on host {at} after {:?}", self.world.elapsed());
+        let mut told = self.told.lock().unwrap();
+        let (first, first_witness) = told.entry(sale).or_insert_with(|| (charge, witness()));
+        assert!(
+            *first == charge,
+            "sale {sale} has {first:?} for {first_witness}, but {charge:?} for {}\n{}",
+            witness(),
+            self.explain(),
+        );
+    }
+
+    /// Waits until all replicas are equal. Checks that they have all that was told, and that each charge was collected
+    /// under one key of its own.
+    pub(super) async fn check(&self) {
+        let books = || {
+            let running = self.running().into_iter();
+            Vec::from_iter(running.map(|(_, (_, replica))| replica.local_books()))
+        };
+        let is_calm = || {
             let mut all = books();
             all.dedup();
-            matches!(all[..], [(_, 0)])
+            let are_online = self.running().iter().all(|(at, _)| self.is_online(*at));
+            are_online && matches!(all[..], [Some((_, 0))])
         };
-        self.until("equal replicas without a backlog", is_calm)
+        self.watch_until("equal replicas without a backlog", is_calm)
             .await;
-        let (applied, _) = books().remove(0);
-        for (invoice, result) in &*self.results.lock().unwrap() {
-            assert_eq!(applied.get(invoice), result.as_ref(), "invoice {invoice}");
+        let (charges, _) = books().remove(0).unwrap();
+        let kept = self.first_kept.load(Relaxed)..;
+        for (sale, (charge, witness)) in self.told.lock().unwrap().range(kept.clone()) {
+            assert_eq!(charges.get(sale), charge.as_ref(), "sale {sale}: {witness}");
         }
-        self.check_keys();
-        assert!(self.bank.0.lock().unwrap().keys().eq(applied.keys()));
+
+        let mut paid = BTreeSet::new();
+        for (key, payments) in &*self.bank.0.lock().unwrap() {
+            for (sale, charge) in payments.iter().filter(|(sale, _)| kept.contains(sale)) {
+                assert_eq!(payments.len(), 1, "{key:?} has paid {payments:?}");
+                assert_eq!(charges.get(sale), Some(charge), "payment of sale {sale}");
+                assert!(paid.insert(*sale), "sale {sale} was paid under two keys");
+            }
+        }
+        for (sale, call) in self.acknowledged.lock().unwrap().range(kept) {
+            let is_kept = match call {
+                Call::Sell | Call::Stamp => charges.contains_key(sale),
+                Call::Bill { .. } | Call::Draw => paid.contains(sale),
+                // The timer may have panicked, or be pending.
+                Call::BillLater { .. } => charges.contains_key(sale) == paid.contains(sale),
+            };
+            assert!(is_kept, "sale {sale} ({call:?}) is lost or unpaid");
+        }
     }
 
-    /// Checks that a new member, a new observer and a new client read the books of the host `at`, whose build they run.
-    pub(super) async fn check_newcomers(&self, at: usize) {
-        let (_, member) = self.node(at).unwrap();
-        let mut nodes = Vec::new();
-        for name in ["new member", "new observer", "new client"] {
-            let host = self.world.host(name);
-            let builder = host.builder("replay", &[self.host(at)]).data_dir("data");
-            nodes.push(build_on(&host, builder.resource(self.bank.clone())).await);
-        }
-        for books in member.read_on(&nodes).await.unwrap() {
-            assert_eq!(books, member.books());
-        }
-    }
-
-    /// Like `check`, and no member has had an alarm.
+    /// Like `check`, and no member blames a command.
     pub(super) async fn check_healthy(&self) {
         self.check().await;
-        let hosts = 0..self.world.hosts().len();
-        for at in hosts.filter(|at| self.node(*at).is_some()) {
-            assert_eq!(self.faults(at), [""; 0]);
+        for (at, _) in self.running() {
+            assert_eq!(self.problem(at, Code::ReplicasDiffered), None, "host {at}");
         }
     }
 }
@@ -281,7 +437,36 @@ impl Observed for Office {
     }
 
     fn explain(&self) -> String {
-        let nodes = self.running().into_iter();
-        nodes.map(|(it, _)| it.explain().to_string()).collect()
+        let mut text = String::new();
+        for (at, (network, replica)) in self.running() {
+            let build = self.build(at).name;
+            let books = replica.local_books();
+            let books = books.map(|(charges, due)| (charges.len(), due));
+            writeln!(
+                text,
+                "host {at} runs `{build}`, with (sales, due) {books:?}"
+            )
+            .unwrap();
+            writeln!(text, "{}", network.explain()).unwrap();
+        }
+        text
     }
+}
+
+/// Prints the logs of the nodes with their virtual time, if `RUST_LOG` is set.
+fn print_logs() {
+    thread_local! {
+        static START: Cell<Option<Instant>> = const { Cell::new(None) };
+    }
+    if env::var_os("RUST_LOG").is_none() {
+        return;
+    }
+    START.set(Some(Instant::now()));
+    let timer: fn(&mut Writer<'_>) -> fmt::Result = |writer| {
+        let elapsed = START.get().map(|start| start.elapsed());
+        write!(writer, "{:.3?}", elapsed.unwrap_or_default())
+    };
+    let logs = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
+    // An earlier simulation may have installed the subscriber.
+    drop(logs.with_timer(timer).with_ansi(false).try_init());
 }

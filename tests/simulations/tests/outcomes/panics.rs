@@ -1,39 +1,37 @@
-//! Deployments that fix a panic, or bring one.
+//! A call that panics on the leader has failed for good, and one that succeeds there has succeeded for good.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use futures::future::join_all;
-use mosaik::sim::World;
-use mosaik_tests::{Observed as _, Simulation};
+use mosaik::insight::Code;
+use mosaik_tests::Simulation;
 
 use super::{
-    builds::{buggy, changed, fixed},
-    office::{Office, Stop},
+    builds::{BUGGY, Call, FIXED},
+    office::{ALL, Answer, Office, Stop},
 };
 
 const THREE: Simulation = Simulation::DEFAULT.hosts(3);
-const ALL: &[usize] = &[0, 1, 2];
-
-/// Opens an office whose next snapshot is not due for some seconds, so that only the records can keep a further panic.
-async fn after_first_panic(world: &World) -> Arc<Office> {
-    let office = Office::open(world, buggy::join).await;
-    assert_eq!(office.settle(0, 0).await, Some(false));
-    office.work(0).await;
-    office
-}
+const BILLED: Answer = Answer::Done(Some(FIXED.fee));
 
 #[test]
 #[ignore = "long"]
 fn fixed_build_repeats_no_failed_call_or_timer() {
     for stop in [Stop::Orderly, Stop::PowerCut] {
         THREE.run(async |world| {
-            let office = after_first_panic(world).await;
-            office.fail_timer(1).await;
-            office.work(0).await;
-            assert_eq!(office.settle(2, 0).await, Some(false));
-            office.deploy(ALL, stop, fixed::join).await;
-            assert_eq!(office.settle(0, 0).await, Some(true));
+            let office = Office::open(world, BUGGY).await;
+            let bad_timer = Call::BillLater { parts: 0 };
+            office.expect(1, bad_timer, Answer::Done(None)).await;
+            let has_panicked = || office.problem(1, Code::TimerPanicked).is_some();
+            office.watch_until("a timer's panic", has_panicked).await;
+            office.work(0, BUGGY.fee).await;
+            office.expect(2, Call::BAD_BILL, Answer::Panicked).await;
+
+            office.deploy(ALL, stop, FIXED).await;
+            office.expect(0, Call::BAD_BILL, BILLED).await;
             office.check_healthy().await;
+            let (charges, _) = office.node(0).unwrap().1.local_books().unwrap();
+            assert_eq!(Vec::from_iter(charges.into_keys()), [1, 2, 3, 5]);
         });
     }
 }
@@ -42,151 +40,69 @@ fn fixed_build_repeats_no_failed_call_or_timer() {
 #[ignore = "long"]
 fn absent_and_new_members_skip_the_failed_call() {
     Simulation::DEFAULT.hosts(4).run(async |world| {
-        let office = after_first_panic(world).await;
+        let office = Office::open(world, BUGGY).await;
         office.stop(2, Stop::Orderly).await;
-        assert_eq!(office.settle(0, 0).await, Some(false));
-        office.work(0).await;
-        office.start(2, fixed::join).await;
-        office.add(3, fixed::join).await;
-        office.work(2).await;
-        office.work(3).await;
+        office.expect(0, Call::BAD_BILL, Answer::Panicked).await;
+        office.launch(2, FIXED).await;
+        office.until_online(2).await;
+        office.add(3, FIXED).await;
+        office.work(2, FIXED.fee).await;
+        office.work(3, FIXED.fee).await;
         office.check_healthy().await;
     });
 }
 
 #[test]
 #[ignore = "long"]
-fn success_of_the_first_fixed_member_lasts() {
-    for leads in [false, true] {
-        THREE.run(async |world| {
-            let office = after_first_panic(world).await;
-            office.deploy(&[0], Stop::Orderly, fixed::join).await;
-            if leads {
-                office.give_lead(0).await;
-            }
-            for at in [0, 1, 0] {
-                assert_eq!(office.settle(at, 0).await, Some(true));
-                office.work(0).await;
-                office.check().await;
-            }
-            let fault = office.faults(1).remove(0);
-            assert!(fault.contains("has panicked on this member"), "{fault}");
-            assert!(!fault.contains("out of service"), "{fault}");
-            assert_eq!(office.faults(0), [""; 0]);
-        });
-    }
-}
-
-/// The overruled member lacks an effect that the log completes, and its repair needs a peer that waits for its answer.
-#[test]
-#[ignore = "long"]
-fn new_panic_yields_to_the_last_sound_member() {
-    for (leader, caller) in [(0, 0), (1, 0), (1, 1), (1, 2)] {
-        THREE.run(async |world| {
-            let office = Office::open(world, fixed::join).await;
-            for at in [1, 2] {
-                office.deploy(&[at], Stop::Orderly, buggy::join).await;
-            }
-            office.work(0).await;
-            office.until_confirmed().await;
-            if office.leader() != Some(leader) {
-                office.give_lead(leader).await;
-            }
-            let others = join_all((0..3).map(|at| office.work(at)));
-            let (result, _) = futures::join!(office.settle(caller, 0), others);
-            assert_eq!(result, Some(true));
-            office.check().await;
-            office.check_newcomers(1).await;
-        });
-    }
-}
-
-#[test]
-#[ignore = "long"]
-fn panic_of_two_builds_is_settled() {
-    for leader in [0, 1] {
-        THREE.run(async |world| {
-            let office = Office::open(world, buggy::join).await;
-            // The two builds agree on all later invoices.
-            office.work(0).await;
-            office.deploy(&[0], Stop::Orderly, changed::join).await;
-            if office.leader() != Some(leader) {
-                office.give_lead(leader).await;
-            }
-            for caller in [0, 1] {
-                assert_eq!(office.settle(caller, 0).await, Some(false));
-            }
-            office.deploy(&[0], Stop::Orderly, fixed::join).await;
-            assert_eq!(office.settle(0, 0).await, Some(true));
-            office.check().await;
-        });
-    }
-}
-
-#[test]
-#[ignore = "long"]
-fn overruled_member_holds_up_no_later_panic() {
+fn panics_fail_no_concurrent_call() {
     THREE.run(async |world| {
-        let office = after_first_panic(world).await;
-        office.give_lead(1).await;
-        let sync = Duration::from_millis(20);
-        for at in 0..3 {
-            office.host(at).disk().set_sync_latency(sync);
-        }
-        let fail = |count| join_all((0..count).map(|_| office.settle(1, 0)));
-
-        // The first member dies amid the rounds, so that its log has committed calls without a record.
-        let kill = async {
-            world.sleep(sync * 12).await;
-            office.stop(0, Stop::Kill).await;
-        };
-        futures::join!(fail(10), kill);
-        office.work(1).await;
-
-        // Its replay with the fix is overruled, while its peers are deciding further panics.
-        let (results, ()) = futures::join!(fail(20), office.launch(0, fixed::join));
-        assert!(!results.contains(&None), "{}", office.explain());
-        let faults = office.faults(0).concat();
-        assert!(faults.contains("has succeeded on this member"), "{faults}");
-        office.check().await;
+        let office = Office::open(world, BUGGY).await;
+        let calls = (0..30).map(|number| match number % 4 {
+            0 => office.expect(number % 3, Call::BAD_BILL, Answer::Panicked),
+            _ => office.expect(number % 3, Call::BILL, BILLED),
+        });
+        join_all(calls).await;
+        office.check_healthy().await;
     });
 }
 
 #[test]
 #[ignore = "long"]
-fn panic_is_not_answered_before_a_majority_stores_it() {
+fn build_of_the_leader_decides_whether_a_call_panics() {
+    for (of_leader, of_others, answer) in [(BUGGY, FIXED, Answer::Panicked), (FIXED, BUGGY, BILLED)]
+    {
+        THREE.run(async |world| {
+            let office = Office::open(world, of_leader).await;
+            office.deploy(&[1], Stop::Orderly, of_others).await;
+            office.give_lead(0).await;
+            for at in ALL {
+                office.expect(*at, Call::BAD_BILL, answer.clone()).await;
+            }
+            for at in [0, 2] {
+                office.deploy(&[at], Stop::Orderly, of_others).await;
+            }
+            office.work(0, FIXED.fee).await;
+            office.check_healthy().await;
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn answered_panic_outlasts_the_loss_of_the_leader() {
     THREE.run(async |world| {
-        let office = after_first_panic(world).await;
-        let leader = office.leader().unwrap();
-        let sync = Duration::from_millis(80);
-        for at in (0..3).filter(|at| *at != leader) {
-            office.host(at).disk().set_sync_latency(sync);
-        }
-        assert_eq!(office.settle(leader, 0).await, Some(false));
-        // The leader's own record is lost with its host.
+        let office = Office::open(world, BUGGY).await;
+        let leader = office.leader();
         let others = [(leader + 1) % 3, (leader + 2) % 3];
-        office.stop(leader, Stop::PowerCut).await;
-        office.deploy(&others, Stop::PowerCut, fixed::join).await;
-        office.work(others[0]).await;
-        office.check().await;
-    });
-}
-
-#[test]
-#[ignore = "long"]
-fn snapshots_after_panics_are_paced() {
-    THREE.run(async |world| {
-        let office = after_first_panic(world).await;
-        office
-            .until("a snapshot", || !office.snapshots(0).is_empty())
-            .await;
-        let first = office.snapshots(0);
-        for _ in 0..20 {
-            assert_eq!(office.settle(0, 0).await, Some(false));
+        for at in others {
+            let disk = office.host(at).disk();
+            disk.set_sync_latency(Duration::from_millis(80));
         }
-        assert_eq!(office.snapshots(0), first);
         office
-            .until("the next snapshot", || office.snapshots(0) != first)
+            .expect(leader, Call::BAD_BILL, Answer::Panicked)
             .await;
+        office.stop(leader, Stop::PowerCut).await;
+        office.deploy(&others, Stop::PowerCut, FIXED).await;
+        office.work(others[0], FIXED.fee).await;
     });
 }
