@@ -9,6 +9,7 @@ use crate::{
     groups::{
         machine::{Draft, StateImage, guard::dropping},
         proto::log_id::LogId,
+        raft::Node,
     },
     rt::{self, lock},
 };
@@ -52,6 +53,21 @@ impl Drafts {
         if let Some(facts) = &*lock(&self.facts) {
             facts.is_spoiled.store(true, Relaxed);
         }
+    }
+
+    /// Frees a draft that has run an entry which Raft has rejected. Returns whether a draft remains.
+    ///
+    /// The caller must hold the turn. Another entry could otherwise get the id of the rejected one, and the draft would
+    /// pass for the state at that entry.
+    pub(crate) async fn discard_if_rejected(&self, node: &Node) -> bool {
+        let (Ok(Some(end)), Some(facts)) = (node.log_end().await, self.facts()) else {
+            return false;
+        };
+        let is_rejected = facts.last.term == end.term && facts.last.index > end.index;
+        if is_rejected {
+            self.discard();
+        }
+        !is_rejected
     }
 
     /// Frees the draft, if its last entry is still `last`.

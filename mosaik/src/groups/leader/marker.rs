@@ -101,6 +101,13 @@ impl Marker {
         }
         let at = self.submit(Mark::Set { is_urgent }).await?;
         *last = at.index;
+        // A mark digests the replica. Only a follower's failed mark would reveal that the draft has drawn other values.
+        let membership = self.node.status().borrow().membership.clone();
+        if let Some(drafts) = &self.drafts
+            && membership.is_some_and(|membership| membership.members().len() == 1)
+        {
+            drafts.spoil();
+        }
         // The replica has skipped the mark if a copy has covered that entry, or if it has no time for a clone.
         let mut open = recorder.open_marks().into_iter();
         let own = open.find(|mark| mark.capture.point.index == at.index);

@@ -112,7 +112,11 @@ impl Sealer {
             None => Box::pin(self.clone_state()).await,
             // If the draft is the only holder of an outcome, it must not run past that entry before it is saved.
             Some(facts) if self.drafts.has_differed_in(term) => {
-                Box::pin(self.until_shown(facts.last)).await
+                if Box::pin(self.drafts.discard_if_rejected(&self.node)).await {
+                    Box::pin(self.until_shown(facts.last)).await
+                } else {
+                    Box::pin(self.clone_state()).await
+                }
             }
             Some(_) => Ok(()),
         }

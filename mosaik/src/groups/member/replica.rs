@@ -511,6 +511,7 @@ impl Replica {
         // The draft has not run the membership's entry, and must not predict an index meanwhile.
         let _turn = drafts.turn().await;
         drafts.spoil();
+        Box::pin(drafts.discard_if_rejected(&raft.node)).await;
         raft.node.change(change).await
     }
 

@@ -78,7 +78,9 @@ async fn covering(replica: &Replica, least: u64) -> Option<Snapshot> {
         if let Some(current) = replica.store().current().filter(covers) {
             return Some(current);
         }
-        if !recorder.is_sound() {
+        // The progress is ahead of the state if the replica has undone entries.
+        let is_short = recorder.is_behind() && recorder.position().index < Some(least);
+        if is_short || !recorder.is_sound() {
             return None;
         }
         if let Some(due) = recorder.copy_budget().due_after(TIME_PER_CLONE) {

@@ -120,6 +120,8 @@ pub(crate) enum Question {
     Mark,
     /// The member's digests after the entry at this index, if it gets there within the time.
     Digests { index: u64, limit: Duration },
+    /// Whether the member cannot pass the entry at this index either.
+    Behind { index: u64 },
 }
 
 /// The purpose of a group stream.

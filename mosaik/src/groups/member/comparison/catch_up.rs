@@ -82,9 +82,11 @@ impl Comparison {
                 Err(error) => failure = error,
             }
         }
-        // Earlier versions let a majority with the same panic decide. No connected member has had a success instead.
-        let is_confirmed_leader = async || node.read_index().await.is_ok();
-        if matches!(behind.cause, Cause::PanickedUnsealed(_)) && is_confirmed_leader().await {
+        // An earlier version has not settled this panic. It counts if no voter has had a success instead.
+        if matches!(behind.cause, Cause::PanickedUnsealed(_))
+            && node.read_index().await.is_ok()
+            && self.are_all_behind(behind.index).await
+        {
             return self
                 .ignore_seals(node, false)
                 .await

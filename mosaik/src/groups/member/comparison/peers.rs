@@ -34,6 +34,10 @@ impl Comparison {
                 let shown = rt::timeout(REACHING, self.until_matched(index)).await;
                 reply(halves, &(shown.is_ok() && self.recorder().is_sound())).await
             }
+            Question::Behind { index } => {
+                let behind = self.recorder().standing().behind;
+                reply(halves, &behind.is_some_and(|behind| behind.index == index)).await
+            }
             Question::Mark => {
                 self.mark_wanted.notify_one();
                 reply(halves, &()).await
@@ -74,6 +78,22 @@ impl Comparison {
             match answers.next().await {
                 Some(holder) => holders.extend(holder),
                 None => return false,
+            }
+        }
+        true
+    }
+
+    /// Whether each other voter says that it is behind at `index`. One that is silent may have the state.
+    pub(super) async fn are_all_behind(&self, index: u64) -> bool {
+        let Some(membership) = lock(&self.view).membership.clone() else {
+            return false;
+        };
+        for voter in membership.members() {
+            if membership.votes(&voter) && voter != self.parts.me {
+                let answer = self.ask(voter, Question::Behind { index }, TIMEOUT).await;
+                if !matches!(answer, Ok(true)) {
+                    return false;
+                }
             }
         }
         true

@@ -58,6 +58,11 @@ impl Orders {
         self.open.0 /= parts;
     }
 
+    #[query]
+    fn open(&self) -> u64 {
+        self.open.0
+    }
+
     /// Puts a trailer behind the encoded state.
     #[timer]
     fn expire(&mut self) {
@@ -99,13 +104,20 @@ fn unreadable_state_keeps_its_log() {
             }
             until(|| format!("{:?}", fleet.nodes[0].health()).contains(words)).await;
             within(group.split(0)).await.unwrap_err();
-            assert_eq!(
-                within(group.set(value, String::new())).await.unwrap(),
-                value
-            );
+            // The leader runs each command on a clone first, and the panic has spoiled its last one.
+            let check = async |group: OrdersGroup, node: &Network, next| {
+                assert_eq!(within(group.open()).await.unwrap(), value);
+                let set = within(group.set(next, String::new())).await;
+                if value == PANICS_IN_CLONE {
+                    set.unwrap_err();
+                    until(|| node.health().to_string().contains("cannot clone the state")).await;
+                } else {
+                    assert_eq!(set.unwrap(), value);
+                }
+            };
+            check(group, &fleet.nodes[0], value).await;
             let node = fleet.restart(0).await;
-            let group = orders(&fleet, node.clone()).await;
-            assert_eq!(within(group.set(1, String::new())).await.unwrap(), value);
+            check(orders(&fleet, node.clone()).await, &node, 1).await;
         });
     }
 }

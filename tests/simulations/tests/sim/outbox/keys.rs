@@ -4,10 +4,7 @@ use std::assert_matches;
 
 use mosaik::GroupError;
 
-use super::{
-    banks::{POISON, V1, V2, pair},
-    site::require,
-};
+use super::banks::{V1, V2, pair};
 
 #[test]
 #[ignore = "long"]
@@ -16,16 +13,16 @@ fn key_repeated_after_a_snapshot_gets_the_first_answer() {
         a.hosts[2].crash().await;
         assert_eq!(a.order(10).await.unwrap(), 1);
         assert_eq!(a.order(20).await.unwrap(), 2);
-        // A panicking message makes its receiver replace the log with a snapshot.
-        b.pay([POISON]).await;
-        for node in a.running() {
-            a.until_ok("a snapshot", || {
-                require(node.seat.status().snapshot_bytes > 0, "none")
-            })
-            .await;
+        // A graceful stop replaces the log with a snapshot.
+        for host in &a.hosts[..2] {
+            a.stop(host).await;
         }
-        a.crash().await;
         a.start(V1).await;
+        let running = a.running();
+        let saved = running
+            .iter()
+            .filter(|it| it.seat.status().snapshot_bytes > 0);
+        assert!(saved.count() >= 2);
         for node in a.running() {
             // The other arguments are not compared.
             assert_eq!(node.handle.order(10, 1).await.unwrap(), 1);
