@@ -134,8 +134,8 @@ impl Groups {
 
     /// Like [`repair`](Self::repair), for a state whose replay does not fit the finished effects.
     ///
-    /// All effects in the outboxes of `from` then run, possibly under new keys. So first
-    /// [skip](crate::outbox::operator::Operator::skip) the messages whose effects have happened.
+    /// All effects in the outboxes of `from` then run, possibly under new keys, so an effect that has
+    /// finished may happen again. Starting the build that has sealed the entries avoids that.
     ///
     /// # Errors
     /// See [`RepairError`].

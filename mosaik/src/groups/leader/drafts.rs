@@ -60,7 +60,10 @@ impl Drafts {
     /// The caller must hold the turn. Another entry could otherwise get the id of the rejected one, and the draft would
     /// pass for the state at that entry.
     pub(crate) async fn discard_if_rejected(&self, node: &Node) -> bool {
-        let (Ok(Some(end)), Some(facts)) = (node.log_end().await, self.facts()) else {
+        let Ok(Some(end)) = node.log_end().await else {
+            return false;
+        };
+        let Some(facts) = self.facts() else {
             return false;
         };
         let is_rejected = facts.last.term == end.term && facts.last.index > end.index;

@@ -72,11 +72,7 @@ fn contradicted_state_is_accepted_only_on_request() {
             .await
             .replace("PEER", &peer.to_string());
         for (line, code, words) in [
-            (
-                format!("backup {dir} --timeout 5s"),
-                1,
-                "cannot reproduce an entry",
-            ),
+            (format!("backup {dir} --timeout 5s"), 1, "it is not online"),
             (
                 "group wait bills --timeout 10s".into(),
                 1,

@@ -1,4 +1,4 @@
-//! `mosaik group verify`, `repair` and `wait` on members that differ.
+//! `mosaik group verify`, `repair` and `wait` on members whose builds behave differently.
 
 use mosaik::{
     Group, Network,
@@ -45,7 +45,7 @@ fn join<const SKEW: u64>(network: &Network, name: &str) -> Group<Sum<SKEW>> {
 
 #[test]
 #[ignore = "long"]
-fn members_that_differ_fail_verify_and_wait() {
+fn members_of_differing_builds_pass_verify_and_wait() {
     simulate(async {
         let world = World::new("differences");
         let a = node(&world.network, &[]).await;
@@ -74,25 +74,21 @@ fn members_that_differ_fail_verify_and_wait() {
             run(world.start(&[&["group"], args, &["--bootstrap", &ticket]].concat()))
         };
 
-        let (outvoted, waited, verified) = tokio::join!(
+        let (one_odd, waited, verified) = tokio::join!(
             group(&["wait", "odd"]),
             group(&["wait", "split"]),
             group(&["verify", "split"]),
         );
-        let culprit = c.local().id().short();
-        assert_eq!(outvoted.1, 1, "{outvoted:#?}");
-        assert!(
-            outvoted.2.iter().any(|note| note.contains(&culprit)),
-            "{outvoted:#?}"
-        );
-        // Without a majority, all members serve.
+        assert_eq!(one_odd.1, 0, "{one_odd:#?}");
         assert_eq!(waited.1, 0, "{waited:#?}");
-        assert_eq!((verified.0.len(), verified.1), (3, 1), "{verified:#?}");
+        assert_eq!((verified.0.len(), verified.1), (3, 0), "{verified:#?}");
 
+        // Each member has the leader's sum, so a repair changes nothing.
+        let sum = within(split.1.query(())).await.unwrap();
         let repaired = group(&["repair", "split", "--from", &b.local().id().to_string()]).await;
         assert_eq!(repaired.1, 0, "{repaired:#?}");
-        assert_eq!(within(split.0.query(())).await.unwrap(), 11);
-        assert_eq!(within(split.2.query(())).await.unwrap(), 11);
+        assert_eq!(within(split.0.query(())).await.unwrap(), sum);
+        assert_eq!(within(split.2.query(())).await.unwrap(), sum);
         let (verified, refused) = tokio::join!(
             group(&["verify", "split"]),
             group(&["wait", "split", "--group-key-file", secret_file("wrong")]),

@@ -390,13 +390,8 @@ fn export_before_mistake_takes_the_group_back() {
         assert_eq!(imported["method"], "(import)");
         let mut replay = shop.replay::<deployed::Till>();
         let report = replay.run().unwrap();
-        // No digest has seen the state just before the import, but one has seen the imported state.
-        assert!(!report.covers(Compared::States), "{report}");
-        let last = report
-            .unchecked
-            .iter()
-            .rfind(|range| range.what == Compared::States);
-        assert!(*last.unwrap().entries.end() <= index(&imported), "{report}");
+        // The seals cover the state up to the import, and the imported state too.
+        assert!(report.covers(Compared::States), "{report}");
         assert_eq!(replay.read(|till| till.notes.clone()).unwrap(), ["ann"]);
     });
 }
@@ -444,7 +439,7 @@ fn continued_file_replaces_torn_end_and_marks_gap() {
         let report = replay.run().unwrap();
         assert!(report.gaps.len() == 1 && !report.is_torn, "{report}");
         assert!(
-            report.covers(Compared::States) && !report.covers(Compared::Events),
+            report.covers(Compared::States) && report.covers(Compared::Events),
             "{report}"
         );
         assert_eq!(replay.read(|till| till.fees), Ok(8));

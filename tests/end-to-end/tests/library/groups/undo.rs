@@ -1,4 +1,4 @@
-//! Local reads that occupy all threads of a runtime while a panic is undone.
+//! Local reads that occupy all threads of a runtime while an entry is undone.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::SeqCst},
@@ -7,7 +7,7 @@ use std::{
 
 use mosaik_tests::{Wait, loopback, unique, until, within};
 
-static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
+static HAS_RUN: AtomicBool = AtomicBool::new(false);
 static IS_REPLAYING: AtomicBool = AtomicBool::new(false);
 static IS_READING: AtomicBool = AtomicBool::new(false);
 
@@ -22,16 +22,18 @@ impl Purse {
     /// In a replay, waits for the runtime's only thread to begin a read.
     #[command]
     fn deposit(&mut self) {
-        if HAS_PANICKED.load(SeqCst) && !IS_REPLAYING.swap(true, SeqCst) {
+        if HAS_RUN.load(SeqCst) && !IS_REPLAYING.swap(true, SeqCst) {
             Wait::secs(10).block_until(&|| IS_READING.load(SeqCst));
         }
         self.cents += 1;
     }
 
+    /// Empties the purse in its second run, so the replica fails the leader's seal.
     #[command]
-    fn split(&mut self, parts: u64) {
-        HAS_PANICKED.store(true, SeqCst);
-        self.cents = std::mem::take(&mut self.cents) / parts;
+    fn gamble(&mut self) {
+        if HAS_RUN.swap(true, SeqCst) {
+            self.cents = 0;
+        }
     }
 
     #[query]
@@ -61,8 +63,8 @@ fn local_read_on_the_only_thread_waits_for_the_undo() {
             release.send(()).unwrap();
             drop(release);
         };
-        let (split, ()) = tokio::join!(within(purse.split(0)), reading);
-        split.unwrap_err();
+        let (gambled, ()) = tokio::join!(within(purse.gamble()), reading);
+        gambled.unwrap();
         pool.await.unwrap().unwrap();
         assert_eq!(within(purse.cents()).await.unwrap(), 200);
     });

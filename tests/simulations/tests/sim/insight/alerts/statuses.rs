@@ -302,6 +302,7 @@ fn five_voters_allow_two_stops() {
     });
 }
 
+#[test]
 fn member_of_another_build_forbids_no_stop() {
     with_founders(3, async |site| {
         let edited = site.member::<Ledger<1>>(0).await;
