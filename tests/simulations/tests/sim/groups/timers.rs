@@ -291,7 +291,8 @@ fn backlog_fires_once_in_bounded_entries() {
 #[test]
 #[ignore = "long"]
 fn running_group_gets_timers_with_the_switch() {
-    SIMULATION.run(async |world| {
+    // The new build would refuse the old one's first call, so the replicas differ for a moment.
+    Simulation::DEFAULT.hosts(3).run(async |world| {
         let (network, _) = start_all::<before::Alarms>(world).await;
         let client = AlarmsClient::from(Alarms::group_builder(&network).connect());
         assert_eq!(client.set("early".into(), 0).await.unwrap(), None);

@@ -161,7 +161,7 @@ fn fix_deployed_before_the_block_leaves_replicas_equal() {
 }
 
 /// Lets `differ` send 2, the poison and 4, while only one of the receiver's members has the fix. All must arrive once.
-/// `succeeds` says that this member leads when the poison arrives.
+/// `succeeds` says that this member leads when the poison arrives, or arrives again.
 fn check_partial_fix(succeeds: bool, differ: impl AsyncFnOnce(&Branch, &Branch)) {
     // `pair` would fail, because the replicas differ for a moment.
     let world = World::new(1);
@@ -185,7 +185,7 @@ fn check_partial_fix(succeeds: bool, differ: impl AsyncFnOnce(&Branch, &Branch))
 
 /// Kills a receiver's member after a panic. The member returns with the fix, and replays the batch.
 fn check_replay(is_leader: bool) {
-    check_partial_fix(false, async |a, b| {
+    check_partial_fix(is_leader, async |a, b| {
         let (leader, mut nodes) = (b.leader().await.host.peer(), b.running());
         nodes.retain(|it| (it.host.peer() == leader) == is_leader);
         let applied = || nodes[0].seat.status().applied;

@@ -535,7 +535,7 @@ fn switch_that_fails_on_one_member_loses_no_order() {
             assert_eq!(deployment.memos(at).await, 1);
         }
         let explained = deployment.node(2).0.explain().to_string();
-        check_words(&explained, "the switch to new types fails");
+        check_words(&explained, "cannot reproduce entry");
     });
 }
 

@@ -236,7 +236,7 @@ async fn fail_switch(site: &mut Founders) {
         site.nodes[&0]
             .explain()
             .to_string()
-            .contains("succeeded on others")
+            .contains("cannot reproduce entry")
     })
     .await;
     site.kept.push(Box::new(desks));
