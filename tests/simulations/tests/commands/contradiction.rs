@@ -84,7 +84,8 @@ fn contradicted_state_is_accepted_only_on_request() {
             check(&site, &line, code, words).await;
         }
         settle(&bills, 3).await;
-        assert_eq!(PAYMENTS.load(SeqCst), 4);
+        // The operator has accepted that the two bills which this build pays are paid again.
+        assert_eq!(PAYMENTS.load(SeqCst), 6);
         until_green(&site.nodes, &[Code::ReplicasDiffered]).await;
     });
 }
