@@ -31,7 +31,11 @@ macro_rules! check_newcomers {
 #[test]
 #[ignore = "heavy"]
 fn running_group_gains_the_fields_by_one_deployment() {
-    pair([3, 1], [V0, V1], async |a, b| {
+    // `pair` would fail, because the new build refuses the old one's orders, and so has to copy the state.
+    let world = World::new(1);
+    world.run(Box::pin(async {
+        let a: Branch = Hosted::found(&world, "a", 3, V0, durable).await;
+        let b: Branch = Hosted::found(&world, "b", 1, V1, durable).await;
         assert_eq!(a.order(1).await.unwrap(), 1);
         b.pay([7]).await;
         b.until_flow(OutboxFlow::Down).await;
@@ -66,7 +70,7 @@ fn running_group_gains_the_fields_by_one_deployment() {
         }
         b.until_healthy().await;
         check_newcomers!(a, v1);
-    });
+    }));
 }
 
 #[test]
