@@ -27,7 +27,7 @@ pub(crate) struct Drafts {
     differed_in: Mutex<Option<u64>>,
 }
 
-/// What is known about the draft, also while the proposer has it.
+/// The draft's position and size, which other tasks can read even while the proposer runs an entry on it.
 #[derive(Clone, Debug)]
 pub(crate) struct Facts {
     /// The last entry that the draft has run.

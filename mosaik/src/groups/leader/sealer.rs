@@ -47,7 +47,7 @@ pub(super) struct Sealed {
     pub(super) drafted: Option<Drafted>,
 }
 
-/// What the draft has made of an entry.
+/// The replies from the draft's run of an entry, and the place in the log that the run has assumed.
 pub(super) struct Drafted {
     /// The entry that this one has to follow.
     pub(super) after: LogId,

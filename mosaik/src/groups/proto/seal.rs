@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::PeerId;
 
-/// What the leader's run of an entry has produced.
+/// The digests of the leader's run of an entry, which each replica has to match.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Seal {
     pub(crate) by: Sealer,

@@ -40,7 +40,7 @@ fn silent_fee_in_small_state_has_one_value() {
 
 #[test]
 #[ignore = "long"]
-fn silent_fee_in_large_state_ends_with_the_value_of_the_leader() {
+fn silent_fee_in_large_state_converges() {
     check_deployments(Call::Sell, Size::Large);
 }
 
@@ -94,7 +94,7 @@ fn check_deployments(call: Call, size: Size) {
 
 #[test]
 #[ignore = "long"]
-fn observer_and_new_learner_of_another_build_follow_by_copies() {
+fn nonvoters_of_another_build_copy_state() {
     for size in [Size::Small, Size::Large] {
         Simulation::DEFAULT.hosts(5).run(async |world| {
             let office = Office::open(world, FIXED).await;

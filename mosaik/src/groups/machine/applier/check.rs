@@ -37,7 +37,7 @@ pub(crate) enum Judge {
     Leader,
 }
 
-/// What an applier knows about the outcomes of entries.
+/// The recorded panics and digests that an applier compares entries with, and the results of those comparisons.
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     judge: Judge,

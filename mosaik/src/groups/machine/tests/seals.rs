@@ -255,7 +255,7 @@ fn is_fragile_panic(message: &str) -> bool {
 }
 
 #[test]
-fn seal_of_draft_is_matched_by_any_build_with_same_behaviour() {
+fn seal_on_equivalent_build_matches() {
     let (mut leader, journal) = Member::<OLD>::leader();
     let replies = leader.lead(&journal, add_and("add"));
     assert_eq!(replies, [returned(6), returned(16)]);
@@ -486,7 +486,7 @@ fn unsettled_panic_of_old_entry_leaves_replica_behind() {
 }
 
 #[test]
-fn unsettled_panic_counts_after_copy_has_covered_earlier_one() {
+fn second_unsettled_panic_after_copy_counts() {
     let journal = unsealed_log("fragile");
     let mut member = Member::<NEW>::new();
     member.applier.apply(&journal.all()[0]).unwrap();

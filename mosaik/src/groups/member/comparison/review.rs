@@ -11,7 +11,7 @@ use crate::{
     rt::{self, Instant, lock},
 };
 
-/// How long a replica may stay behind at one entry, without a transfer under way, before it is offline.
+/// A replica goes offline once it has been behind at the same entry for this long, unless it is receiving a snapshot.
 const STUCK: Duration = Duration::from_secs(3);
 /// The interval at which a standing that time can change is looked at again.
 const RECHECK: Duration = Duration::from_millis(500);

@@ -195,7 +195,7 @@ fn queries_during_an_ordered_repair_miss_no_command() {
 
 #[test]
 #[ignore = "long"]
-fn majority_that_restarts_with_a_new_build_keeps_the_old_state() {
+fn majority_on_new_build_keeps_state() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(3);
