@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow, ensure};
 
 use super::reach::{HEADING, TopicAccess};
 use crate::{
-    cli::{encoding::Encoding, input::Lines, output::note, waiting},
+    cli::{encoding::Encoding, input::Lines, waiting},
     dynamic::{Batch, DurablePublisher, Input},
     id::TOPIC_PREFIX,
     network::Network,
@@ -117,12 +117,10 @@ impl Storing {
             let Some(mut message) = datums.next() else {
                 break;
             };
-            let differs = message.key.is_some() && self.key.is_some() && self.key != message.key;
-            if differs && !std::mem::replace(&mut window.has_warned, true) {
-                note(
-                    "warning: a message's `#[key]` differs from `--key`, so the readers of its own key miss it; leave `--key` out",
-                );
-            }
+            ensure!(
+                message.key.is_none() || self.key.is_none() || self.key == message.key,
+                "a message's `#[key]` differs from `--key`, so the readers of its own key would miss it; leave `--key` out"
+            );
             message.key = self.key.clone().or(message.key);
             let queued = publisher
                 .producer
@@ -141,7 +139,6 @@ struct Window {
     stored: u64,
     /// The latest message, without which no later message may be stored.
     last: Option<Queued>,
-    has_warned: bool,
 }
 
 impl Window {

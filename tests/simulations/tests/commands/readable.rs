@@ -197,15 +197,22 @@ fn one_day() -> Option<u8> {
 }
 
 #[test]
-fn given_key_stays_with_warning_and_omitted_option_gets_default() {
+fn key_that_differs_from_the_message_is_refused() {
     simulate(async {
         let site = start_site().await;
         within(Pass::topic_builder(&site.nodes[0]).join().when().online()).await;
-        let mut publisher = site.command(&["pub", "passes", "--key", "b"]);
-        publisher.feed(r#"{"site":"a"}"#);
-        let notes = publisher.err.rest().await.join("\n");
-        assert!(notes.contains("differs from `--key`"), "{notes}");
-        let stored = ask(&site, "sub passes --key b --to-end").await;
+        for (key, is_refused) in [("b", true), ("a", false)] {
+            let mut publisher = site.command(&["pub", "passes", "--key", key]);
+            publisher.feed(r#"{"site":"a"}"#);
+            let notes = publisher.err.rest().await.join("\n");
+            assert_eq!(
+                notes.contains("differs from `--key`"),
+                is_refused,
+                "{notes}"
+            );
+        }
+        // The omitted option has its default.
+        let stored = ask(&site, "sub passes --to-end").await;
         assert_eq!(stored, json!({ "site": "a", "days": 1 }));
     });
 }
