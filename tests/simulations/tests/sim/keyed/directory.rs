@@ -149,7 +149,7 @@ async fn end(engines: &Engines, charter: [u8; 16]) {
             groups.end_charter(DIRECTORY, charter, None).await
         })
         .await;
-    engines.until_fault("another directory").await;
+    engines.until_fault("keys of another directory").await;
     let created = engines.markets.create(9).await;
     assert_matches!(created, Err(KeyError::OtherDirectory));
 }
