@@ -18,7 +18,7 @@ pub(crate) struct DefaultName<'a> {
     is_store: bool,
 }
 
-/// What a log's stored types say about its declaration.
+/// The kind of declaration that has written a log, as far as the log's stored schema shows it.
 #[derive(Clone, Debug)]
 pub(crate) enum StoredState {
     /// The state is a type with this name.

@@ -8,7 +8,7 @@
 
 use super::receipt::Outcome;
 
-/// What one worker's loop has done since it last took a job.
+/// Tracks a worker's loop since it last took a job, to decide whether a job that it drops has used up a try.
 #[derive(Debug, Default)]
 pub(crate) struct Blame {
     /// Whether the loop held no other job when it took that job.

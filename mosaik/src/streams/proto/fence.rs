@@ -1,8 +1,8 @@
 //! Fencing tokens, and which of them can be compared.
 //!
 //! Each group counts its own tokens, so a greater token of one group doesn't mean that another group's leader is stale.
-//! A topic therefore takes the tokens of one *issuer* at a time, and refuses a producer of a second one. Two issuers can
-//! still begin before either has heard of the other, so consumers keep their tokens apart, and lose no message of either.
+//! A topic therefore takes the tokens of one *issuer* at a time, and refuses a producer of a second one. That check misses
+//! two producers that start at the same moment. So consumers also track the tokens of each issuer separately, and lose no message.
 
 use serde::{Deserialize, Serialize};
 
@@ -54,7 +54,8 @@ impl Fences {
         known.any(|(&issuer, &token)| Fence { token, issuer }.outranks(other))
     }
 
-    /// The greatest token that fences no known issuer's latest producer anew. A saved position has no room for issuers.
+    /// Returns one token for a saved position, which has no room for issuers. It is the least of the issuers' tokens, so a
+    /// consumer that resumes with it still accepts the current producer of each issuer.
     pub(crate) fn common(&self) -> u64 {
         let issued = self.0.iter().filter(|(issuer, _)| issuer.is_some());
         let least_issued = issued.map(|(_, token)| token).min();
