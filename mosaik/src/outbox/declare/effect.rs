@@ -187,5 +187,6 @@ fn converted(kept: &Kept, schema: &[u8]) -> Result<Vec<u8>, String> {
     }
     let [old, new] = [&kept.schema[..], schema]
         .map(|encoded| wire::decode(encoded).map_err(|error| error.to_string()));
-    Transcoder::new(&old?, &new?)?.convert(&kept.value, Dropped::Ignored)
+    let transcoder = Transcoder::new(&old?, &new?)?.without_renames()?;
+    transcoder.convert(&kept.value, Dropped::Ignored)
 }
