@@ -175,7 +175,7 @@ mod tests {
     use super::*;
     use crate::groups::{
         machine::ENTRY_FORMAT,
-        proto::seal::{Build, Seal, Sealer},
+        proto::seal::{Build, Seal, SealedBy},
     };
 
     #[test]
@@ -186,7 +186,7 @@ mod tests {
         };
         let Logged { record, panics, .. } = &mut entries[0];
         let seal = Seal {
-            by: Sealer {
+            by: SealedBy {
                 peer: PeerId::from_bytes([1; 32]),
                 build: Build::default(),
             },

@@ -14,7 +14,7 @@ use crate::{
         },
         proto::{
             level::Level,
-            seal::{Build, Seal, Sealer},
+            seal::{Build, Seal, SealedBy},
             timers::{AnyKey, Timers},
         },
     },
@@ -91,7 +91,7 @@ fn raise() -> Vec<u8> {
 
 fn sealed_entry() -> Vec<u8> {
     let seal = Seal {
-        by: Sealer {
+        by: SealedBy {
             peer: PeerId::from_bytes([1; 32]),
             build: Build([2; 8]),
         },

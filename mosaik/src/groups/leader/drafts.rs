@@ -1,8 +1,11 @@
 //! Holds the leader's [`Draft`], which the proposer runs and other tasks save or discard.
 
-use std::sync::{
-    Arc, Mutex,
-    atomic::{AtomicBool, Ordering::Relaxed},
+use std::{
+    io,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use crate::{
@@ -10,6 +13,8 @@ use crate::{
         machine::{Draft, StateImage, guard::dropping},
         proto::log_id::LogId,
         raft::Node,
+        snapshot::{format::Snapshot, store::SnapshotStore},
+        storage::GroupLog,
     },
     rt::{self, lock},
 };
@@ -55,22 +60,21 @@ impl Drafts {
         }
     }
 
-    /// Frees a draft that has run an entry which Raft has rejected. Returns whether a draft remains.
+    /// Frees a draft that has run an entry which Raft has rejected.
     ///
     /// The caller must hold the turn. Another entry could otherwise get the id of the rejected one, and the draft would
     /// pass for the state at that entry.
-    pub(crate) async fn discard_if_rejected(&self, node: &Node) -> bool {
-        let Ok(Some(end)) = node.log_end().await else {
-            return false;
-        };
-        let Some(facts) = self.facts() else {
-            return false;
-        };
-        let is_rejected = facts.last.term == end.term && facts.last.index > end.index;
-        if is_rejected {
+    pub(crate) async fn discard_if_rejected(&self, node: &Node) {
+        if let Ok(Some(end)) = node.log_end().await {
+            self.discard_if_beyond(end);
+        }
+    }
+
+    fn discard_if_beyond(&self, end: LogId) {
+        let last = self.facts().map(|facts| facts.last);
+        if last.is_some_and(|last| last.term == end.term && last.index > end.index) {
             self.discard();
         }
-        !is_rejected
     }
 
     /// Frees the draft, if its last entry is still `last`.
@@ -81,8 +85,22 @@ impl Drafts {
         }
     }
 
-    /// Captures the draft for a snapshot, if its last entry is `last`.
-    pub(crate) async fn freeze_at(self: &Arc<Self>, last: LogId) -> Option<StateImage> {
+    /// Saves the draft as the spare snapshot, if its last entry is `last`. `limit` may put a time limit on the encoding.
+    pub(crate) async fn save_at(
+        self: &Arc<Self>,
+        last: LogId,
+        (store, log): (&SnapshotStore, &GroupLog),
+        limit: impl FnOnce(StateImage) -> StateImage,
+    ) -> io::Result<Option<Snapshot>> {
+        let Some(image) = self.freeze_at(last).await else {
+            return Ok(None);
+        };
+        let spare = store.write(limit(image)).await?;
+        store.keep_spare(log, spare.clone()).await?;
+        Ok(Some(spare))
+    }
+
+    async fn freeze_at(self: &Arc<Self>, last: LogId) -> Option<StateImage> {
         let drafts = self.clone();
         rt::blocking(move || {
             let draft = lock(&drafts.draft);
@@ -125,5 +143,28 @@ impl Drafts {
         let draft = self.take();
         // The drop is user code.
         dropping(|| drop(draft));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::groups::{
+        machine::{Applier, Machine, tests::levels::Noted},
+        proto::founding::charter::CharterId,
+    };
+
+    #[test]
+    fn only_a_draft_beyond_the_log_of_its_term_is_rejected() {
+        let charter_id = CharterId::from_bytes([1; 16]);
+        let replica = Applier::new(Machine::plain::<Noted>(), charter_id, None).unwrap();
+        // A later leader may have replaced the draft's entry, which `DraftKeeper` finds out.
+        for (term, index, is_kept) in [(2, 5, true), (2, 6, true), (2, 4, false), (3, 4, true)] {
+            let drafts = Drafts::default();
+            drafts.put(Draft::of(&replica).unwrap(), LogId { term: 2, index: 5 });
+            drafts.discard_if_beyond(LogId { term, index });
+            let kept = [drafts.facts().is_some(), drafts.take().is_some()];
+            assert_eq!(kept, [is_kept; 2], "{term} {index}");
+        }
     }
 }

@@ -25,7 +25,7 @@ use crate::{
         message::result::SubmitError,
         proto::{
             log_id::LogId,
-            seal::{Failure, Mark, Outcome, Seal, Sealer as SealedBy},
+            seal::{Failure, Mark, Outcome, Seal, SealedBy},
         },
         raft::{Applied, Node, Role},
     },
@@ -112,10 +112,10 @@ impl Sealer {
             None => Box::pin(self.clone_state()).await,
             // If the draft is the only holder of an outcome, it must not run past that entry before it is saved.
             Some(facts) if self.drafts.has_differed_in(term) => {
-                if Box::pin(self.drafts.discard_if_rejected(&self.node)).await {
-                    Box::pin(self.until_shown(facts.last)).await
-                } else {
-                    Box::pin(self.clone_state()).await
+                Box::pin(self.drafts.discard_if_rejected(&self.node)).await;
+                match self.drafts.facts() {
+                    Some(_) => Box::pin(self.until_shown(facts.last)).await,
+                    None => Box::pin(self.clone_state()).await,
                 }
             }
             Some(_) => Ok(()),

@@ -107,8 +107,7 @@ pub(crate) async fn rebuild(
     let charter_id = store.charter_id();
     let started = async {
         let mut applier = Applier::new(machine, charter_id, None)?;
-        applier.recall_panics(&unsealed::panics(log, charter_id)?);
-        applier.expect_results(&unsealed::points(log, charter_id)?);
+        unsealed::recall(&mut applier, log, charter_id)?;
         restore_newest(&mut applier, store, log, end).await?;
         expect_newest_mark(&mut applier, log, end).await?;
         Ok(applier)

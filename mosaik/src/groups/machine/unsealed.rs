@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::FatalError;
+use super::{Applier, FatalError};
 use crate::{
     groups::{
         proto::{
@@ -71,14 +71,20 @@ pub(crate) fn panics(log: &GroupLog, charter_id: CharterId) -> Result<Vec<Panic>
     read(log, PANICS_KEY, charter_id)
 }
 
-/// Returns the digests that a replay must reproduce.
+/// Gives a new applier the stored panics, and the digests that its replay must reproduce.
 ///
 /// # Errors
-/// Fails if the digests cannot be decoded.
-pub(crate) fn points(log: &GroupLog, charter_id: CharterId) -> Result<Vec<Point>, FatalError> {
+/// Fails if either cannot be decoded.
+pub(crate) fn recall(
+    applier: &mut Applier,
+    log: &GroupLog,
+    charter_id: CharterId,
+) -> Result<(), FatalError> {
+    applier.recall_panics(&panics(log, charter_id)?);
     let memory: Memory = read(log, DIGESTS_KEY, charter_id)?;
     let points = [memory.confirmed_state, memory.confirmed, memory.latest];
-    Ok(points.into_iter().flatten().collect())
+    applier.expect_results(&Vec::from_iter(points.into_iter().flatten()));
+    Ok(())
 }
 
 /// The write that removes the digests, once a state from elsewhere has replaced the one that they describe.

@@ -3,7 +3,7 @@
 //! A developer kills a program, edits a command, and starts it again. The new build cannot reproduce the log, and a sole
 //! voter has no peer to copy from. So it keeps a small state as its spare snapshot, from a second after each burst.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::identity, sync::Arc, time::Duration};
 
 use tracing::debug;
 
@@ -70,13 +70,9 @@ impl DraftKeeper {
     }
 
     async fn save(&self, last: LogId) {
-        let Some(image) = self.drafts.freeze_at(last).await else {
-            return;
-        };
-        let saved = async {
-            let spare = self.store.write(image).await?;
-            self.store.keep_spare(&self.log, spare).await
-        };
+        let saved = self
+            .drafts
+            .save_at(last, (&self.store, &self.log), identity);
         // The log is whole without the spare, and the regular snapshots report such a failure.
         if let Err(error) = saved.await {
             debug!(%error, "the spare snapshot has failed");

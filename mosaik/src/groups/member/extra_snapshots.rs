@@ -122,19 +122,16 @@ impl LastSnapshots {
         let last_snapshots = self.clone();
         let group = name.to_owned();
         self.tasks.spawn(async move {
-            let write = async |image| store.write(last_snapshots.clone().limited(image)).await;
+            let limit = |image| last_snapshots.clone().limited(image);
             let written = async {
                 // A replica sends no image if it has no new commands, or if its state is wrong.
                 if let Ok(image) = image.await {
-                    store.publish(&log, write(image).await?).await?;
+                    store.publish(&log, store.write(limit(image)).await?).await?;
                 }
                 // The next leader may commit the entries in flight, and its build may not reproduce them.
                 let shown = applied.recorder().position().index;
                 if let Some(draft) = drafts.facts().filter(|draft| Some(draft.last.index) > shown)
-                    && let Some(image) = drafts.freeze_at(draft.last).await
-                {
-                    store.keep_spare(&log, write(image).await?).await?;
-                }
+{ drafts.save_at(draft.last, (&store, &log), limit).await?; }
                 io::Result::Ok(())
             };
             if let Err(error) = written.await {

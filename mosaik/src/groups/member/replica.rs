@@ -41,7 +41,7 @@ use crate::{
             founding::charter::CharterId,
             log_id::LogId,
             membership::{Change, Step},
-            seal::Sealer as SealedBy,
+            seal::SealedBy,
             timers::Timers,
         },
         raft::{Applied, ChangeError, MachineStatus, Node, ReadError},

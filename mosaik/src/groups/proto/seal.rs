@@ -16,7 +16,7 @@ use crate::id::PeerId;
 /// The digests of the leader's run of an entry, which each replica has to match.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Seal {
-    pub(crate) by: Sealer,
+    pub(crate) by: SealedBy,
     /// The calls and timers that have failed. No replica and no later build runs them.
     pub(crate) failures: Vec<Failure>,
     /// `None` for a state whose commands are the library's own, which the leader does not run in advance.
@@ -26,7 +26,7 @@ pub(crate) struct Seal {
 
 /// The leader that has sealed an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Sealer {
+pub(crate) struct SealedBy {
     pub(crate) peer: PeerId,
     pub(crate) build: Build,
 }
@@ -98,7 +98,7 @@ pub(crate) struct Behind {
     pub(crate) index: u64,
     pub(crate) cause: Cause,
     /// `None` for an entry without a seal.
-    pub(crate) sealer: Option<Sealer>,
+    pub(crate) sealer: Option<SealedBy>,
 }
 
 /// Why a replica is [`Behind`].

@@ -153,8 +153,7 @@ impl RaftMachine {
         index.reset();
         applier.set_judge(judge);
         applier.set_shown_index(index.clone());
-        applier.recall_panics(&unsealed::panics(&log, store.charter_id())?);
-        applier.expect_results(&unsealed::points(&log, store.charter_id())?);
+        unsealed::recall(&mut applier, &log, store.charter_id())?;
         if let (Judge::Seal(_), Some(index)) =
             (judge, log_metadata::contradicted(&log.state().metadata))
         {
@@ -420,7 +419,7 @@ impl RaftMachine {
     /// charter.
     ///
     /// `store` holds the new charter's snapshots. The operations in `also` are part of the same
-    /// write.
+    /// write. If the replica falls behind, nothing is written, and the inner error names the entry.
     ///
     /// # Errors
     /// Fails if an entry cannot be applied or the result cannot be stored.
@@ -429,8 +428,11 @@ impl RaftMachine {
         founders: &BTreeSet<MemberId>,
         store: &SnapshotStore,
         mut also: Vec<Op>,
-    ) -> io::Result<()> {
+    ) -> io::Result<Result<(), Behind>> {
         self.replay(u64::MAX).await?;
+        if let Some(behind) = self.applier.recorder().standing().behind {
+            return Ok(Err(behind));
+        }
         if let Some(index) = self.applier.first_difference() {
             tracing::error!(
                 index,
@@ -445,7 +447,8 @@ impl RaftMachine {
         self.applier.found(store.charter_id(), founders);
         let frozen = self.applier.freeze().ok_or(io::ErrorKind::NotFound)?;
         let snapshot = store.write(frozen).await?;
-        store.found(&self.log, snapshot, also).await.map(drop)
+        store.found(&self.log, snapshot, also).await?;
+        Ok(Ok(()))
     }
 
     /// Takes a snapshot of the current state, for a member that follows without Raft.

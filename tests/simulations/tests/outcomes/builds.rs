@@ -68,7 +68,8 @@ pub(super) type Books = (BTreeMap<u64, u64>, usize);
 pub(super) struct Build {
     pub(super) name: &'static str,
     pub(super) fee: u64,
-    pub(super) join: fn(&Network) -> Arc<dyn Replica>,
+    /// The flag makes the group force a new cluster by itself, ten seconds after it has lost its quorum.
+    pub(super) join: fn(&Network, bool) -> Arc<dyn Replica>,
     pub(super) observe: fn(&Network) -> Arc<dyn Replica>,
 }
 
@@ -80,6 +81,7 @@ pub(super) trait Replica: Send + Sync {
     /// Makes the state too large for a digest in each seal.
     fn enlarge(&self) -> BoxFuture<'_, Result<(), GroupError>>;
     fn hand_over(&self, to: PeerId) -> BoxFuture<'_, ()>;
+    fn force_new_cluster(&self) -> BoxFuture<'_, ()>;
     /// Reads the local state, if it is loaded.
     fn local_books(&self) -> Option<Books>;
     /// Each member, and whether it votes.
@@ -99,7 +101,14 @@ macro_rules! build {
             pub(super) const BUILD: Build = Build {
                 name: stringify!($name),
                 fee: $fee,
-                join: |network| Arc::new(Till::join(network)),
+                join: |network, recovers| {
+                    let mut builder = Till::group_builder(network);
+                    if recovers {
+                        let limit = Duration::from_secs(10);
+                        builder = builder.evict_after(limit).recover_after(limit);
+                    }
+                    Arc::new(TillGroup::from(builder.join()))
+                },
                 observe: |network| Arc::new(Till::observe(network)),
             };
 
@@ -207,6 +216,10 @@ macro_rules! build {
 
                 fn hand_over(&self, to: PeerId) -> BoxFuture<'_, ()> {
                     Box::pin(async move { self.transfer_leadership(to).await.unwrap() })
+                }
+
+                fn force_new_cluster(&self) -> BoxFuture<'_, ()> {
+                    Box::pin(async move { self.recover().await.unwrap() })
                 }
 
                 fn local_books(&self) -> Option<Books> {

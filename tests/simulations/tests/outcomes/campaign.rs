@@ -149,7 +149,7 @@ impl Operator<'_> {
             let (_, at, cause) = reports.into_iter().max().unwrap();
             println!("host {at} is the furthest: {cause}");
             if cause.contains("`draw`") || cause.contains("`stamp`") {
-                // Nobody has seen that outcome, so even a repair must change nothing that was told.
+                // No caller has received the lost outcome, so the repair must keep all results that callers have received.
                 office.repair_from(at).await.expect(&state);
             } else {
                 assert!(cause.contains("Start build"), "{state}");

@@ -6,4 +6,5 @@ mod edits;
 mod office;
 mod panics;
 mod random;
+mod recoveries;
 mod restarts;

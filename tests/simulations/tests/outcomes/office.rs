@@ -54,11 +54,20 @@ pub(super) enum Trust {
     Nobody,
 }
 
+/// How the members are configured.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setup {
+    /// Whether they declare `recover_after`.
+    pub(super) recovers: bool,
+    pub(super) has_disks: bool,
+}
+
 type Node = (Network, Arc<dyn Replica>);
 
 pub(super) struct Office {
     pub(super) world: World,
     pub(super) bank: Bank,
+    setup: Setup,
     /// The build with which each host starts next.
     builds: Mutex<BTreeMap<usize, Build>>,
     observers: Mutex<BTreeSet<usize>>,
@@ -76,11 +85,20 @@ pub(super) struct Office {
 impl Office {
     /// Founds the group on the first three hosts, or on the only one.
     pub(super) async fn open(world: &World, build: Build) -> Arc<Self> {
+        let setup = Setup {
+            recovers: false,
+            has_disks: true,
+        };
+        Self::open_with(world, build, setup).await
+    }
+
+    pub(super) async fn open_with(world: &World, build: Build, setup: Setup) -> Arc<Self> {
         print_logs();
         ENTROPY.set(0);
         let office = Arc::new(Self {
             world: world.clone(),
             bank: Bank::default(),
+            setup,
             builds: Mutex::default(),
             observers: Mutex::default(),
             nodes: Mutex::default(),
@@ -112,13 +130,16 @@ impl Office {
     async fn program(self: Arc<Self>, host: Host, at: usize) {
         self.nodes.lock().unwrap().remove(&at);
         let hosts = self.world.hosts();
-        let builder = host.builder("outcomes", &hosts).data_dir("data");
+        let mut builder = host.builder("outcomes", &hosts);
+        if self.setup.has_disks {
+            builder = builder.data_dir("data");
+        }
         let builder = builder.founders(if hosts.len() == 1 { 1 } else { 3 });
         let network = builder.resource(self.bank.clone()).build().await.unwrap();
         let build = self.build(at);
         let replica = match self.observers.lock().unwrap().contains(&at) {
             true => (build.observe)(&network),
-            false => (build.join)(&network),
+            false => (build.join)(&network, self.setup.recovers),
         };
         self.nodes.lock().unwrap().insert(at, (network, replica));
     }

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, sync::LazyLock};
 
 use super::{Capture, Recorder};
 use crate::{
-    groups::proto::seal::{Point, Sealer, Typed},
+    groups::proto::seal::{Point, SealedBy, Typed},
     rt::{self, lock},
 };
 
@@ -26,7 +26,7 @@ pub(super) struct Marks {
 pub(crate) struct OpenMark {
     pub(crate) capture: Capture,
     /// The leader's digest, once a later entry has brought it.
-    pub(crate) value: Option<(Typed, Sealer)>,
+    pub(crate) value: Option<(Typed, SealedBy)>,
 }
 
 impl Recorder {
@@ -43,7 +43,7 @@ impl Recorder {
     }
 
     /// Records the leader's digest for the mark at `index`. A replica that has skipped that mark ignores the digest.
-    pub(in crate::groups::machine) fn add_value(&self, index: u64, state: Typed, by: Sealer) {
+    pub(in crate::groups::machine) fn add_value(&self, index: u64, state: Typed, by: SealedBy) {
         self.change_marks(|marks| {
             let mut open = marks.open.iter_mut();
             if let Some(mark) = open.find(|mark| mark.capture.point.index == index) {

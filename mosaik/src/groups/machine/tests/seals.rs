@@ -20,7 +20,7 @@ use crate::{
             number,
             unsealed::{Panic, Place},
         },
-        proto::seal::{Aspect, Behind, Build, Cause, Point, Seal, Sealer},
+        proto::seal::{Aspect, Behind, Build, Cause, Point, Seal, SealedBy},
         schema::Settings,
     },
     rt::lock,
@@ -239,8 +239,8 @@ fn add_and(method: &str) -> Vec<Item> {
     vec![calls(1, &[("add", 1)]), calls(2, &[(method, 10)])]
 }
 
-fn sealer(build: u8) -> Sealer {
-    Sealer {
+fn sealer(build: u8) -> SealedBy {
+    SealedBy {
         peer: PEER,
         build: Build([build; 8]),
     }

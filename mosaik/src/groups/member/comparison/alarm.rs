@@ -6,7 +6,7 @@ use super::Comparison;
 use crate::{
     groups::{
         machine::Entry,
-        proto::seal::{Aspect, Behind, Cause, Sealer},
+        proto::seal::{Aspect, Behind, Cause, SealedBy},
     },
     rt::lock,
     status::suggest,
@@ -38,7 +38,7 @@ impl Comparison {
     }
 
     /// Reports that an entry has emitted other events than its seal records.
-    pub(super) async fn raise_events(&self, index: u64, sealer: Sealer) {
+    pub(super) async fn raise_events(&self, index: u64, sealer: SealedBy) {
         let methods = self.list(&self.methods_in(index).await);
         let peer = sealer.peer.short();
         let text = format!(
@@ -96,7 +96,7 @@ impl Comparison {
         format!("this member, with build {own}, cannot reproduce {entry}{sealed}: {cause}")
     }
 
-    fn is_other_build(&self, sealer: Option<Sealer>) -> bool {
+    fn is_other_build(&self, sealer: Option<SealedBy>) -> bool {
         sealer.is_some_and(|sealer| sealer.build != self.parts.build)
     }
 

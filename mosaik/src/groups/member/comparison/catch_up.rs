@@ -4,7 +4,7 @@
 //! draft has the outcome. The leader then saves the draft as its *spare* snapshot, lets the others copy that, and shows
 //! it last. So no caller on the leader sees a result that a minority holds.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{convert::identity, io, sync::Arc, time::Duration};
 
 use tracing::{debug, warn};
 
@@ -114,9 +114,10 @@ impl Comparison {
             if !self.is_committed(node, last).await? {
                 return Ok(None);
             }
-            if let Some(image) = self.drafts.freeze_at(last).await {
-                let spare = store.write(image).await?;
-                store.keep_spare(&self.parts.log, spare.clone()).await?;
+            let saved = self
+                .drafts
+                .save_at(last, (store, &self.parts.log), identity);
+            if let Some(spare) = saved.await? {
                 return Ok(Some(spare));
             }
             rt::sleep(RETRY.clone().delay()).await;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use serde::{Serialize, de::DeserializeOwned};
 use tracing::debug;
 
@@ -10,7 +10,10 @@ use super::Comparison;
 use crate::{
     groups::{
         message::peer::{GroupHeader, Header, Kind, Question},
-        proto::{membership::quorum, seal::Build},
+        proto::{
+            membership::{Membership, quorum},
+            seal::Build,
+        },
     },
     id::MemberId,
     rt::{self, lock},
@@ -69,10 +72,8 @@ impl Comparison {
         };
         let mut holders = BTreeSet::from([self.parts.me]);
         let mut answers = FuturesUnordered::new();
-        for voter in membership.members() {
-            if membership.votes(&voter) && voter != self.parts.me {
-                answers.push(async move { self.has_shown(voter, index).await.then_some(voter) });
-            }
+        for voter in self.other_voters(&membership) {
+            answers.push(async move { self.has_shown(voter, index).await.then_some(voter) });
         }
         while !quorum(&membership, &holders).reached() {
             match answers.next().await {
@@ -88,15 +89,15 @@ impl Comparison {
         let Some(membership) = lock(&self.view).membership.clone() else {
             return false;
         };
-        for voter in membership.members() {
-            if membership.votes(&voter) && voter != self.parts.me {
-                let answer = self.ask(voter, Question::Behind { index }, TIMEOUT).await;
-                if !matches!(answer, Ok(true)) {
-                    return false;
-                }
-            }
-        }
-        true
+        let ask = |voter| self.ask(voter, Question::Behind { index }, TIMEOUT);
+        let answers = join_all(self.other_voters(&membership).into_iter().map(ask)).await;
+        answers.iter().all(|answer| matches!(answer, Ok(true)))
+    }
+
+    fn other_voters(&self, membership: &Membership) -> BTreeSet<MemberId> {
+        let mut voters = BTreeSet::from_iter(membership.configs().flatten().copied());
+        voters.remove(&self.parts.me);
+        voters
     }
 
     /// Asks the leader for a mark. Without an answer, the next command of another build asks again.

@@ -34,7 +34,7 @@ use crate::{
             health::Health,
             membership::Membership,
             rollback::{DiskState, Extent},
-            seal::Build,
+            seal::{Behind, Build},
         },
         raft::{Node, RaftMachine, Status},
         schema::Selector,
@@ -716,17 +716,18 @@ impl Host {
     }
 
     /// Turns the whole log into the initial state of a descendant charter. `also` is part of the
-    /// same write.
+    /// same write. If `judge` finds an entry that this build cannot reproduce, nothing changes.
     pub(super) async fn descend(
         &mut self,
         charter: &Charter,
+        judge: Judge,
         mut also: Vec<Op>,
-    ) -> Result<(), DriverExit> {
+    ) -> Result<Result<(), Behind>, DriverExit> {
         debug_assert!(self.phase.is_stopped());
         let unnamed = || DriverExit::halted("the log does not name its charter");
         let ancestor = self.log_charter().ok_or_else(unnamed)?;
         if ancestor == charter.charter_id {
-            return Ok(());
+            return Ok(Ok(()));
         }
         let before = self.open_store(ancestor).await;
         let before = before.map_err(DriverExit::halted)?;
@@ -742,26 +743,29 @@ impl Host {
                 committed: false,
             }));
         }
-        self.dormant = None;
         let mut backoff = rt::shortage::BACKOFF;
         loop {
-            let progress = self.parts.shared.progress().clone();
-            let machine = (self.parts.machine)();
+            // The replay includes entries that may never commit, so readers must not see it.
+            let machine = (self.parts.separate_machine)();
             let opened = RaftMachine::new(
                 machine,
                 before.clone(),
                 self.log.clone(),
-                progress,
-                Judge::Own,
+                Arc::default(),
+                judge,
             );
             let (machine, _) = opened.map_err(DriverExit::halted)?;
-            let store = match &self.parts.dir {
-                Some(dir) => SnapshotStore::fresh(Some(dir), self.group(), charter.charter_id),
-                None => self.memory_store(charter.charter_id),
-            };
+            let dir = self.parts.dir.as_deref();
+            let store = SnapshotStore::fresh(dir, self.group(), charter.charter_id);
             // The log changes in one write, so another attempt or the next driver can start over.
             let descended = machine.descend(&charter.founders, &store, also.clone());
             match descended.await {
+                Ok(Ok(())) => {
+                    // Without a disk, the ancestor's store has had the only copy of the state until now.
+                    self.replace_snapshots(store);
+                    self.dormant = None;
+                    return Ok(Ok(()));
+                }
                 Err(error) if rt::is_transient(&error) => rt::sleep(backoff.delay()).await,
                 Err(error) if is_full(error.kind()) => return Err(DriverExit::storage(error)),
                 descended => return descended.map_err(DriverExit::halted),
@@ -796,7 +800,7 @@ impl Host {
         self.snapshots.insert(store).clone()
     }
 
-    /// Replaces the in-memory store, after a repair. A store on disk is opened again instead.
+    /// Replaces the in-memory store, after a repair or a recovery. A store on disk is opened again instead.
     pub(super) fn replace_snapshots(&mut self, store: SnapshotStore) {
         self.snapshots = Some(store).filter(|store| store.shared.dir.is_none());
     }

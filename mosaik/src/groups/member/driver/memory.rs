@@ -26,6 +26,7 @@ use crate::{
             error::RecoverError,
             status::{GroupStatus, Phase},
         },
+        machine::Judge,
         message::peer::Stranded,
         proto::{
             fencing,
@@ -36,6 +37,7 @@ use crate::{
                 verdict::{KEEPS_CHARTER, joins_first},
             },
             log_id::LogId,
+            seal::Behind,
         },
         raft::{MachineStatus, RaftMachine},
         storage::OpenError,
@@ -74,8 +76,8 @@ pub(super) struct Memory {
 pub(super) enum MemoryRequest {
     /// Erase the dormant log, and join this charter or any.
     Join(Option<CharterId>),
-    /// Found this descendant, which does not fence these voters.
-    Refound(Box<Charter>, BTreeSet<MemberId>),
+    /// Found this descendant, which does not fence these voters. The judge has accepted the log.
+    Refound(Box<Charter>, Judge, BTreeSet<MemberId>),
 }
 
 impl Memory {
@@ -209,7 +211,16 @@ impl Memory {
         else {
             return Ok(None);
         };
-        let state = Box::pin(final_state(host, log.charter_id)).await?;
+        self.waits = recovery.refusal();
+        if self.waits.is_some() {
+            return Ok(None);
+        }
+        let judge = recovery.judge(host);
+        let (state, behind) = Box::pin(final_state(host, log.charter_id, judge)).await?;
+        if let Some(behind) = behind.filter(|_| judge != Judge::Own) {
+            self.waits = Some(recovery.refuse(host, &behind));
+            return Ok(None);
+        }
         if state.superseded.is_some() {
             recovery.answer(host, Some(RecoverError::Superseded));
             return Ok(None);
@@ -225,7 +236,11 @@ impl Memory {
             .collect();
         let charter = descendant(host, log.charter_id, state.floor);
         warn!(charter_id = %charter.charter_id, ancestor = %log.charter_id, ?unfenced, "no voter is left, founding a descendant charter");
-        Ok(Some(MemoryRequest::Refound(Box::new(charter), unfenced)))
+        Ok(Some(MemoryRequest::Refound(
+            Box::new(charter),
+            judge,
+            unfenced,
+        )))
     }
 
     /// Whether the group's `recover_after` has passed. The option does not apply beside another charter.
@@ -381,10 +396,15 @@ fn descendant(host: &Host, parent: CharterId, floor: u64) -> Charter {
     }
 }
 
-/// The facts about the state at the end of the log.
-async fn final_state(host: &mut Host, charter_id: CharterId) -> Result<MachineStatus, DriverExit> {
+/// The facts about the state at the end of the log, and the entry at which the replica has stopped short of that end.
+async fn final_state(
+    host: &mut Host,
+    charter_id: CharterId,
+    judge: Judge,
+) -> Result<(MachineStatus, Option<Behind>), DriverExit> {
     if let Some(running) = host.running() {
-        return Ok(running.machine());
+        let standing = running.replica().comparison().recorder().standing();
+        return Ok((running.machine(), standing.behind));
     }
     let store = host
         .open_store(charter_id)
@@ -395,11 +415,12 @@ async fn final_state(host: &mut Host, charter_id: CharterId) -> Result<MachineSt
         store,
         host.log().clone(),
         Arc::default(),
-        crate::groups::machine::Judge::Own,
+        judge,
     );
     let (mut machine, applied) = opened.map_err(DriverExit::halted)?;
     machine.replay(u64::MAX).await.map_err(DriverExit::halted)?;
-    Ok(applied.watch().borrow().clone())
+    let state = applied.watch().borrow().clone();
+    Ok((state, applied.recorder().standing().behind))
 }
 
 /// Saves the state of a dormant log as an export file. If the disk fails, the log must stay.

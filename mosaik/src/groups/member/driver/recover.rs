@@ -16,6 +16,7 @@
 //! writer, and it founds the descendant.
 //!
 //! Only an operator recovers beside a member that is reachable but cannot report its log: see [`unheard_holder`].
+//! And only an operator lets a founder continue whose build cannot reproduce its log: see [`Recovery::judge`].
 //!
 //! A report is valid for [`REPORT_VALID`]. A bound member stops reporting long before it restarts
 //! Raft.
@@ -46,6 +47,7 @@ use crate::{
             error::{RecoverError, peers},
             status::{GroupStatus, PeerRefusal},
         },
+        machine::Judge,
         message::peer::{Control, Report, Stranded},
         proto::{
             fencing,
@@ -56,6 +58,7 @@ use crate::{
                 verdict::Rival,
             },
             membership::{Death, Loss, Membership, Options, RecoveryBlocked, Replica, refound},
+            seal::Behind,
         },
         storage::{GroupState, Op, log_metadata},
     },
@@ -77,6 +80,8 @@ const BOUND_FOR: Duration = Duration::from_secs(15);
 /// or to announce a descendant. Otherwise, a member that discarded its replica for a descendant
 /// would be considered dead.
 const NAMED_FOR: Duration = Duration::from_secs(2);
+/// How long a founder that could not reproduce its log waits before it tries again. It may get a copy of the state meanwhile.
+const REFUSED_FOR: Duration = Duration::from_secs(30);
 
 /// The driver's state for recovery from a lost quorum.
 #[derive(Debug)]
@@ -94,6 +99,8 @@ pub(super) struct Recovery {
     unfenced: BTreeSet<MemberId>,
     /// The charter that yielded, and the charter that it yielded to.
     yielded: Option<(CharterId, CharterId)>,
+    /// When this member last found that it cannot reproduce its log, and the status message for that.
+    refused: Option<(Instant, String)>,
 }
 
 /// The change of the replica that recovery asks for.
@@ -156,6 +163,7 @@ impl Recovery {
             refounded: 0,
             unfenced: BTreeSet::new(),
             yielded: log_metadata::yielded(&state.metadata),
+            refused: None,
         }
     }
 
@@ -265,6 +273,7 @@ impl Recovery {
                 self.postpone();
                 Step::Wait(waits)
             }
+            Successor::None if let Some(waits) = self.refusal() => Step::Wait(waits),
             Successor::None => step(host, &lost, &loss, &reports, stopped_for),
             Successor::Joins(descendant) => {
                 return Ok(Some(self.give_up(&descendant, loss.unfenced())));
@@ -548,24 +557,64 @@ impl Recovery {
         RecoveryRequest::Join(descendant.charter_id)
     }
 
-    /// Turns the log of the stopped replica into the first state of a descendant.
+    /// Decides whose outcomes the descendant gets. Callers may have seen the sealed ones, so they stand, unless an
+    /// operator has asked this very member to recover.
+    pub(super) fn judge(&self, host: &Host) -> Judge {
+        match self.is_asked() {
+            true => Judge::Own,
+            false => Judge::Seal(host.build()),
+        }
+    }
+
+    /// Puts off the recovery, because this member cannot reproduce an entry. Returns the status message.
+    pub(super) fn refuse(&mut self, host: &Host, behind: &Behind) -> String {
+        let index = behind.index;
+        let lossless = match behind.sealer.filter(|sealer| sealer.build != host.build()) {
+            Some(sealer) => format!(
+                "start build {} on this node, or a member that has the state",
+                sealer.build
+            ),
+            None => "start a member that has the state".into(),
+        };
+        let recover = suggest("group recover --at PEER {}", &[host.shared().name()]);
+        let me = host.me().peer.short();
+        let waits = format!(
+            "{me} has the latest log, but cannot reproduce entry {index}; {lossless}. Otherwise {recover} with that \
+             peer continues with its own results"
+        );
+        warn!("the recovery waits: {waits}");
+        self.refused = Some((rt::now(), waits.clone()));
+        waits
+    }
+
+    /// The message of a [refusal](Self::refuse) that still holds.
+    pub(super) fn refusal(&self) -> Option<String> {
+        let (since, waits) = self.refused.as_ref()?;
+        (!self.is_asked() && since.elapsed() < REFUSED_FOR).then(|| waits.clone())
+    }
+
+    /// Turns the log of the stopped replica into the first state of a descendant. The inner error is a
+    /// [refusal](Self::refuse), which leaves the log as it was.
     pub(super) async fn refound(
         &mut self,
         host: &mut Host,
         charter: &Charter,
+        judge: Judge,
         unfenced: BTreeSet<MemberId>,
-    ) -> Result<(), DriverExit> {
+    ) -> Result<Result<(), String>, DriverExit> {
         // Write the founding record atomically with the log. Otherwise a crash could leave an
         // orphaned log.
         let mut also = Vec::new();
         if charter.terms.durable {
             also.push(founding_note(&sealed(charter))?);
         }
-        host.descend(charter, also).await?;
+        if let Err(behind) = host.descend(charter, judge, also).await? {
+            return Ok(Err(self.refuse(host, &behind)));
+        }
         host.member().set_claim(None);
         host.member().forgive();
         self.succeed(unfenced);
-        Ok(())
+        Ok(Ok(()))
     }
 
     /// Whether an operator has requested recovery.

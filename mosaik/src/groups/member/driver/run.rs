@@ -428,7 +428,11 @@ impl Driver {
             Output::Announce { to } => self.host.member().announce(&to),
             Output::StartRaft { charter, recovers } => {
                 info!(charter_id = %charter.charter_id, "starting Raft");
-                self.start_raft(charter, recovers).await?;
+                // A recovery has already made the log the first state of its descendant.
+                debug_assert!(
+                    recovers.is_none() || self.host.log_charter() == Some(charter.charter_id)
+                );
+                self.start_raft(charter).await?;
             }
             Output::StopRaft(charter_id) => {
                 info!(%charter_id, "left the charter, stopping Raft");
@@ -506,7 +510,7 @@ impl Driver {
                     .filter(|running| is_ours && !running.has_raft())
                 {
                     info!(%charter_id, "becoming a member");
-                    self.start_raft(running.charter().clone(), None).await?;
+                    self.start_raft(running.charter().clone()).await?;
                 }
             }
             // Every turn already checks whether to follow a different charter.
@@ -634,7 +638,7 @@ impl Driver {
         }
         self.quiesce(Event::Activity);
         match self.repair.advance(&self.host) {
-            Some(RepairRequest::Reopen(charter)) => self.start_raft(charter, None).await?,
+            Some(RepairRequest::Reopen(charter)) => self.start_raft(charter).await?,
             Some(RepairRequest::Install(restart, replacement)) => {
                 self.stop_replica().await;
                 let answer = self.repair.install(&mut self.host, replacement).await?;
@@ -688,9 +692,15 @@ impl Driver {
             Some(MemoryRequest::Join(next)) => {
                 self.erase(EraseReason::DormantReplaced(next)).await?
             }
-            Some(MemoryRequest::Refound(charter, unfenced)) => {
+            Some(MemoryRequest::Refound(charter, judge, unfenced)) => {
                 self.stop_replica().await;
-                Box::pin(self.recovery.refound(&mut self.host, &charter, unfenced)).await?;
+                let founded =
+                    Box::pin(
+                        self.recovery
+                            .refound(&mut self.host, &charter, judge, unfenced),
+                    );
+                // The writer has just replayed this log, so only a command that is not deterministic fails here.
+                founded.await?.map_err(DriverExit::Halted)?;
                 self.founding.clear_timers();
                 self.host
                     .member()
@@ -715,20 +725,30 @@ impl Driver {
                 self.host.secure_snapshot().await;
                 self.stop_replica().await;
                 if let Some(charter) = self.recovery.bind(&mut self.host, suspension) {
-                    self.start_raft(charter, None).await?;
+                    self.start_raft(charter).await?;
                 }
             }
-            Some(RecoveryRequest::Resume(charter)) => self.start_raft(charter, None).await?,
+            Some(RecoveryRequest::Resume(charter)) => self.start_raft(charter).await?,
             Some(RecoveryRequest::Join(descendant)) => {
                 (self.rivals, self.arbiter) = Default::default();
                 self.erase(EraseReason::Descendant(descendant)).await?;
                 self.recovery.answer(&self.host, None);
             }
             Some(RecoveryRequest::Refound(charter, unfenced)) => {
+                let judge = self.recovery.judge(&self.host);
+                let ancestor = self.host.running().map(|running| running.charter().clone());
                 self.host.secure_snapshot().await;
                 self.stop_replica().await;
                 let host = &mut self.host;
-                self.recovery.refound(host, &charter, unfenced).await?;
+                if let Err(why) = self
+                    .recovery
+                    .refound(host, &charter, judge, unfenced)
+                    .await?
+                {
+                    return self
+                        .start_raft(ancestor.ok_or(DriverExit::Halted(why))?)
+                        .await;
+                }
                 (self.rivals, self.arbiter) = Default::default();
                 self.host.member().send(Input::Refounded(charter));
                 self.recovery.answer(&self.host, None);
@@ -846,7 +866,7 @@ impl Driver {
 impl Driver {
     async fn carry_out(&mut self, request: Option<Request>) -> Result<(), DriverExit> {
         match request {
-            Some(Request::StartRaft(charter)) => self.start_raft(charter, None).await,
+            Some(Request::StartRaft(charter)) => self.start_raft(charter).await,
             Some(Request::Follow(charter)) => self.follow(charter).await,
             Some(Request::Observe(charter)) => self.observe(charter).await,
             Some(Request::Rejoin(charter_id)) => self.erase(EraseReason::Rejoin(charter_id)).await,
@@ -854,7 +874,7 @@ impl Driver {
                 self.host.count_rebuild(&reason)?;
                 self.stop_replica().await;
                 self.host.reopen_log().await?;
-                self.start_raft(charter, None).await
+                self.start_raft(charter).await
             }
             Some(Request::Wake) => {
                 self.quiesce(Event::Activity);
@@ -864,17 +884,9 @@ impl Driver {
         }
     }
 
-    /// Starts Raft for a charter. If the charter `recovers` another, the log becomes its first state.
-    async fn start_raft(
-        &mut self,
-        charter: Charter,
-        recovers: Option<CharterId>,
-    ) -> Result<(), DriverExit> {
+    async fn start_raft(&mut self, charter: Charter) -> Result<(), DriverExit> {
         self.host.secure_snapshot().await;
         self.stop_replica().await;
-        if recovers.is_some() {
-            self.host.descend(&charter, Vec::new()).await?;
-        }
         self.host.name_log(charter.charter_id).await?;
         let store = match self.host.open_store(charter.charter_id).await {
             Err(error @ OpenError::Damaged { .. }) => {

@@ -28,7 +28,7 @@ use crate::{
         },
         proto::{
             founding::charter::CharterId,
-            seal::{Aspect, Behind, Build, Cause, Failure, Outcome, Seal, Sealer},
+            seal::{Aspect, Behind, Build, Cause, Failure, Outcome, Seal, SealedBy},
             session::{Request, SessionId},
         },
         raft::{
@@ -256,7 +256,7 @@ fn proposal(items: Vec<Item>) -> Proposal {
 fn sealed(mut proposal: Proposal, failures: Vec<Failure>, outcome: Option<Outcome>) -> Proposal {
     let peer = me().peer;
     let seal = Seal {
-        by: Sealer { peer, build: BUILD },
+        by: SealedBy { peer, build: BUILD },
         failures,
         outcome,
         mark: None,
@@ -719,7 +719,8 @@ async fn local_waiter_gets_only_committed_results() {
     let store = SnapshotStore::memory(GroupId::from_name("g"), CharterId::from_bytes([4; 16]));
     let founders = BTreeSet::from([me()]);
     let machine = descends.machine;
-    machine.descend(&founders, &store, vec![]).await.unwrap();
+    let descended = machine.descend(&founders, &store, vec![]).await;
+    assert_eq!(descended.unwrap(), Ok(()));
     assert_eq!(store.current().unwrap().header().last.index, 1);
     assert!(expected.now_or_never().is_none());
 }
@@ -779,7 +780,7 @@ fn assert_behind_at(replica: &BareReplica, index: u64) {
     let expected = Behind {
         index,
         cause: Cause::Differs(Aspect::Results),
-        sealer: Some(Sealer { peer, build: BUILD }),
+        sealer: Some(SealedBy { peer, build: BUILD }),
     };
     assert_eq!(replica.applied.recorder().standing().behind, Some(expected));
     assert_eq!(replica.applied.index(), Some(index - 1));
