@@ -234,7 +234,8 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// messages wait.
 ///
 /// A `#[command(once = field[key])]` does not run for an idempotency key that the `Seen` field has, and returns the first answer. That key
-/// is an expression of the borrowed arguments, such as `order.id` or `(customer, request)`.
+/// is an expression of the borrowed arguments, such as `order.id` or `(customer, request)`. If the key has run with other
+/// arguments or in another command, the call fails with `GroupError::KeyReused`.
 ///
 /// With `compare = (account, cents), mismatch = Err(…)`, a known key gets the answer `mismatch` if the command or that
 /// expression differs from the first call. The field is then a `Seen<K, Compared<C, V>>`, where `C` is the type of `compare`.

@@ -44,6 +44,7 @@ pub(crate) enum Code {
     TooLarge,
     NotJson,
     MethodError,
+    KeyReused,
     Failed,
     Busy,
     Unavailable,
@@ -73,6 +74,7 @@ impl Code {
             Self::ConditionFailed => StatusCode::PRECONDITION_FAILED,
             Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::NotJson => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            Self::KeyReused => StatusCode::CONFLICT,
             Self::MethodError => StatusCode::UNPROCESSABLE_ENTITY,
             Self::Failed => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Busy | Self::Unavailable | Self::Outdated => StatusCode::SERVICE_UNAVAILABLE,
@@ -147,6 +149,8 @@ impl From<Error> for Problem {
 /// A status of 4xx or 503 invites a repetition, so only an attempt that has not run gets one.
 fn code_of(kind: ErrorKind, outcome: Outcome) -> Code {
     match (outcome, kind) {
+        // The same request is refused again, so no repetition can run it twice.
+        (_, ErrorKind::KeyReused) => Code::KeyReused,
         (Outcome::Ran, _) | (_, ErrorKind::Failed | ErrorKind::Unreadable) => Code::Failed,
         (Outcome::MayHaveRun, _) => Code::InDoubt,
         (_, ErrorKind::NotFound | ErrorKind::NoMethod) => Code::NotFound,

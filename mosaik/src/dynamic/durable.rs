@@ -15,11 +15,14 @@ use super::{
 };
 use crate::{
     declare::{self, Described, Description},
+    groups::layer::Principal,
     id::GroupId,
     schema::{Dialect, JsonText, Schema},
     topics::{
-        CommitError, MAX_DATUM, ReadError, TopicPosition,
-        operator::{Connection, Cursor, GROUP_PREFIX, Operator, Place, RawProducer, Schemas},
+        CommitError, MAX_DATUM, ReadError, Sent, TopicPosition,
+        operator::{
+            Connection, Cursor, GROUP_PREFIX, OnceKey, Operator, Place, RawProducer, Schemas,
+        },
     },
 };
 
@@ -204,33 +207,66 @@ impl DurablePublisher {
     /// # Errors
     /// Fails if the message does not fit, or is not acknowledged. The publisher stays usable.
     pub async fn send(&self, message: &Input) -> Result<TopicPosition, Error> {
-        self.store(message, None).await
+        Ok(self.send_for(None, None, message).await?.value)
     }
 
     /// Like [`send`](Self::send), but stores nothing while the topic remembers `id`, and then returns the first position.
     ///
     /// # Errors
-    /// See [`send`](Self::send). A repetition is safe.
+    /// See [`send`](Self::send). A repetition is safe. Another message with a known `id` fails with [`ErrorKind::KeyReused`].
     pub async fn send_once(&self, id: &str, message: &Input) -> Result<TopicPosition, Error> {
-        self.store(message, Some(id)).await
+        Ok(self.send_for(None, Some(id), message).await?.value)
+    }
+
+    /// Like [`send_once`](Self::send_once), on behalf of a named client of this program, as a gateway needs it. The result
+    /// also says whether the call was a repetition.
+    ///
+    /// # Errors
+    /// Also fails with [`ErrorKind::KeyReused`] if another client has used `id`, even for an equal message.
+    pub async fn send_for(
+        &self,
+        client: Option<&str>,
+        id: Option<&str>,
+        message: &Input,
+    ) -> Result<Sent<TopicPosition>, Error> {
+        let message = self.prepare(slice::from_ref(message)).await.only()?;
+        let queued = self.producer.push(&message, once_key(client, id), None);
+        let sent = queued.map_err(Error::of_append)?.sent().await;
+        sent.map_err(Error::of_append)
     }
 
     /// Stores all messages in their order, or none of them, and returns their positions once a majority has synced them.
     ///
     /// With an `id`, a repetition of the same batch stores nothing while the topic remembers that id, and returns
-    /// the first positions. The topic compares only the id and each message's index, and counts a message of
-    /// [`send_once`](Self::send_once) as index 0. So a longer batch with a known id stores only its additional messages.
+    /// the first positions. A message of [`send_once`](Self::send_once) counts as a batch of one.
     ///
     /// # Errors
     /// Fails as [`send`](Self::send) does, and names the index of a message that does not fit. Also fails for
-    /// more than [`MAX_BATCH`](Self::MAX_BATCH) messages, or more than 4 MiB.
+    /// more than [`MAX_BATCH`](Self::MAX_BATCH) messages, or more than 4 MiB. Another batch with a known `id` fails with
+    /// [`ErrorKind::KeyReused`], and stores nothing.
     pub async fn send_batch(
         &self,
         id: Option<&str>,
         messages: &[Input],
     ) -> Result<Vec<TopicPosition>, Error> {
+        Ok(self.send_batch_for(None, id, messages).await?.value)
+    }
+
+    /// Combines [`send_batch`](Self::send_batch) and [`send_for`](Self::send_for).
+    ///
+    /// # Errors
+    /// Fails as those two methods do.
+    pub async fn send_batch_for(
+        &self,
+        client: Option<&str>,
+        id: Option<&str>,
+        messages: &[Input],
+    ) -> Result<Sent<Vec<TopicPosition>>, Error> {
         if messages.is_empty() {
-            return Ok(Vec::new());
+            return Ok(Sent {
+                value: Vec::new(),
+                is_repetition: false,
+            });
         }
         if messages.len() > Self::MAX_BATCH {
             let why = format!("a batch may have {} messages", Self::MAX_BATCH);
@@ -245,17 +281,11 @@ impl DurablePublisher {
                 _ => failure,
             });
         }
-        let stored = self.producer.append_together(&batch.datums, id).await;
-        stored.map_err(Error::of_append)
-    }
-
-    async fn store(&self, message: &Input, once: Option<&str>) -> Result<TopicPosition, Error> {
-        let message = self.prepare(slice::from_ref(message)).await.only()?;
-        let queued = self
+        let stored = self
             .producer
-            .push(&message, once, None)
-            .map_err(Error::of_append)?;
-        queued.stored().await.map_err(Error::of_append)
+            .append_together(&batch.datums, once_key(client, id))
+            .await;
+        stored.map_err(Error::of_append)
     }
 
     pub(crate) async fn prepare(&self, inputs: &[Input]) -> Batch {
@@ -267,6 +297,13 @@ impl DurablePublisher {
         }
         batch
     }
+}
+
+fn once_key<'a>(client: Option<&str>, id: Option<&'a str>) -> Option<OnceKey<'a>> {
+    Some(OnceKey {
+        key: id?,
+        principal: client.map(Principal::named),
+    })
 }
 
 impl DurableSubscriber {

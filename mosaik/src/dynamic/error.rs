@@ -36,6 +36,8 @@ pub enum ErrorKind {
     Rejected,
     /// The contents of the collection do not allow the write.
     Conflict,
+    /// The idempotency key has already run with other content, or for another client.
+    KeyReused,
     /// A key, a ticket, a hook or an option keeps this node out.
     Refused,
     /// The other nodes are busy, full or out of reach. A later attempt may succeed.
@@ -95,6 +97,7 @@ impl Error {
             GroupError::TooLarge { .. } | GroupError::ArgumentEncoding(_) => ErrorKind::Invalid,
             GroupError::ResultEncoding(_) => ErrorKind::Unreadable,
             GroupError::UnknownKey(_) => ErrorKind::NotFound,
+            GroupError::KeyReused { .. } => ErrorKind::KeyReused,
             _ => ErrorKind::Failed,
         };
         kind.because(error)
@@ -143,6 +146,7 @@ impl Error {
             }
             AppendError::Refused(_) => ErrorKind::Refused,
             AppendError::Encode(_) => ErrorKind::Invalid,
+            AppendError::KeyReused => ErrorKind::KeyReused,
             AppendError::Closed { .. } => ErrorKind::Failed,
         };
         kind.because(&error).with_outcome(error.outcome())

@@ -90,10 +90,11 @@ impl Group {
         }
         let schema = schema.described(&self.description);
         let state = schema.state().ok_or_else(|| Error::unreadable(context))?;
-        let bytes = match export.before_timers() {
+        let user_state = export.user_state();
+        let bytes = match user_state.map_err(|why| Error::unreadable(why).context(context))? {
             // In a group without timers, the end of the state can only resemble their trailer.
-            Some(bytes) if !schema.timers().is_empty() => bytes,
-            _ => &export.state[..],
+            (_, Some(bytes)) if !schema.timers().is_empty() => bytes,
+            (bytes, _) => bytes,
         };
         let state = state.schema.to_large_json(bytes);
         let state = state.map_err(|why| Error::unreadable(why).context(context))?;

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     collections::outline::Outline,
     declare::{Described, Description, Place},
-    groups::{Cursor, DynamicClient, GroupError, GroupSchema, Method, Options},
+    groups::{Cursor, DynamicClient, GroupError, GroupSchema, Method, Options, layer::Principal},
     id::GroupId,
     network::Network,
     schema::Schema,
@@ -157,7 +157,7 @@ impl Group {
     /// # Errors
     /// Fails if the method is no query, the arguments do not fit, or the group does not answer.
     pub async fn query(&self, method: &str, arguments: &[Input]) -> Result<Answer, Error> {
-        self.call(method, arguments, false).await
+        self.call(method, arguments, false, None).await
     }
 
     /// Like [`query`](Self::query). If the group has an [event type](Self::event_type), also returns the cursor of the state that
@@ -171,7 +171,7 @@ impl Group {
         arguments: &[Input],
     ) -> Result<(Answer, Option<Cursor>), Error> {
         if !self.description.has_events() {
-            return Ok((self.call(method, arguments, false).await?, None));
+            return Ok((self.call(method, arguments, false, None).await?, None));
         }
         let (method, arguments) = self.encode(method, arguments, false).await?;
         let asked = self.typed()?.query_with_cursor(method.number, &arguments);
@@ -186,7 +186,22 @@ impl Group {
     /// # Errors
     /// Fails as a query does. Check [`Error::outcome`] before a repetition.
     pub async fn command(&self, method: &str, arguments: &[Input]) -> Result<Answer, Error> {
-        self.call(method, arguments, true).await
+        self.command_for(None, method, arguments).await
+    }
+
+    /// Like [`command`](Self::command), on behalf of a named client of this program, as a gateway needs it.
+    ///
+    /// # Errors
+    /// Also fails with [`ErrorKind::KeyReused`] if another client has used the command's idempotency key, even with equal
+    /// arguments. So no client gets the result of another.
+    pub async fn command_for(
+        &self,
+        client: Option<&str>,
+        method: &str,
+        arguments: &[Input],
+    ) -> Result<Answer, Error> {
+        self.call(method, arguments, true, client.map(Principal::named))
+            .await
     }
 
     async fn call(
@@ -194,9 +209,10 @@ impl Group {
         name: &str,
         arguments: &[Input],
         is_command: bool,
+        principal: Option<Principal>,
     ) -> Result<Answer, Error> {
         let (method, arguments) = self.encode(name, arguments, is_command).await?;
-        let result = self.send(method, &arguments).await?;
+        let result = self.send_for(principal, method, &arguments).await?;
         Answer::decode(method.returns, &result)
     }
 
@@ -244,9 +260,18 @@ impl Group {
 
     /// The leader decodes a client's command before it proposes that command, so no rejected value enters the log.
     pub(super) async fn send(&self, method: Method<'_>, arguments: &[u8]) -> Result<Bytes, Error> {
+        self.send_for(None, method, arguments).await
+    }
+
+    async fn send_for(
+        &self,
+        principal: Option<Principal>,
+        method: Method<'_>,
+        arguments: &[u8],
+    ) -> Result<Bytes, Error> {
         let typed = self.typed()?;
         let result = match method.is_command {
-            true => Box::pin(typed.command(method.number, arguments)).await,
+            true => Box::pin(typed.command(method.number, arguments, principal)).await,
             false => Box::pin(typed.query(method.number, arguments)).await,
         };
         match result {

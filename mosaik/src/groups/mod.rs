@@ -68,6 +68,7 @@
 //! |---|---|---|
 //! | `Unavailable`, `Busy`, `Contended` | no | Retry after a pause if [`is_transient`](GroupError::is_transient) is true. Otherwise fix the cause, such as a missing ticket. |
 //! | `Unsupported`, `TooLarge`, `Panicked`, `UnknownKey`, `Refused` | no | Fix the cause that the error names. |
+//! | `KeyReused` | an earlier call was | Find out which request has used the idempotency key. |
 //! | `Timeout` | not known yet | Await [`Pending::outcome`]. |
 //! | `SessionExpired` | unknown | Check the state before you send it again. |
 //! | `Closed`, `Stopped`, `Superseded` | unknown, if the command was in flight when the handle ended | It may still commit after you check the state, so retry only with an idempotency key. |
@@ -233,12 +234,17 @@ pub(crate) mod layer {
         common::{
             assignment::{Exit, Gate},
             hooks::{Locator, Placer, Reporter, Responder},
+            principal::Principal,
             right::Right,
         },
+        leader::proposer::MAX_ITEM,
         machine::layer::{
             Content, Decoded, GLANCE, LayerCommand, LazyCommands, Look, REACHED, Worth,
         },
-        machine::levels::Levels,
+        machine::{
+            annex::{Annex, TABLE},
+            levels::Levels,
+        },
         machine::{guard::refuse, typed, typed_mut},
         proto::fencing::epoch_of_id,
         proto::founding::charter::CharterId,

@@ -3,13 +3,14 @@
 use std::{
     any::{Any, TypeId},
     ops::Range,
+    sync::MutexGuard,
     time::Duration,
 };
 
 use futures::future::BoxFuture;
 
 use super::state::{
-    binding::{Bound, Label},
+    binding::{Bound, CheckMessage, Label},
     inbox::{Envelope, Inbox, Receipt},
     lanes::Lanes,
     ledger::{Head, Kept, Ledger},
@@ -20,7 +21,7 @@ use super::state::{
 };
 use crate::groups::{
     Ctx, GroupError, Groups, Options, Resources,
-    layer::{Caller, Setting, SettingId, Settings},
+    layer::{Annex, Caller, Setting, SettingId, Settings},
 };
 
 /// A group takes no outside commands while its outboxes together hold this much: 256 MiB.
@@ -63,6 +64,11 @@ impl<P: ?Sized> Field<P> {
 impl Field<dyn Table> {
     pub(super) fn window(&self, settings: Option<&Settings>, now: u64) -> Option<Window> {
         Window::of(settings?.get(self.label.setting), now)
+    }
+
+    /// The annex with the digests of the table's requests, and the name that the table has there.
+    pub(super) fn in_annex<'a>(&self, ctx: &'a Ctx) -> Option<(MutexGuard<'a, Annex>, &'a str)> {
+        Some((ctx.annex()?, &self.label.in_effect(ctx)?.names[0]))
     }
 }
 
@@ -195,6 +201,7 @@ pub(crate) struct Receiver {
     pub(crate) address: Address,
     /// Takes the sender's name, and returns the receiver's name and the options of its clients.
     pub(crate) locate: fn(&Groups, &Resources, &str) -> (String, Options, Connect),
+    pub(crate) check: CheckMessage,
     /// Encodes the messages at these indices.
     pub(crate) deliver: fn(Caller, &Envelope, &dyn Queue, Range<usize>) -> Delivery,
 }

@@ -159,8 +159,11 @@ impl Layer for Hooks {
 
     fn begin(&self, state: &mut dyn Any, ctx: &Ctx) {
         for table in &self.fields.tables {
-            if let Some(window) = table.window(ctx.settings(), ctx.now_millis()) {
-                (table.get_mut)(state).expire(window);
+            if let Some(window) = table.window(ctx.settings(), ctx.now_millis())
+                && let Some(kept) = (table.get_mut)(state).expire(window)
+                && let Some((mut annex, name)) = table.in_annex(ctx)
+            {
+                annex.keep_requests(name, kept);
             }
         }
         self.fields

@@ -106,6 +106,6 @@ pub(crate) use {
     fields::{Address, Delivery, DeliveryError, Receiver},
     state::{
         inbox::{Envelope, LinkId, Receipt},
-        queue::Queue,
+        queue::{Queue, check_size},
     },
 };

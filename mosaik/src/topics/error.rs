@@ -27,6 +27,13 @@ pub enum AppendError {
     /// The message cannot be encoded, or is larger than [`MAX_DATUM`](super::MAX_DATUM).
     #[error("the message cannot be sent: {0}")]
     Encode(String),
+    /// The idempotency key has already stored another message, or a message of another client of a gateway. This message was
+    /// not stored.
+    ///
+    /// The [`outcome`](Self::outcome) is still [`Outcome::MayHaveRun`], because the first message may be your own earlier
+    /// attempt, with a timestamp that has changed since. Find out what that message was, before you send this one under a new key.
+    #[error("the idempotency key has already run with another message, so this one was not stored")]
+    KeyReused,
     /// The network has shut down.
     #[error("the producer is closed: its network is shut down")]
     Closed {
@@ -56,6 +63,7 @@ impl AppendError {
                 may_be_applied: false,
             } => Outcome::DidNotRun,
             Self::InDoubt(_)
+            | Self::KeyReused
             | Self::Closed {
                 may_be_applied: true,
             } => Outcome::MayHaveRun,

@@ -8,6 +8,7 @@ use super::state::{
     consumer::{Claim, Commit, Renew},
     delayed::{AppendDue, Delay, DelayedOrder},
     log::{Command, Log},
+    once::{AppendOnce, DelayOnce},
     order::Order,
     queue_upkeep::QueueUpkeep,
     runs::{AppendInRun, Runs},
@@ -39,7 +40,7 @@ struct Entry {
     decode: fn(&[u8]) -> Decoded<'_>,
 }
 
-const COMMANDS: [Entry; 11] = [
+const COMMANDS: [Entry; 13] = [
     entry::<Append>(),
     entry::<AppendInRun>(),
     entry::<Claim>(),
@@ -51,6 +52,8 @@ const COMMANDS: [Entry; 11] = [
     entry::<AppendDue>(),
     entry::<DelayedOrder>(),
     entry::<QueueUpkeep>(),
+    entry::<AppendOnce>(),
+    entry::<DelayOnce>(),
 ];
 
 const fn entry<C: Command>() -> Entry {

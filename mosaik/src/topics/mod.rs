@@ -63,6 +63,7 @@ pub mod operator;
 mod proto;
 mod queue_options;
 mod segment;
+mod sent;
 mod state;
 mod summary;
 
@@ -77,6 +78,7 @@ pub use api::{
     worker::{DurableWorker, DurableWorkerBuilder},
 };
 pub use error::{AppendError, CommitError, DrainError, ReadError};
+pub use sent::Sent;
 pub use state::{
     block::MAX_DATUM,
     delayed::{DelayedId, ParseDelayedIdError},

@@ -88,6 +88,20 @@ pub(crate) fn mix(digest: u64, word: u64) -> u64 {
     mixed ^ (mixed >> 29)
 }
 
+/// Digests a string of bytes. The empty one has the digest 0. These digests are stored with idempotency keys, so they must not change.
+pub(crate) fn digest_bytes(bytes: &[u8]) -> u64 {
+    if bytes.is_empty() {
+        return 0;
+    }
+    let (words, rest) = bytes.as_chunks();
+    let mut last = [0; 8];
+    last[..rest.len()].copy_from_slice(rest);
+    let words = words.iter().chain([&last]);
+    words.fold(mix(0, bytes.len() as u64), |digest, word| {
+        mix(digest, u64::from_le_bytes(*word))
+    })
+}
+
 struct Hasher<'a> {
     state: u64,
     words_left: usize,

@@ -25,7 +25,7 @@ mod window;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use digest::{DigestKind, digest, digest_of_kind, digest_within, mix};
+pub(crate) use digest::{DigestKind, digest, digest_bytes, digest_of_kind, digest_within, mix};
 pub(crate) use encoder::{
     Encodable, Remarks, SampleParts, Written, write, write_erased, write_released, write_to,
 };

@@ -306,12 +306,15 @@ impl Walk<'_> {
             let batch = Operation::new(name, "publish_batch", "Stores all messages, or none.")
                 .idempotency_key()
                 .body(messages)
-                .answer(object([("positions", array(text()))]));
+                .answer(object([
+                    ("positions", array(text())),
+                    ("repeated", boolean()),
+                ]));
             self.builder.add("post", &format!("{path}/batch"), batch);
             let operation = Operation::new(name, "publish", "Stores one message.")
                 .idempotency_key()
                 .body(message)
-                .answer(object([("position", text())]));
+                .answer(object([("position", text()), ("repeated", boolean())]));
             self.builder.add("post", &path, operation);
         }
         if !self.allows(Right::Read, name, "") {

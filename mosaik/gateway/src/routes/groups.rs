@@ -69,7 +69,7 @@ pub(super) async fn call(
     let found = found.ok_or_else(unknown)?;
     if found.is_command {
         caller.rules.check(Right::Write, &name, &method)?;
-        return answer(command(&open.group, found, &headers, body.arguments()).await?);
+        return answer(command(&open.group, &caller, found, &headers, body.arguments()).await?);
     }
     caller.rules.check(Right::Read, &name, &method)?;
     let arguments = [Input::json(body.arguments())];
@@ -84,11 +84,17 @@ pub(super) async fn call(
 
 async fn command(
     group: &Group,
+    caller: &Caller,
     method: &GroupMethod,
     headers: &HeaderMap,
     arguments: &str,
 ) -> Result<Answer, Problem> {
-    let run = async |arguments: &str| group.command(&method.name, &[Input::json(arguments)]).await;
+    let client = caller.name.as_deref();
+    let run = async |arguments: &str| {
+        group
+            .command_for(client, &method.name, &[Input::json(arguments)])
+            .await
+    };
     let key = idempotency_key(headers)?;
     let Some((once, key)) = method.once.as_ref().zip(key) else {
         // Ignoring a key would let the client believe that a retry is safe.

@@ -55,11 +55,10 @@ pub(super) async fn publish(
     let body = JsonBody::read(&headers, body).await?;
     let publisher = gateway.handles.publisher(&name).await?;
     let message = Input::json(&body.text);
-    let position = match key {
-        Some(key) => publisher.send_once(key, &message).await?,
-        None => publisher.send(&message).await?,
-    };
-    json(&json!({ "position": position.to_string() }))
+    let sent = publisher
+        .send_for(caller.name.as_deref(), key, &message)
+        .await?;
+    json(&json!({ "position": sent.value.to_string(), "repeated": sent.is_repetition }))
 }
 
 pub(super) async fn publish_batch(
@@ -80,9 +79,11 @@ pub(super) async fn publish_batch(
     let parts = split_json(&body.text)?.into_iter();
     let messages = Vec::from_iter(parts.take(DurablePublisher::MAX_BATCH + 1).map(Input::json));
     let publisher = gateway.handles.publisher(&name).await?;
-    let positions = publisher.send_batch(key, &messages).await?;
-    let positions = Vec::from_iter(positions.iter().map(TopicPosition::to_string));
-    json(&json!({ "positions": positions }))
+    let sent = publisher
+        .send_batch_for(caller.name.as_deref(), key, &messages)
+        .await?;
+    let positions = Vec::from_iter(sent.value.iter().map(TopicPosition::to_string));
+    json(&json!({ "positions": positions, "repeated": sent.is_repetition }))
 }
 
 pub(super) async fn page(

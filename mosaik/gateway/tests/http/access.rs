@@ -146,6 +146,32 @@ fn removed_token_ends_only_its_own_streams() {
 }
 
 #[test]
+fn token_gets_no_reply_under_the_key_of_another() {
+    let site = Site::start();
+    let token = |name: &str| {
+        let hash = HEXLOWER.encode(&Sha256::digest(name));
+        json!({ "name": name, "sha256": hash, "read": [], "write": ["till", "trades"] })
+    };
+    let file = site.file("tokens.json");
+    fs::write(&file, json!([token("north"), token("south")]).to_string()).unwrap();
+    let gateway = site.gateway(&format!("--tokens {}", file.display()));
+    let trade = json!({ "market": "ETH", "cents": 5 });
+    for (key, path, body) in [
+        ("a", "groups/till/call/deposit", json!({ "cents": 5 })),
+        ("b", "topics/trades", trade.clone()),
+        ("c", "topics/trades/batch", json!([trade, trade])),
+    ] {
+        let send_as = |name| {
+            let request = gateway.post(path, &body).header("Idempotency-Key", key);
+            request.header("Authorization", &format!("Bearer {name}"))
+        };
+        gateway.until_ok(|| send_as("north"));
+        send_as("south").fails(crate::calls::KEY_REUSED);
+        send_as("north").ok();
+    }
+}
+
+#[test]
 fn request_is_counted_and_logged_with_token_name() {
     let site = Site::start();
     let hash = HEXLOWER.encode(&Sha256::digest("sesame"));

@@ -6,6 +6,7 @@ use crate::site::{ALL, Site};
 
 const INVALID: &str = "400 invalid did_not_run";
 const NOT_FOUND: &str = "404 not_found did_not_run";
+pub(crate) const KEY_REUSED: &str = "409 key_reused unknown";
 const ID: &str = "67e55044-10b1-426f-9247-bb680e5fe0c8";
 
 #[test]
@@ -26,6 +27,10 @@ fn group_says_whether_each_call_has_run() {
             "11"
         );
     }
+    let other_amount = gateway.till("deposit", r#"{"cents":"6"}"#);
+    other_amount
+        .header("Idempotency-Key", "a7")
+        .fails(KEY_REUSED);
     let twice = gateway.till("deposit", r#"{"request":"b","cents":1}"#);
     twice.header("Idempotency-Key", "c").fails(INVALID);
     for (method, key, body, balance) in [
@@ -255,31 +260,44 @@ fn topic_stores_a_batch_whole_or_not_at_all() {
 }
 
 #[test]
-fn known_key_with_other_batch_length_repeats_nothing() {
+fn known_key_with_other_messages_is_refused() {
     let site = Site::start();
     let gateway = site.ready_gateway();
-    let trade = |cents: u32| json!({ "market": "ETH", "cents": cents });
-    let batch = |last: u32| {
-        let trades = Value::from_iter((1..=last).map(trade));
-        let request = gateway.post("topics/trades/batch", trades);
-        let response = request.header("Idempotency-Key", "a").ok();
-        response["positions"].as_array().unwrap().clone()
+    let trade = |cents: &u32| json!({ "market": "ETH", "cents": cents });
+    let batch = |key, amounts: &[u32]| {
+        let trades = Value::from_iter(amounts.iter().map(trade));
+        gateway
+            .post("topics/trades/batch", trades)
+            .header("Idempotency-Key", key)
     };
-    let single = gateway.post("topics/trades", trade(1));
-    let first = single.header("Idempotency-Key", "a").ok()["position"].take();
-    assert_eq!(batch(1), [first]);
-    let three = batch(3);
-    let four = batch(4);
-    assert_eq!(three, four[..3]);
-    assert_eq!(batch(2), four[..2]);
+    let single = |key, cents| {
+        gateway
+            .post("topics/trades", trade(&cents))
+            .header("Idempotency-Key", key)
+    };
+    let first = single("a", 1).ok();
+    assert_eq!(first["repeated"], false);
+    assert_eq!(single("a", 1).ok()["repeated"], true);
+    assert_eq!(
+        batch("a", &[1]).ok(),
+        json!({ "positions": [first["position"]], "repeated": true })
+    );
+    assert_eq!(batch("b", &[5, 6]).ok()["repeated"], false);
+    for reused in [
+        single("a", 2),
+        batch("a", &[1, 2]),
+        single("b", 5),
+        batch("b", &[6, 5]),
+        batch("b", &[5, 6, 7]),
+        batch("b", &[7, 8, 9]),
+    ] {
+        reused.fails(KEY_REUSED);
+    }
 
     let page = gateway.request("GET topics/trades").ok();
-    let stored = |pointer| {
-        let messages = page["datums"].as_array().unwrap().iter();
-        Value::from_iter(messages.map(|message| message.pointer(pointer).cloned()))
-    };
-    assert_eq!(stored("/position"), json!(four));
-    assert_eq!(stored("/value/cents"), json!(["1", "2", "3", "4"]));
+    let messages = page["datums"].as_array().unwrap().iter();
+    let stored = Value::from_iter(messages.map(|message| message["value"]["cents"].clone()));
+    assert_eq!(stored, json!(["1", "5", "6"]));
 }
 
 #[test]

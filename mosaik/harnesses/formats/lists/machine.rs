@@ -6,6 +6,7 @@ use crate::{
     groups::{
         machine::{
             Entry, ItemReply, Machine, Outputs,
+            annex::Annex,
             entry::UNSEALED_FORMAT,
             lost_event,
             state::State,
@@ -27,6 +28,7 @@ pin_types! {
     "machine/reply to an item": ItemReply,
     "machine/state of the runtime": State,
     "machine/timers": Timers,
+    "machine/annex before a state": Annex,
 }
 
 pin_layouts! {

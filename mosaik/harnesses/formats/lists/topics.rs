@@ -20,6 +20,7 @@ use crate::{
             consumer::{Claim, Commit, Renew},
             delayed::{AppendDue, Delay, DelayedOrder},
             log::{Command, Log, SegmentId},
+            once::{AppendOnce, DelayOnce, Requests},
             order::Order,
             position::TopicPosition,
             queue_upkeep::QueueUpkeep,
@@ -37,6 +38,9 @@ pin_types! {
     "topics/state": Log,
     // The first byte is the level.
     "topics/annex at level 5": (u8, Annex),
+    "topics/annex at level 6": (u8, Annex, Requests),
+    "topics/append once": (AppendOnce, Output<AppendOnce>),
+    "topics/delay once": (DelayOnce, Output<DelayOnce>),
     "topics/append": Append,
     "topics/result of append": Output<Append>,
     "topics/append in a run": (AppendInRun, Output<AppendInRun>),

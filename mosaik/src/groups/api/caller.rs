@@ -25,6 +25,7 @@ use crate::{
         common::{
             error::{GroupError, Refusal, Unavailable},
             pending::Pending,
+            principal::Principal,
             status::GroupStatus,
         },
         leader::permit::Permit,
@@ -50,6 +51,8 @@ pub(crate) struct Caller {
     pub(crate) connected: Option<Arc<Connected>>,
     /// In a leader task, confines the call to the task's turn.
     pub(crate) permit: Option<Arc<Permit>>,
+    /// The client on whose behalf this node sends commands.
+    pub(crate) principal: Option<Principal>,
 }
 
 impl Caller {
@@ -158,6 +161,7 @@ impl Caller {
             timeout,
             connected,
             permit,
+            principal,
         } = self;
         if let Some(solo) = &shared.solo {
             check_len(&commands)?;
@@ -173,9 +177,11 @@ impl Caller {
         let mut timing = begin(&shared, &shared.commands, began)
             .inspect_err(|error| _ = conclude(&span, Some(error)))?;
         let pending_command = span.around(|| match count {
-            1 if permit.is_none() => PendingCommand::of_one(shared.clone(), commands),
+            1 if permit.is_none() && principal.is_none() => {
+                PendingCommand::of_one(shared.clone(), commands)
+            }
             _ => PendingCommand::new(shared.clone(), count, commands)
-                .map(|pending| pending.under(permit)),
+                .map(|pending| pending.under(permit, principal)),
         });
         let mut pending_command =
             pending_command.inspect_err(|error| _ = timing.end(conclude(&span, Some(error))))?;
@@ -576,6 +582,7 @@ mod tests {
                 timeout: Duration::from_secs(10),
                 connected: None,
                 permit: None,
+                principal: None,
             };
             caller.run(1, Bytes::from_static(b"?"), |_| Ok(())).await
         };
@@ -663,6 +670,7 @@ mod tests {
                 timeout,
                 connected: None,
                 permit: None,
+                principal: None,
             };
             caller.run(1, Bytes::from_static(b"?"), |_| Ok(())).await
         };

@@ -611,6 +611,7 @@ fn member_caller(joined: &JoinedGroup, permit: &Option<Arc<Permit>>) -> Caller {
         timeout: joined.options.command_timeout,
         connected: None,
         permit: permit.clone(),
+        principal: None,
     }
 }
 

@@ -450,6 +450,7 @@ impl Groups {
             timeout,
             connected: None,
             permit: None,
+            principal: None,
         }
     }
 
@@ -481,6 +482,7 @@ fn caller_of(connected: Arc<Connected>, timeout: Duration) -> Caller {
         timeout,
         connected: Some(connected),
         permit: None,
+        principal: None,
     }
 }
 

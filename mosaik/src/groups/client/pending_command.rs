@@ -19,7 +19,10 @@ use super::{
     session::{ClientSession, SequenceSlot, current_route, or_unavailable, pause, wait_for_route},
 };
 use crate::groups::{
-    common::error::{GroupError, Refusal, Unavailable},
+    common::{
+        error::{GroupError, Refusal, Unavailable},
+        principal::Principal,
+    },
     leader::{
         permit::Permit,
         proposer::{InFlight, MAX_ITEM},
@@ -60,6 +63,7 @@ pub(crate) struct PendingCommand {
     declined: Option<Box<Declined>>,
     /// Confines the commands to one turn of this node as the leader.
     permit: Option<Arc<Permit>>,
+    principal: Option<Principal>,
 }
 
 #[derive(Debug)]
@@ -109,12 +113,19 @@ impl PendingCommand {
             sends: 0,
             declined: None,
             permit: None,
+            principal: None,
         })
     }
 
-    /// Confines the commands to the turn of `permit`. They must not be part of a batch of calls.
-    pub(crate) fn under(mut self, permit: Option<Arc<Permit>>) -> Self {
+    /// Confines the commands to the turn of `permit`, and sends them on behalf of `principal`. They must not be part of a
+    /// batch of calls.
+    pub(crate) fn under(
+        mut self,
+        permit: Option<Arc<Permit>>,
+        principal: Option<Principal>,
+    ) -> Self {
         self.permit = permit;
+        self.principal = principal;
         self
     }
 
@@ -345,7 +356,7 @@ impl PendingCommand {
             return Some(Item::Withdraw { request });
         }
         let encoded = self.encoded.as_deref();
-        Some(Item::from(Batch {
+        let batch = Batch {
             schema: encoded.map(Encoded::schema).unwrap_or_default(),
             independent: self.independent,
             request,
@@ -353,7 +364,11 @@ impl PendingCommand {
             commands: encoded
                 .map_or(&self.commands, |encoded| &encoded.bytes)
                 .clone(),
-        }))
+        };
+        Some(match self.principal {
+            Some(principal) => Item::OnBehalf(principal, batch),
+            None => batch.into(),
+        })
     }
 
     /// Handles the result of an attempt. Returns `false` if a retry is needed.
@@ -374,6 +389,7 @@ impl PendingCommand {
                         message,
                     ));
                 }
+                ItemReply::KeyReused { command } => return Err(GroupError::KeyReused { command }),
                 ItemReply::Superseded => {
                     return Err(GroupError::Superseded {
                         may_be_applied: true,

@@ -62,6 +62,8 @@ pub enum GroupError {
     #[error("{0}")]
     Unsupported(Box<Unsupported>),
     /// The command panicked on the leader, and changed nothing. No member ever runs that call again. Fix the command.
+    ///
+    /// A command also fails in this way if it sends a message that its [outbox](crate::outbox::Outbox::send) cannot deliver.
     #[error("{} panicked: {message}{}", command_at(*.command), method_suffix(.method.as_deref()))]
     Panicked {
         /// The command's position in the batch, or 0 for a single command.
@@ -70,6 +72,16 @@ pub enum GroupError {
         method: Option<String>,
         /// The panic's message.
         message: String,
+    },
+    /// The [idempotency key](crate::outbox::Seen) of the command has already run, with other arguments or for another
+    /// client of a gateway. This call and its batch have changed nothing.
+    ///
+    /// The [`outcome`](Self::outcome) is still [`Outcome::MayHaveRun`], because the first call may be your own earlier
+    /// attempt, with a timestamp that has changed since. Find out what that call was, before you send this one under a new key.
+    #[error("the idempotency key of {} has already run with another request, so this one was not applied", command_at(*.command))]
+    KeyReused {
+        /// The command's position in the batch, or 0 for a single command.
+        command: u32,
     },
     /// The query panicked on the member that ran it. The state is unchanged. Fix the query.
     #[error("the query panicked: {0}")]
@@ -165,9 +177,10 @@ impl GroupError {
             | Self::TooLarge { .. }
             | Self::ArgumentEncoding(_)
             | Self::UnknownKey(_) => Outcome::DidNotRun,
-            Self::Timeout(_) | Self::SessionExpired | Self::ResultEncoding(_) => {
-                Outcome::MayHaveRun
-            }
+            Self::Timeout(_)
+            | Self::SessionExpired
+            | Self::ResultEncoding(_)
+            | Self::KeyReused { .. } => Outcome::MayHaveRun,
             Self::Superseded { may_be_applied }
             | Self::Stopped { may_be_applied, .. }
             | Self::Closed { may_be_applied }

@@ -9,6 +9,7 @@ pub(crate) mod options;
 pub(crate) mod orders;
 pub(crate) mod outside_calls;
 pub(crate) mod pending;
+pub(crate) mod principal;
 pub(crate) mod right;
 pub(crate) mod status;
 pub(crate) mod task_failures;

@@ -78,7 +78,11 @@ impl InFlight {
         let Self::Forwarded(_, local) = &mut *self else {
             return Some(result);
         };
-        let Ok((at, ItemReply::Applied(_) | ItemReply::Panicked { .. })) = &result else {
+        let Ok((
+            at,
+            ItemReply::Applied(_) | ItemReply::Panicked { .. } | ItemReply::KeyReused { .. },
+        )) = &result
+        else {
             return Some(result);
         };
         let Some(local) = local.take_pending() else {

@@ -231,6 +231,8 @@ pub struct Reply {
     pub(super) transcoder: Option<Arc<Transcoder>>,
     /// Whether a command has completed an effect that this state has not caused.
     pub(crate) has_stray_completion: bool,
+    /// Whether the last command has not run and has no output, because another request has used its idempotency key.
+    pub(crate) reuses_key: bool,
 }
 
 /// Command outputs in the encoding of version 0.1.0, in which they enter the digest of all replies.
@@ -263,6 +265,7 @@ impl Reply {
             released: None,
             transcoder: None,
             has_stray_completion: false,
+            reuses_key: false,
         }
     }
 

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     groups::{
-        common::status::TimerPanic,
+        common::{principal::Principal, status::TimerPanic},
         proto::{
             blob::Blob,
             cursor::Cursor,
@@ -305,6 +305,7 @@ impl Applier {
     ) -> Result<(ItemReply, Option<Request>), ApplyError> {
         let form = item.batch().map(|batch| (batch.schema, batch.independent));
         let (schema, independent) = form.unwrap_or_default();
+        let principal = item.principal();
         let state = &mut self.state;
         let reply = match item {
             Item::Open { .. } if state.superseded.is_some() => ItemReply::Superseded,
@@ -331,14 +332,24 @@ impl Applier {
                 count,
                 commands,
                 ..
-            }) => match self.begin(id.index, request)? {
+            })
+            | Item::OnBehalf(
+                _,
+                Batch {
+                    request,
+                    count,
+                    commands,
+                    ..
+                },
+            ) => match self.begin(id.index, request)? {
                 Some(reply) => reply,
                 // The batch was encoded for another schema, so its bytes could decode to other values.
                 None if schema != self.state.schema.tag => ItemReply::OtherSchema,
                 None if self.state.sessions.is_full(request.session) => ItemReply::Ahead,
                 None => {
                     let batch = (count, commands);
-                    let reply = self.apply_batch(id, place, request, batch, independent)?;
+                    let reply =
+                        self.apply_batch(id, place, request, principal, batch, independent)?;
                     return Ok((reply, Some(request)));
                 }
             },
@@ -453,6 +464,7 @@ impl Applier {
         id: LogId,
         place: u32,
         request: Request,
+        principal: Option<Principal>,
         (count, commands): (u32, &[u8]),
         independent: bool,
     ) -> Result<ItemReply, ApplyError> {
@@ -472,15 +484,18 @@ impl Applier {
                 .machine
                 .check(count, commands, &mut |number| used.add(number));
             checked.map_err(unknown)?;
-            return Ok(ItemReply::Panicked {
-                command: panic.command,
-                message: panic.message.clone(),
-            });
+            let command = panic.command;
+            if panic.reuses_key {
+                return Ok(ItemReply::KeyReused { command });
+            }
+            let message = panic.message.clone();
+            return Ok(ItemReply::Panicked { command, message });
         }
         let Some(caller) = self.state.sessions.peer(request.session) else {
             return Ok(ItemReply::Expired);
         };
-        let ctx = self.context(id, place, caller);
+        let mut ctx = self.context(id, place, caller);
+        ctx.principal = principal;
         let used = &mut self.state.used;
         let outputs = &mut self.scratch;
         debug_assert!(outputs.is_empty(), "an earlier reply has left bytes behind");
@@ -511,6 +526,19 @@ impl Applier {
                 Ok(ItemReply::Applied(each.into()))
             }
             Err(CommandError::Unknown(error)) => Err(unknown(error)),
+            // Nothing has changed, so a client that keeps reusing keys costs the other callers no undo.
+            Err(CommandError::KeyReused { command: 0 }) => Ok(ItemReply::KeyReused { command: 0 }),
+            Err(error @ CommandError::KeyReused { command }) => {
+                *outputs = Vec::new();
+                let failure = Failure {
+                    item: place,
+                    command,
+                    message: error.to_string(),
+                    timer: None,
+                    reuses_key: true,
+                };
+                Err(self.fail(index, failure, true))
+            }
             Err(CommandError::Panicked {
                 command,
                 message,
@@ -524,6 +552,7 @@ impl Applier {
                     command,
                     message,
                     timer: None,
+                    reuses_key: false,
                 };
                 Err(self.fail(index, failure, is_refused))
             }
@@ -571,6 +600,7 @@ impl Applier {
                     command,
                     message: panic.message,
                     timer: Some(panic.method),
+                    reuses_key: false,
                 };
                 Err(self.fail(index, failure, false))
             }
@@ -602,6 +632,7 @@ impl Applier {
             now: self.state.now,
             uptime: self.state.sessions.uptime(),
             caller,
+            principal: None,
             item: place,
             command: 0,
             generators: Cell::new(0),
@@ -611,6 +642,7 @@ impl Applier {
             settings: None,
             assigned_name: None,
             sent: None,
+            requests: None,
             level: self.state.schema.level,
             lost_event: Default::default(),
         }

@@ -2,7 +2,8 @@
 
 use std::{
     cell::{Cell, OnceCell},
-    sync::Arc,
+    num::NonZeroU64,
+    sync::{Arc, Mutex, MutexGuard},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -10,16 +11,19 @@ use rand::{Rng, SeedableRng as _, rngs::ChaCha12Rng};
 use serde::Serialize;
 
 use super::{
+    annex::{Annex, Request},
     emitter::Emitter,
     sent::{Sent, SentMessages},
     timers::{Scope, Timer},
 };
 use crate::{
     groups::{
+        common::principal::Principal,
         proto::{founding::charter::CharterId, level::Level, timers::AnyKey},
-        schema::{FIRST_REVISION, Members, Settings},
+        schema::{FIRST_REVISION, Members, Selection, Settings},
     },
     id::PeerId,
+    rt::lock,
 };
 
 /// Domain separation for the seeds of random number generators.
@@ -39,6 +43,7 @@ pub struct Ctx {
     pub(super) now: u64,
     pub(super) uptime: u64,
     pub(super) caller: PeerId,
+    pub(super) principal: Option<Principal>,
     pub(super) item: u32,
     pub(super) command: u32,
     pub(super) generators: Cell<u64>,
@@ -51,8 +56,17 @@ pub struct Ctx {
     pub(super) level: Level,
     /// Set if the state can have outboxes.
     pub(super) sent: Option<Arc<SentMessages>>,
+    /// Set if the state can have idempotency keys.
+    pub(super) requests: Option<Requests>,
     /// Why the first lost event of the command is lost.
     pub(super) lost_event: OnceCell<String>,
+}
+
+/// The parts of a replica with which a command compares its request with the first request of an idempotency key.
+#[derive(Clone, Debug)]
+pub(super) struct Requests {
+    pub(super) annex: Arc<Mutex<Annex>>,
+    pub(super) selection: Arc<Selection>,
 }
 
 impl Ctx {
@@ -233,6 +247,24 @@ impl Ctx {
         self.level >= Level::V6
     }
 
+    /// Locks the annex. An entry from before format level 6 has none, so its replay compares no requests.
+    pub(crate) fn annex(&self) -> Option<MutexGuard<'_, Annex>> {
+        let requests = self.requests.as_ref().filter(|_| self.may_refuse())?;
+        Some(lock(&requests.annex))
+    }
+
+    /// Describes the running request. Its content counts if `command` is given, which begins with the method's number.
+    pub(crate) fn request(&self, command: Option<&[u8]>) -> Request {
+        let digest = match (command, &self.requests) {
+            (Some(command), Some(requests)) => requests.selection.command_digest(command),
+            _ => 0,
+        };
+        Request {
+            principal: self.principal,
+            content: NonZeroU64::new(digest),
+        }
+    }
+
     /// Adds a message that a command has sent to the entry's outcome. `place` has the outbox and the position.
     pub(crate) fn note_sent<T: Serialize>(
         &self,
@@ -290,6 +322,7 @@ impl Ctx {
             settings: self.settings.clone(),
             assigned_name: self.assigned_name.clone(),
             sent: self.sent.clone(),
+            requests: self.requests.clone(),
             lost_event: OnceCell::new(),
             ..*self
         }
@@ -311,6 +344,7 @@ impl Ctx {
             now: 0,
             uptime: 0,
             caller: PeerId::from_bytes([1; 32]),
+            principal: None,
             item: 0,
             command: 0,
             generators: Cell::new(0),
@@ -320,6 +354,7 @@ impl Ctx {
             settings: None,
             assigned_name: None,
             sent: None,
+            requests: None,
             level: Level::CURRENT,
             lost_event: Default::default(),
         }
@@ -351,6 +386,7 @@ mod tests {
             now: 0,
             uptime: 0,
             caller: PeerId::from_bytes([2; 32]),
+            principal: None,
             item,
             command: 0,
             generators: Cell::new(0),
@@ -360,6 +396,7 @@ mod tests {
             settings: None,
             assigned_name: None,
             sent: None,
+            requests: None,
             level: Level::CURRENT,
             lost_event: Default::default(),
         };

@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 use super::import::{ImportReply, Step};
 use crate::{
     groups::{
+        common::principal::Principal,
         proto::{
             blob::Blob,
             founding::charter::Charter,
@@ -112,6 +113,8 @@ pub(crate) enum Item<B = Bytes> {
     /// Like `Fire`, but if a timer sets a timer to a past time, that time becomes the present. So the other due
     /// timers come first. Only a loop of timers causes this item.
     FireFairly { leader: PeerId, most: u32 },
+    /// A batch that a node sends on behalf of one of its own clients.
+    OnBehalf(Principal, Batch<B>),
 }
 
 impl<B> Item<B> {
@@ -130,6 +133,14 @@ impl<B> Item<B> {
     /// Whether this item runs timers.
     pub(crate) fn is_firing(&self) -> bool {
         matches!(self, Self::Fire { .. } | Self::FireFairly { .. })
+    }
+
+    /// The client on whose behalf a node has sent this item.
+    pub(crate) fn principal(&self) -> Option<Principal> {
+        match self {
+            Self::OnBehalf(principal, _) => Some(*principal),
+            _ => None,
+        }
     }
 
     /// The floor that this item sets, if any.
@@ -186,6 +197,10 @@ pub(crate) enum ItemReply {
     OtherSchema,
     /// Whether a switch or a hold took effect.
     Schema(bool),
+    /// The batch was not applied, because another request has used the idempotency key of the command at this position.
+    KeyReused {
+        command: u32,
+    },
 }
 
 /// The outputs of the applied commands of an [`Item::Calls`].
@@ -263,12 +278,21 @@ impl<B> Item<B> {
             count,
             commands,
             ..
-        })) = self
+        })
+        | Self::OnBehalf(
+            _,
+            Batch {
+                request,
+                count,
+                commands,
+                ..
+            },
+        )) = self
         else {
             return None;
         };
         let (schema, independent) = match self {
-            Self::Tagged(batch) => (batch.schema, batch.independent),
+            Self::Tagged(batch) | Self::OnBehalf(_, batch) => (batch.schema, batch.independent),
             _ => (SchemaTag::default(), matches!(self, Self::Calls { .. })),
         };
         Some(Batch {
@@ -285,6 +309,7 @@ impl<B> Item<B> {
             Self::Commands { request, .. }
             | Self::Calls { request, .. }
             | Self::Tagged(Batch { request, .. })
+            | Self::OnBehalf(_, Batch { request, .. })
             | Self::Withdraw { request } => Some(request),
             Self::Open { .. }
             | Self::Close { .. }
@@ -321,7 +346,8 @@ impl Item {
         match self {
             Self::Commands { commands, .. }
             | Self::Calls { commands, .. }
-            | Self::Tagged(Batch { commands, .. }) => commands.len(),
+            | Self::Tagged(Batch { commands, .. })
+            | Self::OnBehalf(_, Batch { commands, .. }) => commands.len(),
             Self::Switch(switch) => wire::encode(switch).map_or(0, |bytes| bytes.len()),
             Self::Verdict { winner } | Self::End { winner, .. } => {
                 winner.founders.len() * size_of::<PeerId>() * 2

@@ -148,6 +148,9 @@ impl ErasedState {
                 within_layer(layer, &mut slot.state, &ctx, |state| {
                     batch.run(command, state, &ctx, &mut reply)
                 })?;
+                if reply.reuses_key {
+                    break;
+                }
                 command += 1;
                 if let Some(independent) = &mut independent {
                     reply.report_lost_event(ctx.lost_event.take());
@@ -161,6 +164,13 @@ impl ErasedState {
         output.notes.has_stray_completion = reply.has_stray_completion;
         let applied = applied.map(|applied| applied.map_err(|Unencodable(why)| (why, true)));
         let applied = applied.flatten();
+        // An independent call is left without an output instead, so its client sends it again alone.
+        if applied.is_ok() && reply.reuses_key && independent.is_none() {
+            if command > 0 {
+                self.tear(&mut slot);
+            }
+            return Err(CommandError::KeyReused { command });
+        }
         output.notes.released = reply.released.filter(|_| applied.is_ok());
         applied.map_err(|(message, is_refused)| {
             self.tear(&mut slot);

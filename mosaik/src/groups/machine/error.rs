@@ -36,6 +36,9 @@ pub(crate) enum CommandError {
         /// Whether the library has refused the command or its output, so that no other build would succeed.
         is_refused: bool,
     },
+    /// The command at this position has not run. The state is torn, unless that is the first command.
+    #[error("another request has used the idempotency key of command {command}")]
+    KeyReused { command: u32 },
 }
 
 /// Why the due timers were not fired.

@@ -1,7 +1,7 @@
 //! Lets one of the library's own state types grow with the [format level](Level).
 //!
 //! Members compare the serde layout of their state, so a released state cannot gain a field. New
-//! fields go into its *annex* instead. That is one field with `#[serde(skip)]`, which two hooks
+//! fields go into the type's own *annex* instead, unless they belong in [the annex of all groups](super::annex). That is one field with `#[serde(skip)]`, which two hooks
 //! store after the state:
 //!
 //! ```text

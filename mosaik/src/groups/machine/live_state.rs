@@ -1,6 +1,6 @@
-//! The state and the timers that a replica's commands change.
+//! The state, the timers and the annex that a replica's commands change.
 //!
-//! The two have separate locks, because a command sets timers while it holds the lock of the state.
+//! They have separate locks, because a command sets timers while it holds the lock of the state.
 //! They are copied and replaced only together, as a [`StoredState`].
 
 use std::{
@@ -11,6 +11,7 @@ use std::{
 
 use super::{
     AnyLocal, Program, StateType,
+    annex::Annex,
     captured::Captured,
     erased_state::{ErasedState, Replace},
     error::RestoreError,
@@ -36,6 +37,7 @@ pub(super) struct LiveState {
     pub(super) previous: Option<PreviousState>,
     /// `None` if neither type has timer methods.
     pub(super) timers: Option<Arc<SharedTimers>>,
+    pub(super) annex: Arc<Mutex<Annex>>,
     checkpoint: Mutex<Option<Checkpoint>>,
 }
 
@@ -61,6 +63,7 @@ impl LiveState {
             current,
             previous,
             timers: schemas.has_timers().then(Arc::default),
+            annex: Arc::default(),
             checkpoint: Mutex::default(),
         }
     }
@@ -75,6 +78,7 @@ impl LiveState {
             previous: self.previous.as_ref().map(blank),
             current,
             timers: self.timers.is_some().then(Arc::default),
+            annex: Arc::default(),
             checkpoint: Mutex::default(),
         }
     }
@@ -116,14 +120,16 @@ impl LiveState {
         [previous, Some(&self.current)].map(|state| Some(state?.local.shared.between_entries()))
     }
 
-    /// Copies the timers, and the running state with `copy`.
+    /// Copies the timers and the annex, and the running state with `copy`.
     pub(super) fn capture<S>(
         &self,
         selection: &Selection,
         copy: impl FnOnce(&ErasedState) -> S,
     ) -> StoredState<S> {
         let running = self.running(selection);
-        StoredState::capture(selection, self.timers.as_deref(), || copy(running))
+        StoredState::capture(selection, self.timers.as_deref(), &self.annex, || {
+            copy(running)
+        })
     }
 
     /// Captures the state between two entries, from any thread. The result writes the group's schema.
@@ -150,12 +156,13 @@ impl LiveState {
 
     /// The caller must hold [`in_step`](Self::in_step), or an export could pair the new state with the old timers.
     pub(super) fn install(&self, stored: StoredState<Replace>) {
-        stored.install(self.timers.as_deref());
+        stored.install(self.timers.as_deref(), &self.annex);
     }
 
-    /// Returns to hidden default states without timers.
+    /// Returns to hidden default states without timers or an annex.
     pub(super) fn reset(&self) -> Result<(), RestoreError> {
         self.all().try_for_each(ErasedState::reset)?;
+        *lock(&self.annex) = Annex::default();
         if let Some(timers) = &self.timers {
             *lock(&timers.pending) = Timers::default();
         }

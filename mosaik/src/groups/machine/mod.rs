@@ -14,6 +14,7 @@
 //! independently, so their effect must depend only on the log. If an entry cannot be applied
 //! identically everywhere, the replica stops with a [`FatalError`].
 
+pub(crate) mod annex;
 mod application;
 pub(crate) mod applied_index;
 pub(crate) mod applier;

@@ -14,6 +14,7 @@ use super::{
     AnyLocal, Ctx, MAX_COMMANDS, Program, StateType,
     application::{Released, Unknown},
     captured::Captured,
+    ctx::Requests,
     emitter::Emitter,
     erased_state::{BatchNotes, BatchOutput, ErasedState, IndependentCalls, Numbers, Replace},
     error::{CheckError, CommandError, FireError, QueryError, RestoreError, SwitchError},
@@ -414,7 +415,7 @@ impl Machine {
 
     /// Completes the context of an item with the parts that depend on the schema.
     #[inline]
-    fn context(&self, selection: &Selection, ctx: &Ctx) -> Ctx {
+    fn context(&self, selection: &Arc<Selection>, ctx: &Ctx) -> Ctx {
         let scope = |shared| Arc::new(Scope::new(shared, selection.timers.clone()));
         Ctx {
             members: Some(selection.members.clone()),
@@ -423,6 +424,10 @@ impl Machine {
             settings: selection.settings.clone(),
             assigned_name: self.assigned_name.clone(),
             sent: self.sent.clone(),
+            requests: self.sent.is_some().then(|| Requests {
+                annex: self.state.annex.clone(),
+                selection: selection.clone(),
+            }),
             ..ctx.of_first_command()
         }
     }
@@ -486,7 +491,7 @@ impl Machine {
             Ok(Box::new(move || {
                 // The schema says which state runs, so an export must see it change with the timers.
                 let _in_step = state.in_step();
-                decoded.install(state.timers.as_deref());
+                state.install(decoded);
                 schemas.set_state(&schema);
             }))
         })

@@ -153,6 +153,7 @@ impl Solo {
                 method: None,
                 message,
             }),
+            ItemReply::KeyReused { command } => Err(GroupError::KeyReused { command }),
             other => unreachable!("a new session got the reply {other:?}"),
         }
     }

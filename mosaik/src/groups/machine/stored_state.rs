@@ -1,17 +1,25 @@
-//! A copy of the user's state together with its timers, and the only encoder and decoder of that pair.
+//! A copy of the user's state with its timers and its annex, and the only encoder and decoder of the three.
 //!
-//! Whenever a state leaves or enters a replica, its pending timers must go with it. So snapshots,
+//! Whenever a state leaves or enters a replica, its pending timers and its [`Annex`] must go with it. So snapshots,
 //! exports, imports, schema migrations, digests and the checkpoint that undoes a panic all pass a
-//! [`StoredState`]. They can change its state, but only this file can take its [`Trailer`] apart.
-//! Further data that must travel with a state therefore becomes a field of the trailer.
+//! [`StoredState`]. They can change its state, but only this file can take the other two apart.
+//! Further data that must travel with a state becomes a field of the annex.
 //!
-//! The encoding is the state in the group's schema, followed by the [timers](trailer) if that schema has
-//! timer methods. During a deployment the program's types may be newer than the group's schema, and
+//! The encoding is the annex unless it is empty, then the state in the group's schema, and then the [timers](trailer) if that
+//! schema has timer methods. During a deployment the program's types may be newer than the group's schema, and
 //! the state is then converted while it is written or read.
 
-use std::{borrow::Cow, cell::Cell, convert::identity, io, sync::Arc, time::Duration};
+use std::{
+    borrow::Cow,
+    cell::Cell,
+    convert::identity,
+    io,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use super::{
+    annex::Annex,
     application::Unencodable,
     captured::{Captured, Encode},
     erased_state::{Digest, Replace},
@@ -37,28 +45,32 @@ const UNFIT_STATE: &str = "the state does not fit the group's schema";
 const UNREADABLE_TIMERS: &str = "the timers of the state cannot be read";
 const EARLY_COLLECTION: &str = "a new collection was written before the switch";
 
-/// The user's state and its timers, as they were at one place in the log.
+/// The user's state, its timers and its annex, as they were at one place in the log.
 ///
 /// `S` is the form that the state has at the moment. For example, a snapshot begins as a [`Captured`]
 /// copy, and decodes to the [`Replace`] that installs the state.
 pub(super) struct StoredState<S> {
     pub(super) state: S,
     trailer: Trailer,
+    annex: Annex,
 }
 
 impl<S> StoredState<S> {
-    /// Copies a replica's timers, and then its state with `copy`.
+    /// Copies a replica's timers and annex, and then its state with `copy`.
     pub(super) fn capture(
         selection: &Selection,
         timers: Option<&SharedTimers>,
+        annex: &Mutex<Annex>,
         copy: impl FnOnce() -> S,
     ) -> Self {
         let timers = timers
             .filter(|_| has_timers(selection))
             .map(|timers| lock(&timers.pending).clone());
+        let annex = lock(annex).clone();
         Self {
             state: copy(),
             trailer: Trailer { timers },
+            annex,
         }
     }
 
@@ -72,6 +84,7 @@ impl<S> StoredState<S> {
         read: impl FnOnce(&mut Window<'_>) -> Result<S, E>,
         unfit: fn(String) -> E,
     ) -> Result<Self, E> {
+        let annex = Annex::read(window).map_err(unfit)?;
         let reader = state_reader(selection).map_err(unfit)?;
         let gained = selection.translation.gained_len();
         let has_timers = has_timers(selection);
@@ -82,7 +95,11 @@ impl<S> StoredState<S> {
             }
             let state = read(window)?;
             let trailer = Trailer::read(window, has_timers).map_err(unfit)?;
-            return Ok(Self { state, trailer });
+            return Ok(Self {
+                state,
+                trailer,
+                annex,
+            });
         }
         let len = window.remaining();
         let conversion = reader.map(|reader| reader.begin(Dropped::MustBeDefault, len));
@@ -102,15 +119,17 @@ impl<S> StoredState<S> {
             None => Ok(Self {
                 state: result?,
                 trailer: converter.trailer,
+                annex,
             }),
         }
     }
 
-    /// Replaces the state with another form of it, and keeps the timers.
+    /// Replaces the state with another form of it, and keeps the timers and the annex.
     pub(super) fn with<T>(self, state: T) -> StoredState<T> {
         StoredState {
             state,
             trailer: self.trailer,
+            annex: self.annex,
         }
     }
 
@@ -122,10 +141,11 @@ impl<S> StoredState<S> {
         Ok(StoredState {
             state: convert(self.state)?,
             trailer: self.trailer,
+            annex: self.annex,
         })
     }
 
-    /// Adapts the timers to the schema `to`. The caller converts the state.
+    /// Adapts the timers and the annex to the schema `to`. The caller converts the state.
     ///
     /// # Errors
     /// Fails if `to` lacks the method of a timer that a command has set.
@@ -134,6 +154,7 @@ impl<S> StoredState<S> {
         let before = self.trailer.timers.unwrap_or_default();
         let after = before.switched(&from.timers.written, &methods)?;
         self.trailer.timers = (!methods.is_empty()).then_some(after);
+        self.annex = self.annex.switched(&from.written, to);
         Ok(self)
     }
 
@@ -144,22 +165,30 @@ impl<S> StoredState<S> {
 }
 
 impl<'a> StoredState<&'a [u8]> {
-    /// Decodes only the trailer. The state stays encoded in the group's schema, and [`read_state`] converts it.
+    /// Decodes only the annex and the trailer. The state stays encoded in the group's schema, and [`read_state`] converts it.
     pub(super) fn split(selection: &Selection, bytes: &'a [u8]) -> Result<Self, RestoreError> {
         let unreadable = || RestoreError::Schema(UNREADABLE_TIMERS.into());
+        let (annex, bytes) = Annex::split(bytes).map_err(RestoreError::Schema)?;
         let (state, trailer) = match has_timers(selection) {
             true => Trailer::split(bytes).ok_or_else(unreadable)?,
             false => (bytes, Trailer::default()),
         };
-        Ok(Self { state, trailer })
+        Ok(Self {
+            state,
+            trailer,
+            annex,
+        })
     }
 }
 
 impl StoredState<Vec<u8>> {
-    /// The inverse of `split`: appends the trailer to a state that is already encoded.
-    pub(super) fn join(mut self) -> io::Result<Vec<u8>> {
-        self.trailer.write(&mut self.state)?;
-        Ok(self.state)
+    /// The inverse of `split`, for a state that is already encoded.
+    pub(super) fn join(self) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(self.state.len());
+        self.annex
+            .write_before(&mut bytes, |to| to.write_all(&self.state))?;
+        self.trailer.write(&mut bytes)?;
+        Ok(bytes)
     }
 }
 
@@ -169,12 +198,15 @@ impl StoredState<Captured> {
         let Self {
             state: own,
             trailer,
+            annex,
         } = self;
         let writing = selection.clone();
         let round_trip = Arc::downgrade(&own.round_trip);
         Captured {
             encode: Box::new(move |to| {
-                let losses = write_converted(&writing, &own.encode, to)?;
+                let write_state =
+                    |to: &mut dyn io::Write| write_converted(&writing, &own.encode, to);
+                let losses = annex.write_before(to, write_state)?;
                 if let Some(round_trip) = round_trip.upgrade().filter(|_| !losses.is_empty()) {
                     round_trip.keep_unconverted(&own.encode)?;
                 }
@@ -189,9 +221,10 @@ impl StoredState<Captured> {
 }
 
 impl StoredState<Replace> {
-    /// Replaces a replica's state and its timers.
-    pub(super) fn install(self, timers: Option<&SharedTimers>) {
+    /// Replaces a replica's state, its timers and its annex.
+    pub(super) fn install(self, timers: Option<&SharedTimers>, annex: &Mutex<Annex>) {
         (self.state)();
+        *lock(annex) = self.annex;
         if let Some(timers) = timers {
             *lock(&timers.pending) = self.trailer.timers.unwrap_or_default();
         }
@@ -264,9 +297,20 @@ pub(crate) struct FrozenState {
 }
 
 impl StoredState<u64> {
-    /// Extends the digest of the user's state to its timers.
+    /// Extends the digest of the user's state to its timers and its annex.
     pub(super) fn digest(&self) -> Option<u64> {
-        self.trailer.digest(self.state).ok()
+        self.extend_digest(self.state).ok()
+    }
+}
+
+impl<S> StoredState<S> {
+    fn extend_digest(&self, of_state: u64) -> Result<u64, String> {
+        let digest = self.trailer.digest(of_state)?;
+        // Recordings store the digests of states from before the annex.
+        if self.annex.is_empty() {
+            return Ok(digest);
+        }
+        wire::digest(&(digest, &self.annex), &[]).map_err(|error| error.to_string())
     }
 }
 
@@ -298,7 +342,7 @@ impl FrozenState {
         let of_state = guarded(|| (self.copy.state)(&self.of.ignored, is_copied)).flatten()?;
         Ok(Typed {
             schema: self.of.schema,
-            digest: self.copy.trailer.digest(of_state)?,
+            digest: self.copy.extend_digest(of_state)?,
         })
     }
 }

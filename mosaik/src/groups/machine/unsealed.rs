@@ -59,6 +59,7 @@ impl Panic {
             command: self.place.command,
             message: self.text.clone(),
             timer: None,
+            reuses_key: false,
         }
     }
 }

@@ -45,6 +45,8 @@ pub(crate) struct Failure {
     pub(crate) message: String,
     /// The method, if a timer has failed.
     pub(crate) timer: Option<String>,
+    /// Whether the command has not panicked, but has reused an idempotency key after earlier commands of its batch had run.
+    pub(crate) reuses_key: bool,
 }
 
 /// The digests of one run of an entry.

@@ -8,7 +8,7 @@ use std::{
 use super::{
     early::EarlyCounts,
     fit::{Runs, runs},
-    model::{GroupSchema, SchemaId},
+    model::{GroupSchema, Role, SchemaId},
     placed::{Placed, PlacedSchema},
     program::{Members, ProgramSchema},
     revision::Revisions,
@@ -91,7 +91,7 @@ pub(crate) struct Selection {
     digest_type: OnceLock<Arc<DigestType>>,
 }
 
-/// What makes the digests of two programs comparable.
+/// Describes the type behind a digest of the state. Two programs compare their digests only if this is equal.
 #[derive(Debug)]
 pub(crate) struct DigestType {
     /// Identifies the state's type and the ignored fields.
@@ -110,6 +110,27 @@ impl Selection {
             });
             Arc::new(DigestType { schema, ignored })
         })
+    }
+
+    /// Digests the method and the arguments of one named command, which is given in the running type.
+    ///
+    /// The digest is stored, so it must not depend on the member's build. It is therefore taken in the group's schema.
+    pub(crate) fn command_digest(&self, command: &[u8]) -> u64 {
+        let translation = self.needed_translation().ok().flatten();
+        let roles = [Role::Arguments, Role::Output];
+        // The command was converted from the group's schema, so the way back loses nothing.
+        let written = translation.and_then(|back| back.send(roles, 1, command).ok());
+        let command = written.as_ref().map_or(command, |written| &written.bytes);
+        let Some((number, arguments)) = command.split_first_chunk() else {
+            return 0;
+        };
+        let number = u64::from_le_bytes(*number);
+        let schema = self.written.type_of(Role::Arguments, number);
+        let schema = schema.or_else(|| self.running.schema.type_of(Role::Arguments, number));
+        crate::wire::mix(
+            number,
+            schema.map_or(0, |schema| schema.content_digest(arguments)),
+        )
     }
 
     /// The fields of the program's state that the group's schema lacks.

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     groups::{
-        machine::stored_state::before_trailer,
+        machine::{annex::Annex, stored_state::before_trailer},
         proto::{fencing, founding::charter::CharterId},
     },
     wire,
@@ -199,16 +199,18 @@ impl Export {
     /// # Errors
     /// If the state is not a `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, ExportFileError> {
-        let decoded = wire::decode(&self.state).or_else(|error| match self.before_timers() {
+        let (bytes, before_timers) = self.user_state().map_err(ExportFileError::Type)?;
+        let decoded = wire::decode(bytes).or_else(|error| match before_timers {
             Some(state) => wire::decode(state),
             None => Err(error),
         });
         decoded.map_err(|error| ExportFileError::Type(error.to_string()))
     }
 
-    /// The user's state, if timers follow it.
-    pub(crate) fn before_timers(&self) -> Option<&[u8]> {
-        before_trailer(&self.state)
+    /// The bytes after the annex, and the same without their end if they end like timers.
+    pub(crate) fn user_state(&self) -> Result<(&[u8], Option<&[u8]>), String> {
+        let (_, bytes) = Annex::split(&self.state)?;
+        Ok((bytes, before_trailer(bytes)))
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{
     compact::VecMap,
     groups::{
         Application, Ctx, GroupError, decode_all,
-        layer::{Caller, Layer, Setting},
+        layer::{Caller, Layer, MAX_ITEM, Setting, TABLE},
         number,
     },
     key::KeyedGroup,
@@ -38,7 +38,7 @@ use crate::{
             binding::Label,
             inbox::Inbox,
             lanes::{KeyedOutbox, Lanes},
-            queue::{Outbox, Queue},
+            queue::{Outbox, Queue, check_size, size},
             retries::GivenUp,
             seen::{Compared, Seen, Table},
         },
@@ -47,6 +47,9 @@ use crate::{
 
 /// The backlog of all lanes of an outbox at which the group is full. Tiny messages then take about 200 MB.
 const MAX_IN_LANES: usize = 4_000_000;
+
+/// The largest message for a group. The command that delivers it needs some room for the link's name and positions.
+const MAX_MESSAGE: usize = MAX_ITEM - 4096;
 
 /// A field of type `F` in the state `M`.
 #[derive(Debug)]
@@ -85,6 +88,7 @@ impl<M: 'static, F: 'static> Access<M, F> {
             label: Label {
                 name,
                 setting: setting.id(),
+                check: None,
             },
             setting,
             get: Box::new(move |state| erase(get(cast(state)))),
@@ -151,13 +155,16 @@ impl<M: 'static> Declaration<M> {
     ) -> Added<'_, M, T> {
         let get_mut = field.get_mut;
         let trunk = Access { ..field };
+        let mut trunk = trunk.erased::<dyn Queue>(
+            "outbox",
+            Vec::new(),
+            |lanes| &lanes.trunk,
+            |lanes| &mut lanes.trunk,
+        );
+        let receiver = receiver::<R, T, COMMAND>();
+        trunk.label.check = Some(receiver.check);
         self.fields.outboxes.push(OutboxField {
-            field: trunk.erased::<dyn Queue>(
-                "outbox",
-                Vec::new(),
-                |lanes| &lanes.trunk,
-                |lanes| &mut lanes.trunk,
-            ),
+            field: trunk,
             lanes: Some(field.erased::<dyn Lanes>(
                 "outbox",
                 Vec::new(),
@@ -165,7 +172,7 @@ impl<M: 'static> Declaration<M> {
                 |lanes| lanes,
             )),
             limit: MAX_IN_LANES,
-            target: Target::Group(receiver::<R, T, COMMAND>()),
+            target: Target::Group(receiver),
             otherwise: None,
         });
         Added {
@@ -228,7 +235,7 @@ impl<M: 'static> Declaration<M> {
         keys: u64,
     ) {
         self.fields.tables.push(field.erased::<dyn Table>(
-            "remember",
+            TABLE,
             vec![millis, keys],
             |table| table,
             |table| table,
@@ -309,6 +316,7 @@ impl<M: 'static> Declaration<M> {
             Once {
                 id: setting.id(),
                 setting,
+                number: number(name),
                 table,
                 key,
                 run,
@@ -318,11 +326,12 @@ impl<M: 'static> Declaration<M> {
     }
 
     fn outbox<T: Value>(&mut self, field: Access<M, Outbox<T>>, limit: usize, target: Target) {
-        let kind = match target {
-            Target::Group(_) => "outbox",
-            Target::Effect(_) => "effect",
+        let (kind, check) = match &target {
+            Target::Group(receiver) => ("outbox", Some(receiver.check)),
+            Target::Effect(_) => ("effect", None),
         };
-        let field = field.erased::<dyn Queue>(kind, Vec::new(), |queue| queue, |queue| queue);
+        let mut field = field.erased::<dyn Queue>(kind, Vec::new(), |queue| queue, |queue| queue);
+        field.label.check = check;
         self.fields.outboxes.push(OutboxField {
             field,
             lanes: None,
@@ -406,6 +415,7 @@ fn receiver<R: Receives<T, COMMAND>, T: Value, const COMMAND: u64>() -> Receiver
     Receiver {
         address: Address::Group(|| R::declaration().name),
         locate: locate::<R>,
+        check: |message| check_size(size(cast::<T>(message)), MAX_MESSAGE),
         deliver: |caller, envelope, queue, indices| {
             let outbox = cast::<Outbox<T>>(queue);
             let messages: Vec<_> = indices.map(|at| outbox.get(at)).collect();

@@ -19,6 +19,8 @@ use crate::{
 pub(super) struct Once<M, A, K, V, R> {
     pub(super) setting: Setting,
     pub(super) id: SettingId,
+    /// The number of the command.
+    pub(super) number: u64,
     pub(super) table: usize,
     pub(super) key: fn(&A) -> K,
     pub(super) run: fn(&mut M, &Ctx, A) -> V,
@@ -30,6 +32,9 @@ pub(super) trait Memo<A, V>: Send + Sync + 'static {
     /// The part of a call that a repetition must share.
     type Call;
     type Entry: 'static;
+
+    /// Whether the entry decides which calls are equal. Otherwise a digest of all arguments does.
+    const COMPARES: bool;
 
     fn call(&self, arguments: &A) -> Self::Call;
 
@@ -44,12 +49,14 @@ pub(super) trait Memo<A, V>: Send + Sync + 'static {
     ) -> Result<(), Unencodable>;
 }
 
-/// Any call with a known key gets the first answer.
+/// The table keeps only the answer.
 pub(super) struct Plain;
 
 impl<A, V: Value> Memo<A, V> for Plain {
     type Call = ();
     type Entry = V;
+
+    const COMPARES: bool = false;
 
     fn call(&self, _: &A) {}
 
@@ -64,7 +71,7 @@ impl<A, V: Value> Memo<A, V> for Plain {
 
 /// Another call with a known key gets the answer `mismatch`.
 ///
-/// The table keeps the compared value itself. A digest would differ between two versions of its type, and between two equal hash maps.
+/// The table keeps the compared value itself, so that the `PartialEq` of its type decides.
 pub(super) struct Comparing<A, C, V> {
     pub(super) command: u64,
     pub(super) compare: fn(&A) -> C,
@@ -74,6 +81,8 @@ pub(super) struct Comparing<A, C, V> {
 impl<A: 'static, C: PartialEq + 'static, V: Value> Memo<A, V> for Comparing<A, C, V> {
     type Call = (u64, C);
     type Entry = Compared<C, V>;
+
+    const COMPARES: bool = true;
 
     fn call(&self, arguments: &A) -> Self::Call {
         (self.command, (self.compare)(arguments))
@@ -120,7 +129,10 @@ where
     }
 
     fn decode<'a>(&'static self, fields: &'static Fields, arguments: &'a [u8]) -> Decoded<'a> {
-        let (arguments, rest) = Unknown::arguments::<A>(arguments)?;
+        let encoded = arguments;
+        let (arguments, rest) = Unknown::arguments::<A>(encoded)?;
+        let encoded = &encoded[..encoded.len() - rest.len()];
+        let command = (!R::COMPARES).then(|| [&self.number.to_le_bytes(), encoded].concat());
         let run: LayerCommand = Box::new(move |state, ctx, reply| {
             let Some(window) = self.window(fields, ctx.settings(), ctx.now_millis()) else {
                 // The caller counts on the key, and would run the command twice with a retry.
@@ -136,13 +148,26 @@ where
             let table = &fields.tables[self.table];
             let key = (self.key)(&arguments);
             let call = self.memo.call(&arguments);
-            if let Some(first) = cast::<Seen<K, R::Entry>>(table.of(state)).recall(&key, window) {
-                return self.memo.repeat(first, call, reply);
+            let request = ctx.request(command.as_deref());
+            let seen = cast_mut::<Seen<K, R::Entry>>((table.get_mut)(state));
+            if seen.recall(&key, window).is_some() {
+                let known = table
+                    .in_annex(ctx)
+                    .and_then(|(annex, name)| annex.request(name, seen.newer_than(&key)?));
+                // A key from before format level 6 has no digest, and matches any request.
+                reply.reuses_key = known.is_some_and(|first| !request.repeats(first));
+                return match seen.recall(&key, window) {
+                    Some(first) if !reply.reuses_key => self.memo.repeat(first, call, reply),
+                    _ => Ok(()),
+                };
             }
             let answer = (self.run)(cast_mut(state), ctx, arguments);
             reply.put(&answer)?;
             let seen = cast_mut::<Seen<K, R::Entry>>((table.get_mut)(state));
             seen.insert(key, self.memo.entry(call, answer), window.now);
+            if let Some((mut annex, name)) = table.in_annex(ctx) {
+                annex.add_request(name, request);
+            }
             Ok(())
         });
         Ok((run, rest))

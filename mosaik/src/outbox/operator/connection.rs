@@ -146,7 +146,7 @@ impl Connection {
 
     pub(super) async fn order(&self, order: Order) -> Result<bool, OperatorError> {
         let arguments = encoded(&order);
-        let ordering = self.client.command(Some(number(ORDER)), &arguments);
+        let ordering = self.client.command(Some(number(ORDER)), &arguments, None);
         self.decoded(self.pace.run(Box::pin(ordering)).await)
     }
 

@@ -2,6 +2,8 @@
 //!
 //! A binding is not stored, and holds for one command. So a copy of a field in another place is unbound on all replicas alike.
 
+use std::any::Any;
+
 use crate::groups::{
     Ctx,
     layer::{Setting, SettingId},
@@ -17,7 +19,12 @@ pub(crate) trait Bound {
 pub(crate) struct Label {
     pub(crate) name: &'static str,
     pub(crate) setting: SettingId,
+    /// Set for an outbox that delivers to a group or a topic.
+    pub(crate) check: Option<CheckMessage>,
 }
+
+/// Says why the receiver of an outbox could never take a message.
+pub(crate) type CheckMessage = fn(&dyn Any) -> Result<(), String>;
 
 impl Label {
     /// The field's setting, from the switch that brings the field.

@@ -57,7 +57,7 @@ impl<K: Serialize, T: Serialize + 'static> KeyedOutbox<K, T> {
     /// # Panics
     /// Panics if this outbox is not a declared field of the state, or if no group can have this key, such as an empty text.
     pub fn send_to(&mut self, ctx: &Ctx, key: K, message: T) -> bool {
-        let Some(field) = self.trunk.admit(ctx) else {
+        let Some(field) = self.trunk.admit(ctx, &message) else {
             return false;
         };
         let key = key_text(&key).unwrap_or_else(|why| panic!("`{field}` cannot send: {why}"));
@@ -74,6 +74,11 @@ impl<K: Serialize, T: Serialize + 'static> KeyedOutbox<K, T> {
         });
         lane.push(ctx, &name, message);
         true
+    }
+
+    /// Whether [`send_to`](Self::send_to) would take this message. See [`Outbox::can_send`].
+    pub fn can_send(&self, ctx: &Ctx, message: &T) -> bool {
+        self.trunk.can_send(ctx, message)
     }
 
     /// The backlog of one key, by which a command can refuse new work for that key.

@@ -31,21 +31,39 @@ pub struct Outbox<T> {
     bytes: Unstored<OnceLock<usize>>,
 }
 
-impl<T: Serialize> Outbox<T> {
+impl<T: Serialize + 'static> Outbox<T> {
     /// Queues a message. If the command panics, the message is undone with it.
     ///
-    /// If the outbox is not [open](Self::is_open) yet, the command fails with
-    /// [`GroupError::Panicked`](crate::groups::GroupError::Panicked), and is undone. The result is `false` only in the
-    /// replay of a command that an earlier version of mosaik has logged without its message.
+    /// A message that the outbox could never deliver fails the command with
+    /// [`GroupError::Panicked`](crate::groups::GroupError::Panicked), and the command is undone. That happens if the outbox is not
+    /// [open](Self::is_open) yet, or if the message is too large for its receiver: 4 MiB for a topic, and almost 16 MiB for a
+    /// group. To handle both cases yourself, ask [`can_send`](Self::can_send) first.
+    ///
+    /// The result is `false` only in the replay of a command that an earlier version of mosaik has logged without its message.
     ///
     /// # Panics
     /// Panics if this outbox is not a declared field of the state.
     pub fn send(&mut self, ctx: &Ctx, message: T) -> bool {
-        let Some(name) = self.admit(ctx) else {
+        let Some(name) = self.admit(ctx, &message) else {
             return false;
         };
         self.push(ctx, name, message);
         true
+    }
+
+    /// Whether [`send`](Self::send) would take this message, because the outbox is open and its receiver has room for a message
+    /// of that size. For example, a command can ask this before it adds a transaction to a block.
+    ///
+    /// # Panics
+    /// Panics if this outbox is not a declared field of the state.
+    pub fn can_send(&self, ctx: &Ctx, message: &T) -> bool {
+        let check = label(&self.binding, ctx).check;
+        self.is_open(ctx) && check.is_none_or(|check| check(message).is_ok())
+    }
+
+    /// Returns the field's name if the outbox takes the message. Otherwise fails the command, unless an old log is replayed.
+    pub(super) fn admit<'a>(&self, ctx: &'a Ctx, message: &T) -> Option<&'a str> {
+        admit(label(&self.binding, ctx), ctx, message)
     }
 
     pub(super) fn push(&mut self, ctx: &Ctx, name: &str, message: T) {
@@ -124,11 +142,6 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Returns the field's name if the outbox is open. Otherwise fails the command, unless an old log is replayed.
-    pub(super) fn admit<'a>(&self, ctx: &'a Ctx) -> Option<&'a str> {
-        admit(label(&self.binding, ctx), ctx)
-    }
-
     pub(super) fn shrink(&mut self) {
         self.ledger.marks.shrink_to_fit();
         self.messages.shrink_to_fit();
@@ -156,8 +169,17 @@ fn label(binding: &Binding, ctx: &Ctx) -> Label {
     )
 }
 
-fn admit(label: Label, ctx: &Ctx) -> Option<&str> {
+fn admit<'a>(label: Label, ctx: &'a Ctx, message: &dyn Any) -> Option<&'a str> {
     if let Some(setting) = label.in_effect(ctx) {
+        // Such a message would stop the link, and all messages behind it.
+        if ctx.may_refuse()
+            && let Some(Err(why)) = label.check.map(|check| check(message))
+        {
+            refuse(format!(
+                "the outbox `{}` could never deliver a message, so nothing has run: {why}; ask `can_send` first",
+                label.name
+            ));
+        }
         return Some(&setting.names[0]);
     }
     if ctx.may_refuse() {
@@ -173,8 +195,18 @@ fn admit(label: Label, ctx: &Ctx) -> Option<&str> {
 }
 
 /// A message that cannot be encoded counts as empty. Its delivery reports the error.
-fn size<T: Serialize>(message: &T) -> usize {
+pub(crate) fn size<T: Serialize>(message: &T) -> usize {
     postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default()).unwrap_or(0)
+}
+
+/// The [check](super::binding::CheckMessage) of a message with this encoded size.
+pub(crate) fn check_size(size: usize, limit: usize) -> Result<(), String> {
+    match size <= limit {
+        true => Ok(()),
+        false => Err(format!(
+            "it has {size} bytes, and its receiver takes {limit}"
+        )),
+    }
 }
 
 /// If JSON cannot express the message, the result is a string with its encoding in hexadecimal.

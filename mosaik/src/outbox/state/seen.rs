@@ -8,13 +8,17 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::binding::{Binding, Bound};
+use super::binding::{Binding, Bound, Unstored};
 use crate::groups::layer::Setting;
 
 /// The most keys that one command removes from a table.
 const MAX_EXPIRED: usize = 64;
 
 /// The first answer for each key of a `#[command(once = …)]`. Declare it with `#[remember("24h")]`.
+///
+/// A call that repeats a key with the same arguments gets the first answer. With other arguments, or through another
+/// command, it fails with [`GroupError::KeyReused`](crate::groups::GroupError::KeyReused). The group compares a digest, to
+/// which an added field or argument adds nothing while it is `None`, zero or empty. To choose what counts, declare `compare`.
 ///
 /// A table can exceed its `limit`, through commands that were already in flight.
 ///
@@ -29,6 +33,9 @@ pub struct Seen<K, V> {
     ages: VecDeque<(u64, K)>,
     #[serde(skip)]
     binding: Binding,
+    /// The index in `ages` of the key that was repeated last. A repeated batch continues there.
+    #[serde(skip)]
+    last_repeated: Unstored<usize>,
 }
 
 impl<K: Ord, V> Seen<K, V> {
@@ -70,6 +77,7 @@ impl<K: Ord, V> Seen<K, V> {
                 .map(|(at, old_key)| (at, key(old_key)))
                 .collect(),
             binding: self.binding,
+            last_repeated: self.last_repeated,
         }
     }
 
@@ -77,6 +85,24 @@ impl<K: Ord, V> Seen<K, V> {
     pub(crate) fn recall(&self, key: &K, window: Window) -> Option<&V> {
         let (at, answer) = self.answers.get(key)?;
         window.covers(*at).then_some(answer)
+    }
+
+    /// The number of keys that were added after this one, by which the annex finds the digest of its request.
+    pub(crate) fn newer_than(&mut self, key: &K) -> Option<usize> {
+        let (time, _) = self.answers.get(key)?;
+        let next = self.last_repeated.0 + 1;
+        let first_of_time = self.ages.partition_point(|(other, _)| other < time);
+        // After an import from a group with a later clock, the times are out of order.
+        let mut candidates = [next]
+            .into_iter()
+            .chain(first_of_time..self.ages.len())
+            .chain(0..first_of_time);
+        let at = candidates.find(|at| {
+            let age = self.ages.get(*at);
+            age.is_some_and(|(other_time, other)| other_time == time && other == key)
+        })?;
+        self.last_repeated.0 = at;
+        Some(self.ages.len() - 1 - at)
     }
 
     pub(crate) fn insert(&mut self, key: K, answer: V, now: u64)
@@ -94,6 +120,7 @@ impl<K, V> Default for Seen<K, V> {
             answers: BTreeMap::new(),
             ages: VecDeque::new(),
             binding: Binding::default(),
+            last_repeated: Unstored::default(),
         }
     }
 }
@@ -162,7 +189,8 @@ impl Window {
 pub(crate) trait Table: Bound + Any {
     fn keys(&self) -> usize;
 
-    fn expire(&mut self, window: Window);
+    /// Removes some expired keys. If there were any, returns the number of requests that the table still has keys of.
+    fn expire(&mut self, window: Window) -> Option<usize>;
 
     /// How many new keys fit. Expired keys take no room, because only further commands remove them.
     fn room(&self, window: Window) -> u64;
@@ -173,10 +201,11 @@ impl<K: Ord + 'static, V: 'static> Table for Seen<K, V> {
         self.len()
     }
 
-    fn expire(&mut self, window: Window) {
+    fn expire(&mut self, window: Window) -> Option<usize> {
+        let before = self.ages.len();
         for _ in 0..MAX_EXPIRED {
             let Some((at, key)) = self.ages.pop_front_if(|(at, _)| !window.covers(*at)) else {
-                return;
+                break;
             };
             if let Entry::Occupied(entry) = self.answers.entry(key)
                 && entry.get().0 == at
@@ -184,6 +213,7 @@ impl<K: Ord + 'static, V: 'static> Table for Seen<K, V> {
                 entry.remove();
             }
         }
+        (self.ages.len() < before).then_some(self.ages.len())
     }
 
     fn room(&self, window: Window) -> u64 {

@@ -5,7 +5,10 @@ use std::{borrow::Cow, cell::OnceCell};
 use serde::{Serialize, Serializer, de::IgnoredAny, ser::Error as _};
 use serde_json::{Number, Value};
 
-use crate::compact::Order as _;
+use crate::{
+    compact::Order as _,
+    wire::{digest_bytes, mix},
+};
 
 /// The name of the newtype around a text that readers keep. No Rust name has a colon.
 pub(crate) const WRAPPED: &str = "mosaik::json::Json";
@@ -37,6 +40,21 @@ impl<'t> Node<'t> {
     pub(crate) fn parse(mut text: &'t str) -> Result<Self, String> {
         check_grammar(text)?;
         Self::take(&mut text, 0)
+    }
+
+    /// The part of [`Schema::content_digest`](crate::schema::Schema::content_digest) for JSON. The order of an object's
+    /// members does not count, and neither does a member that is `null`.
+    pub(in crate::schema) fn content_digest(&self) -> u64 {
+        match &self.content {
+            Content::Word => mix(1, digest_bytes(self.text.as_bytes())),
+            Content::String(text) => mix(2, digest_bytes(text.as_bytes())),
+            Content::Array(items, _) => items.iter().map(Self::content_digest).fold(3, mix),
+            Content::Object(members) => members
+                .iter()
+                .filter(|(_, value)| value.text != "null")
+                .map(|(name, value)| mix(digest_bytes(name.as_bytes()), value.content_digest()))
+                .fold(4, u64::wrapping_add),
+        }
     }
 
     /// Takes the next value from the rest of a valid text.

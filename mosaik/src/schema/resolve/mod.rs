@@ -9,6 +9,7 @@
 //! [`Transcoder`] converts bytes between two such schemas without either type.
 
 mod accepted;
+mod content;
 mod decoder;
 mod full;
 mod input;

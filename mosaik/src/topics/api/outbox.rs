@@ -8,7 +8,7 @@ use super::builder::{DurableTopic, codec_of, group_builder, options_of};
 use crate::{
     groups::{GroupError, Unavailable, layer::Caller},
     outbox::{
-        Address, Delivery, DeliveryError, Envelope, Outbox, Queue, Receipt, Receiver,
+        Address, Delivery, DeliveryError, Envelope, Outbox, Queue, Receipt, Receiver, check_size,
         declare::{Access, Declaration},
     },
     rt,
@@ -48,9 +48,20 @@ pub fn publish_outbox<M: 'static, T: DurableTopic>(
                 Box::new(|_| builder.connect().caller()),
             )
         },
+        check: check::<T>,
         deliver: deliver::<T>,
     };
     all.link_to(field, limit, receiver);
+}
+
+fn check<T: DurableTopic>(message: &dyn Any) -> Result<(), String> {
+    let message: &T = message.downcast_ref().expect("the field has this type");
+    // A type that no topic can store is a fault of the build, which the link reports. The next release can deliver the message.
+    let Ok(codec) = codec_of::<T>() else {
+        return Ok(());
+    };
+    let (_, payload) = codec.encode(message)?;
+    check_size(payload.len(), MAX_DATUM)
 }
 
 fn deliver<T: DurableTopic>(
@@ -117,10 +128,10 @@ fn encode_message<T: DurableTopic>(
 
 /// The link shows each error as its cause, and asks for the topic's position before it tries again.
 async fn append(writer: Writer, batch: Append) -> Result<Receipt, DeliveryError> {
-    let mut appended = pin!(writer.append(batch));
+    let mut appended = pin!(writer.append(batch.into()));
     loop {
         let why = match rt::timeout(CHECK, &mut appended).await {
-            Ok(Ok(appended)) => return Ok(appended.receipt),
+            Ok(Ok(stored)) => return Ok(stored.appended.receipt),
             Ok(Err(error @ (AppendError::Full(_) | AppendError::Refused(_)))) => {
                 return Err(DeliveryError::Declined(error.to_string()));
             }

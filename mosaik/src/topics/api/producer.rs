@@ -18,12 +18,13 @@ use crate::{
     topics::{
         client::{
             access::Access,
-            batcher::{Batcher, Queued, check_size},
+            batcher::{Batcher, OnceKey, Queued, check_size},
             codec::Codec,
             delay,
         },
         error::AppendError,
         proto::pipeline::MAX_IN_FLIGHT,
+        sent::Sent,
         state::{
             block::Record,
             delayed::{DelayedId, DueTime, Waiting},
@@ -96,7 +97,8 @@ impl<T: Serialize + 'static> DurableProducer<T> {
     /// Appends a message unless the topic already knows its idempotency key.
     ///
     /// `Ok` means that a majority of the voters has synced a message with this key. If any producer
-    /// has used the key before, nothing is stored, and you get the position of the first message.
+    /// has sent an equal message with this key before, nothing is stored, and you get the position of the first message. To learn
+    /// whether that has happened, use [`send_if_new`](Self::send_if_new).
     ///
     /// A topic knows each key for the time of its option `remember`, by default 2 minutes. It knows its latest 100,000 keys at any age.
     ///
@@ -104,6 +106,9 @@ impl<T: Serialize + 'static> DurableProducer<T> {
     ///
     /// Fails as [`send`](Self::send) does. While the topic remembers the key, it is safe to repeat
     /// the call after any error.
+    ///
+    /// Fails with [`AppendError::KeyReused`] if the first message was another one. So build a message once, with its timestamp,
+    /// and send that message in each attempt. An added field doesn't make a message differ while it is `None`.
     ///
     /// # Cancel safety
     ///
@@ -128,9 +133,36 @@ impl<T: Serialize + 'static> DurableProducer<T> {
         key: impl fmt::Display,
         message: T,
     ) -> Result<TopicPosition, AppendError> {
-        self.push(message, Some(&key.to_string()), None)?
-            .stored()
-            .await
+        Ok(self.send_if_new(key, message).await?.value)
+    }
+
+    /// Like [`send_once`](Self::send_once), and also says whether the call was a repetition.
+    ///
+    /// # Errors
+    ///
+    /// See [`send_once`](Self::send_once).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn run(trades: mosaik::topics::DurableProducer<String>, trade: String) -> anyhow::Result<()> {
+    /// let sent = trades.send_if_new("trade-17", trade).await?;
+    /// if sent.is_repetition {
+    ///     println!("the topic has had this trade since offset {}", sent.value.offset());
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn send_if_new(
+        &self,
+        key: impl fmt::Display,
+        message: T,
+    ) -> Result<Sent<TopicPosition>, AppendError> {
+        let key = key.to_string();
+        let once = OnceKey {
+            key: &key,
+            principal: None,
+        };
+        self.push(message, Some(once), None)?.sent().await
     }
 
     /// Appends all messages of a stream, in batches that share an fsync.
@@ -214,7 +246,7 @@ impl<T: Serialize + 'static> DurableProducer<T> {
     /// ```
     #[doc(alias("schedule", "delay"))]
     pub async fn send_after(&self, delay: Duration, message: T) -> Result<DelayedId, AppendError> {
-        self.delay(None, after(delay), message).await
+        Ok(self.delay(None, after(delay), message).await?.value)
     }
 
     /// Like [`send_after`](Self::send_after), with a time of day. If that time has passed, the message is appended at once.
@@ -223,11 +255,11 @@ impl<T: Serialize + 'static> DurableProducer<T> {
     ///
     /// See [`send_after`](Self::send_after).
     pub async fn send_at(&self, time: SystemTime, message: T) -> Result<DelayedId, AppendError> {
-        self.delay(None, at(time), message).await
+        Ok(self.delay(None, at(time), message).await?.value)
     }
 
     /// Like [`send_after`](Self::send_after), unless the topic already knows the idempotency key. The first message then
-    /// keeps its time.
+    /// keeps its time, or has been appended already. To learn of that, use [`send_after_if_new`](Self::send_after_if_new).
     ///
     /// The topic knows the key while the message waits, and afterwards as long as a key of [`send_once`](Self::send_once),
     /// whose keys are separate. Cancelling the message frees its key. The id is always [`DelayedId::of_key`].
@@ -235,12 +267,27 @@ impl<T: Serialize + 'static> DurableProducer<T> {
     /// # Errors
     ///
     /// See [`send_after`](Self::send_after). While the topic knows the key, it is safe to repeat the call after any error.
+    /// Fails with [`AppendError::KeyReused`] if the first message was another one, whatever their times are.
     pub async fn send_after_once(
         &self,
         key: impl fmt::Display,
         delay: Duration,
         message: T,
     ) -> Result<DelayedId, AppendError> {
+        Ok(self.send_after_if_new(key, delay, message).await?.value)
+    }
+
+    /// Like [`send_after_once`](Self::send_after_once), and also says whether the call was a repetition.
+    ///
+    /// # Errors
+    ///
+    /// See [`send_after_once`](Self::send_after_once).
+    pub async fn send_after_if_new(
+        &self,
+        key: impl fmt::Display,
+        delay: Duration,
+        message: T,
+    ) -> Result<Sent<DelayedId>, AppendError> {
         let id = DelayedId::of_key(key);
         self.delay(Some(id), after(delay), message).await
     }
@@ -256,6 +303,20 @@ impl<T: Serialize + 'static> DurableProducer<T> {
         time: SystemTime,
         message: T,
     ) -> Result<DelayedId, AppendError> {
+        Ok(self.send_at_if_new(key, time, message).await?.value)
+    }
+
+    /// Like [`send_at_once`](Self::send_at_once), and also says whether the call was a repetition.
+    ///
+    /// # Errors
+    ///
+    /// See [`send_after_once`](Self::send_after_once).
+    pub async fn send_at_if_new(
+        &self,
+        key: impl fmt::Display,
+        time: SystemTime,
+        message: T,
+    ) -> Result<Sent<DelayedId>, AppendError> {
         let id = DelayedId::of_key(key);
         self.delay(Some(id), at(time), message).await
     }
@@ -265,7 +326,7 @@ impl<T: Serialize + 'static> DurableProducer<T> {
         once: Option<DelayedId>,
         time: DueTime,
         datum: T,
-    ) -> Result<DelayedId, AppendError> {
+    ) -> Result<Sent<DelayedId>, AppendError> {
         let writer = &self.batcher.writer;
         let (key, payload) = writer.codec.encode(&datum).map_err(AppendError::Encode)?;
         check_size(payload.len())?;
@@ -277,14 +338,14 @@ impl<T: Serialize + 'static> DurableProducer<T> {
             key,
             payload: payload.into(),
         };
-        delay::send(&self.access, writer, message, time, self.max_delayed).await?;
-        Ok(id)
+        let key_use = delay::send(&self.access, writer, message, time, self.max_delayed).await?;
+        Sent::new(id, key_use)
     }
 
     fn push(
         &self,
         message: T,
-        once: Option<&str>,
+        once: Option<OnceKey<'_>>,
         follows: Option<&Queued>,
     ) -> Result<Queued, AppendError> {
         let (key, payload) = self
@@ -336,10 +397,7 @@ impl<T> DurableProducer<T> {
     /// # Ok(()) }
     /// ```
     pub async fn flush(&self) -> Result<(), AppendError> {
-        OptionFuture::from(self.batcher.last().map(Queued::stored))
-            .await
-            .transpose()
-            .map(drop)
+        self.batcher.flush().await
     }
 
     /// Builds conditions that wait for a state of the topic's group.

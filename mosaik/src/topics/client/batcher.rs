@@ -14,15 +14,17 @@ use tokio::sync::{Notify, oneshot};
 
 use super::{codec::Codec, writer::Writer};
 use crate::{
-    groups::layer::Caller,
+    groups::layer::{Caller, Principal},
     rt::{self, Instant, lock},
     topics::{
         error::AppendError,
         proto::pipeline::{Pipeline, Verdict},
+        sent::Sent,
         state::{
-            append::{Append, Appended, BATCH_BYTES},
+            append::{Append, BATCH_BYTES},
             block::{MAX_DATUM, Record},
             limits::Limits,
+            once::{AppendOnce, AppendedOnce},
             position::{Hash, TopicPosition, shortened},
         },
     },
@@ -42,7 +44,14 @@ const CHECK: Duration = Duration::from_secs(1);
 /// declining its batches.
 const RUN_PAUSE: Duration = Duration::from_secs(1);
 
-type Outcome = Result<Arc<Appended>, AppendError>;
+type Outcome = Result<Arc<AppendedOnce>, AppendError>;
+
+/// The idempotency key of a request.
+#[derive(Clone, Copy)]
+pub(crate) struct OnceKey<'a> {
+    pub(crate) key: &'a str,
+    pub(crate) principal: Option<Principal>,
+}
 
 pub(crate) struct Batcher {
     pub(crate) writer: Writer,
@@ -62,6 +71,8 @@ struct Queue {
     last: Option<Queued>,
     /// The number of failures, each of which has emptied the queue.
     failures: u64,
+    /// The number of messages that the topic has refused for their idempotency keys.
+    reused_keys: usize,
     run_allowed_at: Option<Instant>,
 }
 
@@ -69,12 +80,13 @@ struct OpenBatch {
     records: Vec<u8>,
     count: u32,
     once: BTreeMap<u32, Hash>,
+    requests: Vec<u64>,
     done: oneshot::Sender<Outcome>,
     outcome: Shared<oneshot::Receiver<Outcome>>,
 }
 
 struct Batch {
-    append: Append,
+    append: AppendOnce,
     done: oneshot::Sender<Outcome>,
 }
 
@@ -93,13 +105,18 @@ impl Queued {
     }
 
     pub(crate) async fn stored(self) -> Result<TopicPosition, AppendError> {
-        Ok(self
-            .outcome
-            .await
-            .map_err(|_| AppendError::Closed {
-                may_be_applied: true,
-            })??
-            .position(self.index))
+        Ok(self.sent().await?.value)
+    }
+
+    pub(crate) async fn sent(self) -> Result<Sent<TopicPosition>, AppendError> {
+        let closed = |_| AppendError::Closed {
+            may_be_applied: true,
+        };
+        let batch = self.outcome.await.map_err(closed)??;
+        Sent::new(
+            batch.appended.position(self.index),
+            batch.key_use(self.index),
+        )
     }
 }
 
@@ -118,12 +135,15 @@ impl Batcher {
     pub(crate) fn push(
         self: &Arc<Self>,
         record: Record<'_>,
-        once: Option<&str>,
+        once: Option<OnceKey<'_>>,
         follows: Option<&Queued>,
     ) -> Result<Queued, AppendError> {
         let len = record.payload.len();
         check_size(len)?;
-        let once = once.map(|key| shortened(blake3::hash(key.as_bytes())));
+        let once = once.map(|OnceKey { key, principal }| {
+            let request = self.writer.request_digest(principal, [record.payload]);
+            (shortened(blake3::hash(key.as_bytes())), request)
+        });
         let mut queue = lock(&self.queue);
         if queue.bytes + len > MAX_QUEUED {
             return Err(AppendError::Unavailable(
@@ -153,7 +173,10 @@ impl Batcher {
         queue.bytes -= batch.records.len();
         record.write(&mut batch.records);
         queue.bytes += batch.records.len();
-        batch.once.extend(once.map(|key| (queued.index, key)));
+        if let Some((key, request)) = once {
+            batch.once.insert(queued.index, key);
+            batch.requests.push(request);
+        }
         batch.count += 1;
         queue.open = Some(batch);
         let was_idle = queue.last.replace(queued.clone()).is_none();
@@ -168,9 +191,20 @@ impl Batcher {
         Ok(queued)
     }
 
-    /// The latest message, unless all batches have ended.
-    pub(crate) fn last(&self) -> Option<Queued> {
-        lock(&self.queue).last.clone()
+    /// Waits for the messages that are in flight.
+    pub(crate) async fn flush(&self) -> Result<(), AppendError> {
+        let (last, reused_before) = {
+            let queue = lock(&self.queue);
+            (queue.last.clone(), queue.reused_keys)
+        };
+        if let Some(last) = last {
+            last.stored().await?;
+        }
+        // Unlike any other failure, a reused key does not fail the messages behind it.
+        match lock(&self.queue).reused_keys == reused_before {
+            true => Ok(()),
+            false => Err(AppendError::KeyReused),
+        }
     }
 
     /// Returns once all batches have ended. The next message then starts another task.
@@ -235,16 +269,21 @@ impl Queue {
             once: batch.once,
             ..Append::default()
         };
+        let append = AppendOnce {
+            requests: batch.requests,
+            ..append.into()
+        };
         let done = batch.done;
         self.pipeline.push(Batch { append, done });
         len
     }
 
     /// Passes a verdict to the callers of its batches. Errors of the channels are ignored, because the callers may have been cancelled.
-    fn answer(&mut self, verdict: Verdict<Batch, Appended, AppendError>) {
+    fn answer(&mut self, verdict: Verdict<Batch, AppendedOnce, AppendError>) {
         match verdict {
             Verdict::Stored(batch, appended) => {
-                self.bytes -= batch.append.records.len();
+                self.bytes -= batch.append.batch.records.len();
+                self.reused_keys += appended.reused.len();
                 drop(batch.done.send(Ok(Arc::new(appended))));
             }
             Verdict::Failed {
@@ -290,6 +329,7 @@ impl OpenBatch {
             records: Vec::with_capacity(capacity),
             count: 0,
             once: BTreeMap::new(),
+            requests: Vec::new(),
             done,
             outcome: outcome.shared(),
         }
@@ -321,6 +361,7 @@ impl Drop for Sending {
             }
             *queue = Queue {
                 failures: queue.failures,
+                reused_keys: queue.reused_keys,
                 ..Queue::default()
             };
         }

@@ -50,7 +50,8 @@ impl Codec {
             .map_err(refused)?;
         let encoder = MessageEncoder::of_message::<T>(Some(&schema)).map_err(refused)?;
         let key = &declaration.options.key;
-        let layout = Layout::new(&schema, key.is_some())?;
+        let outlined = schema.clone().with_rewrite(leaf::rewrite::<T>);
+        let layout = Layout::new(&outlined, key.is_some())?;
         let mut plans = VecMap::new();
         plans.insert(layout.id(), Ok(None));
         Ok(Self {
@@ -87,6 +88,13 @@ impl Codec {
         Ok((key.map_err(|error| error.to_string())?, payload))
     }
 
+    /// Returns the schema by which the requests of idempotency keys are [digested](Schema::content_digest).
+    pub(crate) fn schema(&self) -> Schema {
+        // Only a refused handle has no layout, and it sends nothing.
+        let decoded = self.layout.decode();
+        decoded.map_or_else(|_| Schema::stated("", ""), |full| full.schema)
+    }
+
     /// Checks that the own type reads the messages of a layout.
     ///
     /// The type may lack or change variants, because no message need have them. If a message does, a consumer gets
@@ -110,9 +118,14 @@ impl Codec {
     /// Only the layout of the topic's newest message settles that. An older layout also fails if one release has removed a
     /// field, and a later release has added another.
     pub(super) fn check_renames(&self, written: &Layout) -> Result<(), String> {
+        if written.schema == self.layout.schema {
+            return Ok(());
+        }
+        if let Some((written, own)) = written.outline().zip(self.layout.outline()) {
+            return written.check_renames(&own);
+        }
         let own = self.own.as_ref().map(|(own, _)| own);
         if let Some(own) = own.or(self.declared.as_ref())
-            && written.schema != self.layout.schema
             && let Ok(written) = written.decode()
             && let written = Transcoder::without_changed_variants(written, own)
             && let Ok(plan) = own.schema.plan_of_peer(&written.schema)
@@ -133,8 +146,8 @@ impl Codec {
                 continue;
             }
             let mut plan = self.plan(layout);
-            if has_renamed && let Ok(Some(by_name)) = &plan {
-                plan = by_name.check_renames().and(plan);
+            if has_renamed && plan.is_ok() {
+                plan = self.check_renames(layout).and(plan);
             }
             self.plans.insert(layout.id(), plan);
         }

@@ -13,6 +13,7 @@ use crate::topics::{
         append::Declined,
         delayed::{Delay, DueTime, Waiting},
         limits::Capacity,
+        once::{DelayOnce, KeyUse},
     },
 };
 
@@ -23,7 +24,7 @@ pub(crate) fn send<'a>(
     message: Waiting,
     time: DueTime,
     limit: Capacity,
-) -> BoxFuture<'a, Result<(), AppendError>> {
+) -> BoxFuture<'a, Result<KeyUse, AppendError>> {
     let delay = Delay {
         message,
         time,
@@ -33,14 +34,21 @@ pub(crate) fn send<'a>(
     Box::pin(store(access, writer, delay))
 }
 
-async fn store(access: &Access, writer: &Writer, mut delay: Delay) -> Result<(), AppendError> {
+async fn store(access: &Access, writer: &Writer, mut delay: Delay) -> Result<KeyUse, AppendError> {
     let patience = access.reach.patience();
     let mut retry = RETRY;
     loop {
-        let result = call(&access.caller, &delay).await;
+        let result = if delay.message.is_once {
+            let request = writer.request_digest(None, [&*delay.message.payload]);
+            let delay = delay.clone();
+            call(&access.caller, &DelayOnce { delay, request }).await
+        } else {
+            let result = call(&access.caller, &delay).await;
+            result.map(|stored| stored.map(|()| KeyUse::New))
+        };
         match result.map_err(AppendError::of_group)? {
             // The command is committed, so a majority has synced the message in its log.
-            Ok(()) => return Ok(()),
+            Ok(key) => return Ok(key),
             Err(Declined::Full(why)) => return Err(AppendError::Full(why)),
             Err(Declined::Invalid(why)) => return Err(AppendError::Refused(why)),
             Err(Declined::Unregistered(known)) => {

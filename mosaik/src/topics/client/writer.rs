@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
@@ -13,22 +13,32 @@ use super::{
     codec::Codec,
 };
 use crate::{
-    groups::{GroupError, layer::Caller},
-    rt, status,
+    groups::{
+        GroupError,
+        layer::{Caller, Principal},
+    },
+    rt,
+    schema::Schema,
+    status,
     topics::{
         error::AppendError,
         proto::pipeline::{Mode, Outcome},
         state::{
-            append::{Append, Appended, Declined, Registration},
+            append::{Declined, Registration},
             block::Layout,
             log::Command,
-            runs::AppendInRun,
+            once::{AppendOnce, AppendedOnce},
+            runs::{AppendInRun, Place},
         },
     },
+    wire,
 };
 
 /// The pause after a full topic, so that a producer that retries at once does not flood the log.
 const FULL_PAUSE: Duration = Duration::from_millis(200);
+
+/// The result of a command. The outer error says that an overdue command is in doubt.
+type Submitted<T> = Result<Result<T, GroupError>, AppendError>;
 
 pub(crate) struct Writer {
     pub(crate) caller: Caller,
@@ -37,6 +47,8 @@ pub(crate) struct Writer {
     /// Each command that has been in flight for longer than its timeout holds a clone.
     overdue: Arc<()>,
     was_full: AtomicBool,
+    /// Decoded at the first idempotency key.
+    schema: OnceLock<Schema>,
 }
 
 impl Writer {
@@ -47,21 +59,35 @@ impl Writer {
             codec,
             overdue: Arc::default(),
             was_full: AtomicBool::new(false),
+            schema: OnceLock::new(),
         }
+    }
+
+    /// Digests a request that sends these encoded messages under one idempotency key.
+    pub(crate) fn request_digest<'a>(
+        &self,
+        principal: Option<Principal>,
+        payloads: impl IntoIterator<Item = &'a [u8]>,
+    ) -> u64 {
+        let schema = self.schema.get_or_init(|| self.codec.schema());
+        let each = payloads
+            .into_iter()
+            .map(|payload| schema.content_digest(payload));
+        Principal::digest(principal, each.fold(0, wire::mix))
     }
 
     /// Makes one call of a producer's pipeline.
     pub(super) async fn send(
         &self,
-        mut batch: Append,
+        mut batch: AppendOnce,
         mode: Mode,
-    ) -> Outcome<Appended, AppendError> {
+    ) -> Outcome<AppendedOnce, AppendError> {
         let result = match mode {
             Mode::Alone => self.append(batch).await,
             Mode::Again => self.keep_appending(batch, true).await,
             Mode::InRun(place) => {
-                batch.layout = self.layout;
-                match self.submit(&AppendInRun { place, batch }).await {
+                batch.batch.layout = self.layout;
+                match self.submit_in_run(batch, place).await {
                     Ok(Ok(Some(appended))) => Ok(appended),
                     Ok(Ok(None)) => return Outcome::Declined,
                     Ok(Err(error)) => Err(AppendError::of_group(error)),
@@ -77,27 +103,31 @@ impl Writer {
     }
 
     /// Returns only once the batch is no longer in flight, so that no later batch can overtake it.
-    pub(crate) async fn append(&self, batch: Append) -> Result<Appended, AppendError> {
+    pub(crate) async fn append(&self, batch: AppendOnce) -> Result<AppendedOnce, AppendError> {
         self.keep_appending(batch, false).await
     }
 
     /// With `is_probing`, first waits until the tail has room.
     async fn keep_appending(
         &self,
-        mut batch: Append,
+        mut batch: AppendOnce,
         mut is_probing: bool,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendedOnce, AppendError> {
         let mut retry = RETRY;
         let mut declined_at = None;
-        let probe = Append::default();
-        batch.layout = self.layout;
+        let probe = AppendOnce::default();
+        batch.batch.layout = self.layout;
         if self.was_full.swap(false, Relaxed) {
             rt::sleep(FULL_PAUSE).await;
         }
         loop {
             // A declined batch has passed through the log, so an empty batch finds out when to repeat it.
             let command = if is_probing { &probe } else { &batch };
-            match self.submit(command).await?.map_err(AppendError::of_group)? {
+            match self
+                .submit_alone(command)
+                .await?
+                .map_err(AppendError::of_group)?
+            {
                 Ok(_) if is_probing => is_probing = false,
                 // The command is committed, so a majority has synced the batch in its log.
                 Ok(appended) => return Ok(appended),
@@ -107,7 +137,7 @@ impl Writer {
                 }
                 Err(Declined::Invalid(why)) => return Err(AppendError::Refused(why)),
                 Err(Declined::Unregistered(known)) => {
-                    batch.registration = Some(self.registration(&known).await?)
+                    batch.batch.registration = Some(self.registration(&known).await?)
                 }
                 Err(Declined::Later(why)) => {
                     if declined_at.get_or_insert_with(rt::now).elapsed() >= self.caller.timeout {
@@ -134,11 +164,32 @@ impl Writer {
         (is_offline && Arc::strong_count(&self.overdue) > 1).then(obstacle)
     }
 
-    /// Waits for a command beyond its timeout. The outer error says that such an overdue command is in doubt.
-    async fn submit<C: Command>(
+    /// Sends a batch once. Without idempotency keys, the plain command suffices.
+    async fn submit_alone(&self, batch: &AppendOnce) -> Submitted<Result<AppendedOnce, Declined>> {
+        if !batch.requests.is_empty() {
+            return self.submit(batch).await;
+        }
+        let output = self.submit(&batch.batch).await?;
+        Ok(output.map(|appended| appended.map(AppendedOnce::from)))
+    }
+
+    /// Like `submit_alone`, for a batch in a run. The output is `None` if the topic has declined the batch.
+    async fn submit_in_run(
         &self,
-        command: &C,
-    ) -> Result<Result<C::Output, GroupError>, AppendError> {
+        mut batch: AppendOnce,
+        place: Place,
+    ) -> Submitted<Option<AppendedOnce>> {
+        if !batch.requests.is_empty() {
+            batch.place = Some(place);
+            return Ok(self.submit(&batch).await?.map(Result::ok));
+        }
+        let batch = batch.batch;
+        let output = self.submit(&AppendInRun { place, batch }).await?;
+        Ok(output.map(|appended| appended.map(AppendedOnce::from)))
+    }
+
+    /// Waits for a command beyond its timeout.
+    async fn submit<C: Command>(&self, command: &C) -> Submitted<C::Output> {
         match call(&self.caller, command).await {
             Err(GroupError::Timeout(pending)) => {
                 let _overdue = self.overdue.clone();

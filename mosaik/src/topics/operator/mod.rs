@@ -37,4 +37,7 @@ pub(crate) use {connection::Connection, json::Schemas, producer::RawProducer};
 #[cfg(feature = "cli")]
 pub(crate) use super::client::{batcher::Queued, cursor::ERROR_PAUSE};
 pub use super::proto::orders::{JobState, QueueOutcome};
-pub(crate) use super::{client::cursor::Cursor, machine::GROUP_PREFIX};
+pub(crate) use super::{
+    client::{batcher::OnceKey, cursor::Cursor},
+    machine::GROUP_PREFIX,
+};

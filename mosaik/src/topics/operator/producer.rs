@@ -13,15 +13,17 @@ use crate::{
     streams::Key,
     topics::{
         client::{
-            batcher::{Batcher, Queued},
+            batcher::{Batcher, OnceKey, Queued},
             codec::Codec,
             writer::Writer,
         },
         error::AppendError,
         message::Request,
+        sent::Sent,
         state::{
             append::Append,
             block::{Layout, MAX_DATUM, Record},
+            once::{AppendOnce, KeyUse},
             position::{Hash, TopicPosition, shortened},
         },
     },
@@ -81,19 +83,19 @@ impl RawProducer {
     pub(crate) fn push(
         &self,
         message: &EncodedMessage,
-        once: Option<&str>,
+        once: Option<OnceKey<'_>>,
         follows: Option<&Queued>,
     ) -> Result<Queued, AppendError> {
         self.batcher.push(self.record(message)?, once, follows)
     }
 
-    /// Stores all messages with one command, or none of them. With `once`, skips each message whose
-    /// [key](key_in_batch) the topic knows, and returns the original's position for it.
+    /// Stores all messages with one command, or none of them. With `once`, a repetition of the whole batch stores
+    /// nothing, and returns the first positions.
     pub(crate) async fn append_together(
         &self,
         messages: &[EncodedMessage],
-        once: Option<&str>,
-    ) -> Result<Vec<TopicPosition>, AppendError> {
+        once: Option<OnceKey<'_>>,
+    ) -> Result<Sent<Vec<TopicPosition>>, AppendError> {
         let mut records = Vec::new();
         for message in messages {
             self.record(message)?.write(&mut records);
@@ -105,11 +107,19 @@ impl RawProducer {
             )));
         }
         let indices = 0..messages.len() as u32;
-        let key_of = |index| Some((index, key_in_batch(once?, index)));
+        let key_of = |index| Some((index, key_in_batch(once?.key, index)));
         let batch = Append {
             records: records.into(),
             once: indices.clone().filter_map(key_of).collect(),
             ..Append::default()
+        };
+        // Each key gets the digest of the whole batch, so a longer or a shorter batch is another request.
+        let payloads = messages.iter().map(|message| &*message.payload);
+        let request = once.map(|once| self.direct.request_digest(once.principal, payloads));
+        let batch = AppendOnce {
+            requests: request.map_or_default(|request| vec![request; messages.len()]),
+            is_atomic: true,
+            ..batch.into()
         };
 
         // The writer waits for as long as a command is in flight. It reports a busy topic after one timeout.
@@ -117,8 +127,19 @@ impl RawProducer {
         let limit = writer.caller.timeout.saturating_mul(2);
         let appended = rt::timeout(limit, Box::pin(writer.append(batch))).await;
         let late = |_| AppendError::InDoubt(format!("no answer came within {limit:?}"));
-        let appended = appended.map_err(late)??;
-        Ok(indices.map(|index| appended.position(index)).collect())
+        let stored = appended.map_err(late)??;
+        let key_use = if !stored.reused.is_empty() {
+            KeyUse::Reused
+        } else if indices
+            .clone()
+            .all(|index| stored.appended.is_repeat(index))
+        {
+            KeyUse::Repeated
+        } else {
+            KeyUse::New
+        };
+        let positions = indices.map(|index| stored.appended.position(index));
+        Sent::new(positions.collect(), key_use)
     }
 
     fn record<'a>(&self, message: &'a EncodedMessage) -> Result<Record<'a>, AppendError> {

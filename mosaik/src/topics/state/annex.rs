@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     delayed::{AppendDue, Delay, Delayed, DelayedOrder},
     log::{Command as _, Log},
+    once::{AppendOnce, DelayOnce, Requests},
     queue_upkeep::QueueUpkeep,
     runs::{AppendInRun, Runs},
 };
@@ -34,13 +35,15 @@ pub(crate) const LEVELS: Levels = Levels {
         (number(AppendDue::NAME), Level::V5),
         (number(DelayedOrder::NAME), Level::V5),
         (number(QueueUpkeep::NAME), Level::V5),
+        (number(AppendOnce::NAME), Level::V6),
+        (number(DelayOnce::NAME), Level::V6),
     ],
     store_annex: store,
     digest_annex: digest,
     load_annex: load,
 };
 
-/// The fields of level 5. It is empty in each topic at level 4.
+/// The fields of level 5 and above. It is empty in each topic at level 4.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Annex {
     pub(crate) delayed: Delayed,
@@ -48,6 +51,9 @@ pub(crate) struct Annex {
     pub(crate) paused: BTreeSet<String>,
     /// An export leaves these out, because forgetting a run only makes its producer send a batch again.
     pub(crate) runs: Runs,
+    /// Level 6 stores this after the fields above.
+    #[serde(skip)]
+    pub(crate) requests: Requests,
 }
 
 impl Annex {
@@ -56,8 +62,12 @@ impl Annex {
             delayed,
             paused,
             runs,
+            requests,
         } = self;
-        *delayed == Delayed::default() && paused.is_empty() && *runs == Runs::default()
+        *delayed == Delayed::default()
+            && paused.is_empty()
+            && *runs == Runs::default()
+            && requests.is_empty()
     }
 }
 
@@ -66,7 +76,10 @@ fn store(log: &dyn Any) -> Result<Vec<u8>, EncodeError> {
     if annex.is_empty() {
         return Ok(Vec::new());
     }
-    wire::encode(&(Level::V5.number(), annex))
+    match annex.requests.is_empty() {
+        true => wire::encode(&(Level::V5.number(), annex)),
+        false => wire::encode(&(Level::V6.number(), annex, &annex.requests)),
+    }
 }
 
 fn digest(log: &dyn Any) -> Result<Option<u64>, Unwritable> {
@@ -78,14 +91,23 @@ fn digest(log: &dyn Any) -> Result<Option<u64>, Unwritable> {
         delayed,
         paused,
         runs,
+        requests,
     } = annex;
-    wire::digest(&(delayed.digest(), paused, runs), &[]).map(Some)
+    let of_level_5 = wire::digest(&(delayed.digest(), paused, runs), &[])?;
+    match requests.is_empty() {
+        true => Ok(Some(of_level_5)),
+        false => wire::digest(&(of_level_5, requests), &[]).map(Some),
+    }
 }
 
 fn load(log: &mut dyn Any, level: Level, fields: &[u8]) -> Result<(), DecodeError> {
     typed_mut::<Log>(log).annex = match level {
         Level::V4 => Annex::default(),
-        Level::V5 | Level::V6 => wire::decode(fields)?,
+        Level::V5 => wire::decode(fields)?,
+        Level::V6 => {
+            let (annex, requests) = wire::decode(fields)?;
+            Annex { requests, ..annex }
+        }
     };
     Ok(())
 }

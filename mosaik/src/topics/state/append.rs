@@ -51,6 +51,13 @@ pub(crate) struct Appended {
 }
 
 impl Appended {
+    pub(crate) fn is_repeat(&self, index: u32) -> bool {
+        let found = self
+            .repeats
+            .binary_search_by_key(&index, |(repeated, _)| *repeated);
+        found.is_ok()
+    }
+
     pub(crate) fn position(&self, index: u32) -> TopicPosition {
         match self
             .repeats

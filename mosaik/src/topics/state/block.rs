@@ -7,7 +7,7 @@ use super::position::{Hash, TopicPosition, shortened};
 use crate::{
     groups::number,
     outbox::LinkId,
-    schema::{FullSchema, Schema},
+    schema::{FullSchema, Schema, leaf::Outline},
     streams::Key,
     wire,
 };
@@ -130,14 +130,18 @@ impl<'a> Record<'a> {
 /// The type of a producer's messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Layout {
-    /// A [`FullSchema`] without defaults. No replica decodes it.
+    /// A [`FullSchema`] without defaults, and with the [`Outline`] of a message that travels as JSON. No replica decodes it.
     pub(crate) schema: Bytes,
     pub(crate) has_key: bool,
 }
 
 impl Layout {
     pub(crate) fn new(schema: &Schema, has_key: bool) -> Result<Self, String> {
-        let schema = wire::encode(&FullSchema::bare(schema)).map_err(|error| error.to_string())?;
+        let mut full = FullSchema::bare(schema);
+        if let Some(outline) = schema.outline() {
+            full.attach(outline.encode());
+        }
+        let schema = wire::encode(&full).map_err(|error| error.to_string())?;
         Ok(Self {
             schema: schema.into(),
             has_key,
@@ -150,6 +154,11 @@ impl Layout {
             .update(&[self.has_key.into()])
             .finalize();
         u128::from_le_bytes(shortened(hash)) as u64
+    }
+
+    /// The fields of messages that travel as JSON. A layout from before version 0.2.0 has none.
+    pub(crate) fn outline(&self) -> Option<Outline> {
+        Outline::decode(self.decode().ok()?.attachment()?).ok()
     }
 
     pub(crate) fn decode(&self) -> Result<FullSchema, String> {

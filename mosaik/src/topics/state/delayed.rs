@@ -216,6 +216,13 @@ pub(crate) enum DueTime {
     After(u64),
 }
 
+impl Log {
+    /// Whether the message waits, or the topic has appended it and still knows its idempotency key.
+    pub(super) fn knows_delayed(&self, id: DelayedId) -> bool {
+        self.annex.delayed.get(id).is_some() || self.once.get(&id.0).is_some()
+    }
+}
+
 impl Command for Delay {
     const NAME: &'static str = "topic.delay";
     type Output = Result<(), Declined>;
@@ -223,7 +230,7 @@ impl Command for Delay {
     fn apply(self, log: &mut Log, ctx: &Ctx) -> Self::Output {
         log.begin(ctx);
         let message = self.message;
-        if log.annex.delayed.get(message.id).is_some() || log.once.get(&message.id.0).is_some() {
+        if log.knows_delayed(message.id) {
             return Ok(());
         }
         // The texts below are part of stored replies and of their digest, so their words cannot change.
@@ -341,7 +348,13 @@ impl Command for DelayedOrder {
     fn apply(self, log: &mut Log, ctx: &Ctx) -> bool {
         let delayed = &mut log.annex.delayed;
         match self {
-            Self::Cancel(id) => delayed.remove(id).is_some(),
+            Self::Cancel(id) => {
+                let was_waiting = delayed.remove(id).is_some();
+                if was_waiting {
+                    log.annex.requests.remove(&id.0);
+                }
+                was_waiting
+            }
             Self::Run(id) => {
                 let now = ctx.now_millis();
                 let is_early = delayed.get(id).is_some_and(|(slot, _)| slot.due > now);

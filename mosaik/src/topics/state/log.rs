@@ -84,7 +84,7 @@ pub(crate) struct Log {
     pub(crate) inbox: Inbox,
     /// For each link, the charter of its sender at the last delivery.
     pub(crate) senders: BTreeMap<u64, u128>,
-    /// The fields of format level 5. The group stores them after the fields above.
+    /// The fields of format level 5 and above. The group stores them after the fields above.
     #[serde(skip)]
     pub(crate) annex: Annex,
     /// The last time at which this replica may have lost a register of workers, whose leases last. No command reads it.

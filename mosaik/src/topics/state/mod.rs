@@ -9,7 +9,7 @@ pub(super) mod consumer;
 pub(super) mod delayed;
 pub(super) mod limits;
 pub(super) mod log;
-mod once;
+pub(super) mod once;
 pub(super) mod order;
 pub(super) mod position;
 pub(super) mod queue_notes;

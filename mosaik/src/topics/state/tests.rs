@@ -422,14 +422,17 @@ fn seek_takes_the_name_from_its_holder() {
 #[test]
 fn once_key_expires_only_if_old_and_in_excess() {
     let mut keys = OnceKeys::default();
+    let mut requests = std::collections::BTreeMap::new();
     for number in 0..=100_000_u128 {
+        requests.insert(number.to_be_bytes(), 7);
         keys.insert(number.to_be_bytes(), TopicPosition::default(), 0);
     }
     // The window is `remember` plus the longest tick.
     for (now, expected) in [(30_009, [true, true]), (30_010, [false, true])] {
-        keys.expire(now, 10);
+        keys.expire(now, 10, &mut requests);
         let known = [0_u128, 1].map(|number| keys.get(&number.to_be_bytes()).is_some());
         assert_eq!(known, expected, "{now}");
+        assert_eq!(requests.contains_key(&[0; 16]), expected[0], "{now}");
     }
 }
 

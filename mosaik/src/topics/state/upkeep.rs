@@ -54,7 +54,11 @@ impl Command for Upkeep {
                 let expired = log
                     .clock
                     .advance(millis, log.end.offset, log.limits.retain_millis);
-                log.once.expire(log.clock.now, log.limits.remember_millis);
+                log.once.expire(
+                    log.clock.now,
+                    log.limits.remember_millis,
+                    &mut log.annex.requests,
+                );
                 log.pins.retain(|_, until| *until > log.clock.now);
                 log.trim(expired, 0);
                 for share in log

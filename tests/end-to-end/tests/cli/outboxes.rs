@@ -81,12 +81,9 @@ async fn huge_values_and_blocking_effects_are_named() {
             .await;
     };
     within(printer.print(HUGE)).await.unwrap();
-    for size in [HUGE, 3] {
-        within(printer.copy(size)).await.unwrap();
-    }
-    until_problem("next message is too large").await;
-    let said = skip_first(&site, "copies").await;
-    assert!(said.contains("too large to print"), "{said}");
+    let refused = within(printer.copy(HUGE)).await.unwrap_err().to_string();
+    assert!(refused.contains("could never deliver"), "{refused}");
+    within(printer.copy(3)).await.unwrap();
     until_problem("blocks its thread").await;
     drop(tray);
     until_problem("the result of message 1: ").await;
@@ -97,8 +94,8 @@ async fn huge_values_and_blocking_effects_are_named() {
     until_green(&site.nodes, &[]).await;
 }
 
-/// Skips the first message of an outbox with the command that health suggests, and returns all that the command prints.
-async fn skip_first(site: &Site, outbox: &str) -> String {
+/// Skips the first message of an outbox with the command that health suggests.
+async fn skip_first(site: &Site, outbox: &str) {
     let start = format!("outbox skip printer {outbox}");
     let command = advised(&site.nodes, Code::OutboxStuck, &start).await;
     let line = format!(
@@ -109,7 +106,6 @@ async fn skip_first(site: &Site, outbox: &str) -> String {
     let (out, code, err) = run(site.command(&Vec::from_iter(line.split_whitespace()))).await;
     let said = [out, err].concat().join("\n");
     assert_eq!(code, 0, "{said}");
-    said
 }
 
 /// The banks `b0`, `b1` and so on form a ring, in which each pays the next.

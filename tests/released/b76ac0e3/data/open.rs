@@ -2,7 +2,7 @@
 
 mod types;
 
-use std::{fs, path::Path, time::UNIX_EPOCH};
+use std::{assert_matches, fs, path::Path, time::UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
 use futures::future::join_all;
@@ -206,6 +206,8 @@ async fn continue_invoices(node: &Network, saved: &Saved) -> Result<()> {
     for (id, position) in (1..).zip(&saved.invoices) {
         assert_eq!(producer.send_once(id, Invoice(id)).await?, *position);
     }
+    // A stored key has no digest of its request, so it matches any message.
+    assert_eq!(producer.send_once(1, Invoice(0)).await?, saved.invoices[0]);
     let next = INVOICES + 1;
     assert_eq!(producer.send(Invoice(next)).await?.offset(), next);
     let delayed = producer.send_after_once("next", AGES, Invoice(next + 1));
@@ -320,6 +322,10 @@ async fn repeat_sales(node: &Network) -> Result<()> {
     assert_eq!(till.sell(1, 100).await?, 100);
     assert_eq!(till.sell(3, 250).await?, 350);
     assert_eq!(till.sell(2, 50).await?, 400);
+    // Only the new key has a digest of its request.
+    assert_eq!(till.sell(3, 999).await?, 350);
+    let reused = till.sell(2, 999).await;
+    assert_matches!(reused, Err(mosaik::GroupError::KeyReused { .. }));
     Ok(())
 }
 

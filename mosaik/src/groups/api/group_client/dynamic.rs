@@ -24,6 +24,7 @@ use crate::{
         common::{
             error::{GroupError, Refusal, Unavailable},
             options::Options,
+            principal::Principal,
             status::{GroupStatus, Phase},
         },
         machine::Program,
@@ -106,10 +107,15 @@ impl DynamicClient {
         &self,
         number: Option<u64>,
         arguments: &[u8],
+        principal: Option<Principal>,
     ) -> Result<Bytes, GroupError> {
         let output = |bytes: &[u8]| Ok(Bytes::copy_from_slice(bytes));
         let command = numbered(number, arguments);
-        self.caller.clone().run(1, command, output).await
+        let caller = Caller {
+            principal,
+            ..self.caller.clone()
+        };
+        caller.run(1, command, output).await
     }
 
     pub(crate) async fn query(

@@ -325,6 +325,7 @@ async fn first_run(member: &Member) -> SessionId {
             command: 0,
             message: "no".into(),
             timer: None,
+            reuses_key: false,
         });
         let entry = proposal(vec![batch(session, n, &[commands])]);
         let entry = sealed(entry, Vec::from_iter(failure), None);

@@ -27,6 +27,8 @@ pub(crate) struct Misfit {
     pub(crate) text: String,
     /// Whether the reader rejects every message, or would lose a value without an error.
     pub(crate) is_certain: bool,
+    /// Whether the reader has one field in the place of another.
+    is_replacement: bool,
 }
 
 impl Outline {
@@ -34,6 +36,15 @@ impl Outline {
     pub(crate) fn check_reader(&self, reader: &Self) -> Result<(), String> {
         let mut misfits = self.misfits(reader).into_iter();
         match misfits.find(|misfit| misfit.is_certain) {
+            Some(misfit) => Err(misfit.text),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if `reader` seems to have renamed a field, so that it would get the field's default.
+    pub(crate) fn check_renames(&self, reader: &Self) -> Result<(), String> {
+        let mut misfits = self.misfits(reader).into_iter();
+        match misfits.find(|misfit| misfit.is_certain && misfit.is_replacement) {
             Some(misfit) => Err(misfit.text),
             None => Ok(()),
         }
@@ -206,6 +217,7 @@ impl Comparison<'_> {
                     name,
                     text,
                     is_certain: is_traced && are_names_known,
+                    is_replacement: true,
                 });
             }
         }
@@ -249,6 +261,7 @@ impl Comparison<'_> {
             name: name.into(),
             text,
             is_certain,
+            is_replacement: false,
         });
     }
 }

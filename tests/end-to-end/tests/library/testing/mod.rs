@@ -2,6 +2,7 @@
 
 mod failures;
 mod groups;
+mod keys;
 mod outboxes;
 mod revisions;
 mod stores;

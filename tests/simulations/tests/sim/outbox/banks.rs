@@ -224,7 +224,7 @@ pub(super) mod v1 {
         #[inbox]
         pub(super) inbox: Inbox,
         #[remember("72h")]
-        pub(super) answers: Seen<u64, u64>,
+        pub(crate) answers: Seen<u64, u64>,
         pub(super) orders: u32,
     }
 

@@ -1,8 +1,10 @@
 //! Money moves around three banks under all faults, while an operator takes backups and restores them.
 //!
-//! The sum is conserved, or a link waits and says why. Only a restore into running groups may make a link wait.
+//! The sum is conserved, or a link waits and says why. Only a restore into running groups may make a link wait. Callers
+//! repeat their idempotency keys, and also reuse them for other orders, which must never get the first order's answer.
 
 use std::{
+    assert_matches,
     cell::Cell,
     collections::BTreeMap,
     ops::Range,
@@ -103,6 +105,7 @@ async fn scenario(world: &World, schedule: &Schedule) {
                     .sleep(world.random_duration(Duration::from_secs(4)))
                     .await;
                 if backups % 3 == 2 {
+                    run.has_restored.store(replaced > 0, Relaxed);
                     restore(&node, &backup[..replaced], true).await;
                 }
                 if is_over.get() && backups > 1 {
@@ -125,6 +128,7 @@ async fn scenario(world: &World, schedule: &Schedule) {
         world.seed(),
         answered.len()
     );
+    assert!(run.refusals.load(Relaxed) > 0, "no key was reused");
     if replaced > 0 {
         return run.resume(&node, &waiting).await;
     }
@@ -145,6 +149,7 @@ async fn scenario(world: &World, schedule: &Schedule) {
     join_all(hosts.iter().map(Host::restart)).await;
     restore(&node, &backup, false).await;
     assert!(run.settle().await.is_empty());
+    run.check_keys_of(&backup).await;
 }
 
 /// Repeats a step of the operator until it succeeds.
@@ -204,6 +209,9 @@ struct Run {
     /// The order that each caller repeats until it has an answer.
     open: Mutex<BTreeMap<Place, u64>>,
     answered: Mutex<Vec<(&'static str, u64)>>,
+    /// The number of orders that were refused for their keys.
+    refusals: AtomicU64,
+    has_restored: AtomicBool,
     is_closed: AtomicBool,
 }
 
@@ -253,6 +261,23 @@ impl Run {
                 Err(_) => continue,
             }
             self.open.lock().unwrap().remove(&place);
+            if let Ok(first) = answer
+                && cents.is_multiple_of(2)
+            {
+                self.reuse_key(&bank, cents, first).await;
+            }
+        }
+    }
+
+    /// Orders an answered amount again, with one more hop. That is a new order only if a restore has undone the first.
+    async fn reuse_key(&self, bank: &Handle, cents: u64, first: u64) {
+        match bank.order(cents, (cents % 3) as u8 + 1).await {
+            Ok(answer) => assert!(
+                self.has_restored.load(Relaxed),
+                "{cents} has the answers {first} and {answer}"
+            ),
+            Err(mosaik::GroupError::KeyReused { .. }) => _ = self.refusals.fetch_add(1, Relaxed),
+            Err(_) => {}
         }
     }
 
@@ -317,6 +342,26 @@ impl Run {
             Ok(waiting)
         })
         .await
+    }
+
+    /// Checks that the restored banks know the request of each order in their backup.
+    async fn check_keys_of(&self, backup: &[Export]) {
+        for (bank, export) in BANKS.into_iter().zip(backup) {
+            let saved = export.decode::<v1::Bank>().unwrap().answers;
+            let member = self.members.lock().unwrap()[&(bank, 3)].1.clone();
+            for cents in 1..=self.amounts.load(Relaxed) {
+                let Some(first) = saved.get(&cents) else {
+                    continue;
+                };
+                let hops = (cents % 3) as u8;
+                assert_eq!(
+                    persist(async || Ok(member.order(cents, hops).await?)).await,
+                    *first
+                );
+                let reused = member.order(cents, hops + 1).await;
+                assert_matches!(reused, Err(mosaik::GroupError::KeyReused { .. }));
+            }
+        }
     }
 
     async fn resume(&self, node: &Network, waiting: &[&str]) {

@@ -309,7 +309,7 @@ fn previous_that_would_drop_something_does_not_switch() {
         }
         a.pay([2]).await;
         assert_eq!(a.switch().await, Ok(1));
-        assert_eq!(a.order(1).await.unwrap(), 1);
+        assert_eq!(a.handle().await.order(1, 1).await.unwrap(), 1);
         b.start(V1).await;
         b.until_received([
             1,

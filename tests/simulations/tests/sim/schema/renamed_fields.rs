@@ -8,22 +8,23 @@ use mosaik::{
     declare::Codec,
     topics::{AppendError, DurableTopic, TopicBuilder},
 };
-use mosaik_tests::{Simulation, build_on, simulate, within};
+use mosaik_tests::{Simulation, build_on, simulate, until, within};
 
 const TOPIC: &str = "renamed fields";
 
 macro_rules! release {
-    ($module:ident, $name:literal, $($(#[$attribute:meta])* $field:ident)?) => {
+    ($module:ident, $name:literal, $($(#[$attribute:meta])* $field:ident)? $(, $extra:ident: $json:ty)?) => {
         mod $module {
             #[mosaik::stream(name = $name, retain = "1h", join = tag("renamed fields"))]
             #[derive(Debug, PartialEq)]
             pub(super) struct Order {
                 pub(super) id: u32,
                 $($(#[$attribute])* pub(super) $field: Option<u8>,)?
+                $(pub(super) $extra: $json,)?
             }
 
             pub(super) fn order(id: u32) -> Order {
-                Order { id, $($field: Some(7),)? }
+                Order { id, $($field: Some(7),)? $($extra: Default::default(),)? }
             }
         }
     };
@@ -38,6 +39,11 @@ release!(
     #[serde(alias = "memo")]
     note
 );
+
+// A `Value` makes the whole message travel as JSON.
+release!(json_memo, "memos in JSON", memo, extra: serde_json::Value);
+release!(json_note, "notes in JSON", note, extra: serde_json::Value);
+release!(json_aliased, "aliases in JSON", #[serde(alias = "memo")] note, extra: serde_json::Value);
 
 macro_rules! program {
     ($module:ident, $name:literal, $field:ident) => {
@@ -104,9 +110,8 @@ fn stream_with_renamed_field_is_refused() {
             let news = fleet.nodes[1].streams().topic::<new::Receipt>(topic);
             let producer = olds.codec(codec).produce();
             let mut consumer = news.codec(codec).consume();
-            tokio::time::sleep(Duration::from_secs(10)).await;
+            until(|| consumer.explain().to_string().contains(".memo`")).await;
             drop(producer.send(old::RECEIPT).now_or_never());
-            tokio::time::sleep(Duration::from_secs(1)).await;
             check_refused(consumer.try_recv().map_err(|_| consumer.explain()));
         }
     });
@@ -186,6 +191,21 @@ fn durable_consumer_with_renamed_field_is_refused() {
         let mut consumer = topic::<aliased::Order>(node).consumer();
         consumer.recv().await.unwrap();
         assert_eq!(consumer.recv().await.unwrap().0, aliased::order(2));
+    });
+}
+
+#[test]
+fn durable_json_with_renamed_field_is_refused() {
+    with_topic(async |node| {
+        send(node, json_memo::order(1)).await.unwrap();
+        check_refused(send(node, json_note::order(2)).await);
+        check_refused(topic::<json_note::Order>(node).consumer().recv().await);
+
+        let mut consumer = topic::<json_aliased::Order>(node).consumer();
+        send(node, json_aliased::order(2)).await.unwrap();
+        for id in [1, 2] {
+            assert_eq!(consumer.recv().await.unwrap().0, json_aliased::order(id));
+        }
     });
 }
 

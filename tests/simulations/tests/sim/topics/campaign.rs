@@ -137,6 +137,7 @@ async fn scenario(world: &World, schedule: &Schedule) {
         run.next(&mut late).await.unwrap();
     }
     run.check_order();
+    assert!(run.records().refusals > 0, "no key was reused");
     run.check_jobs(&node).await;
     WAIT.find("the last commit", || {
         let committed = run.records().committed;
@@ -172,6 +173,8 @@ struct Records {
     fence: Duration,
     /// The offsets of the acknowledged jobs.
     done: BTreeSet<u64>,
+    /// The number of items that were refused for their keys.
+    refusals: usize,
     is_closed: bool,
 }
 
@@ -209,7 +212,7 @@ impl Run {
         futures::join!(producers, reading, self.work(&node));
     }
 
-    /// Half of the producers repeat their items with `send_once`.
+    /// Half of the producers repeat their items with `send_once`, and also reuse the keys for other items.
     async fn produce(&self, node: &Network, key: u64) {
         let (producer, made) = (Item::producer(node), self.world.elapsed());
         let item = |number| Item {
@@ -238,9 +241,15 @@ impl Run {
                     break join_all(numbers.map(send)).await;
                 }
                 let sent = join_all(numbers.map(|it| producer.send_once(it, item(it)))).await;
+                if sent[0].is_ok() && self.world.random(0..3) == 0 {
+                    let reused = producer.send_once(numbers[0], item(u64::MAX)).await;
+                    assert!(reused.is_err(), "{} has stored two items", numbers[0]);
+                    self.records().refusals += usize::from(reused == Err(AppendError::KeyReused));
+                }
                 if sent.iter().all(Result::is_ok) && self.world.random(0..5) > 0 {
                     break sent;
                 }
+                assert!(!sent.contains(&Err(AppendError::KeyReused)), "{numbers:?}");
                 self.pause(1000).await;
             };
             for (number, result) in numbers.into_iter().zip(sent) {

@@ -79,6 +79,42 @@ fn send_once_knows_its_keys_after_a_restart() {
 }
 
 #[test]
+fn reused_key_fails_only_its_own_message() {
+    with_store(1, PLAIN, async |store| {
+        let producer = Item::producer(&store.desk);
+        // The messages of one call share a batch. The results are the offsets, and whether each is a repetition.
+        let send = async |messages: &[(&str, u64)]| {
+            let sends = messages
+                .iter()
+                .map(|(key, number)| producer.send_if_new(key, item(*number)));
+            let (sent, flushed) = futures::join!(join_all(sends), producer.flush());
+            assert_eq!(flushed.is_ok(), sent.iter().all(Result::is_ok));
+            Vec::from_iter(
+                sent.into_iter()
+                    .map(|sent| sent.map(|sent| (sent.value.offset(), sent.is_repetition))),
+            )
+        };
+        let reused = || Err(AppendError::KeyReused);
+        let sent = send(&[("a", 1), ("a", 9), ("a", 1), ("b", 2)]).await;
+        assert_eq!(
+            sent,
+            [Ok((1, false)), reused(), Ok((1, true)), Ok((2, false))]
+        );
+        let backup = store.back_up().await;
+        let sent = send(&[("b", 1), ("c", 9), ("b", 2)]).await;
+        assert_eq!(sent, [reused(), Ok((3, false)), Ok((2, true))]);
+
+        // The restore forgets the key `c`, and keeps the requests of the other keys.
+        store.restore(&backup).await;
+        store.crash().await;
+        store.start(PLAIN).await;
+        let sent = send(&[("a", 2), ("c", 3), ("a", 1)]).await;
+        assert_eq!(sent, [reused(), Ok((3, false)), Ok((1, true))]);
+        store.check(1..=3).await;
+    });
+}
+
+#[test]
 fn reader_starts_at_a_position_a_time_or_the_end() {
     with_store(1, PLAIN, async |store| {
         store.send(1..=10).await;

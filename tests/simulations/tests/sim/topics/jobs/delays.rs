@@ -48,23 +48,29 @@ fn delayed_jobs_come_on_time_across_a_restart() {
 fn key_is_known_while_waiting_and_afterwards() {
     with_store(1, PLAIN, async |topic| {
         let send = async |delay, number| {
-            let sent = topic.producer.send_after_once("key", delay, item(number));
-            assert_eq!(sent.await, Ok(DelayedId::of_key("key")));
+            let sent = topic
+                .producer
+                .send_after_if_new("key", delay, item(number))
+                .await?;
+            assert_eq!(sent.value, DelayedId::of_key("key"));
+            Ok(sent.is_repetition)
         };
         let mut reader = topic.reader().build();
-        send(DAY, 1).await;
-        send(SECOND, 2).await;
+        assert_eq!(send(DAY, 1).await, Ok(false));
+        assert_eq!(send(SECOND, 1).await, Ok(true));
+        assert_eq!(send(SECOND, 2).await, Err(AppendError::KeyReused));
         assert!(soon(reader.recv()).await.is_none());
 
         // Cancelling frees the key.
         let id = DelayedId::of_key("key");
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!(topic.orders().cancel_delayed(TOPIC, id).await, Ok(true));
-        send(DAY, 3).await;
+        assert_eq!(send(DAY, 3).await, Ok(false));
         assert_eq!(topic.orders().run_delayed(TOPIC, id).await, Ok(true));
         receive(&mut reader, [3]).await;
-        send(SECOND, 4).await;
         assert_eq!(topic.orders().cancel_delayed(TOPIC, id).await, Ok(false));
+        assert_eq!(send(SECOND, 3).await, Ok(true));
+        assert_eq!(send(SECOND, 4).await, Err(AppendError::KeyReused));
         topic.producer.send_once("key", item(5)).await.unwrap();
         receive(&mut reader, [5]).await;
         assert!(soon(reader.recv()).await.is_none());
