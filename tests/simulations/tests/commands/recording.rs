@@ -12,7 +12,7 @@ use mosaik::{
     groups::Application,
     testing::{Compared, Replay, ReplayError},
 };
-use mosaik_tests::{secret_file, within};
+use mosaik_tests::{Wait, secret_file, within};
 use serde_json::{Value, json};
 
 use crate::{
@@ -94,6 +94,52 @@ mod sloppy {
         }
     }
 }
+
+/// Declares one release of a sequencer, whose timer passes a block to an effect. `$order` sorts the block's transactions.
+macro_rules! sequencer {
+    ($module:ident, $order:expr) => {
+        mod $module {
+            use std::time::Duration;
+
+            use mosaik::{
+                Ctx,
+                outbox::{EffectKey, Outbox},
+            };
+
+            #[mosaik::group(name = "sequencer")]
+            #[derive(Default)]
+            pub(super) struct Sequencer {
+                pub(super) pool: Vec<u32>,
+                #[outbox(run = publish)]
+                pub(super) blocks: Outbox<Vec<u32>>,
+            }
+
+            async fn publish(_key: EffectKey, _block: Vec<u32>) -> anyhow::Result<()> {
+                Ok(())
+            }
+
+            #[mosaik::group]
+            impl Sequencer {
+                #[command]
+                pub(super) fn submit(&mut self, ctx: &Ctx, transactions: Vec<u32>) {
+                    self.pool.extend(transactions);
+                    Self::timers(ctx).seal().after(Duration::from_millis(200));
+                }
+
+                #[timer]
+                fn seal(&mut self, ctx: &Ctx) {
+                    let order: fn(&mut [u32]) = $order;
+                    let mut block = std::mem::take(&mut self.pool);
+                    order(&mut block);
+                    self.blocks.send(ctx, block);
+                }
+            }
+        }
+    };
+}
+
+sequencer!(in_order, |_| {});
+sequencer!(reversed, <[u32]>::reverse);
 
 /// A member of the deployed till, and the path of its recording.
 struct Shop {
@@ -325,6 +371,40 @@ fn changed_events_and_state_are_found() {
             assert_matches!(found, Err(ReplayError::Differs { what, .. }) if what == expected);
         });
     }
+}
+
+#[test]
+fn changed_outbox_message_is_found_and_transcribed() {
+    simulate(async {
+        let mut site = Site::new(World::new("recording"));
+        let sequencer = in_order::Sequencer::join(&site.add_node(site.durable()).await);
+        within(sequencer.submit(vec![1, 2, 3])).await.unwrap();
+        // Neither a result nor the final state shows the block.
+        let is_done =
+            |state: &in_order::Sequencer| state.pool.is_empty() && state.blocks.is_empty();
+        Wait::DEFAULT
+            .until_async(async || sequencer.read(is_done).await.unwrap())
+            .await;
+        let (file, transcript) = (site.path("recording"), site.path("transcript"));
+        succeed(site.command(&["group", "record", "sequencer", &file])).await;
+
+        let report = Replay::<in_order::Sequencer>::open(&file).unwrap().run();
+        assert!(report.unwrap().covers(Compared::Messages));
+        let mut replay = Replay::<reversed::Sequencer>::open(&file).unwrap();
+        replay
+            .transcribe(File::create(&transcript).unwrap())
+            .unwrap();
+        assert_matches!(
+            replay.run(),
+            Err(ReplayError::Differs {
+                what: Compared::Messages,
+                ..
+            })
+        );
+        let transcript = fs::read_to_string(transcript).unwrap();
+        let seal = value(transcript.lines().last().unwrap());
+        assert_eq!(seal["messages"][0]["message"], json!([3, 2, 1]), "{seal}");
+    });
 }
 
 #[test]
