@@ -1,7 +1,6 @@
 //! Applies log entries to the state of a replica.
 
 use std::{
-    cell::Cell,
     fmt,
     sync::{Arc, MutexGuard},
     time::Duration,
@@ -625,26 +624,11 @@ impl Applier {
     /// The context of the item at `place` in an entry.
     fn context(&self, id: LogId, place: u32, caller: PeerId) -> Ctx {
         Ctx {
-            charter_id: self.charter_id,
-            index: id.index,
-            term: id.term,
             membership: self.state.membership_at.map_or(0, |entry| entry.index),
             now: self.state.now,
             uptime: self.state.sessions.uptime(),
-            caller,
-            principal: None,
-            item: place,
-            command: 0,
-            generators: Cell::new(0),
-            members: None,
-            emitter: None,
-            timers: None,
-            settings: None,
-            assigned_name: None,
-            sent: None,
-            requests: None,
             level: self.state.schema.level,
-            lost_event: Default::default(),
+            ..Ctx::new(self.charter_id, id, place, caller)
         }
     }
 

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     groups::{
         common::principal::Principal,
-        proto::{founding::charter::CharterId, level::Level, timers::AnyKey},
+        proto::{founding::charter::CharterId, level::Level, log_id::LogId, timers::AnyKey},
         schema::{FIRST_REVISION, Members, Selection, Settings},
     },
     id::PeerId,
@@ -304,6 +304,32 @@ impl Ctx {
         *self.charter_id.as_bytes()
     }
 
+    /// The context of the item at position `item` of an entry, before the replica adds its own facts and parts.
+    pub(super) fn new(charter_id: CharterId, entry: LogId, item: u32, caller: PeerId) -> Self {
+        Self {
+            charter_id,
+            index: entry.index,
+            term: entry.term,
+            membership: 0,
+            now: 0,
+            uptime: 0,
+            caller,
+            principal: None,
+            item,
+            command: 0,
+            generators: Cell::new(0),
+            members: None,
+            emitter: None,
+            timers: None,
+            settings: None,
+            assigned_name: None,
+            sent: None,
+            requests: None,
+            level: Level::CURRENT,
+            lost_event: OnceCell::new(),
+        }
+    }
+
     /// Moves on to the command at position `command` of the same item.
     #[inline]
     pub(super) fn begin_command(&mut self, command: u32) {
@@ -336,28 +362,9 @@ impl Ctx {
     }
 
     pub(crate) fn example_of(charter_id: [u8; 16]) -> Self {
-        Self {
-            charter_id: CharterId::from_bytes(charter_id),
-            index: 1,
-            term: 1,
-            membership: 0,
-            now: 0,
-            uptime: 0,
-            caller: PeerId::from_bytes([1; 32]),
-            principal: None,
-            item: 0,
-            command: 0,
-            generators: Cell::new(0),
-            members: None,
-            emitter: None,
-            timers: None,
-            settings: None,
-            assigned_name: None,
-            sent: None,
-            requests: None,
-            level: Level::CURRENT,
-            lost_event: Default::default(),
-        }
+        let entry = LogId { term: 1, index: 1 };
+        let caller = PeerId::from_bytes([1; 32]);
+        Self::new(CharterId::from_bytes(charter_id), entry, 0, caller)
     }
 
     /// `now` is in milliseconds since 1970.
@@ -378,28 +385,9 @@ mod tests {
     use crate::groups::proto::group_time::MAX_TIME;
 
     fn ctx(index: u64, item: u32, command: u32) -> Ctx {
-        let mut ctx = Ctx {
-            membership: 0,
-            charter_id: CharterId::from_bytes([1; 16]),
-            index,
-            term: 1,
-            now: 0,
-            uptime: 0,
-            caller: PeerId::from_bytes([2; 32]),
-            principal: None,
-            item,
-            command: 0,
-            generators: Cell::new(0),
-            members: None,
-            emitter: None,
-            timers: None,
-            settings: None,
-            assigned_name: None,
-            sent: None,
-            requests: None,
-            level: Level::CURRENT,
-            lost_event: Default::default(),
-        };
+        let charter_id = CharterId::from_bytes([1; 16]);
+        let caller = PeerId::from_bytes([2; 32]);
+        let mut ctx = Ctx::new(charter_id, LogId { term: 1, index }, item, caller);
         ctx.begin_command(command);
         ctx
     }
