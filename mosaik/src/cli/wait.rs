@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
-    groups::{GroupReport, MemberReport, MemberRole, RepairError, Verification},
+    groups::{GroupReport, MemberReport, MemberRole, RepairError},
     id::{GroupId, PeerId, keyed::directory_name},
     network::Network,
     rt,
@@ -166,18 +166,11 @@ async fn compare(
     };
     let version = found.version;
     let voters = voters(report);
-    if let Some(peer) = odd_member(&found, &voters) {
-        // The comparison makes the leader set a mark, which starts a repair.
-        return Ok(Some(format!(
-            "the state of {} differs from the state of the majority at version {version}",
-            peer.short()
-        )));
-    }
     let mut digests = BTreeSet::new();
     for (peer, digest) in &found.members {
         match digest {
             Ok(digest) => drop(digests.insert(digest)),
-            Err(why) if voters.contains(peer) && !found.other_types.contains(peer) => {
+            Err(why) if voters.contains(peer) && !found.other_releases.contains(peer) => {
                 return Ok(Some(format!("not compared: {} {why}", peer.short())));
             }
             Err(why) => {
@@ -187,13 +180,14 @@ async fn compare(
             }
         }
     }
-    if digests.len() > 1 {
-        let verify = suggest("group verify {}", &[&report.name]);
-        note(format_args!(
-            "{prefix}the members differ at version {version}, and no majority agrees; see {verify}"
-        ));
+    if digests.is_empty() {
+        return Ok(Some("not compared: no member has the latest state".into()));
     }
-    Ok(None)
+    // The comparison has made the leader set a mark, which starts a repair.
+    Ok((digests.len() > 1).then(|| {
+        let verify = suggest("group verify {}", &[&report.name]);
+        format!("the members differ at version {version}; see {verify}")
+    }))
 }
 
 /// Fails if a voter has stopped for good, and so cannot catch up.
@@ -214,19 +208,6 @@ fn voters(report: &GroupReport) -> Vec<PeerId> {
         .filter(|place| place.voter)
         .map(|place| place.peer)
         .collect()
-}
-
-/// Returns a member whose digest differs from the digest of a majority of the voters. A single voter is no majority.
-fn odd_member(found: &Verification, voters: &[PeerId]) -> Option<PeerId> {
-    let members = &found.members;
-    let counts = |peer: &PeerId| voters.contains(peer);
-    let digests =
-        || (members.iter()).filter_map(|(peer, answer)| Some((*peer, *answer.as_ref().ok()?)));
-    let votes = |digest| digests().filter(move |(peer, theirs)| *theirs == digest && counts(peer));
-    let (_, majority) =
-        digests().find(|(_, digest)| votes(*digest).count() > (voters.len() / 2).max(1))?;
-    let (peer, _) = digests().find(|(_, digest)| *digest != majority)?;
-    Some(peer)
 }
 
 /// Describes the members that have not caught up.
@@ -522,29 +503,6 @@ mod tests {
             id: GroupId::from_name("g"),
             parts: parts.collect(),
         });
-    }
-
-    #[test]
-    fn member_is_odd_only_against_a_majority_of_voters() {
-        let none = || Err("no digest".to_owned());
-        for (digests, voters, expected) in [
-            (vec![Ok(1), Ok(2), Ok(2)], 3, Some(1)),
-            (vec![Ok(2), Ok(2), none(), Ok(1)], 3, Some(4)),
-            (vec![Ok(2), Ok(2), none()], 3, None),
-            (vec![Ok(1), Ok(2), Ok(3)], 3, None),
-            (vec![Ok(1), Ok(2), Ok(3), Ok(3)], 3, None),
-            (vec![Ok(1), Ok(2)], 1, None),
-            (vec![Ok(1), Ok(1), Ok(2), Ok(2), Ok(2)], 5, Some(1)),
-        ] {
-            let found = Verification {
-                other_types: Vec::new(),
-                version: 9,
-                has_states: true,
-                members: (1..).map(peer).zip(digests).collect(),
-            };
-            let voters: Vec<_> = (1..=voters).map(peer).collect();
-            assert_eq!(odd_member(&found, &voters), expected.map(peer), "{found:?}");
-        }
     }
 
     #[test]

@@ -37,8 +37,8 @@ pub struct Verification {
     pub has_states: bool,
     /// The voters and all connected members, each with its digest or with the reason why it has none.
     pub members: Vec<(PeerId, Result<u64, String>)>,
-    /// The members that have no digest because their program has another type of state, as during a deployment.
-    pub(crate) other_types: Vec<PeerId>,
+    /// The members that have no digest because a deployment is under way.
+    pub(crate) other_releases: Vec<PeerId>,
 }
 
 impl Verification {
@@ -109,7 +109,7 @@ impl Groups {
             version: verified.index,
             has_states: verified.has_states,
             members,
-            other_types: verified.other_types,
+            other_releases: verified.other_releases,
         })
     }
 

@@ -97,3 +97,29 @@ fn members_of_differing_builds_pass_verify_and_wait() {
         assert_eq!(refused.1, 1, "{refused:#?}");
     });
 }
+
+#[test]
+fn wait_passes_while_another_build_follows_by_copies() {
+    simulate(async {
+        let world = World::new("differences");
+        let a = node(&world.network, &[]).await;
+        let b = node(&world.network, &[&a]).await;
+        let c = node(&world.network, &[&a]).await;
+        let old = [join::<0>(&a, "sums"), join::<0>(&b, "sums")];
+        let new = join::<1>(&c, "sums");
+        within(new.when().online()).await;
+        let load = async {
+            loop {
+                within(old[0].execute(10)).await.unwrap();
+            }
+        };
+        let ticket = a.local().ticket().to_string();
+        let waiting = run(world.start(&["group", "wait", "sums", "--bootstrap", &ticket]));
+        let (_, code, notes) = tokio::select! {
+            waited = waiting => waited,
+            never = load => never,
+        };
+        assert_eq!(code, 0, "{notes:#?}");
+        assert!(notes.concat().contains("follows by copies"), "{notes:#?}");
+    });
+}

@@ -96,7 +96,7 @@ impl Comparison {
         format!("this member, with build {own}, cannot reproduce {entry}{sealed}: {cause}")
     }
 
-    fn is_other_build(&self, sealer: Option<SealedBy>) -> bool {
+    pub(super) fn is_other_build(&self, sealer: Option<SealedBy>) -> bool {
         sealer.is_some_and(|sealer| sealer.build != self.parts.build)
     }
 

@@ -40,6 +40,9 @@ pub(super) enum NoDigest {
     /// This is normal during a deployment of new types.
     #[error("runs a program with another type of state")]
     OtherTypes,
+    /// This is normal during a deployment of a changed command.
+    #[error("runs another build than the leader, and follows by copies of the state")]
+    OtherBuild,
 }
 
 /// The result of a comparison on request.
@@ -50,8 +53,8 @@ pub(crate) struct Verified {
     pub(crate) has_states: bool,
     /// Each connected member with its digest, or with the reason why there is none.
     pub(crate) members: Vec<(PeerId, Result<u64, String>)>,
-    /// The members whose program has another type of state.
-    pub(crate) other_types: Vec<PeerId>,
+    /// The members that have no digest because a deployment is under way.
+    pub(crate) other_releases: Vec<PeerId>,
 }
 
 type Answer = Result<Point, NoDigest>;
@@ -90,7 +93,7 @@ impl Comparison {
             index,
             has_states,
             members: Vec::new(),
-            other_types: Vec::new(),
+            other_releases: Vec::new(),
         };
         for (peer, answer) in answers {
             let digest = answer.and_then(|point| match point.state.filter(|_| has_states) {
@@ -100,8 +103,8 @@ impl Comparison {
                 Some(state) => Ok(wire::mix(point.replies, state.digest)),
                 None => Ok(point.replies),
             });
-            if digest == Err(NoDigest::OtherTypes) {
-                verified.other_types.push(peer);
+            if let Err(NoDigest::OtherTypes | NoDigest::OtherBuild) = digest {
+                verified.other_releases.push(peer);
             }
             let digest = digest.map_err(|why| why.to_string());
             verified.members.push((peer, digest));
@@ -144,9 +147,12 @@ impl Comparison {
             }
         };
         let Some(capture) = capture else {
-            return Err(match recorder.is_behind() {
-                true => NoDigest::Behind,
-                false => NoDigest::Late,
+            return Err(match recorder.standing().behind {
+                Some(behind) if !behind.is_wrong() && self.is_other_build(behind.sealer) => {
+                    NoDigest::OtherBuild
+                }
+                Some(_) => NoDigest::Behind,
+                None => NoDigest::Late,
             });
         };
         let state = recorder.digest(&capture).await;
