@@ -32,7 +32,9 @@ pub enum AppendError {
     ///
     /// The [`outcome`](Self::outcome) is still [`Outcome::MayHaveRun`], because the first message may be your own earlier
     /// attempt, with a timestamp that has changed since. Find out what that message was, before you send this one under a new key.
-    #[error("the idempotency key has already run with another message, so this one was not stored")]
+    #[error(
+        "the idempotency key has already run with another message or for another client, so this one was not stored; give a new message a new key"
+    )]
     KeyReused,
     /// The network has shut down.
     #[error("the producer is closed: its network is shut down")]

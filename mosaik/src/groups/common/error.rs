@@ -78,7 +78,7 @@ pub enum GroupError {
     ///
     /// The [`outcome`](Self::outcome) is still [`Outcome::MayHaveRun`], because the first call may be your own earlier
     /// attempt, with a timestamp that has changed since. Find out what that call was, before you send this one under a new key.
-    #[error("the idempotency key of {} has already run with another request, so this one was not applied", command_at(*.command))]
+    #[error("the idempotency key of {} has already run with another request or for another client, so this one was not applied; give a new request a new key", command_at(*.command))]
     KeyReused {
         /// The command's position in the batch, or 0 for a single command.
         command: u32,

@@ -633,7 +633,8 @@ fn reservations(subject: &Subject, status: &GroupStatus, weight: Weight) -> Vec<
         let verify = suggest("group verify {}", &[&subject.name]);
         let repair = suggest("group repair --from PEER {}", &[&subject.name]);
         let remedy = format!(
-            "compare the members with {verify}; {repair} chooses a state, and gives up all other results"
+            "start the build or the member that is named here, and compare the members with {verify}; only if that is impossible, \
+             {repair} chooses a state, and gives up all other results"
         );
         let fault = subject.fault(Code::ReplicasDiffer, cause, &remedy);
         found.push(fault.raising(Alert::ReplicasDiffer));

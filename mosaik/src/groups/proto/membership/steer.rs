@@ -50,7 +50,7 @@ pub(crate) enum Objection {
     NotReady(PeerId),
     #[error("{} cannot take over: it is stuck, lacks a link to a voter, or is much farther from the voters than the leader", .0.short())]
     Unsuited(PeerId),
-    #[error("the lead would move on to {}, which has a higher `preference`", .0.short())]
+    #[error("the lead would move on to {}, which has a higher `preference`, or is in better health", .0.short())]
     Preferred(PeerId),
     #[error("no other voter is live and caught up")]
     NoSuccessor,

@@ -33,7 +33,8 @@ const FORMAT: u8 = 2;
 const READ_BYTES: usize = 1024 * 1024;
 
 /// The advice for a program that does not fit the stored schemas.
-const ADVICE: &str = "start the program that wrote it, give the group another name, or set \
+const ADVICE: &str = "start the program that wrote it, give a renamed field its old name as a \
+                      `#[serde(alias)]`, give the group another name, or set \
                       `ignore_stored_types(true)` if the bytes mean the same";
 
 /// The advice if `ignore_stored_types` does not help.
