@@ -1,15 +1,26 @@
 //! Local reads that occupy all threads of a runtime while an entry is undone.
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering::SeqCst},
-    time::Duration,
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicBool, Ordering::SeqCst},
 };
 
 use mosaik_tests::{Wait, loopback, unique, until, within};
+use tokio::runtime::Handle;
 
 static HAS_RUN: AtomicBool = AtomicBool::new(false);
 static IS_REPLAYING: AtomicBool = AtomicBool::new(false);
 static IS_READING: AtomicBool = AtomicBool::new(false);
+static HAS_READ: AtomicBool = AtomicBool::new(false);
+static RUNTIME: OnceLock<Handle> = OnceLock::new();
+
+/// Takes the only blocking thread until the read has returned.
+///
+/// That must not happen before the command runs, because a command moves to that thread if the one before it was slow.
+fn occupy_blocking_pool() {
+    let wait = || Wait::secs(60).block_until(&|| HAS_READ.load(SeqCst));
+    drop(RUNTIME.get().unwrap().spawn_blocking(wait));
+}
 
 #[mosaik::group(name = "slow purse", founders = 1)]
 #[derive(Default)]
@@ -33,6 +44,7 @@ impl Purse {
     fn gamble(&mut self) {
         if HAS_RUN.swap(true, SeqCst) {
             self.cents = 0;
+            occupy_blocking_pool();
         }
     }
 
@@ -47,25 +59,21 @@ fn local_read_on_the_only_thread_waits_for_the_undo() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().max_blocking_threads(1).build();
     runtime.unwrap().block_on(async {
+        RUNTIME.set(Handle::current()).unwrap();
         let network = loopback(&unique("undo")).build().await.unwrap();
         let purse = Purse::join(&network);
         for _ in 0..200 {
             within(purse.deposit()).await.unwrap();
         }
-        let (release, released) = std::sync::mpsc::channel();
-        let pool =
-            tokio::task::spawn_blocking(move || released.recv_timeout(Duration::from_secs(60)));
         let reading = async {
             until(|| IS_REPLAYING.load(SeqCst)).await;
             IS_READING.store(true, SeqCst);
             assert_eq!(purse.local().cents(), 200);
             assert!(purse.is_online());
-            release.send(()).unwrap();
-            drop(release);
+            HAS_READ.store(true, SeqCst);
         };
         let (gambled, ()) = tokio::join!(within(purse.gamble()), reading);
         gambled.unwrap();
-        pool.await.unwrap().unwrap();
         assert_eq!(within(purse.cents()).await.unwrap(), 200);
     });
 }
