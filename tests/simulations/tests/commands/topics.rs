@@ -198,7 +198,7 @@ fn named_sub_continues_and_holds_retention() {
     simulate(async {
         let site = Trades::new(1).await;
         site.send("a1", 1).await;
-        site.run("pub trades --key a", &lines(2..=5), 0, "").await;
+        site.run("pub trades", &lines(2..=5), 0, "").await;
         assert_eq!(
             site.ok("sub trades --name audit --count 2").await,
             trades(1..=2)
@@ -225,7 +225,7 @@ fn named_sub_continues_and_holds_retention() {
 
         site.ok("topic limits trades --retain-bytes 64KiB --yes")
             .await;
-        let mut full = site.start("pub trades --key a");
+        let mut full = site.start("pub trades");
         full.feed(lines(6..=4000));
         let error = full.err.expect("`audit` still needs offset 6").await;
         assert_eq!(full.code().await, 1);
@@ -242,8 +242,7 @@ fn named_sub_continues_and_holds_retention() {
         site.ok(&(advised(&site.nodes, Code::TopicFull, "topic forget").await + " --yes"))
             .await;
         until_green(&site.nodes, &[]).await;
-        site.run("pub trades --key a", &lines(1..=1000), 0, "")
-            .await;
+        site.run("pub trades", &lines(1..=1000), 0, "").await;
         site.fails("sub trades --after 5", "retention has dropped")
             .await;
     });
