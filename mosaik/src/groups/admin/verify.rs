@@ -37,7 +37,7 @@ pub struct Verification {
     pub has_states: bool,
     /// The voters and all connected members, each with its digest or with the reason why it has none.
     pub members: Vec<(PeerId, Result<u64, String>)>,
-    /// The members that have no digest because a deployment is under way.
+    /// The members that could not be compared because they run another release, which is normal during a deployment.
     pub(crate) other_releases: Vec<PeerId>,
 }
 

@@ -58,7 +58,7 @@ fn automatic_recovery_waits_for_the_sealing_build() {
 
 #[test]
 #[ignore = "long"]
-fn ordered_recovery_continues_with_the_results_of_the_new_build() {
+fn ordered_recovery_uses_new_build() {
     THREE.run(async |world| {
         let office = lone_survivor(world, DEARER).await;
         office.give_up_the_past();

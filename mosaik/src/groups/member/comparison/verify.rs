@@ -53,7 +53,7 @@ pub(crate) struct Verified {
     pub(crate) has_states: bool,
     /// Each connected member with its digest, or with the reason why there is none.
     pub(crate) members: Vec<(PeerId, Result<u64, String>)>,
-    /// The members that have no digest because a deployment is under way.
+    /// The members that could not be compared because they run another release, which is normal during a deployment.
     pub(crate) other_releases: Vec<PeerId>,
 }
 

@@ -111,7 +111,7 @@ async fn deploy(cluster: &mut Cluster, release: Release, load: &Load) -> anyhow:
     Ok(())
 }
 
-/// The client, and the sum of all fees that it was told.
+/// Sends the sales, and adds up the fees in their replies, so that the benchmark can check the final state.
 struct Load {
     till: TillClient,
     fees: Cell<u64>,

@@ -270,7 +270,7 @@ async fn pay_and_check(till: &Hosted<Payer>, last: u32) {
 
 #[test]
 #[ignore = "long"]
-fn requests_are_compared_across_switches_crashes_and_imports() {
+fn digests_survive_switch_crash_and_import() {
     SIMULATION.run_and_compare(async |world| {
         let till = Hosted::found(world, "till", 2, FIRST, durable).await;
         pay_and_check(&till, 1).await;
