@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use time::{Date, Month, UtcOffset};
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
     cli::units::{self, SIZE_UNITS, TIME_UNITS},
@@ -69,52 +69,10 @@ pub(super) fn span(millis: u64) -> String {
 }
 
 /// Parses a time of RFC 3339, such as `2026-03-01T08:00:00.5+01:00`, into milliseconds since 1970.
-///
-/// The fields are split here because leading zeros are optional, which a strict parser would reject.
 fn parse_time(text: &str) -> Option<u64> {
-    let (date, rest) = text.split_once(['T', ' '])?;
-    let (clock, zone) = rest.split_at(rest.find(['Z', '+', '-'])?);
-    let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
-
-    // The seconds are added last, because the calendar does not know the leap second 60.
-    let [hour, minute, second @ 0..=60] = numbers(clock, ':')? else {
-        return None;
-    };
-    let local = parse_date(date)?.with_hms(hour, minute, 0).ok()?;
-    let minute_start = local.assume_offset(parse_zone(zone)?).unix_timestamp();
-    let seconds = u64::try_from(minute_start).ok()? + u64::from(second);
-
-    // Pads or cuts the fraction to three digits, so `.5` is 500 milliseconds.
-    let millis: u64 = format!("{fraction:0<3.3}").parse().ok()?;
-    Some(seconds * 1000 + millis)
-}
-
-fn parse_date(text: &str) -> Option<Date> {
-    let (year, rest) = text.split_once('-')?;
-    let [month, day] = numbers(rest, '-')?;
-    let month = Month::try_from(month).ok()?;
-    Date::from_calendar_date(year.parse().ok()?, month, day).ok()
-}
-
-/// Parses `Z`, or an offset such as `-01:30`.
-fn parse_zone(text: &str) -> Option<UtcOffset> {
-    let (sign, offset) = match text.split_at_checked(1)? {
-        ("Z", "") => return Some(UtcOffset::UTC),
-        ("+", offset) => (1, offset),
-        ("-", offset) => (-1, offset),
-        _ => return None,
-    };
-    let [hours @ 0..24, minutes @ 0..60] = numbers(offset, ':')? else {
-        return None;
-    };
-    let seconds = i32::from(hours) * 3600 + i32::from(minutes) * 60;
-    UtcOffset::from_whole_seconds(sign * seconds).ok()
-}
-
-/// Parses exactly `N` numbers with a separator between them.
-fn numbers<const N: usize>(text: &str, separator: char) -> Option<[u8; N]> {
-    let numbers: Result<Vec<u8>, _> = text.split(separator).map(str::parse).collect();
-    numbers.ok()?.try_into().ok()
+    let time = OffsetDateTime::parse(text, &Rfc3339).ok()?;
+    let seconds = u64::try_from(time.unix_timestamp()).ok()?;
+    Some(seconds * 1000 + u64::from(time.millisecond()))
 }
 
 #[cfg(test)]
@@ -128,10 +86,13 @@ mod tests {
             ("2024-03-01T00:00:00Z", Some(1_709_251_200_000)),
             ("2024-02-29 22:30:00-01:30", Some(1_709_251_200_000)),
             ("2024-03-01T02:00:00.123456+02:00", Some(1_709_251_200_123)),
-            ("2024-3-1T1:0:0+1:0", Some(1_709_251_200_000)),
-            ("2024-02-29T23:59:60Z", Some(1_709_251_200_000)),
+            ("2024-03-01t00:00:00z", Some(1_709_251_200_000)),
+            // A leap second counts as the last moment before it.
+            ("2024-02-29T23:59:60Z", Some(1_709_251_199_999)),
             ("9999-12-31T23:59:59-01:00", Some(253_402_304_399_000)),
             ("1970-01-01T00:00:00+01:00", None),
+            ("1969-12-31T23:59:59.9999Z", None),
+            ("2024-3-1T1:0:0+1:0", None),
             ("2024-03-01T24:00:00Z", None),
             ("2024-03-01T00:00:00+24:00", None),
             ("2023-02-29T00:00:00Z", None),
