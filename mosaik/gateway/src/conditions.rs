@@ -84,6 +84,9 @@ impl Conditions {
 
 impl Tags {
     /// Reads all headers of one name, each with a list such as `"a", W/"b"`.
+    ///
+    /// The crate `headers` cannot list the tags, which [`Conditions::first_guess`] needs. It also skips a malformed tag, so
+    /// a write would run although the client has sent `If-None-Match`.
     fn of(headers: &HeaderMap, name: &str) -> Result<Option<Self>, Problem> {
         if !headers.contains_key(name) {
             return Ok(None);

@@ -1,6 +1,6 @@
 //! Reads the parts of a request, and writes a JSON answer.
 
-use std::{fmt::Display, time::Duration};
+use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use axum::{
     body::Body,
@@ -14,7 +14,8 @@ use mosaik::{
     dynamic::{Answer, JsonText},
     services::Outcome,
 };
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::value::RawValue;
 
 use crate::{
     memory::{self, Charge, MAX_BUFFERS, charged},
@@ -190,25 +191,26 @@ impl JsonBody {
     }
 }
 
-/// Splits a JSON array into its elements, or an object into its names and values in turn.
-///
-/// The parts stay text, because parsing them would round their numbers.
-pub(crate) fn split_json(text: &str) -> Result<Vec<&str>, Problem> {
-    let invalid = |error| Code::Invalid.because(format!("the body is not valid JSON: {error}"));
-    serde_json::from_str::<IgnoredAny>(text).map_err(invalid)?;
-    let mut rest = text.trim().strip_prefix(['[', '{']).unwrap_or_default();
-    let mut parts = Vec::new();
-    loop {
-        rest = rest.trim_start_matches([',', ':', ' ', '\t', '\r', '\n']);
-        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
-        // The whole text is valid, so only the closing bracket fails here.
-        let Some(Ok(_)) = values.next() else {
-            return Ok(parts);
-        };
-        let (part, after) = rest.split_at(values.byte_offset());
-        parts.push(part);
-        rest = after;
+/// Splits a JSON array into its elements. They stay text, because parsing them would round their numbers.
+pub(crate) fn json_elements(array: &str) -> Result<Vec<&str>, Problem> {
+    let elements: Vec<&RawValue> = parse_json(array)?;
+    Ok(elements.into_iter().map(RawValue::get).collect())
+}
+
+/// Finds the text of a member's value in a JSON object. Any other JSON value has no members.
+pub(crate) fn json_member<'a>(json: &'a str, name: &str) -> Result<Option<&'a str>, Problem> {
+    let value: &RawValue = parse_json(json)?;
+    if !value.get().starts_with('{') {
+        return Ok(None);
     }
+    // The map hides a repeated member, but the library rejects the object for it later.
+    let mut members: BTreeMap<String, &RawValue> = parse_json(json)?;
+    Ok(members.remove(name).map(RawValue::get))
+}
+
+fn parse_json<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Problem> {
+    serde_json::from_str(text)
+        .map_err(|error| Code::Invalid.because(format!("the body is not valid JSON: {error}")))
 }
 
 /// Reads a body. The charge also stands for the copies that the call makes.
@@ -303,19 +305,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn json_is_split_into_the_text_of_its_parts() {
+    fn array_is_split_into_the_text_of_its_elements() {
         for (text, parts) in [
             (" [ ] ", &[][..]),
             (
                 r#"[1e400,"],",[2, 3] ,null]"#,
                 &["1e400", r#""],""#, "[2, 3]", "null"],
             ),
-            ("{\"a\" :\n7,\"b\":{}}", &[r#""a""#, "7", r#""b""#, "{}"]),
         ] {
-            assert_eq!(split_json(text).unwrap(), parts, "{text}");
+            assert_eq!(json_elements(text).unwrap(), parts, "{text}");
         }
         for text in ["[1,]", "[1] 2", "[1", ""] {
-            assert!(split_json(text).is_err(), "{text}");
+            assert!(json_elements(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn member_is_found_only_in_an_object() {
+        let object = " {\"a\" :\n1e400 ,\"\\u0062\":{\"c\": 7}}";
+        for (json, name, value) in [
+            (object, "a", Some("1e400")),
+            (object, "b", Some(r#"{"c": 7}"#)),
+            (object, "c", None),
+            (r#"["a",7]"#, "a", None),
+            ("7", "a", None),
+        ] {
+            assert_eq!(json_member(json, name).unwrap(), value, "{json}");
+        }
+        for json in [r#"{"a":7,}"#, r#"{"a":7} 8"#, "a"] {
+            assert!(json_member(json, "a").is_err(), "{json}");
         }
     }
 }

@@ -27,8 +27,8 @@ use crate::{
     handles::of_key,
     problem::{Code, Problem},
     request::{
-        ACCESS_TOKEN, Handled, JsonBody, Names, Query, answer, idempotency_key, json,
-        refuse_idempotency_key, resumed_after, split_json,
+        ACCESS_TOKEN, Handled, JsonBody, Names, Query, answer, idempotency_key, json, json_member,
+        refuse_idempotency_key, resumed_after,
     },
     rules::{EVENTS, KEYS, Right},
     tokens::Caller,
@@ -102,7 +102,7 @@ async fn command(
         refuse_idempotency_key(headers, why)?;
         return Ok(run(arguments).await?);
     };
-    if let Some(in_body) = member(arguments, once)? {
+    if let Some(in_body) = json_member(arguments, once)? {
         let text = serde_json::from_str::<String>(in_body);
         if text.as_deref().unwrap_or(in_body) != key {
             let why = format!("`Idempotency-Key` differs from the argument `{once}`");
@@ -125,15 +125,6 @@ async fn command(
         }
         (result, _) => Ok(result?),
     }
-}
-
-/// Finds the text of a member's value in the text of an object.
-fn member<'a>(object: &'a str, name: &str) -> Result<Option<&'a str>, Problem> {
-    let parts = split_json(object)?;
-    let (members, _) = parts.as_chunks();
-    let is_wanted = |json| serde_json::from_str::<String>(json).is_ok_and(|given| given == name);
-    let found = members.iter().find(|[given, _]| is_wanted(given));
-    Ok(found.map(|[_, value]| *value))
 }
 
 /// Adds a member to the text of an object. Parsing the text would round its numbers, and hide a repeated member.

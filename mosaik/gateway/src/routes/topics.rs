@@ -30,8 +30,8 @@ use crate::{
     memory::Charge,
     problem::{Code, Problem},
     request::{
-        ACCESS_TOKEN, Handled, JsonBody, Names, Query, idempotency_key, json, json_text, limited,
-        resumed_after, split_json,
+        ACCESS_TOKEN, Handled, JsonBody, Names, Query, idempotency_key, json, json_elements,
+        json_text, limited, resumed_after,
     },
     rules::Right,
     tokens::Caller,
@@ -76,7 +76,7 @@ pub(super) async fn publish_batch(
         return Err(Code::Invalid.because("the body must be an array of messages"));
     }
     // One message beyond the limit is enough for the publisher's error.
-    let parts = split_json(&body.text)?.into_iter();
+    let parts = json_elements(&body.text)?.into_iter();
     let messages = Vec::from_iter(parts.take(DurablePublisher::MAX_BATCH + 1).map(Input::json));
     let publisher = gateway.handles.publisher(&name).await?;
     let sent = publisher
