@@ -7,6 +7,13 @@
 //!
 //! Groups also write the older version. [`probe`] adds a type's defaults to its schema, and a
 //! [`Transcoder`] converts bytes between two such schemas without either type.
+//!
+//! The decoder and the transcoder match names by the same rules, which are in [`pairing`], but neither can do the other's job:
+//!
+//! - The decoder lets the reader's type fill in a missing field. So it works with a default that reads a clock, with
+//!   `#[serde(other)]`, and with a type that lacks `Serialize`. A transcoder knows only constant defaults.
+//! - A transcoder needs no type, so it can write an older version, also with narrower integers. It takes a value in parts,
+//!   so a snapshot needn't fit into memory.
 
 mod accepted;
 mod content;
