@@ -92,7 +92,7 @@ const DIRECTION: [(&str, &str); 31] = [
 ];
 
 /// The folders of `groups`, from the top down. A folder may use those of its own row and of the rows below.
-const GROUP_LAYERS: [&str; 12] = [
+const GROUP_LAYERS: [&str; 13] = [
     "api admin",
     "supervisor",
     "remote",
@@ -101,7 +101,8 @@ const GROUP_LAYERS: [&str; 12] = [
     "leader",
     "message",
     "raft",
-    "machine snapshot",
+    "machine",
+    "snapshot",
     "common",
     "storage schema",
     "proto",

@@ -233,6 +233,7 @@ pub(crate) mod layer {
         api::{caller::Caller, layer_task::LayerTask},
         common::{
             assignment::{Exit, Gate},
+            guard::refuse,
             hooks::{Locator, Placer, Reporter, Responder},
             principal::Principal,
             right::Right,
@@ -245,7 +246,7 @@ pub(crate) mod layer {
             annex::{Annex, TABLE},
             levels::Levels,
         },
-        machine::{guard::refuse, typed, typed_mut},
+        machine::{typed, typed_mut},
         proto::fencing::epoch_of_id,
         proto::founding::charter::CharterId,
         proto::level::Level,

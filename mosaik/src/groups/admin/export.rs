@@ -20,7 +20,7 @@ use crate::{
     groups::{
         Groups,
         common::{error::Refusal, options},
-        machine::recording::Position,
+        machine::{image::ImageReader, recording::Position},
         member::{
             local_member::LocalMember, peers::PeerConnection, replica::Replica, stopped::Stopped,
         },
@@ -29,7 +29,6 @@ use crate::{
         snapshot::{
             export_file::{Export, ExportHeader},
             format::CHUNK,
-            image::ImageReader,
             scratch::ScratchPlace,
         },
         storage::log_metadata,

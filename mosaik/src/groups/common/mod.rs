@@ -3,6 +3,7 @@
 pub(crate) mod assignment;
 pub(crate) mod error;
 pub(crate) mod event;
+pub(crate) mod guard;
 pub(crate) mod hooks;
 pub(crate) mod keys;
 pub(crate) mod options;

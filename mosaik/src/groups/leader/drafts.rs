@@ -10,10 +10,11 @@ use std::{
 
 use crate::{
     groups::{
-        machine::{Draft, StateImage, guard::dropping},
+        common::guard::dropping,
+        machine::Draft,
         proto::log_id::LogId,
         raft::Node,
-        snapshot::{format::Snapshot, store::SnapshotStore},
+        snapshot::{format::Snapshot, state_image::StateImage, store::SnapshotStore},
         storage::GroupLog,
     },
     rt::{self, lock},

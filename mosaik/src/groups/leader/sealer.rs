@@ -19,9 +19,8 @@ use super::drafts::Drafts;
 use crate::{
     compact::VecSet,
     groups::{
-        machine::{
-            Draft, DraftError, Entry, Item, ItemReply, Machine, guard::dropping, recorder::Recorder,
-        },
+        common::guard::dropping,
+        machine::{Draft, DraftError, Entry, Item, ItemReply, Machine, recorder::Recorder},
         message::result::SubmitError,
         proto::{
             log_id::LogId,

@@ -1,7 +1,6 @@
 //! Applies log entries to the state of a replica.
 
 use std::{
-    fmt,
     sync::{Arc, MutexGuard},
     time::Duration,
 };
@@ -12,11 +11,12 @@ use super::{
     Ctx, FatalError, Machine,
     application::Released,
     applied_index::AppliedIndex,
-    captured::{Encode, ReadBack},
+    captured::check_readable,
     emitter::EventType,
     entry::{Batch, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
     erased_state::{IndependentCalls, Replace},
     error::{CheckError, CommandError, FireError, SwitchError},
+    image::Image,
     import::{ImportContext, ImportReply, Step},
     recorder::{Position, Recorded, Recorder},
     state::{Digest, State, Superseded},
@@ -42,7 +42,7 @@ use crate::{
             session::{Holder, Request, Verdict},
         },
         schema::Switch,
-        snapshot::image::Image,
+        snapshot::state_image::StateImage,
     },
     id::PeerId,
     rt::lock,
@@ -105,27 +105,6 @@ pub(crate) enum ApplyError {
     Failed(Failure),
     /// The applier cannot reproduce the entry's outcome.
     Behind(Behind),
-}
-
-/// A captured state that can be encoded later.
-pub(crate) struct StateImage {
-    /// The last applied entry.
-    pub(crate) last: LogId,
-    /// The last applied membership in its log encoding, or empty if there is none.
-    pub(crate) membership: Bytes,
-    /// The entry that holds `membership`.
-    pub(crate) membership_at: Option<LogId>,
-    /// Writes the replicated metadata, followed by the user's state.
-    pub(crate) encode: Encode,
-    pub(crate) read_back: ReadBack,
-    /// The events of the last entries, if the program declares events.
-    pub(crate) events: Option<SavedEvents>,
-}
-
-impl fmt::Debug for StateImage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("StateImage").field(&self.last).finish()
-    }
 }
 
 impl From<FatalError> for ApplyError {
@@ -754,6 +733,7 @@ impl Applier {
         let last = self.state.last.filter(|_| !self.broken)?;
         let state = self.state.clone();
         let captured = self.recorder.charge(|| self.machine.snapshot());
+        let read_back = State::read_back(captured.read_back);
         Some(StateImage {
             last,
             membership: state.membership.clone(),
@@ -764,7 +744,7 @@ impl Applier {
                 write.write_all(&encoded)?;
                 (captured.encode)(write)
             }),
-            read_back: State::read_back(captured.read_back),
+            read_back: Box::new(move |window| check_readable(read_back, window)),
             events: self
                 .journal()
                 .and_then(|journal| journal.save(self.charter_id, last.index)),

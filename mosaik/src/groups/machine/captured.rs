@@ -11,21 +11,22 @@ use std::{
 use super::{
     application::Unencodable,
     error::RestoreError,
-    guard::{dropping, guarded},
     interface::number,
     levels::{decode_image, encode_annex},
     state_type::{DynImage, Sink, StateType},
 };
 use crate::{
-    groups::proto::level::Level,
+    groups::{
+        common::guard::{dropping, guarded},
+        proto::level::Level,
+        snapshot::state_image::Encode,
+    },
     wire::{self, DigestKind, Rules, Unwritable, Window},
 };
 
 /// The usual remedy for a state that does not survive its encoding.
 const JSON_ADVICE: &str = "if a part is meant for JSON, wrap it as `mosaik::json::Json<T>`";
 
-/// Writes a captured snapshot. May be called repeatedly.
-pub(crate) type Encode = Box<dyn Fn(&mut dyn io::Write) -> io::Result<()> + Send>;
 /// Checks that this program can restore the bytes that an [`Encode`] wrote.
 pub(crate) type ReadBack = Box<dyn FnOnce(&mut Window<'_>) -> Result<(), String> + Send>;
 

@@ -241,7 +241,7 @@ impl Ctx {
         scope.unwrap_or_else(|| panic!("this group has no timer `{method}`"))
     }
 
-    /// Whether a command that would lose a part of its work must [fail](super::guard::refuse). Before format level 6 it
+    /// Whether a command that would lose a part of its work must [fail](crate::groups::common::guard::refuse). Before format level 6 it
     /// succeeded, and a replay of such an entry must do the same.
     pub(crate) fn may_refuse(&self) -> bool {
         self.level >= Level::V6

@@ -7,13 +7,16 @@ use std::sync::LazyLock;
 use tracing::{Dispatch, Event, Metadata, Subscriber, level_filters::LevelFilter, span};
 
 use super::{
-    Applier, Entry, FatalError, ItemReply, StateImage,
+    Applier, Entry, FatalError, ItemReply,
     applier::{ApplyError, Judge},
 };
 use crate::{
-    groups::proto::{
-        log_id::LogId,
-        seal::{Failure, Outcome},
+    groups::{
+        proto::{
+            log_id::LogId,
+            seal::{Failure, Outcome},
+        },
+        snapshot::state_image::StateImage,
     },
     wire,
 };

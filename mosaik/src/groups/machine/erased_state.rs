@@ -18,7 +18,6 @@ use super::{
     decoded::{DecodedBatch, Queue},
     entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},
     error::{CheckError, CommandError, QueryError, RestoreError},
-    guard::{dropping, guarded, guarded_command},
     layer::{AnyState, Layer},
     levels::{decode_image, digest_image, encode_annex},
     local::{AnyLocal, SharedState, StateSlot},
@@ -26,7 +25,10 @@ use super::{
     state_type::{DynImage, DynState, StateType},
 };
 use crate::{
-    groups::proto::{cursor::Cursor, level::Level, timers::AnyKey},
+    groups::{
+        common::guard::{dropping, guarded, guarded_command},
+        proto::{cursor::Cursor, level::Level, timers::AnyKey},
+    },
     rt,
     schema::Transcoder,
     wire::{Rules, Window},

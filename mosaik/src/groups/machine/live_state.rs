@@ -15,7 +15,6 @@ use super::{
     captured::Captured,
     erased_state::{ErasedState, Replace},
     error::RestoreError,
-    guard::{dropping, guarded},
     previous::PreviousState,
     state_type::DynImage,
     stored_state::StoredState,
@@ -23,6 +22,7 @@ use super::{
 };
 use crate::{
     groups::{
+        common::guard::{dropping, guarded},
         proto::timers::Timers,
         schema::{Runs, Selection, Selector},
     },

@@ -29,11 +29,12 @@ mod erased_state;
 mod error;
 pub(crate) mod event_budget;
 mod event_value;
+mod exported_state;
 mod fatal_error;
 #[cfg(any(test, fuzzing))]
 #[path = "../../../harnesses/machine.rs"]
 mod fuzz;
-pub(crate) mod guard;
+pub(crate) mod image;
 mod import;
 mod interface;
 pub(crate) mod layer;
@@ -67,7 +68,7 @@ mod used_commands;
 pub use application::Application;
 #[doc(hidden)]
 pub use application::{AskError, Rebase, Reply, Unencodable, Unknown};
-pub(crate) use applier::{Applier, Judge, StateImage};
+pub(crate) use applier::{Applier, Judge};
 pub use ctx::Ctx;
 pub(crate) use draft::{Draft, DraftError};
 pub(crate) use entry::{

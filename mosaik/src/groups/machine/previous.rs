@@ -7,13 +7,15 @@ use super::{
     captured::Captured,
     converted::Converted,
     erased_state::{ErasedState, IntoCurrent, state_of},
-    guard::guarded,
     layer::{Content, Worth},
     outage::Outage,
     state_type::{DynState, StateType, typed, wrong_type},
 };
 use crate::{
-    groups::schema::{Runs, Selector},
+    groups::{
+        common::guard::guarded,
+        schema::{Runs, Selector},
+    },
     wire::Rules,
 };
 

@@ -15,7 +15,6 @@ use super::{
     Applier, Batch, ENTRY_FORMAT, Entry, FatalError, Item, ItemReply, Machine, Program, QueryError,
     Unknown,
     applied_index::AppliedIndex,
-    captured::check_readable,
     entry::MAX_ITEMS,
     replay::{self, Records},
 };
@@ -350,7 +349,7 @@ impl Replica {
         let mut content = Vec::new();
         (image.encode)(&mut content).map_err(text)?;
         drop(image.encode);
-        check_readable(image.read_back, Window::of(&content)).map_err(text)?;
+        (image.read_back)(Window::of(&content)).map_err(text)?;
         self.restore(&content, image.events)?;
         self.applier.keep();
         Ok(())

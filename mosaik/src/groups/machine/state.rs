@@ -13,7 +13,10 @@ use crate::{
     groups::{
         machine::FatalError,
         proto::{
-            founding::charter::Charter, group_time::MAX_TIME, level::Level, log_id::LogId,
+            founding::charter::Charter,
+            group_time::MAX_TIME,
+            level::Level,
+            log_id::{LogId, MAX_INDEX},
             session::Sessions,
         },
         schema::SchemaState,
@@ -22,9 +25,6 @@ use crate::{
     wire::{self, DecodeError, EncodeError, Window},
 };
 
-/// Exclusive upper bound of entry indices. A session id combines an entry index with an item
-/// position, and must fit in 64 bits.
-pub(crate) const MAX_INDEX: u64 = 1 << 52;
 /// The number of entries between two saved reply digests.
 pub(crate) const DIGEST_EVERY: u64 = 1024;
 /// The number of saved digests.

@@ -21,16 +21,17 @@ use std::{
 use super::{
     annex::Annex,
     application::Unencodable,
-    captured::{Captured, Encode},
+    captured::Captured,
     erased_state::{Digest, Replace},
     error::RestoreError,
-    guard::guarded,
     timers::{SharedTimers, trailer},
 };
 use crate::{
     groups::{
+        common::guard::guarded,
         proto::{seal::Typed, timers::Timers},
         schema::{DigestType, GroupSchema, Selection, Translation},
+        snapshot::state_image::Encode,
     },
     rt::{self, lock},
     schema::{Conversion, Dropped, Losses, PART, Transcoder},

@@ -14,10 +14,10 @@ use tracing::{info, warn};
 use crate::{
     groups::{
         leader::drafts::Drafts,
-        machine::{Machine, StateImage, recorder::Standing},
+        machine::{Machine, recorder::Standing},
         proto::log_id::LogId,
         raft::{Applied, Node},
-        snapshot::store::SnapshotStore,
+        snapshot::{state_image::StateImage, store::SnapshotStore},
         storage::GroupLog,
     },
     rt::{self, Instant, Tasks},

@@ -30,7 +30,7 @@ use crate::{
         },
         machine::{
             Item, ItemReply, Machine, QueryError, RestoreError, UsedCommands,
-            applied_index::AppliedIndex,
+            applied_index::AppliedIndex, image::Image,
         },
         message::{
             result::{Declined, ReadIndexResult, SubmitError, SubmitResult},
@@ -46,7 +46,7 @@ use crate::{
         },
         raft::{Applied, ChangeError, MachineStatus, Node, ReadError},
         schema::{Count, Selection, Switch},
-        snapshot::{image::Image, store::SnapshotStore},
+        snapshot::store::SnapshotStore,
         storage::GroupLog,
     },
     id::MemberId,

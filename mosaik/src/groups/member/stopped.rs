@@ -11,9 +11,9 @@ use crate::{
     groups::{
         client::group_inner::GroupInner,
         common::keys::GroupKeys,
-        machine::{FatalError, Machine, replay},
+        machine::{FatalError, Machine, image::Image, replay},
         proto::{founding::charter::CharterId, log_id::LogId},
-        snapshot::{image::Image, store::SnapshotStore},
+        snapshot::store::SnapshotStore,
         storage::GroupLog,
     },
     tickets::RequiredTickets,

@@ -4,6 +4,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// Exclusive upper bound of entry indices. A session id combines an entry index with an item
+/// position, and must fit in 64 bits.
+pub(crate) const MAX_INDEX: u64 = 1 << 52;
+
 /// Uniquely identifies a log entry within a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct LogId {

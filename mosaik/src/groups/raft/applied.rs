@@ -13,10 +13,11 @@ use crate::{
     groups::{
         common::status::{SnapshotFailure, TimerPanic},
         machine::{
-            Applier, FatalError, StateImage, Superseded, UsedCommands, applied_index::AppliedIndex,
+            Applier, FatalError, Superseded, UsedCommands, applied_index::AppliedIndex,
             recorder::Recorder, timers::TimerStatus,
         },
         proto::{log_id::LogId, membership::Membership},
+        snapshot::state_image::StateImage,
     },
     id::MemberId,
     rt::{self, Backoff, Instant, lock, watch},

@@ -29,9 +29,9 @@ use super::{
 };
 use crate::{
     groups::{
-        machine::Draft,
+        machine::{Draft, image::Image},
         proto::session::Holder,
-        snapshot::{format::Snapshot, image::Image},
+        snapshot::format::Snapshot,
     },
     id::MemberId,
 };

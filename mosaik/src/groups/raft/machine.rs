@@ -29,13 +29,13 @@ use crate::{
     groups::{
         machine::{
             Applier, Draft, FatalError, ItemReply, Judge, Machine, Superseded, applied_index,
-            local_results::LocalResult, replay, unsealed,
+            image::Image, local_results::LocalResult, replay, unsealed,
         },
         proto::{
             seal::{Behind, Cause},
             session::Holder,
         },
-        snapshot::{format::Snapshot, image::Image, store::SnapshotStore},
+        snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{GroupLog, LogId, Op, Record, log_metadata},
     },
     id::MemberId,

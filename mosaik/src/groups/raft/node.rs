@@ -42,7 +42,7 @@ use super::{
 };
 use crate::{
     groups::{
-        machine::Draft,
+        machine::{Draft, image::Image},
         proto::{
             compaction::{Compaction, Limits},
             founding::charter::CharterId,
@@ -50,7 +50,7 @@ use crate::{
             session::Holder,
             timing::Timing,
         },
-        snapshot::{format::Snapshot, image::Image, store::SnapshotStore},
+        snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{LogId, MAX_PAYLOAD},
     },
     id::{GroupId, MemberId},

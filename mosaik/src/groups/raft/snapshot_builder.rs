@@ -16,9 +16,10 @@ use super::{
 use crate::{
     groups::{
         common::status::SnapshotFailure,
-        machine::{StateImage, Unencodable, recorder::HeldCopy},
+        machine::{Unencodable, recorder::HeldCopy},
         snapshot::{
             format::{Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
+            state_image::StateImage,
             store::SnapshotStore,
         },
         storage::{GroupLog, LogId, is_full},

@@ -11,13 +11,10 @@ use std::{
     io::{self, Read as _},
 };
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
 use crate::{
-    groups::{
-        machine::{annex::Annex, stored_state::before_trailer},
-        proto::{fencing, founding::charter::CharterId},
-    },
+    groups::proto::{fencing, founding::charter::CharterId},
     wire,
 };
 
@@ -191,26 +188,6 @@ impl Export {
             return Err(ExportFileError::Damaged("its digest does not match"));
         }
         Ok((header, digest))
-    }
-
-    /// Decodes the state. `T` is the snapshot type of the state machine, or the struct marked with
-    /// `#[mosaik::group]`.
-    ///
-    /// # Errors
-    /// If the state is not a `T`.
-    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, ExportFileError> {
-        let (bytes, before_timers) = self.user_state().map_err(ExportFileError::Type)?;
-        let decoded = wire::decode(bytes).or_else(|error| match before_timers {
-            Some(state) => wire::decode(state),
-            None => Err(error),
-        });
-        decoded.map_err(|error| ExportFileError::Type(error.to_string()))
-    }
-
-    /// The bytes after the annex, and the same without their end if they end like timers.
-    pub(crate) fn user_state(&self) -> Result<(&[u8], Option<&[u8]>), String> {
-        let (_, bytes) = Annex::split(&self.state)?;
-        Ok((bytes, before_trailer(bytes)))
     }
 }
 

@@ -15,9 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{events, file::SnapshotFile};
 use crate::{
-    groups::{
-        machine::state::MAX_INDEX,
-        proto::{founding::charter::CharterId, journal::SavedEvents, log_id::LogId},
+    groups::proto::{
+        founding::charter::CharterId,
+        journal::SavedEvents,
+        log_id::{LogId, MAX_INDEX},
     },
     id::GroupId,
     rt,

@@ -9,8 +9,8 @@ pub(crate) mod format;
 #[cfg(any(test, fuzzing))]
 #[path = "../../../harnesses/snapshot.rs"]
 mod fuzz;
-pub(crate) mod image;
 pub(crate) mod receive;
 pub(crate) mod scratch;
+pub(crate) mod state_image;
 pub(crate) mod store;
 pub(crate) mod transfers;

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use super::{
     file::{chunk_offset, create_nameless, read_sized_chunk, write_chunk},
     format::{CHUNK, Chunker, check},
+    state_image::Encode,
 };
 use crate::{
-    groups::machine::captured::Encode,
     id::{GroupId, PeerId},
     rt::{
         self,
@@ -57,7 +57,7 @@ fn subject(me: PeerId, group: GroupId) -> String {
 }
 
 /// An encoded state, in the chunks of a snapshot.
-pub(super) struct Scratch {
+pub(crate) struct Scratch {
     file: File,
     len: u64,
     /// Dropped after the file.
@@ -66,7 +66,7 @@ pub(super) struct Scratch {
 
 impl Scratch {
     /// Creates an empty file.
-    pub(super) async fn create(place: ScratchPlace) -> io::Result<Self> {
+    pub(crate) async fn create(place: ScratchPlace) -> io::Result<Self> {
         let created = rt::blocking(move || {
             let mut file = create_nameless(&place.dir, place.group)?;
             file.sync()?;
@@ -84,7 +84,7 @@ impl Scratch {
     ///
     /// # Errors
     /// Fails if the disk has too little room, on a disk error, or if the state cannot be encoded.
-    pub(super) fn fill(mut self, estimate: u64, encode: &Encode) -> io::Result<Self> {
+    pub(crate) fn fill(mut self, estimate: u64, encode: &Encode) -> io::Result<Self> {
         let mut chunker = Chunker::new(|n, chunk: Bytes| {
             // The exports of other groups may take space meanwhile.
             let needed = fs::COPY_RESERVE + estimate + estimate.saturating_sub(chunk_offset(n));
@@ -98,12 +98,12 @@ impl Scratch {
         Ok(self)
     }
 
-    pub(super) fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
     /// Appends the whole chunks that hold the `wanted` bytes at `from`, which must be the start of a chunk. Returns their end.
-    pub(super) fn read(&self, from: u64, wanted: u64, bytes: &mut Vec<u8>) -> io::Result<u64> {
+    pub(crate) fn read(&self, from: u64, wanted: u64, bytes: &mut Vec<u8>) -> io::Result<u64> {
         let mut next = from;
         while next < self.len.min(from.saturating_add(wanted)) {
             let n = next / CHUNK as u64;

@@ -14,11 +14,12 @@ use super::{
     file::{Draft, Pointer, SnapshotFile, StaleFiles, others, remove_all},
     format::{Chunker, Header, HeaderError, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
     receive::{Incoming, Receiving},
+    state_image::StateImage,
     transfers::Transfers,
 };
 use crate::{
     groups::{
-        machine::{applier::StateImage, captured::check_readable, guard::dropping},
+        common::guard::dropping,
         proto::{founding::charter::CharterId, log_id::LogId},
         storage::{
             GroupLog, Op, OpenError, ReadError, WriteError,
@@ -322,7 +323,7 @@ impl SnapshotStore {
             // The decoded state takes the place of the clone in memory.
             dropping(|| drop(frozen.encode));
             let snapshot = written?;
-            snapshot.decode(|window| check_readable(frozen.read_back, window))?;
+            snapshot.decode(frozen.read_back)?;
             Ok(snapshot)
         })
         .await;

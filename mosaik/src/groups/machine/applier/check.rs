@@ -10,12 +10,11 @@ use crate::{
             applied_index::AppliedIndex,
             draft::muted,
             entry::{Entry, ItemReply, UNSEALED_FORMAT},
-            state::MAX_INDEX,
             unsealed::Panic,
         },
         proto::{
             level::Level,
-            log_id::LogId,
+            log_id::{LogId, MAX_INDEX},
             seal::{Aspect, Behind, Build, Cause, Failure, Mark, Outcome, Point, Seal, Typed},
         },
         storage::{Kind, Record},

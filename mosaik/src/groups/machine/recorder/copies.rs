@@ -10,7 +10,8 @@ use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use super::{Inner, REST, Recorder};
 use crate::{
     groups::{
-        machine::{Machine, guard::dropping, stored_state::FrozenState},
+        common::guard::dropping,
+        machine::{Machine, stored_state::FrozenState},
         proto::seal::Typed,
     },
     rt::{self, COSTLY_COPY, Instant, lock},

@@ -12,11 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::error::ReplayError;
 use crate::{
     groups::{
-        machine::state::{MAX_INDEX, State},
-        machine::{Entry, unsealed::Panic},
+        machine::{Entry, state::State, unsealed::Panic},
         proto::{
             founding::charter::CharterId,
-            log_id::LogId,
+            log_id::{LogId, MAX_INDEX},
             seal::{Failure, Point},
         },
         schema::GroupSchema,

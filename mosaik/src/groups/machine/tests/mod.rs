@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{
     Applier, ApplyError, Ctx, ENTRY_FORMAT, Entry, FatalError, Item, ItemReply, Local, Machine,
-    StateImage, StateMachine,
+    StateMachine,
     entry::UNSEALED_FORMAT,
     replay::{self, Records},
     state::State,
@@ -32,7 +32,7 @@ use crate::{
             founding::charter::CharterId,
             session::{Request, SessionId},
         },
-        snapshot::store::SnapshotStore,
+        snapshot::{state_image::StateImage, store::SnapshotStore},
         storage::{Kind, LogId, Record},
     },
     id::{GroupId, PeerId},

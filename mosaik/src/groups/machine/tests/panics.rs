@@ -7,10 +7,10 @@ use std::{
 
 use super::*;
 use crate::groups::{
+    common::guard::MAX_MESSAGE,
     machine::{
         application::MAX_OUTPUT,
         entry::{MAX_CALLS_OUTPUT, Outputs},
-        guard::MAX_MESSAGE,
     },
     snapshot::format::Snapshot,
 };

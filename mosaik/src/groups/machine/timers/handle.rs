@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::shared::Scope;
 use crate::groups::{
-    machine::guard::refuse,
+    common::guard::refuse,
     proto::{group_time::MAX_TIME, timers::AnyKey},
 };
 

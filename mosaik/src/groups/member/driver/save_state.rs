@@ -12,11 +12,9 @@ use std::{
 use super::parts::{DriverExit, DriverParts};
 use crate::{
     groups::{
+        machine::image::{Image, ImageReader},
         proto::{fencing, founding::charter::CharterId},
-        snapshot::{
-            export_file::ExportHeader,
-            image::{Image, ImageReader},
-        },
+        snapshot::export_file::ExportHeader,
         storage::{aside, kept},
     },
     id::GroupId,

@@ -29,8 +29,8 @@ use super::*;
 use crate::{
     compact::VecMap,
     groups::{
-        machine::StateImage,
         raft::{OpenStreamError, Purpose, Slots, serve},
+        snapshot::state_image::StateImage,
         storage::{GroupLog, Storage},
     },
     id::{NetworkId, PeerAddr, PeerId, SecretKey},

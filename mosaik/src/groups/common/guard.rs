@@ -3,7 +3,7 @@
 use crate::rt;
 
 /// Panic messages are truncated to this size: 1 KiB.
-pub(super) const MAX_MESSAGE: usize = 1024;
+pub(crate) const MAX_MESSAGE: usize = 1024;
 
 /// The payload with which [`refuse`] unwinds.
 struct Refusal(String);
@@ -14,12 +14,12 @@ pub(crate) fn refuse(why: String) -> ! {
 }
 
 /// Runs user code and converts a panic into its message.
-pub(super) fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     guarded_command(run).map_err(|(message, _)| message)
 }
 
 /// Like [`guarded`]. An error also says whether it is a [refusal](refuse).
-pub(super) fn guarded_command<T>(run: impl FnOnce() -> T) -> Result<T, (String, bool)> {
+pub(crate) fn guarded_command<T>(run: impl FnOnce() -> T) -> Result<T, (String, bool)> {
     rt::caught(run).map_err(|panic| {
         let refusal = panic.downcast_ref::<Refusal>().map(|Refusal(why)| &**why);
         let text = refusal.or(rt::panic_text(&*panic)).unwrap_or("no message");

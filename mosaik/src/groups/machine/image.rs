@@ -4,14 +4,15 @@ use std::{fmt, io, sync::Arc};
 
 use bytes::Bytes;
 
-use super::scratch::{Scratch, ScratchPlace};
+use super::captured::{Captured, ReadBack, RoundTrip, check_readable};
 use crate::{
     groups::{
-        machine::{
-            captured::{Captured, Encode, ReadBack, RoundTrip, check_readable},
-            guard::dropping,
-        },
+        common::guard::dropping,
         proto::log_id::LogId,
+        snapshot::{
+            scratch::{Scratch, ScratchPlace},
+            state_image::Encode,
+        },
     },
     rt,
     wire::Window,
