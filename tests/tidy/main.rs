@@ -107,8 +107,6 @@ const GROUP_LAYERS: [&str; 13] = [
     "storage schema",
     "proto",
 ];
-/// A route may end in the member of its own node, so these files of `groups/client` use `member`.
-const ROUTES: [&str; 2] = ["route", "via_member"];
 
 /// The words of the layers above `groups`. A bare "key" is also a group's secret, so only its compounds count.
 const HIGHER_WORDS: [&str; 8] = [
@@ -260,10 +258,7 @@ fn modules_use_only_lower_layers() {
 
 #[test]
 fn folders_of_groups_use_only_lower_folders() {
-    check_layers("groups", &GROUP_LAYERS, |file, used| {
-        let is_route = file[1] == "client" && ROUTES.contains(&file[file.len() - 1].as_str());
-        is_route && used[1] == "member"
-    });
+    check_layers("groups", &GROUP_LAYERS);
 }
 
 #[test]
@@ -307,12 +302,12 @@ fn groups_name_no_higher_layer() {
 
 #[test]
 fn parts_of_streams_use_only_lower_parts() {
-    check_layers("streams", &STREAM_LAYERS, |_, _| false);
+    check_layers("streams", &STREAM_LAYERS);
 }
 
-/// Checks that no file of `module` imports from a higher row of `layers`, unless that import is exempt.
+/// Checks that no file of `module` imports from a higher row of `layers`.
 #[track_caller]
-fn check_layers(module: &str, layers: &[&str], is_exempt: fn(&[String], &[String]) -> bool) {
+fn check_layers(module: &str, layers: &[&str]) {
     let row = |path: &[String]| {
         let [top, part, ..] = path else { return None };
         let has = |row: &&str| top == module && row.split(' ').any(|it| it == part);
@@ -326,7 +321,7 @@ fn check_layers(module: &str, layers: &[&str], is_exempt: fn(&[String], &[String
         }
         let own = row(&file).unwrap_or_else(|| panic!("{file:?} is in no layer of `{module}`"));
         for used in used {
-            if row(&used).is_some_and(|it| it < own) && !is_exempt(&file, &used) {
+            if row(&used).is_some_and(|it| it < own) {
                 wrong.add(&path, 1, &format!("uses `{}`", used.join("::")));
             }
         }

@@ -227,7 +227,7 @@ impl<M: Default> Group<M> {
     pub async fn leader_token(&self) -> Option<u64> {
         let route = self.joined.shared.routes().borrow().clone();
         match route {
-            Ok(Some(LeaderRoute::Local(replica))) => replica.leader_token().await,
+            Ok(Some(LeaderRoute::Local(leader))) => leader.token().await,
             _ => None,
         }
     }

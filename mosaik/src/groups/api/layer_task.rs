@@ -108,11 +108,11 @@ fn when_certain(group: &Group<()>, look: Arc<Look>) -> Arc<Look> {
     let shared = group.joined().shared.clone();
     Arc::new(move |read| {
         // Without this route, the turn is about to end.
-        let Some(LeaderRoute::Local(replica)) = current_route(&mut shared.routes()) else {
+        let Some(LeaderRoute::Local(leader)) = current_route(&mut shared.routes()) else {
             return;
         };
         look(&mut |state| {
-            if replica.comparison().recorder().is_sound() {
+            if leader.recorder().is_sound() {
                 read(state);
             }
         });

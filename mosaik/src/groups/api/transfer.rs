@@ -43,7 +43,7 @@ pub(super) async fn to_voter(shared: &Arc<GroupInner>, to: PeerId) -> Result<(),
         return Ok(());
     }
     let route = shared.routes().borrow().clone();
-    let Ok(Some(LeaderRoute::Local(replica))) = route else {
+    let Ok(Some(LeaderRoute::Local(local))) = route else {
         return Err(TransferError::NotLeader { leader });
     };
     let voter = {
@@ -54,12 +54,10 @@ pub(super) async fn to_voter(shared: &Arc<GroupInner>, to: PeerId) -> Result<(),
         voters.into_iter().find(|voter| voter.peer == to)
     };
     let voter = voter.ok_or(TransferError::NotVoter(to))?;
-    let Some(node) = replica.node() else {
-        return Err(TransferError::NotLeader { leader });
-    };
+    let node = &local.node;
     let missing = shared.status().borrow().missing.clone();
     // Only a new entry shows whether the voter's disk works.
-    let write = Box::pin(async { replica.fence().await.is_ok() });
+    let write = Box::pin(async { local.fence().await.is_ok() });
     let why = match missing.into_iter().find(|(peer, _)| *peer == to) {
         Some((_, why)) => Some(why),
         None if node.is_ready(&voter, write).await => None,

@@ -22,7 +22,7 @@ const SILENCE: Duration = Duration::from_millis(750);
 
 /// Watches the link to a leader until it is dropped.
 #[derive(Debug)]
-pub(super) struct LeaderWatch {
+pub(crate) struct LeaderWatch {
     shared: Arc<Shared>,
     tasks: Tasks,
 }
@@ -36,7 +36,7 @@ struct Shared {
 impl LeaderWatch {
     /// `ping` returns the round trip to the leader, and a future for the answer to a ping. `changed` is
     /// called when the leader falls silent or answers again.
-    pub(super) fn start<F: Future<Output = ()> + Send>(
+    pub(crate) fn start<F: Future<Output = ()> + Send>(
         ping: impl Fn() -> Option<(Duration, F)> + Send + 'static,
         changed: impl Fn() + Send + 'static,
         tasks: &Tasks,

@@ -9,7 +9,7 @@ mod encoded;
 mod founding_delay;
 pub(crate) mod group_inner;
 pub(crate) mod leader_client;
-mod leader_watch;
+pub(crate) mod leader_watch;
 pub(crate) mod pages;
 pub(crate) mod pending_command;
 mod reason;

@@ -6,18 +6,16 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::Mutex;
 
 use super::{leader_client::LeaderClient, leader_watch::LeaderWatch, via_member::ViaMember};
 use crate::{
     groups::{
-        leader::{permit::Permit, proposer::InFlight},
-        machine::{Item, local_results::ResultFuture},
-        member::{local_member::LocalMember, replica::Replica},
+        leader::{local_leader::LocalLeader, permit::Permit, proposer::InFlight},
+        machine::{Item, applied_index::AppliedIndex, local_results::ResultFuture},
         message::{
             client::Answered,
-            peer::{GroupHeader, Kind},
             result::{ReadIndexResult, SubmitError, SubmitResult},
             traces::Traces,
         },
@@ -26,7 +24,7 @@ use crate::{
     },
     id::MemberId,
     rt::{self, Tasks, watch},
-    transport::LinkError,
+    transport::{Halves, LinkError},
 };
 
 /// How long opening a stream to the leader may take.
@@ -36,7 +34,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) enum LeaderRoute {
     /// This member is the leader.
-    Local(Arc<Replica>),
+    Local(Arc<LocalLeader>),
     /// Another member is the leader.
     Peer(Arc<PeerRoute>),
     /// This node is a client, and a member forwards its requests.
@@ -44,22 +42,25 @@ pub(crate) enum LeaderRoute {
 }
 
 /// A route that is ready to accept items.
-#[derive(Debug)]
 pub(crate) enum OpenRoute<'r> {
     /// To the local proposer.
-    Local(&'r Replica),
+    Local(&'r LocalLeader),
     /// To the proposer of another member.
     Peer(&'r PeerRoute, LeaderClient),
     /// To a member that forwards the items.
     ViaMember(&'r Arc<ViaMember>),
 }
 
+/// Opens a stream to the leader. It gets the route's tasks, so that it can give up when the route is replaced.
+type Dial = Box<dyn Fn(Tasks) -> BoxFuture<'static, Result<Halves, LinkError>> + Send + Sync>;
+
 /// The route to a leader on another node.
-#[derive(Debug)]
 pub(crate) struct PeerRoute {
-    local_member: Arc<LocalMember>,
     charter_id: CharterId,
     leader: MemberId,
+    dial: Dial,
+    /// The progress of the local replica, which usually has a result before the leader's response arrives.
+    progress: Arc<AppliedIndex>,
     /// Cancelled when another route replaces this one.
     tasks: Tasks,
     open: Mutex<Option<LeaderClient>>,
@@ -68,35 +69,6 @@ pub(crate) struct PeerRoute {
 }
 
 impl LeaderRoute {
-    /// Creates the route to a leader on another node. `is_outside` says that this node is not in
-    /// the Raft membership. It then gets no heartbeats, so it pings the leader to notice a broken
-    /// connection.
-    pub(crate) fn peer_route(
-        local_member: Arc<LocalMember>,
-        charter_id: CharterId,
-        leader: MemberId,
-        is_outside: bool,
-        tasks: &Tasks,
-    ) -> Self {
-        let pinging = local_member.clone();
-        let woken = local_member.clone();
-        let ping = move || {
-            let conn = pinging.peer_session(&leader)?.conn;
-            let round_trip = conn.connection.rtt().unwrap_or_default();
-            Some((round_trip, async move { conn.flush().await }))
-        };
-        let watch =
-            is_outside.then(|| LeaderWatch::start(ping, move || woken.wake_driver(), tasks));
-        Self::Peer(Arc::new(PeerRoute {
-            local_member,
-            charter_id,
-            leader,
-            tasks: tasks.child(),
-            open: Mutex::new(None),
-            watch,
-        }))
-    }
-
     /// Whether the leader has left a ping unanswered.
     pub(crate) fn is_silent(&self) -> bool {
         matches!(self, Self::Peer(route) if route.watch.as_ref().is_some_and(LeaderWatch::is_silent))
@@ -112,7 +84,7 @@ impl LeaderRoute {
 
     pub(crate) fn charter_id(&self) -> CharterId {
         match self {
-            Self::Local(replica) => replica.charter_id(),
+            Self::Local(leader) => leader.charter_id,
             Self::Peer(peer_route) => peer_route.charter_id,
             Self::ViaMember(remote) => remote.charter_id(),
         }
@@ -121,7 +93,7 @@ impl LeaderRoute {
     /// The far end of the route: the leader or, on a client, the serving member.
     pub(crate) fn leader(&self) -> MemberId {
         match self {
-            Self::Local(replica) => replica.me(),
+            Self::Local(leader) => leader.me,
             Self::Peer(peer_route) => peer_route.leader,
             Self::ViaMember(remote) => remote.member(),
         }
@@ -148,7 +120,7 @@ impl LeaderRoute {
     /// Opens the route's stream if needed.
     pub(crate) async fn opened(&self) -> Result<OpenRoute<'_>, SubmitError> {
         Ok(match self {
-            Self::Local(replica) => OpenRoute::Local(replica),
+            Self::Local(leader) => OpenRoute::Local(leader),
             Self::Peer(peer_route) => OpenRoute::Peer(peer_route, peer_route.client().await?),
             Self::ViaMember(remote) => OpenRoute::ViaMember(remote),
         })
@@ -167,7 +139,7 @@ impl LeaderRoute {
     /// read.
     pub(crate) async fn read_index(&self) -> ReadIndexResult {
         match self {
-            Self::Local(replica) => replica.read_index().await,
+            Self::Local(leader) => leader.read_index().await,
             Self::Peer(peer_route) => peer_route.client().await?.read().await,
             // A client has no state to read.
             Self::ViaMember(_) => Err(SubmitError::Malformed),
@@ -185,7 +157,7 @@ impl OpenRoute<'_> {
         permit: Option<&Arc<Permit>>,
     ) -> Result<InFlight, SubmitError> {
         match self {
-            Self::Local(replica) => replica.send(item, traces, permit).await,
+            Self::Local(leader) => leader.send(item, traces, permit).await,
             Self::Peer(peer_route, client) => {
                 let expected = item.request().map(|request| peer_route.expect(request));
                 let receiver = client.send(item, traces).await?;
@@ -200,10 +172,29 @@ impl OpenRoute<'_> {
 }
 
 impl PeerRoute {
+    /// Creates a route whose stream is opened on first use.
+    pub(crate) fn new(
+        charter_id: CharterId,
+        leader: MemberId,
+        dial: Dial,
+        progress: Arc<AppliedIndex>,
+        watch: Option<LeaderWatch>,
+        tasks: &Tasks,
+    ) -> Self {
+        Self {
+            charter_id,
+            leader,
+            dial,
+            progress,
+            tasks: tasks.child(),
+            open: Mutex::new(None),
+            watch,
+        }
+    }
+
     /// Registers for the result that the local replica produces when it applies the request.
     fn expect(&self, request: &Request) -> ResultFuture {
-        let progress = self.local_member.shared().progress();
-        progress.outcomes().expect(self.charter_id, request)
+        self.progress.outcomes().expect(self.charter_id, request)
     }
 
     /// Returns the stream to the leader, and opens a new one if it is missing or closed.
@@ -229,37 +220,15 @@ impl PeerRoute {
         if self.tasks.is_cancelled() {
             return Err(unreachable);
         }
-        let opened = rt::timeout(OPEN_TIMEOUT, self.open()).await;
-        let Ok(Ok(client)) = opened else {
+        let opened = rt::timeout(OPEN_TIMEOUT, (self.dial)(self.tasks.clone())).await;
+        let Ok(Ok(halves)) = opened else {
             return Err(unreachable);
         };
-        *open = Some(client.clone());
-        Ok(client)
-    }
-
-    async fn open(&self) -> Result<LeaderClient, LinkError> {
-        let header = GroupHeader {
-            group: self.local_member.group(),
-            charter_id: self.charter_id,
-            from: self.local_member.me(),
-            to: self.leader,
-            kind: Kind::Forward,
-        };
-        let session = self.local_member.peer_session(&self.leader);
-        let operator = session
-            .map(|session| session.conn.operator)
-            .ok_or(LinkError::Truncated)?;
-        // Prove the operator's secret first, if this node has one, because the leader rejects some
-        // items without that proof.
-        tokio::select! {
-            biased;
-            () = operator.present() => {}
-            () = self.tasks.cancelled() => return Err(LinkError::Truncated),
-        }
-        let halves = self.local_member.open(header).await?;
         // Members do not get status updates on this stream.
         let (status_updates, _) = watch::channel(None);
-        Ok(LeaderClient::start(halves, status_updates, &self.tasks))
+        let client = LeaderClient::start(halves, status_updates, &self.tasks);
+        *open = Some(client.clone());
+        Ok(client)
     }
 }
 

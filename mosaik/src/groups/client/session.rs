@@ -204,7 +204,7 @@ impl ClientSession {
                 route => route?,
             };
             let found = match &route {
-                LeaderRoute::Local(replica) => replica.read_index().await,
+                LeaderRoute::Local(leader) => leader.read_index().await,
                 LeaderRoute::Peer(_) | LeaderRoute::ViaMember(_) => shared.reads().index().await,
             };
             match found {

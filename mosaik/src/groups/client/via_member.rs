@@ -10,7 +10,6 @@ use crate::{
     groups::{
         client::leader_client::LeaderClient,
         machine::{Item, applied_index::AppliedIndex},
-        member::client_server::Gateway,
         message::{client::Answered, result::SubmitResult, traces::Traces},
         proto::founding::charter::CharterId,
         schema::Translation,
@@ -22,7 +21,7 @@ use crate::{
 pub(crate) struct ViaMember {
     pub(crate) charter_id: CharterId,
     pub(crate) member: MemberId,
-    pub(crate) route: MemberRoute,
+    pub(crate) route: Arc<dyn MemberRoute>,
     pub(crate) progress: Arc<AppliedIndex>,
     /// The member closes the route when the schema changes.
     pub(crate) translation: Arc<Translation>,
@@ -32,9 +31,30 @@ pub(crate) struct ViaMember {
     pub(crate) replaced: CancellationToken,
 }
 
-pub(crate) enum MemberRoute {
-    Local(Arc<Gateway>),
-    Peer(LeaderClient),
+/// The way to the serving member: a stream to another node, or a function call if this node has a member too.
+pub(crate) trait MemberRoute: Send + Sync {
+    /// Has the member pass an item to the leader, and waits for the result.
+    fn submit(&self, item: Item, traces: Traces) -> BoxFuture<'_, SubmitResult>;
+
+    /// Has the member answer a query from its own state.
+    fn query(&self, query: Bytes) -> BoxFuture<'_, Answered>;
+
+    /// Whether the member's answers and events may have been wrong.
+    fn is_disowned(&self) -> bool;
+}
+
+impl MemberRoute for LeaderClient {
+    fn submit(&self, item: Item, traces: Traces) -> BoxFuture<'_, SubmitResult> {
+        async move { Self::submit(self, item, &traces).await }.boxed()
+    }
+
+    fn query(&self, query: Bytes) -> BoxFuture<'_, Answered> {
+        Self::query(self, query).boxed()
+    }
+
+    fn is_disowned(&self) -> bool {
+        Self::is_disowned(self)
+    }
 }
 
 impl ViaMember {
@@ -46,14 +66,6 @@ impl ViaMember {
         self.member
     }
 
-    /// Whether the member's answers and events may have been wrong.
-    pub(crate) fn is_disowned(&self) -> bool {
-        match &self.route {
-            MemberRoute::Local(gateway) => gateway.replica().is_disowned(),
-            MemberRoute::Peer(forwarding) => forwarding.is_disowned(),
-        }
-    }
-
     /// Submits an item, and advances the client's applied index to the item's log index.
     pub(crate) fn submit(
         self: &Arc<Self>,
@@ -62,10 +74,7 @@ impl ViaMember {
     ) -> BoxFuture<'static, SubmitResult> {
         let remote = self.clone();
         async move {
-            let result = match &remote.route {
-                MemberRoute::Local(gateway) => gateway.submit(item, traces).await,
-                MemberRoute::Peer(forwarding) => forwarding.submit(item, &traces).await,
-            };
+            let result = remote.route.submit(item, traces).await;
             if let Ok((at, _)) = &result {
                 remote.progress.advance(at.index);
             }
@@ -76,10 +85,7 @@ impl ViaMember {
 
     /// Sends a query, and advances the client's applied index to the version of the answer.
     pub(crate) async fn query(&self, query: Bytes) -> Answered {
-        let answered = match &self.route {
-            MemberRoute::Local(gateway) => gateway.query(&query).await,
-            MemberRoute::Peer(forwarding) => forwarding.query(query).await,
-        };
+        let answered = self.route.query(query).await;
         if let Ok(Ok(answer)) = &answered {
             self.progress.advance(answer.version);
         }

@@ -3,7 +3,7 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{local_member::LocalMember, peers::PeerConnection, replica::Replica, rights};
@@ -14,6 +14,7 @@ use crate::{
             pages::{FOLLOW_FROM, PageRequest, next_page},
             route::LeaderRoute,
             session::ClientSession,
+            via_member::MemberRoute,
             with_cursor::{WITH_CURSOR, read_settled},
         },
         common::error::Refusal,
@@ -139,15 +140,10 @@ impl Gateway {
         }
     }
 
-    /// Submits an item to the current leader and waits for the result.
-    pub(crate) async fn submit(&self, item: Item, traces: Traces) -> SubmitResult {
-        InFlight::from(ask(|reply_to| self.hand_over(item, traces, reply_to)).await).await
-    }
-
     fn hand_over(&self, item: Item, traces: Traces, reply_to: ReplyTo) -> Work {
         match self.route_for(&item) {
             // The leader validates the item.
-            Ok(LeaderRoute::Local(replica)) => replica.submit_for(item, &traces, reply_to),
+            Ok(LeaderRoute::Local(leader)) => leader.submit_for(item, &traces, reply_to),
             Ok(route) => Some(
                 async move { reply_to.respond(route.submit_traced(item, &traces).await) }.boxed(),
             ),
@@ -296,6 +292,21 @@ impl Gateway {
                 Err(QueryError::Answer(why)) => Err(Unanswered::Encoding(why.to_string())),
             };
         }
+    }
+}
+
+impl MemberRoute for Gateway {
+    fn submit(&self, item: Item, traces: Traces) -> BoxFuture<'_, SubmitResult> {
+        let handed_over = ask(|reply_to| self.hand_over(item, traces, reply_to));
+        async move { InFlight::from(handed_over.await).await }.boxed()
+    }
+
+    fn query(&self, query: Bytes) -> BoxFuture<'_, Answered> {
+        async move { Self::query(self, &query).await }.boxed()
+    }
+
+    fn is_disowned(&self) -> bool {
+        self.replica.is_disowned()
     }
 }
 

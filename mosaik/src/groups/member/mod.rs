@@ -12,6 +12,7 @@ mod expiry;
 pub(crate) mod extra_snapshots;
 pub(crate) mod follow;
 pub(crate) mod local_member;
+mod peer_route;
 mod peer_server;
 pub(crate) mod peers;
 pub(crate) mod replica;

@@ -19,14 +19,14 @@ use crate::{
         leader::{
             alarm::{Alarm, AlarmState},
             clock::Clock,
+            local_leader::LocalLeader,
             marker::{Marker, Turns},
             peer_clocks::Clocks,
-            permit::Permit,
-            proposer::{InFlight, Proposer, ReplyTo, ask, refused},
+            proposer::{Proposer, ReplyTo},
             reads::Reads,
             request_server::{RequestHandler, Responder, Work},
             sealer::Sealer,
-            supported_commands::{Admitted, Pause, SupportedCommands},
+            supported_commands::{Pause, SupportedCommands},
         },
         machine::{
             Item, ItemReply, Machine, QueryError, RestoreError, UsedCommands,
@@ -37,7 +37,6 @@ use crate::{
             traces::Traces,
         },
         proto::{
-            fencing,
             founding::charter::CharterId,
             log_id::LogId,
             membership::{Change, Step},
@@ -56,13 +55,15 @@ use crate::{
 /// How long a leader keeps commands out while its successor matches the last entries, besides the time that the
 /// successor has needed for the earlier ones.
 const LAST_MATCH: Duration = Duration::from_secs(1);
+/// The error of a request for the leader, on a replica that only follows another member's log.
+const NO_RAFT: SubmitError = SubmitError::NotLeader { leader: None };
 
 /// The handle through which a running replica serves requests.
 pub(crate) struct Replica {
     /// The group's name.
     name: String,
     charter_id: CharterId,
-    /// The [epoch](fencing) of the charter.
+    /// The [epoch](crate::groups::proto::fencing) of the charter.
     epoch: u64,
     me: MemberId,
     log: GroupLog,
@@ -98,9 +99,8 @@ pub(crate) struct ReplicaParts {
 struct Raft {
     node: Node,
     clock: Clock,
-    proposer: Proposer,
     marker: Arc<Marker>,
-    reads: Reads,
+    leader: Arc<LocalLeader>,
 }
 
 impl Raft {
@@ -151,12 +151,22 @@ impl Raft {
             };
             tasks.spawn(keeper.run());
         }
-        Self {
+        let leader = Arc::new(LocalLeader {
+            name: parts.name.clone(),
+            charter_id: parts.charter_id,
+            epoch: parts.epoch,
+            me: parts.me,
+            node: node.clone(),
+            applied: applied.clone(),
+            gate: gate.clone(),
+            proposer,
             reads: Reads::start(round, tasks),
+        });
+        Self {
             node,
             clock,
-            proposer,
             marker,
+            leader,
         }
     }
 }
@@ -177,7 +187,7 @@ impl Replica {
                 applied: parts.applied.clone(),
                 clock: raft.clock.clone(),
                 gate: gate.clone(),
-                proposer: raft.proposer.clone(),
+                proposer: raft.leader.proposer.clone(),
                 state: parts.alarm,
             };
             tasks.spawn(alarm.run());
@@ -263,30 +273,9 @@ impl Replica {
         self.charter_id
     }
 
-    /// The [epoch](fencing) of the applied state.
+    /// The [epoch](crate::groups::proto::fencing) of the applied state.
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch.max(self.applied.watch().borrow().floor)
-    }
-
-    /// The fencing token, if this member leads. Waits until all imports of earlier terms are applied.
-    pub(crate) async fn leader_token(&self) -> Option<u64> {
-        let node = self.node()?;
-        let term = node.term();
-        let deposed = node.leads_no_longer();
-        let mut progress = self.applied.watch();
-        let has_begun = |known: &MachineStatus| known.applied.is_some_and(|at| at.term == term);
-        let floor = tokio::select! {
-            biased;
-            () = deposed => return None,
-            known = progress.wait_for(has_begun) => known.ok()?.floor,
-        };
-        (node.term() == term).then(|| fencing::token(self.epoch.max(floor), term))
-    }
-
-    /// Issues a permit for the current term, if Raft runs.
-    pub(crate) fn permit(&self) -> Option<Arc<Permit>> {
-        let raft = self.raft.as_ref()?;
-        Some(raft.proposer.permits.issue(raft.node.term()))
     }
 
     pub(crate) fn me(&self) -> MemberId {
@@ -386,6 +375,11 @@ impl Replica {
         self.raft.as_ref().map(|raft| &raft.node)
     }
 
+    /// The end of a route to this member, if Raft runs.
+    pub(crate) fn local_leader(&self) -> Option<&Arc<LocalLeader>> {
+        self.raft.as_ref().map(|raft| &raft.leader)
+    }
+
     /// This member's clock, if Raft runs.
     pub(crate) fn clock(&self) -> Option<&Clock> {
         self.raft.as_ref().map(|raft| &raft.clock)
@@ -408,28 +402,12 @@ impl Replica {
 
     /// Proposes an item of this member, if it leads and all voters know the commands.
     pub(crate) async fn submit(&self, item: Item) -> SubmitResult {
-        self.send(item, &Traces::NONE, None).await?.await
+        self.local_leader().ok_or(NO_RAFT)?.submit(item).await
     }
 
     /// Proposes to hold the next switch back, or to end that hold.
     pub(crate) async fn set_held(&self, is_held: bool) -> SubmitResult {
         self.submit(Item::Hold(is_held)).await
-    }
-
-    /// Like `submit`, but returns as soon as the proposer has accepted the item.
-    pub(crate) async fn send(
-        &self,
-        item: Item,
-        traces: &Traces,
-        permit: Option<&Arc<Permit>>,
-    ) -> Result<InFlight, SubmitError> {
-        let (raft, mut item) = self.admit(item, SupportedCommands::admit_known)?;
-        item.permit = permit.cloned();
-        let hand_over = |reply_to: ReplyTo| {
-            let reply_to = reply_to.traced(&self.name, &item.item, traces);
-            raft.proposer.hand_over(item, reply_to)
-        };
-        Ok(ask(hand_over).await.into())
     }
 
     /// Fails if the item needs the operator's secret, and the peer has not proved it.
@@ -453,48 +431,12 @@ impl Replica {
         Ok(())
     }
 
-    /// Validates and proposes an item from another member or a client.
-    pub(crate) fn submit_for(&self, item: Item, traces: &Traces, reply_to: ReplyTo) -> Work {
-        let reply_to = reply_to.traced(&self.name, &item, traces);
-        let admitted = match &item {
-            Item::Verdict { .. }
-            | Item::End { .. }
-            | Item::Resume
-            | Item::Switch(_)
-            | Item::Fire { .. }
-            | Item::FireFairly { .. }
-            | Item::Hold(_) => Err(SubmitError::Malformed),
-            _ if item.floor().is_some() => Err(SubmitError::Malformed),
-            _ => self.admit(item, SupportedCommands::admit),
-        };
-        match admitted {
-            Ok((raft, item)) => raft.proposer.hand_over(item, reply_to),
-            Err(failed) => {
-                reply_to.respond(Err(failed));
-                None
-            }
-        }
-    }
-
-    /// Waits until every item that this leader has admitted is applied, then returns the used
-    /// commands.
+    /// See [`LocalLeader::fence`].
     pub(crate) async fn fence(&self) -> Result<Arc<UsedCommands>, ChangeError> {
-        self.raft.as_ref().ok_or(ChangeError::Stopped)?;
-        let mut progress = self.applied.watch();
-        let fenced = self.submit(Item::NOTHING).await;
-        let (at, _) = fenced.map_err(|failed| match failed {
-            SubmitError::NotLeader { leader } => ChangeError::NotLeader { leader },
-            SubmitError::Stopped => ChangeError::Stopped,
-            _ => ChangeError::Unknown,
-        })?;
-        let there = |known: &MachineStatus| {
-            let applied = known.applied;
-            applied.is_some_and(|applied| applied.index >= at.index) || known.halted.is_some()
-        };
-        let known = progress.wait_for(there).await;
-        known
-            .map(|known| known.used.clone())
-            .map_err(|_| ChangeError::Stopped)
+        self.local_leader()
+            .ok_or(ChangeError::Stopped)?
+            .fence()
+            .await
     }
 
     /// Applies a change of the membership or of the leader, if this member leads.
@@ -552,20 +494,6 @@ impl Replica {
             Ok(Some(())) => Ok(Some(pause)),
             Ok(None) | Err(_) => Err(unmatched()),
         }
-    }
-
-    /// Admits an item for proposal. Takes the item by value, because with a borrow the calling
-    /// future would store it twice.
-    fn admit(
-        &self,
-        item: Item,
-        admit: impl FnOnce(&SupportedCommands, Item) -> Result<Admitted, SubmitError>,
-    ) -> Result<(&Raft, Admitted), SubmitError> {
-        let raft = self.raft.as_ref();
-        let raft = raft.ok_or(SubmitError::NotLeader { leader: None })?;
-        let admitted = admit(&self.gate, item);
-        let admitted = admitted.map_err(|failed| refused(&raft.node, failed))?;
-        Ok((raft, admitted))
     }
 
     /// Checks that `bytes` decodes as a state of the local program.
@@ -627,10 +555,7 @@ impl Replica {
 
     /// Returns the index that must be applied before a linearizable query can be answered.
     pub(crate) async fn read_index(&self) -> ReadIndexResult {
-        match &self.raft {
-            Some(raft) => raft.reads.index().await,
-            None => Err(SubmitError::NotLeader { leader: None }),
-        }
+        self.local_leader().ok_or(NO_RAFT)?.read_index().await
     }
 }
 
@@ -678,8 +603,11 @@ impl RequestHandler for Forwarded {
             responder.respond(Err(refusal));
             return None;
         }
-        self.called()
-            .submit_for(item, &traces, ReplyTo::Stream(responder))
+        let Some(leader) = self.called().local_leader() else {
+            responder.respond(Err(NO_RAFT));
+            return None;
+        };
+        leader.submit_for(item, &traces, ReplyTo::Stream(responder))
     }
 
     fn answer_read(self: &Arc<Self>, responder: Responder<Option<u64>>) -> Work {

@@ -310,7 +310,7 @@ impl ConnectorState {
     /// Handles the loss of the serving member.
     fn lost(&mut self, shared: &GroupInner) {
         if let Some(gone) = self.served.take() {
-            if gone.remote.is_disowned() {
+            if gone.remote.route.is_disowned() {
                 shared.discard_events();
             }
             let peer = gone.remote.member.peer;
@@ -553,7 +553,7 @@ impl Connector {
         let member = gateway.replica().me();
         Ok(self.served(
             (charter_id, member),
-            (MemberRoute::Local(gateway), translation),
+            (gateway, translation),
             status_rx,
             now,
             tasks,
@@ -662,14 +662,15 @@ impl Connector {
             peer_connection,
             tasks.clone(),
         ));
-        let route = (MemberRoute::Peer(forwarding), translation);
+        let route: Arc<dyn MemberRoute> = Arc::new(forwarding);
+        let route = (route, translation);
         Ok(self.served((charter_id, member), route, status_rx, now, tasks))
     }
 
     fn served(
         &self,
         (charter_id, member): (CharterId, MemberId),
-        (route, translation): (MemberRoute, Arc<Translation>),
+        (route, translation): (Arc<dyn MemberRoute>, Arc<Translation>),
         status_rx: watch::Receiver<Option<GroupStatusUpdate>>,
         now: GroupStatusUpdate,
         tasks: Tasks,

@@ -19,9 +19,8 @@ use crate::{
             group_inner::GroupInner, route::LeaderRoute, session::current_route,
             with_cursor::read_settled,
         },
-        leader::permit::Permit,
+        leader::{local_leader::LocalLeader, permit::Permit},
         machine::recorder::Standing,
-        member::replica::Replica,
         proto::cursor::Cursor,
     },
     rt::{self, Instant, lock},
@@ -91,19 +90,19 @@ impl Turn {
     /// Waits until this member leads, is online, and has applied all earlier entries without a contradiction.
     pub(crate) async fn of_leader(shared: Arc<GroupInner>) -> Self {
         loop {
-            let replica = watch_lead(&shared, |leading| leading).await;
-            if let Some(turn) = Self::begin(shared.clone(), replica).await {
+            let leader = watch_lead(&shared, |leading| leading).await;
+            if let Some(turn) = Self::begin(shared.clone(), leader).await {
                 return turn;
             }
             rt::sleep(RETRY).await;
         }
     }
 
-    async fn begin(shared: Arc<GroupInner>, replica: Arc<Replica>) -> Option<Self> {
-        let deposed = replica.node()?.leads_no_longer();
-        let permit = replica.permit()?;
+    async fn begin(shared: Arc<GroupInner>, leader: Arc<LocalLeader>) -> Option<Self> {
+        let deposed = leader.node.leads_no_longer();
+        let permit = leader.permit();
         let revoked = permit.revoked.clone();
-        let own = replica.clone();
+        let own = leader.clone();
         let watched = shared.clone();
         let mut lost = async move {
             let other = |now: Option<_>| {
@@ -114,20 +113,16 @@ impl Turn {
                 biased;
                 () = revoked.cancelled() => {}
                 () = deposed => {}
-                () = own.comparison().recorder().until(Standing::withholds) => {}
+                () = own.recorder().until(Standing::withholds) => {}
                 () = watch_lead(&watched, other) => {}
             }
         }
         .boxed();
         // An import, or commands of the last turn, may be in flight in this very term.
         let settled = async {
-            replica.fence().await.ok()?;
-            replica
-                .comparison()
-                .recorder()
-                .until(Standing::is_sound)
-                .await;
-            let token = replica.leader_token().await?;
+            leader.fence().await.ok()?;
+            leader.recorder().until(Standing::is_sound).await;
+            let token = leader.token().await?;
             let began = match shared.program().events() {
                 Some((journal, _)) => Some(read_settled(journal, || ()).await.1),
                 None => None,
@@ -153,14 +148,17 @@ impl Turn {
     }
 }
 
-/// Waits until `find` returns a value. Its argument is the local replica while that leads and is online.
-async fn watch_lead<T>(shared: &GroupInner, find: impl Fn(Option<Arc<Replica>>) -> Option<T>) -> T {
+/// Waits until `find` returns a value. Its argument is this member while it leads and is online.
+async fn watch_lead<T>(
+    shared: &GroupInner,
+    find: impl Fn(Option<Arc<LocalLeader>>) -> Option<T>,
+) -> T {
     let mut routes = shared.routes();
     let mut status = shared.status().subscribe();
     loop {
         let is_online = status.borrow_and_update().online;
         let leading = match current_route(&mut routes) {
-            Some(LeaderRoute::Local(replica)) if is_online => Some(replica),
+            Some(LeaderRoute::Local(leader)) if is_online => Some(leader),
             _ => None,
         };
         if let Some(found) = find(leading) {

@@ -12,6 +12,7 @@ use crate::{
         member::{
             follow::FollowStatus,
             local_member::LocalMember,
+            peer_route,
             replica::{Replica, ReplicaParts},
         },
         message::peer::{GroupHeader, Kind},
@@ -284,8 +285,11 @@ impl Running {
         let leader = self.leader().or_else(|| self.followed().last_leader);
         let leader = leader.filter(|_| !moves_on && !replica.is_withheld());
         let charter_id = replica.charter_id();
-        let reachable =
-            leader.filter(|leader| *leader == replica.me() || member.is_connected(leader));
+        let reachable = leader.filter(|leader| match *leader == replica.me() {
+            // Without Raft, this member cannot propose, even if a peer still names it as the leader.
+            true => self.has_raft(),
+            false => member.is_connected(leader),
+        });
         let current = shared.routes().borrow().clone();
         let known = current.as_ref().ok().and_then(Option::as_ref);
         let known = known.map(|route| (route.charter_id(), route.leader()));
@@ -296,18 +300,14 @@ impl Running {
         if known.is_none() && reachable.is_none() {
             return;
         }
-        shared.set_route(reachable.map(|leader| {
+        shared.set_route(reachable.and_then(|leader| {
             if leader == replica.me() {
-                LeaderRoute::Local(replica.clone())
-            } else {
-                LeaderRoute::peer_route(
-                    member.clone(),
-                    charter_id,
-                    leader,
-                    replica.node().is_none(),
-                    tasks,
-                )
+                return replica.local_leader().cloned().map(LeaderRoute::Local);
             }
+            let is_outside = replica.node().is_none();
+            let route =
+                peer_route::to_leader(member.clone(), charter_id, leader, is_outside, tasks);
+            Some(LeaderRoute::Peer(Arc::new(route)))
         }));
     }
 
