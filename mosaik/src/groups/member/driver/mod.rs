@@ -6,13 +6,14 @@
 //! the handles.
 //!
 //! Read [`run`] first. It holds the loop, and gives the order of the steps. [`host`] owns the log and the
-//! replica, [`phase`] lists the states of that replica, and [`erase`] the reasons to erase the log. Most other
-//! files hold one concern each.
+//! replica, [`phase`] lists the states of that replica, [`deadline`] the times at which the loop wakes, and [`erase`]
+//! the reasons to erase the log. Most other files hold one concern each.
 
 mod arbiter;
 mod assent;
 mod catch_up;
 mod data_loss;
+mod deadline;
 mod declarations;
 mod describe;
 mod erase;

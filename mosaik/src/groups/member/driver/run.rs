@@ -12,7 +12,8 @@
 //!
 //! # The steps of a turn
 //!
-//! An event only wakes the loop. Each turn then runs all steps, and each step reads the current facts.
+//! An event or a [`Deadline`] only wakes the loop. Each turn then runs all steps, and each step reads the current facts.
+//! A debug build [checks the invariants](Driver::check_invariants) after each turn.
 //!
 //! | | step | reason for its place |
 //! |---|---|---|
@@ -36,16 +37,17 @@
 //! | 18 | Ask for assent or give it, and publish the stance, the status and the build. | They describe all earlier steps. A proposal needs a timer, which fires before the next turn changes anything. |
 //! | 19 | Leave, if a stop is requested. | Step 15 begins the hand-over, a turn later if the group was quiesced, and step 18 has named the missing voters. |
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::future::OptionFuture;
-use tracing::{info, warn};
+use tracing::{info, trace, warn};
 
 use super::{
     arbiter::Arbiter,
     assent::Canvass,
     catch_up::CatchUp,
     data_loss::{DataLoss, Rescue},
+    deadline::{Deadline, IDLE, ROUTINE, URGENT},
     declarations::{self, Census},
     describe,
     erase::EraseReason,
@@ -94,12 +96,6 @@ use crate::{
     rt::{self, Instant, watch},
 };
 
-/// The interval at which the loop runs when there are no events.
-const TICK: Duration = Duration::from_secs(1);
-/// The tick interval while the group is quiesced, unless this leader has left out a member.
-const QUIET_TICK: Duration = Duration::from_secs(10);
-/// The tick interval while the member is stopping or waits for peer discovery.
-const FAST_TICK: Duration = Duration::from_millis(20);
 /// The delay that limits how often events run the loop.
 const PACE: Duration = Duration::from_millis(2);
 /// How long the work of one turn may take before the member goes offline.
@@ -215,6 +211,9 @@ impl Driver {
                 }
             }
         }
+        if cfg!(debug_assertions) {
+            self.check_invariants();
+        }
         self.wait().await
     }
 
@@ -288,29 +287,86 @@ impl Driver {
         Ok(())
     }
 
-    /// Waits for the next event or timer.
+    /// Panics unless the driver, the log and the handles agree on which replica runs. A step may break these rules while
+    /// it starts or stops the replica, so they hold only between turns.
+    fn check_invariants(&self) {
+        let host = &self.host;
+        let replica = host.replica();
+        assert_eq!(
+            host.log().state().boot,
+            host.me().boot,
+            "an incarnation lasts exactly as long as its log"
+        );
+
+        let served = host.member().serving().borrow().clone();
+        assert_eq!(
+            served.as_ref().map(Arc::as_ptr),
+            replica.map(Arc::as_ptr),
+            "peers and clients are served by the running replica, and by no other"
+        );
+        let route = host.shared().routes().borrow().clone();
+        if let Ok(Some(route)) = route {
+            assert_eq!(
+                Some(route.charter_id()),
+                host.charter_id(),
+                "calls go only to the leader of the running charter"
+            );
+        }
+
+        assert_eq!(
+            self.quiescence.is_some(),
+            replica.is_some(),
+            "the quiesce protocol begins and ends with the replica"
+        );
+        assert!(
+            !self.is_quiesced() || host.node().is_some(),
+            "only a replica with Raft quiesces"
+        );
+
+        if let Some(replica) = replica {
+            assert_eq!(
+                replica.me(),
+                host.me(),
+                "no replica outlives its incarnation"
+            );
+            assert_eq!(
+                Some(replica.charter_id()),
+                host.log_charter(),
+                "a replica runs only on a log that names its charter"
+            );
+        }
+    }
+
+    /// The time of a deadline, or `None` if nothing waits for it.
+    fn due(&self, deadline: Deadline, now: Instant) -> Option<Instant> {
+        let host = &self.host;
+        match deadline {
+            Deadline::Founding => self.founding.deadline(),
+            Deadline::PeerAnswers => self.founding.awaits_peers().then_some(now + URGENT),
+            Deadline::Search => self.canvass.deadline(),
+            Deadline::Switch => {
+                let is_imminent = host.shared().is_led() && host.schemas().upgrade().is_imminent;
+                is_imminent.then_some(now + URGENT)
+            }
+            Deadline::Quiesce => self.quiescence.as_ref()?.deadline(),
+            Deadline::Health => self.health.deadline(),
+            Deadline::Departure => self.leaving.is_some().then_some(now + URGENT),
+            Deadline::Awake => (!self.is_quiesced()).then_some(now + ROUTINE),
+            Deadline::Absence => self.has_left_out().then_some(now + ROUTINE),
+            Deadline::Recovery => self.recovery.is_lost().then_some(now + ROUTINE),
+            Deadline::Stretch => self.measured.stretch().is_active().then_some(now + ROUTINE),
+            Deadline::Idle => Some(now + IDLE),
+        }
+    }
+
+    /// Waits for the next event or deadline.
     async fn wait(&mut self) -> Result<(), DriverExit> {
-        let is_due = self.host.shared().is_led() && self.host.schemas().upgrade().is_imminent;
-        let tick = if self.leaving.is_some() || self.founding.awaits_peers() || is_due {
-            FAST_TICK
-        } else if self.is_quiesced()
-            && !self.has_left_out()
-            && !self.recovery.is_lost()
-            && !self.measured.stretch().is_active()
-        {
-            QUIET_TICK
-        } else {
-            TICK
-        };
-        let tick = rt::now() + tick;
-        let refresh = self.quiescence.as_ref().and_then(Quiescence::deadline);
-        let deadlines = [
-            self.founding.deadline(),
-            refresh,
-            self.health.deadline(),
-            self.canvass.deadline(),
-        ];
-        let until = deadlines.into_iter().flatten().fold(tick, Instant::min);
+        let now = rt::now();
+        let (deadline, until) = Deadline::ALL
+            .into_iter()
+            .filter_map(|deadline| Some((deadline, self.due(deadline, now)?)))
+            .min_by_key(|(_, at)| *at)
+            .expect("the idle deadline is always set");
         let mut failure = self.host.parts().storage.failure();
         let member = self.host.member().clone();
         let needs_repair = self.repair.is_needed(&self.host);
@@ -331,7 +387,7 @@ impl Driver {
             Ok(()) = self.wishes.changed() => rt::sleep(PACE).await,
             () = member.shared().charter_requests().news() => {}
             Some(()) = OptionFuture::from(running.map(Running::news)) => rt::sleep(PACE).await,
-            () = rt::sleep_until(until) => {}
+            () = rt::sleep_until(until) => trace!(?deadline, "a deadline wakes the driver"),
         }
         self.founding.fire_timers(&self.host);
         Ok(())
