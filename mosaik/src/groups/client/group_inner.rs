@@ -7,12 +7,12 @@ use std::{
         Arc, Mutex, OnceLock, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::Duration,
 };
 
 use super::{
     charter_requests::{CharterRequests, RECOVERY},
     founding_delay::{FoundingDelay, founded_at},
+    rejected_calls::UnfitCall,
     route::LeaderRoute,
     session::ClientSession,
     via_member::ViaMember,
@@ -22,7 +22,7 @@ use crate::{
     groups::{
         common::{
             assignment::Assignment,
-            error::{GroupError, RecoverError, Refusal, Unavailable, Unsupported},
+            error::{GroupError, RecoverError, Refusal, Unavailable},
             event,
             hooks::{Locator, Placer, Reporter, Responder},
             outside_calls::OutsideCalls,
@@ -32,21 +32,14 @@ use crate::{
         },
         leader::{alarm::AlarmState, reads::Reads},
         machine::{Program, applied_index::AppliedIndex, solo::Solo},
-        message::result::{Declined, SubmitError},
-        proto::{
-            founding::{charter::CharterId, message::Awaited},
-            upgrade::Wait,
-        },
-        schema::{SchemaTag, Untranslatable},
+        message::result::SubmitError,
+        proto::founding::{charter::CharterId, message::Awaited},
     },
     id::{GroupId, PeerId},
     rt::{self, Instant, Tasks, watch},
-    status::{Calls, LayerStatus, Tally, suggest},
+    status::{Calls, LayerStatus, Tally},
     transport::CONNECTION_IDLE,
 };
-
-/// How long health reports a call that did not fit the group's schema, unless the schema changes first.
-const UNFIT_CALL_REPORTED: Duration = Duration::from_secs(600);
 
 /// The state that a group's handles share with its driver.
 pub(crate) struct GroupInner {
@@ -73,7 +66,7 @@ pub(crate) struct GroupInner {
     awaits_check: AtomicBool,
     /// The time of the last warning about a wait, and whether that warning included a cause.
     reported: Mutex<Option<(Instant, bool)>>,
-    unfit_call: Mutex<Option<UnfitCall>>,
+    pub(super) unfit_call: Mutex<Option<UnfitCall>>,
     charter_requests: Arc<CharterRequests>,
     founding_delay: FoundingDelay,
     pub(crate) commands: Tally,
@@ -131,14 +124,6 @@ impl fmt::Debug for GroupInner {
             .field("name", &self.name)
             .finish_non_exhaustive()
     }
-}
-
-/// The latest call that was rejected because it did not fit the group's schema.
-#[derive(Clone, Copy)]
-struct UnfitCall {
-    method: u64,
-    schema: Option<SchemaTag>,
-    at: Instant,
 }
 
 /// Why a group no longer accepts commands from this node.
@@ -369,84 +354,6 @@ impl GroupInner {
 
     pub(crate) fn program(&self) -> &Program {
         &self.program
-    }
-
-    /// The error for commands that a member has not admitted.
-    pub(crate) fn declined(&self, why: Declined) -> GroupError {
-        match why {
-            Declined::Unsupported { command, peer } => self.unsupported(command, peer),
-            Declined::NoRoom => GroupError::Busy,
-            Declined::Panics { message } => GroupError::Panicked {
-                command: 0,
-                method: None,
-                message,
-            },
-            Declined::NeedsOperator { by } => GroupError::Refused(Refusal::Operator { by }),
-        }
-    }
-
-    /// The error for a command or query that `peer` does not know.
-    pub(crate) fn unsupported(&self, number: u64, peer: PeerId) -> GroupError {
-        if self.program.schemas().get().is_early(number) {
-            let why = "the command exists only in the new types".into();
-            return self.untranslatable(
-                Untranslatable {
-                    method: number,
-                    why,
-                },
-                peer,
-            );
-        }
-        let command = self.program.name(number);
-        GroupError::Unsupported(Box::new(Unsupported {
-            command,
-            peer,
-            schema: None,
-        }))
-    }
-
-    /// The error for a call that does not fit the schema that `asked` serves. Also records the call for health.
-    pub(crate) fn untranslatable(
-        &self,
-        Untranslatable { method, why }: Untranslatable,
-        asked: PeerId,
-    ) -> GroupError {
-        let call = UnfitCall {
-            method,
-            schema: self.served_schema(),
-            at: rt::now(),
-        };
-        *rt::lock(&self.unfit_call) = Some(call);
-        let wait = self.program.schemas().upgrade().wait.clone();
-        let peer = match &wait {
-            Some(Wait::Peers(peers)) => peers.first().copied(),
-            _ => None,
-        };
-        let wait = match wait {
-            Some(wait) => wait.describe(&suggest("group upgrade {}", &[self.name()])),
-            None => format!("see {}", suggest("group show {}", &[self.name()])),
-        };
-        GroupError::Unsupported(Box::new(Unsupported {
-            command: self.program.name(method),
-            peer: peer.unwrap_or(asked),
-            schema: Some(format!("{why}; {wait}")),
-        }))
-    }
-
-    /// The method of a recent call that did not fit the schema which the group still has.
-    pub(crate) fn unfit_method(&self) -> Option<String> {
-        let call = (*rt::lock(&self.unfit_call))?;
-        let is_recent = call.at.elapsed() < UNFIT_CALL_REPORTED;
-        let has_switched = self
-            .served_schema()
-            .is_some_and(|tag| Some(tag) != call.schema);
-        (is_recent && !has_switched).then(|| self.program.name(call.method))
-    }
-
-    /// The schema in which calls are sent now, if there is a route.
-    fn served_schema(&self) -> Option<SchemaTag> {
-        let route = self.route.borrow().clone().ok()??;
-        Some(route.translation(self.program.schemas()).tag())
     }
 
     pub(crate) fn founding_delay(&self) -> &FoundingDelay {

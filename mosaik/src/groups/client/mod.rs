@@ -13,6 +13,7 @@ pub(crate) mod leader_watch;
 pub(crate) mod pages;
 pub(crate) mod pending_command;
 mod reason;
+mod rejected_calls;
 pub(crate) mod route;
 pub(crate) mod session;
 pub(crate) mod via_member;
