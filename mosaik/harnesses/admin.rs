@@ -2,14 +2,33 @@
 
 use super::{
     MemberReport,
-    message::{AdminRequest, AdminResponse, ImportFrame},
+    message::{Envelope, ImportAnswer, ImportFrame, Reply},
+    request::{
+        ChangeCharter, Compact, ExportState, ReadLastImport, ReadLog, Recover, Request, Steer,
+        UpgradeSchema, Verify,
+    },
 };
 use crate::{
     fuzz::{harness, round_trips, samples},
     wire,
 };
 
-round_trips!("frames": AdminRequest, AdminResponse, ImportFrame);
+type Response<R> = <R as Request>::Response;
+
+round_trips!(
+    "frames": Envelope,
+    Reply<Response<Recover>>,
+    Reply<Response<ChangeCharter>>,
+    Reply<Response<UpgradeSchema>>,
+    Reply<Response<Verify>>,
+    Reply<Response<Steer>>,
+    Reply<Response<Compact>>,
+    Reply<Response<ReadLastImport>>,
+    Reply<Response<ExportState>>,
+    Reply<Response<ReadLog>>,
+    ImportFrame,
+    ImportAnswer,
+);
 
 harness!("frames", report, samples::<MemberReport>);
 
@@ -22,8 +41,18 @@ fn report(bytes: &[u8]) -> Option<()> {
 
 #[cfg(test)]
 crate::fuzz::formats::pin_types! {
-    "admin/request": AdminRequest,
-    "admin/response": AdminResponse,
+    "admin/request": Envelope,
+    "admin/reply": Reply<()>,
+    "admin/response to a recovery": Response<Recover>,
+    "admin/response to a change of a charter": Response<ChangeCharter>,
+    "admin/response to an upgrade": Response<UpgradeSchema>,
+    "admin/response to a comparison": Response<Verify>,
+    "admin/response to steering": Response<Steer>,
+    "admin/response to a compaction": Response<Compact>,
+    "admin/response with the last import": Response<ReadLastImport>,
+    "admin/response to an export": Response<ExportState>,
+    "admin/response to a recording": Response<ReadLog>,
+    "admin/answer during an import": ImportAnswer,
     "admin/frame of an import": ImportFrame,
     "admin/report": MemberReport,
     "admin/list of timers": super::timers::TimerList,

@@ -9,7 +9,7 @@ use crate::{
     discovery::Catalog,
     groups::{
         GroupBuilder, Groups, Options,
-        layer::{Line, LineError},
+        layer::{AskError, Line},
     },
     id::{GroupId, PeerId},
     rt::{self, Instant},
@@ -70,7 +70,7 @@ impl Reach {
     }
 
     /// Connects to one member, for requests beside the log.
-    pub(crate) async fn line(&self, group: GroupId, peer: PeerId) -> Result<Line, LineError> {
+    pub(crate) async fn line(&self, group: GroupId, peer: PeerId) -> Result<Line, AskError> {
         Box::pin(self.groups.line(group, peer, &self.options)).await
     }
 

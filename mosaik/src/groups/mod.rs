@@ -226,10 +226,7 @@ pub(crate) mod turns {
 pub(crate) mod layer {
     pub use super::machine::layer::Layer;
     pub(crate) use super::{
-        admin::{
-            LastImport,
-            line::{Line, LineError},
-        },
+        admin::{AskError, LastImport, line::Line},
         api::{caller::Caller, layer_task::LayerTask},
         common::{
             assignment::{Exit, Gate},

@@ -1,25 +1,18 @@
-//! The operator's side of report requests and admin requests.
+//! Collects the reports of members, and connects to a node for any other request.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    message::{
-        AdminAction, AdminRequest, AdminResponse, LastImport, MAX_REPORT, MAX_REQUEST, MAX_RESPONSE,
-    },
+    message::MAX_REPORT,
     own_report::own_report,
     report::{GroupReport, MemberReport, Part, ReportError},
-    serve,
 };
 use crate::{
     compact::Order as _,
     groups::{
         Groups,
-        common::{
-            error::{GroupError, Refusal, Unavailable},
-            options,
-        },
         member::{
             local_member::LocalMember,
             peers::{PeerConnection, PeerTable},
@@ -28,17 +21,13 @@ use crate::{
     },
     id::{GroupId, PeerId},
     rt::{self, join_all},
-    transport::{CloseCode, Link, LinkError, within},
+    transport::{CloseCode, Link, LinkError},
 };
 
 /// Time limit for a node's response, including the time to connect.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of nodes that are asked for one group report.
 const MAX_ASKED: usize = 64;
-/// Describes [`OrderError::Busy`] in a public error that has no variant for it.
-pub(super) const BUSY: &str = "it is busy; try again";
-/// Describes a response that does not belong to the request.
-pub(super) const UNEXPECTED: &str = "it sent an unexpected response";
 
 /// Why a node gave no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -78,39 +67,7 @@ impl Unanswered {
 
     /// The response does not belong to the request.
     pub(super) fn unexpected() -> Self {
-        Self::Malformed(UNEXPECTED.into())
-    }
-}
-
-/// Why a member has returned no result for an order. Each operation converts this into its public error.
-#[derive(Debug)]
-pub(super) enum OrderError {
-    /// The operator lacks the key, a ticket or the operator's secret.
-    Refused(Refusal),
-    /// The member has not begun the order, and may accept it later.
-    Busy,
-    /// The order may still take effect.
-    Unanswered(Unanswered),
-}
-
-impl OrderError {
-    /// Describes why the member has not executed the order.
-    ///
-    /// A refusal is returned as the error, because it ends an operation on several members: the operator must first correct
-    /// its credentials.
-    pub(super) fn explain(self) -> Result<String, Refusal> {
-        match self {
-            Self::Refused(why) => Err(why),
-            Self::Busy => Ok(BUSY.into()),
-            Self::Unanswered(why @ Unanswered::NoPart) => Ok(why.to_string()),
-            Self::Unanswered(why) => Ok(format!("it does not answer: {why}")),
-        }
-    }
-}
-
-impl From<Unanswered> for OrderError {
-    fn from(why: Unanswered) -> Self {
-        Self::Unanswered(why)
+        Self::Malformed("it sent an unexpected response".into())
     }
 }
 
@@ -150,73 +107,10 @@ impl Groups {
         clocks
     }
 
-    /// Identifies the last import of this node's replica, and is 0 if there was none.
-    pub(crate) fn last_import(&self, group: GroupId) -> Option<u64> {
-        let member = self.peer_table().local_member(&group)?;
-        let replica = member.serving().borrow().clone()?;
-        Some(replica.import())
-    }
-
-    /// Asks a group's leader for its last import. The catalog may still show an earlier import.
-    pub(crate) async fn ask_last_import(
-        &self,
-        leader: (GroupId, PeerId),
-        key: Option<&str>,
-    ) -> Result<LastImport, GroupError> {
-        match self
-            .send_order(leader, AdminAction::LastImport, key, TIMEOUT)
-            .await
-        {
-            Ok(AdminResponse::LastImport(Some(import))) => Ok(import),
-            Err(OrderError::Refused(why)) => Err(GroupError::Refused(why)),
-            Err(OrderError::Busy) => Err(GroupError::Busy),
-            answer => {
-                tracing::debug!(?answer, "a leader does not name its last import");
-                Err(GroupError::Unavailable(Unavailable::NoLeader {
-                    cause: None,
-                }))
-            }
-        }
-    }
-
     /// This node's member of the group, if this node is `peer`.
     pub(super) fn own_member(&self, group: GroupId, peer: PeerId) -> Option<Arc<LocalMember>> {
         let member = self.peer_table().local_member(&group);
         member.filter(|member| member.me().peer == peer)
-    }
-
-    /// Has a member execute a request that has one response. The member may be this node's own.
-    pub(super) async fn send_order(
-        &self,
-        (group, peer): (GroupId, PeerId),
-        what: AdminAction,
-        key: Option<&str>,
-        time_limit: Duration,
-    ) -> Result<AdminResponse, OrderError> {
-        let key = options::derived(key);
-        match self.own_member(group, peer) {
-            Some(member) if !member.keys().accepts(&key) => Err(OrderError::Refused(Refusal::Key)),
-            Some(member) => Ok(serve::execute(self.peer_table(), &member, what).await),
-            None => {
-                send_remote_order(self.peer_table(), (group, peer), what, &key, time_limit).await
-            }
-        }
-    }
-}
-
-/// Has another node execute a request that has one response. `Ok` never holds `Refused` or `Busy`.
-pub(super) async fn send_remote_order(
-    peer_table: &PeerTable,
-    (group, peer): (GroupId, PeerId),
-    what: AdminAction,
-    key: &[u8; 32],
-    time_limit: Duration,
-) -> Result<AdminResponse, OrderError> {
-    let (_conn, mut link) = order(peer_table, peer, what, key, group).await?;
-    match answer(&mut link, time_limit).await? {
-        AdminResponse::Refused(why) => Err(OrderError::Refused(why)),
-        AdminResponse::Busy => Err(OrderError::Busy),
-        response => Ok(response),
     }
 }
 
@@ -303,44 +197,4 @@ pub(super) async fn ask<T, F: Future<Output = Result<T, LinkError>>>(
         steps(conn.clone()).await.map_err(Unanswered::link)
     });
     asked.await.unwrap_or(Err(Unanswered::TimedOut))
-}
-
-/// Receives the next response, or fails after the given timeout.
-pub(super) async fn answer<S>(
-    link: &mut Link<S, AdminResponse>,
-    time_limit: Duration,
-) -> Result<AdminResponse, Unanswered> {
-    within(time_limit, link.rx.answer())
-        .await
-        .map_err(Unanswered::link)
-}
-
-/// Sends an admin request. Also returns the connection, which verifies the node's key
-/// proof.
-pub(super) async fn order(
-    peer_table: &PeerTable,
-    peer: PeerId,
-    what: AdminAction,
-    key: &[u8; 32],
-    group: GroupId,
-) -> Result<(PeerConnection, Link<(), AdminResponse>), Unanswered> {
-    let sent = ask(peer_table, peer, TIMEOUT, async |conn| {
-        let link = order_on(&conn, what, key, group).await?;
-        Ok((conn, link))
-    });
-    sent.await
-}
-
-/// Sends an admin request on an open connection, without a time limit.
-async fn order_on(
-    conn: &PeerConnection,
-    what: AdminAction,
-    key: &[u8; 32],
-    group: GroupId,
-) -> Result<Link<(), AdminResponse>, LinkError> {
-    let halves = Header::Order { group }.open(&conn.connection).await?;
-    let mut link = Link::<AdminRequest, ()>::resume(halves, MAX_REQUEST);
-    let proof = conn.proof_as(key, what.end(), group);
-    link.tx.send(&AdminRequest { what, proof }).await?;
-    Ok(link.cast(MAX_RESPONSE))
 }

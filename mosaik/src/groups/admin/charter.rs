@@ -1,15 +1,20 @@
 //! Admin requests that end one of a group's charters, or resume an ended charter.
 
+use std::time::Duration;
+
 use super::{
-    ask::{OrderError, TIMEOUT, Unanswered},
-    message::{AdminAction, AdminResponse},
+    ask::{TIMEOUT, Unanswered},
+    client::AskError,
     report::{GroupReport, MemberReport, MemberRole, ReportError},
+    request::{ChangeCharter, Order},
 };
 use crate::{
     groups::{
         Groups,
         client::charter_requests::{CharterRequest, RECOVERY},
         common::error::{CharterError, Refusal},
+        member::{local_member::LocalMember, peers::PeerTable},
+        proto::founding::charter::CharterId,
     },
     id::PeerId,
 };
@@ -55,11 +60,11 @@ pub enum CharterOrderError {
 }
 
 impl CharterOrderError {
-    fn at(peer: PeerId, error: OrderError) -> Self {
+    fn at(peer: PeerId, error: AskError) -> Self {
         match error {
-            OrderError::Refused(why) => Self::Refused { peer, why },
-            OrderError::Busy => Self::Busy(peer),
-            OrderError::Unanswered(why) => Self::Unanswered { peer, why },
+            AskError::Refused(why) => Self::Refused { peer, why },
+            AskError::Busy => Self::Busy(peer),
+            AskError::Unanswered(why) => Self::Unanswered { peer, why },
         }
     }
 }
@@ -130,29 +135,34 @@ impl Groups {
             );
         }
         let mut result = Err(CharterOrderError::NoMember);
-        let what = match order {
-            CharterRequest::End => AdminAction::EndCharter(charter),
-            CharterRequest::Resume => AdminAction::ResumeCharter(charter),
-        };
         for view in recipients {
             let peer = view.peer;
-            let answer = self
-                .send_order((report.id, peer), what, key, RECOVERY + TIMEOUT)
-                .await;
+            let request = ChangeCharter {
+                change: order,
+                charter,
+            };
+            let answer = self.member_at(report.id, peer, key).ask(request).await;
             match answer.map_err(|error| CharterOrderError::at(peer, error))? {
-                AdminResponse::Charter(Ok(())) => result = Ok(()),
+                Ok(()) => result = Ok(()),
                 // An observer remembers no charter.
-                AdminResponse::Charter(Err(CharterError::NotMember)) if is_outside(view) => {}
-                AdminResponse::Charter(Err(why)) => {
-                    return Err(CharterOrderError::Failed { peer, why });
-                }
-                _ => {
-                    let why = Unanswered::unexpected();
-                    return Err(CharterOrderError::Unanswered { peer, why });
-                }
+                Err(CharterError::NotMember) if is_outside(view) => {}
+                Err(why) => return Err(CharterOrderError::Failed { peer, why }),
             }
         }
         result
+    }
+}
+
+impl Order for ChangeCharter {
+    fn time_limit(&self) -> Duration {
+        RECOVERY + TIMEOUT
+    }
+
+    async fn execute(self, _: &PeerTable, member: &LocalMember) -> Self::Response {
+        let requests = member.shared().charter_requests();
+        requests
+            .give(self.change, CharterId::from_bytes(self.charter))
+            .await
     }
 }
 

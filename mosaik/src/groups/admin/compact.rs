@@ -1,20 +1,14 @@
 //! Takes the deleted data of a group off the disks of its members, on request.
 
-use std::time::Duration;
-
 use super::{
-    ask::{TIMEOUT, UNEXPECTED},
-    compact_order::WORK_LIMIT,
-    message::{AdminAction, AdminResponse},
     report::{GroupReport, MemberReport, Part, ReportError},
+    request::{Compact, DropResults},
 };
 use crate::{
     compact::Order as _,
     groups::{api::handle::Groups, common::error::Refusal},
     id::PeerId,
 };
-
-const ORDER_TIMEOUT: Duration = WORK_LIMIT.saturating_add(TIMEOUT);
 
 /// The result of [`Groups::compact`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,8 +65,9 @@ impl Groups {
     ) -> Result<Compacted, CompactError> {
         let earlier = self.report(name).await?;
         let first_leader = leader_in(&earlier)?.peer;
-        let results = self.order_compaction(&earlier, first_leader, AdminAction::DropResults, key);
-        let results = results.await?;
+        let leader = self.member_at(earlier.id, first_leader, key);
+        let results = leader.ask_or_explain(DropResults).await;
+        let results = results.map_err(CompactError::Refused)?;
         // The snapshots must cover the entries that have dropped the results.
         let report = self.report(earlier.name.clone()).await?;
         let leader = leader_in(&report)?;
@@ -87,8 +82,10 @@ impl Groups {
         for Part { peer, answer, .. } in &report.parts {
             let result = match answer {
                 Ok(member) if member.charter == leader.charter => {
-                    let what = AdminAction::Compact { through: version };
-                    self.order_compaction(&report, *peer, what, key).await?
+                    let member = self.member_at(report.id, *peer, key);
+                    // One member's failure does not keep the others from compacting.
+                    let result = member.ask_or_explain(Compact { through: version }).await;
+                    result.map_err(CompactError::Refused)?
                 }
                 Ok(_) => Err("it does not follow the leader's charter".into()),
                 Err(why) => Err(format!("it does not answer: {why}")),
@@ -107,27 +104,6 @@ impl Groups {
         }
         members.order();
         Ok(Compacted { version, members })
-    }
-
-    async fn order_compaction(
-        &self,
-        report: &GroupReport,
-        peer: PeerId,
-        what: AdminAction,
-        key: Option<&str>,
-    ) -> Result<Result<Vec<String>, String>, CompactError> {
-        let answer = self
-            .send_order((report.id, peer), what, key, ORDER_TIMEOUT)
-            .await;
-        match answer {
-            Ok(AdminResponse::Compacted(result)) => Ok(result),
-            Ok(_) => Ok(Err(UNEXPECTED.into())),
-            Err(error) => match error.explain() {
-                // One member's failure does not keep the others from compacting.
-                Ok(why) => Ok(Err(why)),
-                Err(refusal) => Err(CompactError::Refused(refusal)),
-            },
-        }
     }
 }
 

@@ -2,6 +2,10 @@
 
 use std::{path::Path, time::Duration};
 
+use super::{
+    ask::TIMEOUT,
+    request::{Compact, DropResults, Order},
+};
 use crate::{
     groups::{
         member::{
@@ -13,7 +17,7 @@ use crate::{
 };
 
 /// The time in which a member must catch up, write its snapshot, and rewrite its logs.
-pub(super) const WORK_LIMIT: Duration = Duration::from_secs(600);
+const WORK_LIMIT: Duration = Duration::from_secs(600);
 /// The most rescue copies that a member names.
 const MAX_COPIES: usize = 100;
 const STOPPED: &str = "its replica does not run; try again";
@@ -21,16 +25,31 @@ const LATE: &str = "it has not finished in time; try again";
 const EXPORTING: &str =
     "an export still keeps an earlier state on its disk; try again once that export has ended";
 
-/// Executes the leader's part, which precedes the compaction of all members.
-pub(super) async fn drop_results(member: &LocalMember) -> Result<Vec<String>, String> {
-    let replica = member.serving().borrow().clone().ok_or(STOPPED)?;
-    let dropped = rt::timeout(WORK_LIMIT, replica.drop_results()).await;
-    dropped.map_err(|_| LATE)?.map_err(|why| why.to_string())?;
-    Ok(Vec::new())
+impl Order for DropResults {
+    fn time_limit(&self) -> Duration {
+        WORK_LIMIT + TIMEOUT
+    }
+
+    async fn execute(self, _: &PeerTable, member: &LocalMember) -> Self::Response {
+        let replica = member.serving().borrow().clone().ok_or(STOPPED)?;
+        let dropped = rt::timeout(WORK_LIMIT, replica.drop_results()).await;
+        dropped.map_err(|_| LATE)?.map_err(|why| why.to_string())?;
+        Ok(())
+    }
 }
 
-/// Executes an order to compact, and returns the rescue copies.
-pub(super) async fn execute(
+impl Order for Compact {
+    fn time_limit(&self) -> Duration {
+        WORK_LIMIT + TIMEOUT
+    }
+
+    async fn execute(self, peer_table: &PeerTable, member: &LocalMember) -> Self::Response {
+        compact(peer_table, member, self.through).await
+    }
+}
+
+/// Erases the log through an index, and returns the rescue copies.
+async fn compact(
     peer_table: &PeerTable,
     member: &LocalMember,
     through: u64,

@@ -4,7 +4,7 @@
 //! member marks the export as current. Otherwise it exports the state that it has, because an export
 //! must work without a quorum too.
 
-use std::{fmt, io, time::Duration};
+use std::{fmt, io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,19 +12,19 @@ use tracing::warn;
 
 use super::{
     ask::{self, Unanswered},
-    message::{AdminAction, AdminResponse},
+    client::AskError,
+    incoming::Incoming,
+    message::{ExportStart, LogStart},
     recording,
-    serve::Operator,
+    request::{ExportState, Opens, ReadLog},
+    transfer::Transfer,
 };
 use crate::{
     groups::{
         Groups,
-        common::{error::Refusal, options},
+        common::error::Refusal,
         machine::{image::ImageReader, recording::Position},
-        member::{
-            local_member::LocalMember, peers::PeerConnection, replica::Replica, stopped::Stopped,
-        },
-        message::client::End,
+        member::{local_member::LocalMember, replica::Replica, stopped::Stopped},
         proto::fencing,
         snapshot::{
             export_file::{Export, ExportHeader},
@@ -35,15 +35,13 @@ use crate::{
     },
     id::{GroupId, PeerId},
     rt,
-    transport::{Link, LinkError},
+    transport::LinkError,
 };
 
 /// Time limit for a member to prepare its state for export.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time limit for a member to catch up with the leader before an export.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for receiving the next chunk.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for the members to agree on which nodes hold the state. Some members may have just
 /// started.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -105,6 +103,16 @@ pub enum ExportError {
     Broken(String),
 }
 
+impl From<AskError> for ExportError {
+    fn from(error: AskError) -> Self {
+        match error {
+            AskError::Refused(why) => Self::Refused(why),
+            AskError::Busy => Self::Busy,
+            AskError::Unanswered(why) => Self::Unanswered(why),
+        }
+    }
+}
+
 impl Groups {
     /// Exports the state of the named group from the member `at`.
     ///
@@ -157,73 +165,34 @@ impl Groups {
             None => Box::pin(self.exporter(&name)).await?,
         };
         let group = GroupId::from_name(&name);
-        let peer_table = self.peer_table();
-        let key = options::derived(key);
-        if let Some(local_member) = self.own_member(group, at) {
-            if !local_member.keys().accepts(&key) {
-                return Err(ExportError::Refused(Refusal::Key));
-            }
+        let member = self.member_at(group, at, key);
+        if let Some(local_member) = member.local()? {
             let replica = local_member.serving().borrow().clone();
             let replica = replica.ok_or(ExportRefused::NoState)?;
-            let (header, chunks) =
+            let (start, chunks) =
                 Box::pin(Chunks::take(&local_member, &replica, copies_files)).await?;
-            return Ok(Exporting::local(at, header, chunks));
+            return Ok(Exporting::new(at, start, ExportSource::Local(chunks)));
         }
-        if let Some(stopped) = peer_table
-            .stopped(&group)
-            .filter(|stopped| stopped.shared.peer() == at)
+        if let Some(stopped) = self.peer_table().stopped(&group)
+            && stopped.shared.peer() == at
         {
-            if !stopped.keys.accepts(&key) {
+            if !stopped.keys.accepts(&member.key) {
                 return Err(ExportError::Refused(Refusal::Key));
             }
             let _exporting = stopped.try_begin_export().ok_or(ExportError::Busy)?;
-            let (header, chunks) = Box::pin(Chunks::of_stopped(&stopped, copies_files)).await?;
-            return Ok(Exporting::local(at, header, chunks));
+            let (start, chunks) = Box::pin(Chunks::of_stopped(&stopped, copies_files)).await?;
+            return Ok(Exporting::new(at, start, ExportSource::Local(chunks)));
         }
-        Box::pin(self.export_remote(name, at, &key, copies_files)).await
-    }
-
-    /// Exports from a member on another node.
-    async fn export_remote(
-        &self,
-        name: String,
-        at: PeerId,
-        key: &[u8; 32],
-        copies_files: bool,
-    ) -> Result<Exporting, ExportError> {
-        let peer_table = self.peer_table();
-        let group = GroupId::from_name(&name);
-        let what = AdminAction::Export { copies_files };
-        let (peer_connection, mut link) = ask::order(peer_table, at, what, key, group).await?;
-        let time_limit = CATCH_UP_TIMEOUT + IMAGE_TIMEOUT + ask::TIMEOUT;
-        match ask::answer(&mut link, time_limit).await? {
-            AdminResponse::Exporting {
-                header,
-                assurance,
-                proof,
-            } => {
-                if proof != peer_connection.proof_as(key, End::Exporter, group) {
-                    return Err(ExportError::Refused(Refusal::Key));
-                }
-                if header.group != name {
-                    let text = "it exports another group".into();
-                    return Err(Unanswered::Malformed(text).into());
-                }
-                Ok(Exporting::new(
-                    at,
-                    header,
-                    ExportSource::Peer(Box::new(RemoteExport {
-                        _connection: peer_connection,
-                        link,
-                    })),
-                    assurance,
-                ))
-            }
-            AdminResponse::NoExport(why) => Err(why.into()),
-            AdminResponse::Refused(why) => Err(ExportError::Refused(why)),
-            AdminResponse::Busy => Err(ExportError::Busy),
-            _ => Err(Unanswered::unexpected().into()),
+        let (start, transfer) = Box::pin(member.open(ExportState { copies_files })).await?;
+        let start = start?;
+        if start.header.group != name {
+            return Err(Unanswered::Malformed("it exports another group".into()).into());
         }
+        Ok(Exporting::new(
+            at,
+            start,
+            ExportSource::Peer(Box::new(transfer)),
+        ))
     }
 
     /// Chooses the member to export from. Prefers online members, then the highest applied index.
@@ -251,6 +220,15 @@ impl Groups {
     }
 }
 
+impl Opens for ExportState {
+    type Upload = ();
+    type Download = Bytes;
+
+    const TIME_LIMIT: Duration = CATCH_UP_TIMEOUT
+        .saturating_add(IMAGE_TIMEOUT)
+        .saturating_add(ask::TIMEOUT);
+}
+
 /// An export in progress, returned by [`Groups::export`].
 pub struct Exporting {
     at: PeerId,
@@ -273,30 +251,18 @@ pub(super) enum Assurance {
 
 enum ExportSource {
     Local(Chunks),
-    Peer(Box<RemoteExport>),
-}
-
-struct RemoteExport {
-    /// Held to keep the connection open.
-    _connection: PeerConnection,
-    link: Link<(), AdminResponse>,
+    Peer(Box<Transfer<(), Bytes>>),
 }
 
 impl Exporting {
-    fn new(at: PeerId, header: ExportHeader, source: ExportSource, assurance: Assurance) -> Self {
-        let left = header.length;
+    fn new(at: PeerId, start: ExportStart, source: ExportSource) -> Self {
         Self {
             at,
-            header,
+            left: start.header.length,
+            header: start.header,
             source,
-            left,
-            assurance,
+            assurance: start.assurance,
         }
-    }
-
-    fn local(at: PeerId, header: ExportHeader, chunks: Chunks) -> Self {
-        let assurance = chunks.assurance;
-        Self::new(at, header, ExportSource::Local(chunks), assurance)
     }
 
     /// Whether a quorum has confirmed that the state holds every command that was acknowledged before the
@@ -330,15 +296,10 @@ impl Exporting {
         let broken = |error: &dyn fmt::Display| ExportError::Broken(error.to_string());
         let chunk = match &mut self.source {
             ExportSource::Local(chunks) => chunks.next().await.map_err(|error| broken(&error))?,
-            ExportSource::Peer(transfer) => {
-                let received = rt::timeout(STALL_TIMEOUT, transfer.link.rx.recv()).await;
-                let received = received.map_err(|_| broken(&"the member stopped sending"))?;
-                match received.map_err(|error| broken(&error))? {
-                    Some(AdminResponse::Chunk(chunk)) => Some(chunk),
-                    None => None,
-                    Some(_) => return Err(broken(&"the member sent an unexpected response")),
-                }
-            }
+            ExportSource::Peer(transfer) => transfer.recv().await.map_err(|error| match error {
+                LinkError::TIMED_OUT => broken(&"the member stopped sending"),
+                error => broken(&error),
+            })?,
         };
         let len = chunk.as_ref().map_or(0, Bytes::len) as u64;
         match (self.left.checked_sub(len), &chunk) {
@@ -350,9 +311,7 @@ impl Exporting {
             _ => Err(broken(&"the state's length differs from its header")),
         }
     }
-}
 
-impl Exporting {
     /// Reads the whole state into memory, for [`Groups::import`] or for decoding.
     ///
     /// # Errors
@@ -385,117 +344,95 @@ impl fmt::Debug for Exporting {
 /// Sends this member's state to an authorized operator. Stops early if the replica stops running on
 /// this node.
 pub(super) async fn send(
-    local_member: &LocalMember,
-    peer_connection: &PeerConnection,
-    operator: Operator<()>,
-    copies_files: bool,
+    member: &LocalMember,
+    request: ExportState,
+    incoming: Incoming<'_>,
 ) -> Result<(), LinkError> {
-    let replica = local_member.serving().borrow().clone();
-    let taken = match replica {
-        Some(replica) => {
-            let taken = Chunks::take(local_member, &replica, copies_files).await;
-            taken.map(|taken| (replica, taken))
+    let replica = member.serving().borrow().clone();
+    let Some(replica) = replica else {
+        return incoming
+            .respond::<ExportState>(Err(ExportRefused::NoState))
+            .await;
+    };
+    match Chunks::take(member, &replica, request.copies_files).await {
+        Ok(taken) => {
+            let log = &incoming.conn.operator.log;
+            log.transfer(member.shared().name(), "export");
+            member
+                .while_served(&replica, send_chunks(incoming, taken))
+                .await
         }
-        None => Err(ExportRefused::NoState),
-    };
-    let (replica, taken) = match taken {
-        Ok(taken) => taken,
-        Err(why) => return decline(operator, why).await,
-    };
-    let proof = peer_connection.proof_as(&operator.key, End::Exporter, local_member.group());
-    peer_connection
-        .operator
-        .log
-        .transfer(local_member.shared().name(), "export");
-    let sending = send_chunks(operator, proof, taken);
-    local_member.while_served(&replica, sending).await
-}
-
-/// Sends this member's log to an authorized operator whose [`recording`] ends at `after`.
-pub(super) async fn send_log(
-    local_member: &LocalMember,
-    peer_connection: &PeerConnection,
-    mut operator: Operator<()>,
-    after: Option<Position>,
-    follows: bool,
-) -> Result<(), LinkError> {
-    let shared = local_member.shared();
-    let Ok(_permit) = local_member.log_reader_permits().try_acquire() else {
-        operator.respond(&AdminResponse::Busy).await?;
-        return operator.finish().await;
-    };
-    if shared.program().keeps_files {
-        return decline(operator, ExportRefused::Image(NO_RECORDING.into())).await;
+        Err(why) => incoming.respond::<ExportState>(Err(why)).await,
     }
-    let replica = local_member.serving().borrow().clone();
-    let replica = match replica {
-        Some(replica) if replica.node().is_some() => replica,
-        Some(_) => return decline(operator, ExportRefused::Follower).await,
-        None => return decline(operator, ExportRefused::NoState).await,
-    };
-    let is_current = catch_up(local_member, &replica).await;
-    if let Err(why) = recording::until_ready(&replica, after).await {
-        return decline(operator, ExportRefused::Image(why)).await;
-    }
-
-    peer_connection
-        .operator
-        .log
-        .transfer(shared.name(), "read the log");
-    let proof = peer_connection.proof_as(&operator.key, End::Exporter, local_member.group());
-    operator
-        .respond(&AdminResponse::Recording { proof, is_current })
-        .await?;
-    recording::send(local_member, &replica, operator.into_link(), after, follows).await
 }
 
 /// Sends the state in a stopped member's files to an authorized operator.
 pub(super) async fn send_stopped(
     stopped: &Stopped,
-    peer_connection: &PeerConnection,
-    operator: Operator<()>,
     copies_files: bool,
+    incoming: Incoming<'_>,
 ) -> Result<(), LinkError> {
-    let proof = peer_connection.proof_as(&operator.key, End::Exporter, stopped.shared.id());
     match Chunks::of_stopped(stopped, copies_files).await {
         Ok(taken) => {
-            peer_connection
-                .operator
-                .log
-                .transfer(stopped.shared.name(), "export");
-            send_chunks(operator, proof, taken).await
+            let log = &incoming.conn.operator.log;
+            log.transfer(stopped.shared.name(), "export");
+            send_chunks(incoming, taken).await
         }
-        Err(why) => decline(operator, why).await,
+        Err(why) => incoming.respond::<ExportState>(Err(why)).await,
     }
 }
 
-async fn decline(mut operator: Operator<()>, why: ExportRefused) -> Result<(), LinkError> {
-    operator.respond(&AdminResponse::NoExport(why)).await?;
-    operator.finish().await
-}
-
 async fn send_chunks(
-    mut operator: Operator<()>,
-    proof: [u8; 32],
-    (header, mut chunks): (ExportHeader, Chunks),
+    incoming: Incoming<'_>,
+    (start, mut chunks): (ExportStart, Chunks),
 ) -> Result<(), LinkError> {
-    let exporting = AdminResponse::Exporting {
-        header,
-        assurance: chunks.assurance,
-        proof,
-    };
-    operator.respond(&exporting).await?;
+    let mut transfer = incoming.open::<ExportState>(Ok(start)).await?;
     loop {
         match chunks.next().await {
-            Ok(Some(chunk)) => operator.respond(&AdminResponse::Chunk(chunk)).await?,
-            Ok(None) => return operator.finish().await,
+            Ok(Some(chunk)) => transfer.send(&chunk).await?,
+            Ok(None) => return transfer.finish().await,
             // The stream is not finished, so the operator notices the failure.
             Err(error) => {
-                tracing::warn!(%error, "failed to read the state for an export");
+                warn!(%error, "failed to read the state for an export");
                 return Ok(());
             }
         }
     }
+}
+
+/// Sends this member's log to an authorized operator, as a [`recording`].
+pub(super) async fn send_log(
+    member: &LocalMember,
+    ReadLog { after, follows }: ReadLog,
+    incoming: Incoming<'_>,
+) -> Result<(), LinkError> {
+    let (replica, start) = match prepare_log(member, after).await {
+        Ok(prepared) => prepared,
+        Err(why) => return incoming.respond::<ReadLog>(Err(why)).await,
+    };
+    let log = &incoming.conn.operator.log;
+    log.transfer(member.shared().name(), "read the log");
+    let transfer = incoming.open::<ReadLog>(Ok(start)).await?;
+    recording::send(member, &replica, transfer, after, follows).await
+}
+
+/// Returns the replica once it can continue a recording that ends at `after`.
+async fn prepare_log(
+    member: &LocalMember,
+    after: Option<Position>,
+) -> Result<(Arc<Replica>, LogStart), ExportRefused> {
+    if member.shared().program().keeps_files {
+        return Err(ExportRefused::Image(NO_RECORDING.into()));
+    }
+    let replica = member.serving().borrow().clone();
+    let replica = replica.ok_or(ExportRefused::NoState)?;
+    if replica.node().is_none() {
+        return Err(ExportRefused::Follower);
+    }
+    let is_current = catch_up(member, &replica).await;
+    let ready = recording::until_ready(&replica, after).await;
+    ready.map_err(ExportRefused::Image)?;
+    Ok((replica, LogStart { is_current }))
 }
 
 /// Waits until the replica has applied all commands that are acknowledged by now. Returns `false` if no
@@ -534,15 +471,13 @@ struct Chunks {
     parts: ImageReader,
     /// The unsent remainder of the last part that was read.
     rest: Bytes,
-    assurance: Assurance,
 }
 
 impl Chunks {
-    fn new(parts: ImageReader, assurance: Assurance) -> Self {
+    fn new(parts: ImageReader) -> Self {
         Self {
             parts,
             rest: Bytes::new(),
-            assurance,
         }
     }
 
@@ -551,7 +486,7 @@ impl Chunks {
         local_member: &LocalMember,
         replica: &Replica,
         copies_files: bool,
-    ) -> Result<(ExportHeader, Self), ExportRefused> {
+    ) -> Result<(ExportStart, Self), ExportRefused> {
         check_whole(local_member.shared().program().keeps_files, copies_files)?;
         let node = replica.node().ok_or(ExportRefused::Follower)?;
         let failed = |error: &dyn fmt::Display| ExportRefused::Image(error.to_string());
@@ -596,14 +531,14 @@ impl Chunks {
             length: parts.len(),
             floor: fencing::unimplied(replica.charter_id(), replica.epoch()),
         };
-        Ok((header, Self::new(parts, assurance)))
+        Ok((ExportStart { header, assurance }, Self::new(parts)))
     }
 
     /// Restores the state from the files of a stopped member.
     async fn of_stopped(
         stopped: &Stopped,
         copies_files: bool,
-    ) -> Result<(ExportHeader, Self), ExportRefused> {
+    ) -> Result<(ExportStart, Self), ExportRefused> {
         check_whole(stopped.shared.program().keeps_files, copies_files)?;
         let image = Box::pin(stopped.image()).await;
         let image = image.map_err(ExportRefused::Image)?;
@@ -626,7 +561,7 @@ impl Chunks {
             Some(_) => Assurance::Contradicted,
             None => Assurance::Unconfirmed,
         };
-        Ok((header, Self::new(parts, assurance)))
+        Ok((ExportStart { header, assurance }, Self::new(parts)))
     }
 
     async fn next(&mut self) -> io::Result<Option<Bytes>> {

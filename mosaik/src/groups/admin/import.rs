@@ -14,21 +14,21 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ask::{self, Unanswered},
+    client::AskError,
     export::KEEPS_FILES,
-    message::{AdminAction, AdminResponse, ImportFrame, MAX_RESPONSE, with_floor},
-    serve::Operator,
+    incoming::Incoming,
+    message::{ImportAnswer, ImportFrame, with_floor},
+    request::{ImportState, Opens},
+    transfer::{STALL_TIMEOUT, Transfer},
 };
 use crate::{
     groups::{
         Groups,
         client::{group_inner::CloseReason, route::LeaderRoute},
-        common::{error::Refusal, options},
+        common::error::Refusal,
         machine::{ImportId, ImportReply, Item, ItemReply, MAX_IMPORT, Step},
-        member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
-        message::{
-            client::End,
-            result::{Declined, SubmitError},
-        },
+        member::{local_member::LocalMember, replica::Replica},
+        message::result::{Declined, SubmitError},
         proto::fencing,
         schema::{GroupSchema, SchemaState, Selection},
         snapshot::{
@@ -39,11 +39,9 @@ use crate::{
     id::{GroupId, PeerId},
     rt::{self, watch},
     status::suggest,
-    transport::{CloseCode, Link, LinkError, within},
+    transport::{CloseCode, LinkError},
 };
 
-/// Time limit for either side of an import to make progress.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time that a member waits for a leader, per step.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time that a member waits for a placer to record the schema of its groups.
@@ -165,6 +163,16 @@ pub enum ImportError {
     /// retry.
     #[error("the import was interrupted: {0}")]
     Broken(String),
+}
+
+impl From<AskError> for ImportError {
+    fn from(error: AskError) -> Self {
+        match error {
+            AskError::Refused(why) => Self::Refused(why),
+            AskError::Busy => Self::Busy,
+            AskError::Unanswered(why) => Self::Unanswered(why),
+        }
+    }
 }
 
 /// The progress of an import.
@@ -326,42 +334,27 @@ impl Groups {
     ) -> Result<ImportRoute, ImportError> {
         let group = GroupId::from_name(&announced.header.group);
         let decoding_time = announced.decoding_time();
-        let peer_table = self.peer_table();
-        let key = options::derived(key);
-        if let Some(local_member) = self.own_member(group, at) {
-            if !local_member.keys().accepts(&key) {
-                return Err(ImportError::Refused(Refusal::Key));
-            }
+        let member = self.member_at(group, at, key);
+        if let Some(local_member) = member.local()? {
             let steps = ImportReplicator::begin(&local_member, &announced).await?;
             return Ok(ImportRoute::Local(Box::new(steps)));
         }
-        let ordered = ask::order(peer_table, at, AdminAction::Import, &key, group);
-        let (peer_connection, link) = ordered.await?;
-        let mut link = link.cast::<ImportFrame, AdminResponse>(MAX_RESPONSE);
-        match ask::answer(&mut link, ask::TIMEOUT).await? {
-            AdminResponse::Importing { proof } => {
-                if proof != peer_connection.proof_as(&key, End::Importer, group) {
-                    return Err(ImportError::Refused(Refusal::Key));
-                }
-            }
-            answer => return Err(refusal(answer)),
-        }
-        let offer = ImportFrame::Offer(announced);
-        let sent = within(STALL_TIMEOUT, link.tx.send(&offer)).await;
+        let ((), mut transfer) = member.open(ImportState).await?;
+        let sent = transfer.send(&ImportFrame::Offer(announced)).await;
         sent.map_err(Unanswered::link)?;
-        match ask::answer(&mut link, LEADER_TIMEOUT + ask::TIMEOUT).await? {
-            AdminResponse::Replicated(_) => {}
+        let answer = transfer.expect(LEADER_TIMEOUT + ask::TIMEOUT).await;
+        match answer.map_err(Unanswered::link)? {
+            ImportAnswer::Replicated(_) => {}
             answer => return Err(refusal(answer)),
         }
-        let transfer = RemoteImport {
-            _connection: peer_connection,
-            link,
+        let remote = RemoteImport {
+            transfer,
             left: Bytes::new(),
             sent: 0,
             end_sent: false,
             decoding_time,
         };
-        Ok(ImportRoute::Peer(Box::new(transfer)))
+        Ok(ImportRoute::Peer(Box::new(remote)))
     }
 
     /// Waits for a member that is online or awaits a restore.
@@ -384,13 +377,18 @@ impl Groups {
     }
 }
 
-/// Converts an unexpected response into an error.
-fn refusal(answer: AdminResponse) -> ImportError {
+impl Opens for ImportState {
+    type Upload = ImportFrame;
+    type Download = ImportAnswer;
+
+    const TIME_LIMIT: Duration = ask::TIMEOUT;
+}
+
+/// Converts an answer into an error, at a point where the member cannot have made progress.
+fn refusal(answer: ImportAnswer) -> ImportError {
     match answer {
-        AdminResponse::Refused(why) => ImportError::Refused(why),
-        AdminResponse::Busy => ImportError::Busy,
-        AdminResponse::NoImport(why) => why.into(),
-        _ => Unanswered::unexpected().into(),
+        ImportAnswer::Refused(why) => why.into(),
+        ImportAnswer::Replicated(_) | ImportAnswer::Imported(_) => Unanswered::unexpected().into(),
     }
 }
 
@@ -408,9 +406,7 @@ enum ImportRoute {
 }
 
 struct RemoteImport {
-    /// Held to keep the connection open.
-    _connection: PeerConnection,
-    link: Link<ImportFrame, AdminResponse>,
+    transfer: Transfer<ImportFrame, ImportAnswer>,
     /// The unsent remainder of the state.
     left: Bytes,
     sent: u64,
@@ -428,7 +424,7 @@ impl Importing {
     ) -> Result<Self, ImportError> {
         match &mut import_route {
             ImportRoute::Local(steps) => steps.check(state).await?,
-            ImportRoute::Peer(transfer) => transfer.left = state,
+            ImportRoute::Peer(remote) => remote.left = state,
         }
         Ok(Self {
             at,
@@ -453,7 +449,7 @@ impl Importing {
         }
         let step = match &mut self.import_route {
             ImportRoute::Local(steps) => steps.next().await.map_err(ImportError::from),
-            ImportRoute::Peer(transfer) => transfer.next().await,
+            ImportRoute::Peer(remote) => remote.next().await,
         };
         self.ended = matches!(step, Ok(ImportStep::Imported(_)) | Err(_));
         step.map(Some)
@@ -475,37 +471,32 @@ impl RemoteImport {
             self.send(&ImportFrame::End).await?;
             time_limit += CHECK_TIMEOUT;
         }
-        let answer = rt::timeout(time_limit, self.link.rx.recv()).await;
-        match answer
-            .map_err(|_| late())?
-            .map_err(|error| broken(&error))?
+        match self.transfer.expect(time_limit).await.map_err(broken)? {
+            ImportAnswer::Replicated(bytes) => Ok(ImportStep::Replicated(bytes)),
+            ImportAnswer::Imported(version) => Ok(ImportStep::Imported(version)),
+            ImportAnswer::Refused(why) => Err(why.into()),
+        }
+    }
+
+    async fn send(&mut self, frame: &ImportFrame) -> Result<(), ImportError> {
+        let Err(error) = self.transfer.send(frame).await else {
+            return Ok(());
+        };
+        // A member that has closed the stream has already sent its reason. One that stalls has none.
+        if error != LinkError::TIMED_OUT
+            && let Ok(answer) = self.transfer.expect(ask::TIMEOUT).await
         {
-            Some(AdminResponse::Replicated(bytes)) => Ok(ImportStep::Replicated(bytes)),
-            Some(AdminResponse::Imported(version)) => Ok(ImportStep::Imported(version)),
-            Some(answer) => Err(refusal(answer)),
-            None => Err(broken(&"the member closed the stream")),
+            return Err(refusal(answer));
         }
-    }
-
-    async fn send(&mut self, sent: &ImportFrame) -> Result<(), ImportError> {
-        let done = rt::timeout(STALL_TIMEOUT, self.link.tx.send(sent)).await;
-        match done.map_err(|_| late())? {
-            Ok(()) => Ok(()),
-            // A member that stops reading has already sent its reason.
-            Err(error) => match ask::answer(&mut self.link, ask::TIMEOUT).await {
-                Ok(answer) => Err(refusal(answer)),
-                Err(_) => Err(broken(&error)),
-            },
-        }
+        Err(broken(error))
     }
 }
 
-fn broken(error: &dyn fmt::Display) -> ImportError {
-    ImportError::Broken(error.to_string())
-}
-
-fn late() -> ImportError {
-    broken(&"the member makes no progress")
+fn broken(error: LinkError) -> ImportError {
+    ImportError::Broken(match error {
+        LinkError::TIMED_OUT => "the member makes no progress".into(),
+        error => error.to_string(),
+    })
 }
 
 impl fmt::Debug for Importing {
@@ -519,40 +510,34 @@ impl fmt::Debug for Importing {
 /// Receives a state from an authorized operator and imports it into the group.
 pub(super) async fn receive(
     local_member: &Arc<LocalMember>,
-    peer_connection: &PeerConnection,
-    mut operator: Operator<ImportFrame>,
+    incoming: Incoming<'_>,
 ) -> Result<(), LinkError> {
-    let proof = peer_connection.proof_as(&operator.key, End::Importer, local_member.group());
-    operator
-        .respond(&AdminResponse::Importing { proof })
-        .await?;
-    let answer = match take(local_member, &mut operator).await? {
+    let log = &incoming.conn.operator.log;
+    let mut transfer = incoming.open::<ImportState>(()).await?;
+    let answer = match take(local_member, &mut transfer).await? {
         Ok(version) => {
-            peer_connection
-                .operator
-                .log
-                .transfer(local_member.shared().name(), "import");
-            AdminResponse::Imported(version)
+            log.transfer(local_member.shared().name(), "import");
+            ImportAnswer::Imported(version)
         }
-        Err(why) => AdminResponse::NoImport(why),
+        Err(why) => ImportAnswer::Refused(why),
     };
-    operator.respond(&answer).await?;
-    operator.finish().await
+    transfer.send(&answer).await?;
+    transfer.finish().await
 }
 
 async fn take(
     local_member: &Arc<LocalMember>,
-    operator: &mut Operator<ImportFrame>,
+    transfer: &mut Transfer<ImportAnswer, ImportFrame>,
 ) -> Result<Result<u64, ImportRefused>, LinkError> {
-    let ImportFrame::Offer(announced) = operator.next_frame(STALL_TIMEOUT).await? else {
+    let ImportFrame::Offer(announced) = transfer.expect(STALL_TIMEOUT).await? else {
         return Err(MALFORMED);
     };
     let mut steps = match ImportReplicator::begin(local_member, &announced).await {
         Ok(steps) => steps,
         Err(why) => return Ok(Err(why)),
     };
-    operator.respond(&AdminResponse::Replicated(0)).await?;
-    let receiving = receive_state(operator, announced.header.length);
+    transfer.send(&ImportAnswer::Replicated(0)).await?;
+    let receiving = receive_state(transfer, announced.header.length);
     let Some(state) = steps.renewing(receiving).await? else {
         return Ok(Err(ImportRefused::Damaged));
     };
@@ -563,7 +548,7 @@ async fn take(
         match steps.next().await {
             Ok(ImportStep::Imported(version)) => return Ok(Ok(version)),
             Ok(ImportStep::Replicated(bytes) | ImportStep::Sent(bytes)) => {
-                operator.respond(&AdminResponse::Replicated(bytes)).await?;
+                transfer.send(&ImportAnswer::Replicated(bytes)).await?;
             }
             Err(why) => return Ok(Err(why)),
         }
@@ -572,12 +557,12 @@ async fn take(
 
 /// Receives all chunks of a state. Returns `None` if they exceed `length`.
 async fn receive_state(
-    operator: &mut Operator<ImportFrame>,
+    transfer: &mut Transfer<ImportAnswer, ImportFrame>,
     length: u64,
 ) -> Result<Option<Bytes>, LinkError> {
     let mut state = Vec::new();
     while state.len() as u64 <= length {
-        match operator.next_frame(STALL_TIMEOUT).await? {
+        match transfer.expect(STALL_TIMEOUT).await? {
             ImportFrame::Chunk(chunk) => state.extend_from_slice(&chunk),
             ImportFrame::End => return Ok(Some(state.into())),
             ImportFrame::Offer(_) => return Err(MALFORMED),

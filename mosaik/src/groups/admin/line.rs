@@ -9,7 +9,11 @@ use std::{
 
 use bytes::Bytes;
 
-use super::ask::{TIMEOUT, Unanswered, ask};
+use super::{
+    ask::{TIMEOUT, Unanswered, ask},
+    client::AskError,
+    message::Proof,
+};
 use crate::{
     groups::{
         api::handle::Groups,
@@ -28,23 +32,9 @@ const MAX_GREETING: usize = 4096;
 /// The time for the largest frame on a slow link. A dead connection ends much sooner.
 const TRANSFER: Duration = Duration::from_secs(600);
 
-type Proof = [u8; 32];
-
 pub(crate) enum Line {
     Local(Weak<dyn Responder>),
     Remote(Box<Frames>),
-}
-
-#[derive(Debug)]
-pub(crate) enum LineError {
-    Refused(Refusal),
-    Unanswered(Unanswered),
-}
-
-impl From<Unanswered> for LineError {
-    fn from(why: Unanswered) -> Self {
-        Self::Unanswered(why)
-    }
 }
 
 impl Groups {
@@ -53,10 +43,10 @@ impl Groups {
         group: GroupId,
         peer: PeerId,
         options: &Options,
-    ) -> Result<Line, LineError> {
+    ) -> Result<Line, AskError> {
         let keys = options.keys();
         match self.line_with(keys.own, group, peer, options).await {
-            Err(LineError::Refused(Refusal::Key)) if let Some(key) = keys.second => {
+            Err(AskError::Refused(Refusal::Key)) if let Some(key) = keys.second => {
                 self.line_with(key, group, peer, options).await
             }
             line => line,
@@ -69,14 +59,14 @@ impl Groups {
         group: GroupId,
         peer: PeerId,
         options: &Options,
-    ) -> Result<Line, LineError> {
+    ) -> Result<Line, AskError> {
         if let Some(member) = self.own_member(group, peer) {
             let responder = member.shared().responder().ok_or(Unanswered::NoPart)?;
             return member
                 .keys()
                 .accepts(&key)
                 .then_some(Line::Local(responder))
-                .ok_or(LineError::Refused(Refusal::Key));
+                .ok_or(AskError::Refused(Refusal::Key));
         }
         let greeted = ask(self.peer_table(), peer, TIMEOUT, async |conn| {
             let halves = Header::Line { group }.open(&conn.connection).await?;
@@ -87,8 +77,8 @@ impl Groups {
             Ok((link.rx.answer().await?, link.into_halves(), conn))
         });
         let (proof, halves, conn) = greeted.await?;
-        if proof.map_err(LineError::Refused)? != conn.proof_as(&key, End::Member, group) {
-            return Err(LineError::Refused(Refusal::Key));
+        if proof.map_err(AskError::Refused)? != conn.proof_as(&key, End::Member, group) {
+            return Err(AskError::Refused(Refusal::Key));
         }
         match conn
             .admissions
@@ -97,14 +87,14 @@ impl Groups {
         {
             Ok(()) => Ok(Line::Remote(Box::new(Frames::new(conn, halves)))),
             Err(NotAdmitted::Unknown) => Err(Unanswered::Unknown.into()),
-            Err(NotAdmitted::Denied(denial)) => Err(LineError::Refused(denial.into())),
+            Err(NotAdmitted::Denied(denial)) => Err(AskError::Refused(denial.into())),
         }
     }
 }
 
 impl Line {
     /// Not cancel-safe.
-    pub(crate) async fn ask(&mut self, request: Bytes) -> Result<Bytes, LineError> {
+    pub(crate) async fn ask(&mut self, request: Bytes) -> Result<Bytes, AskError> {
         let answer = match self {
             Self::Local(responder) => {
                 let responder = responder.upgrade().ok_or(Unanswered::NoPart)?;

@@ -5,16 +5,25 @@
 //! network may ask for a report. An admin request must prove knowledge of the group's key.
 //! If the member's node has an operator's secret, a request that steers, replaces or exports must prove that secret too.
 //!
+//! A request names the type of its response, so an operation reads `member.ask(Recover).await?`. These files carry all requests:
+//!
+//! - [`request`] lists the requests, and [`message`] has the frames around them.
+//! - [`client`] is the operator's side. It proves the key, checks the member's proof, and maps the errors.
+//! - [`serve`] is the member's side. It authorizes a request, and replies through [`incoming`].
+//! - [`transfer`] is the stream that follows a response if the data is large.
+//!
+//! The other files each hold both sides of an operation:
+//!
 //! - `report` defines the reports of members, [`own_report`] writes them, and [`ask`] collects them.
 //! - [`recover`] asks a member to recover from a lost quorum.
 //! - [`export`] and [`import`] transfer a state, and [`lift`] ends the wait for a restore.
 //! - [`recording`] sends a snapshot and the log after it.
 //! - [`steer`] moves a lead, retires a member, and drains a node.
 //! - [`line`](mod@line) and [`deletion`] carry the requests of higher layers.
-//! - [`serve`] is the member's side of all these requests.
 
 mod ask;
 mod charter;
+mod client;
 mod compact;
 mod compact_order;
 mod deletion;
@@ -23,6 +32,8 @@ mod export;
 #[path = "../../../harnesses/admin.rs"]
 mod fuzz;
 mod import;
+mod incoming;
+mod last_import;
 mod lift;
 pub(super) mod line;
 #[cfg(feature = "cli")]
@@ -32,10 +43,12 @@ mod own_report;
 mod recording;
 mod recover;
 mod report;
+mod request;
 mod schema;
 mod serve;
 mod steer;
 mod timers;
+mod transfer;
 mod upgrade_order;
 mod verify;
 
@@ -52,6 +65,7 @@ pub use steer::{SteerError, Steered};
 pub use upgrade_order::Upgrade;
 pub use verify::{RepairError, Verification};
 
+pub(crate) use client::AskError;
 #[cfg(feature = "cli")]
 pub(crate) use log_stream::LogStream;
 pub(crate) use message::LastImport;

@@ -5,6 +5,10 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use super::{
+    request::{Opens, ReadLog},
+    transfer::{STALL_TIMEOUT, Transfer},
+};
 use crate::{
     declare::Described,
     groups::{
@@ -19,7 +23,8 @@ use crate::{
         snapshot::format::CHECK_LEN,
     },
     rt,
-    transport::{CloseCode, Link, LinkError, within},
+    transport::{CloseCode, LinkError},
+    wire,
 };
 
 /// The approximate size of a page of entries: 256 KiB.
@@ -32,8 +37,15 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 const LEASE: Duration = Duration::from_secs(60);
 /// How long a member may take to settle a doubt, and to reach the end of the operator's recording.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long either side waits for the other to take or send a frame.
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Opens for ReadLog {
+    type Upload = ();
+    type Download = Frame;
+
+    const TIME_LIMIT: Duration = STALL_TIMEOUT;
+    /// A single entry may be much larger than a chunk.
+    const MAX_FRAME: usize = wire::MAX_FRAME;
+}
 
 /// Waits until the replica may continue a recording that ends at `after`. An error says why it may not.
 pub(super) async fn until_ready(replica: &Replica, after: Option<Position>) -> Result<(), String> {
@@ -54,14 +66,14 @@ pub(super) async fn until_ready(replica: &Replica, after: Option<Position>) -> R
 pub(super) async fn send(
     member: &LocalMember,
     replica: &Arc<Replica>,
-    link: Link<Frame, ()>,
+    transfer: Transfer<Frame, ()>,
     after: Option<Position>,
     follows: bool,
 ) -> Result<(), LinkError> {
     let sender = Sender {
         member,
         replica,
-        link,
+        transfer,
         next: 0,
         selection: None,
         digests: None,
@@ -74,7 +86,7 @@ pub(super) async fn send(
 struct Sender<'a> {
     member: &'a LocalMember,
     replica: &'a Replica,
-    link: Link<Frame, ()>,
+    transfer: Transfer<Frame, ()>,
     /// The index of the next entry to send.
     next: u64,
     /// The types and the digests that were sent last.
@@ -95,7 +107,7 @@ impl Sender<'_> {
             self.send_round().await?;
             // An offline member may be cut off, so its follower should look for another member.
             if !follows || rt::now() >= deadline || !shared.status().borrow().online {
-                return within(STALL_TIMEOUT, self.link.tx.finish()).await;
+                return self.transfer.finish().await;
             }
             // A snapshot replaces the log right after a switch, so a switch ends the pause.
             let next = self.next;
@@ -103,7 +115,7 @@ impl Sender<'_> {
             let _ = rt::timeout(PACE, async { drop(switched.await) }).await;
             let advanced = rt::timeout(HEARTBEAT, self.replica.progress().wait_for(next));
             if advanced.await.is_err() {
-                self.send(&Frame::Entries(Vec::new())).await?;
+                self.transfer.send(&Frame::Entries(Vec::new())).await?;
             }
         }
     }
@@ -133,7 +145,7 @@ impl Sender<'_> {
             types: self.types().await?,
             snapshot_len: header.map_or(0, |header| header.bytes),
         };
-        self.send(&Frame::Start(Box::new(start))).await?;
+        self.transfer.send(&Frame::Start(Box::new(start))).await?;
         self.next = LogId::behind(header.map(|header| header.last));
         let Some(snapshot) = snapshot else {
             return Ok(());
@@ -143,7 +155,8 @@ impl Sender<'_> {
                 self.replica.store().report_damage();
                 return Err(failed("its snapshot is damaged"));
             };
-            self.send(&Frame::Chunk(chunk.slice(..chunk.len() - CHECK_LEN)))
+            self.transfer
+                .send(&Frame::Chunk(chunk.slice(..chunk.len() - CHECK_LEN)))
                 .await?;
         }
         Ok(())
@@ -165,14 +178,14 @@ impl Sender<'_> {
             .is_some_and(|sent| Arc::ptr_eq(sent, &selection))
         {
             let types = self.types().await?;
-            self.send(&Frame::Types(types)).await?;
+            self.transfer.send(&Frame::Types(types)).await?;
         }
         loop {
             let points = Vec::from_iter(recorder.matched_mark().into_iter().chain(latest));
             let present = points.iter().find(|point| point.index + 1 == self.next);
             if let Some(point) = present.filter(|point| self.digests != Some(**point)) {
                 self.digests = Some(*point);
-                self.send(&Frame::Digests(*point)).await?;
+                self.transfer.send(&Frame::Digests(*point)).await?;
             }
             if self.next >= end {
                 return Ok(());
@@ -223,7 +236,7 @@ impl Sender<'_> {
                 results: None,
             });
         }
-        self.send(&Frame::Entries(page)).await
+        self.transfer.send(&Frame::Entries(page)).await
     }
 
     async fn types(&mut self) -> Result<Types, LinkError> {
@@ -237,10 +250,6 @@ impl Sender<'_> {
             description: serde_json::to_string(&description).map_err(failed)?,
             checks_overflow: cfg!(debug_assertions),
         })
-    }
-
-    async fn send(&mut self, frame: &Frame) -> Result<(), LinkError> {
-        within(STALL_TIMEOUT, self.link.tx.send(frame)).await
     }
 }
 

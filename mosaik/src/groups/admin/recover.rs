@@ -1,14 +1,18 @@
 //! The admin request that makes a member recover from a lost quorum.
 
+use std::time::Duration;
+
 use super::{
-    ask::{OrderError, TIMEOUT, Unanswered},
-    message::{AdminAction, AdminResponse},
+    ask::{TIMEOUT, Unanswered},
+    client::AskError,
+    request::{Order, Recover},
 };
 use crate::{
     groups::{
         Groups,
         client::charter_requests::RECOVERY,
         common::error::{RecoverError, Refusal},
+        member::{local_member::LocalMember, peers::PeerTable},
     },
     id::{GroupId, PeerId},
 };
@@ -32,12 +36,12 @@ pub enum RecoverAtError {
     Failed(#[from] RecoverError),
 }
 
-impl From<OrderError> for RecoverAtError {
-    fn from(error: OrderError) -> Self {
+impl From<AskError> for RecoverAtError {
+    fn from(error: AskError) -> Self {
         match error {
-            OrderError::Refused(why) => Self::Refused(why),
-            OrderError::Busy => Self::Busy,
-            OrderError::Unanswered(why) => Self::Unanswered(why),
+            AskError::Refused(why) => Self::Refused(why),
+            AskError::Busy => Self::Busy,
+            AskError::Unanswered(why) => Self::Unanswered(why),
         }
     }
 }
@@ -60,10 +64,16 @@ impl Groups {
         key: Option<&str>,
     ) -> Result<(), RecoverAtError> {
         let group = GroupId::from_name(&name.into());
-        let asked = self.send_order((group, at), AdminAction::Recover, key, RECOVERY + TIMEOUT);
-        match asked.await? {
-            AdminResponse::Recovered(recovered) => Ok(recovered?),
-            _ => Err(Unanswered::unexpected().into()),
-        }
+        Ok(self.member_at(group, at, key).ask(Recover).await??)
+    }
+}
+
+impl Order for Recover {
+    fn time_limit(&self) -> Duration {
+        RECOVERY + TIMEOUT
+    }
+
+    async fn execute(self, _: &PeerTable, member: &LocalMember) -> Self::Response {
+        member.shared().recover().await
     }
 }

@@ -6,10 +6,11 @@ use data_encoding::HEXLOWER;
 use tracing::{debug, warn};
 
 use super::{
-    ask::{self, OrderError, Unanswered},
-    message::{AdminAction, AdminResponse},
+    ask::{self, Unanswered},
+    client::AskError,
     report::{GroupReport, ReportError},
-    upgrade_order::{ORDER_TIMEOUT, Upgrade},
+    request::UpgradeSchema,
+    upgrade_order::Upgrade,
 };
 use crate::{
     groups::{
@@ -88,12 +89,12 @@ pub enum UpgradeError {
     Failed(String),
 }
 
-impl From<OrderError> for UpgradeError {
-    fn from(error: OrderError) -> Self {
+impl From<AskError> for UpgradeError {
+    fn from(error: AskError) -> Self {
         match error {
-            OrderError::Refused(why) => Self::Refused(why),
-            OrderError::Busy => Self::Failed(ask::BUSY.into()),
-            OrderError::Unanswered(why) => Self::Unanswered(why),
+            AskError::Refused(why) => Self::Refused(why),
+            AskError::Busy => Self::Failed(error.to_string()),
+            AskError::Unanswered(why) => Self::Unanswered(why),
         }
     }
 }
@@ -272,11 +273,8 @@ impl Groups {
             Upgrade::Now => self.early_values(&report, true).await,
             Upgrade::Hold | Upgrade::Release => Vec::new(),
         };
-        let what = AdminAction::Upgrade(order);
-        let asked = self.send_order((report.id, leader), what, key, ORDER_TIMEOUT + ask::TIMEOUT);
-        let AdminResponse::Upgraded(result) = asked.await? else {
-            return Err(Unanswered::unexpected().into());
-        };
+        let leader = self.member_at(report.id, leader, key);
+        let result = leader.ask(UpgradeSchema(order)).await?;
         Ok((result.map_err(UpgradeError::Failed)?, early))
     }
 }

@@ -3,72 +3,36 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use serde::{Serialize, de::DeserializeOwned};
+use tokio::sync::SemaphorePermit;
 use tracing::warn;
 
 use super::{
-    compact_order, deletion, export, import, line,
-    message::{
-        AdminAction, AdminRequest, AdminResponse, LastImport, MAX_REPORT, MAX_REQUEST, MAX_RESPONSE,
-    },
+    export, import,
+    incoming::Incoming,
+    line,
+    message::{Envelope, MAX_DELETION, MAX_REPORT, MAX_REQUEST, Rejection},
     own_report::own_report,
-    steer, timers, verify,
+    request::{AnyRequest, Delete, Order, Steer},
+    steer::{self, NO_GROUP, Requester},
+    timers,
 };
 use crate::{
     groups::{
-        client::charter_requests::CharterRequest,
         common::{error::Refusal, keys::GroupKeys, options},
         member::{
             local_member::LocalMember,
             peers::{PeerConnection, PeerTable},
             stopped::Stopped,
         },
-        message::peer::Header,
-        proto::founding::charter::CharterId,
+        message::{client::End, peer::Header},
     },
-    id::{GroupId, PeerId},
+    id::GroupId,
     tickets::{NotAdmitted, RequiredTickets},
     transport::{CloseCode, Halves, Link, LinkError, refuse, within},
-    wire::MAX_FRAME,
 };
 
 /// Time limit for an operator to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time that a send may wait for the operator to read.
-const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A link to an operator, with a timeout on every operation.
-pub(super) struct Operator<R> {
-    link: Link<AdminResponse, R>,
-    /// The key that the operator has proved. The operator may know no other key.
-    pub(super) key: [u8; 32],
-}
-
-impl<R: DeserializeOwned> Operator<R> {
-    /// Takes over the stream of an earlier link.
-    fn resume(halves: Halves, key: [u8; 32]) -> Self {
-        let link = Link::resume(halves, MAX_RESPONSE);
-        Self { link, key }
-    }
-
-    pub(super) async fn next_frame(&mut self, time_limit: Duration) -> Result<R, LinkError> {
-        within(time_limit, self.link.rx.answer()).await
-    }
-
-    pub(super) async fn respond(&mut self, answer: &AdminResponse) -> Result<(), LinkError> {
-        within(STALL_TIMEOUT, self.link.tx.send(answer)).await
-    }
-
-    /// Continues the stream with messages of another type.
-    pub(super) fn into_link<S: Serialize>(self) -> Link<S, ()> {
-        self.link.cast(MAX_FRAME)
-    }
-
-    /// Finishes the stream and waits until the operator has received everything.
-    pub(super) async fn finish(self) -> Result<(), LinkError> {
-        within(STALL_TIMEOUT, self.link.tx.finish()).await
-    }
-}
 
 /// Serves a stream of an operator. Any node that was admitted to the network may ask for a report.
 pub(in crate::groups) fn serve<'a>(
@@ -88,239 +52,260 @@ pub(in crate::groups) fn serve<'a>(
             (Header::Order { group }, Some(conn))
                 if let Some(member) = peer_table.local_member(&group) =>
             {
-                serve_request(peer_table, &member, conn, halves).await
+                serve_member(peer_table, &member, conn, halves).await
             }
             (Header::Order { group }, Some(conn))
                 if let Some(stopped) = peer_table.stopped(&group) =>
             {
-                serve_stopped(&stopped, conn, halves).await
+                serve_stopped(peer_table, &stopped, conn, halves).await
             }
-            (Header::Order { group }, Some(conn))
-                if group == GroupId::from_name(steer::NO_GROUP) =>
-            {
-                serve_without_group(peer_table, conn, halves).await
+            (Header::Order { group }, Some(conn)) if group == GroupId::from_name(NO_GROUP) => {
+                serve_node(peer_table, conn, halves, MAX_REQUEST).await
             }
             (Header::Line { group }, Some(conn))
                 if let Some(member) = peer_table.local_member(&group) =>
             {
                 line::serve(member, conn, halves).await
             }
-            (Header::Deletion, Some(conn))
-                if let Some(deleter) = peer_table.own_writers().deleter() =>
-            {
-                deletion::serve(&*deleter, conn, halves).await
+            (Header::Deletion, Some(conn)) => {
+                serve_node(peer_table, conn, halves, MAX_DELETION).await
             }
             _ => refuse(halves, CloseCode::NotFound),
         }
     })
 }
 
-/// Executes an admin request if the operator proves that it knows the group's key.
-async fn serve_request(
+/// Executes a request for a running member.
+async fn serve_member(
     peer_table: &PeerTable,
-    local_member: &Arc<LocalMember>,
+    member: &Arc<LocalMember>,
     conn: &PeerConnection,
     halves: Halves,
 ) -> Result<(), LinkError> {
-    let (order, halves) = receive(halves).await?;
-    let tickets = match order.what.is_export() {
-        true => local_member.tickets(),
-        false => local_member.client_tickets(),
+    let (envelope, mut incoming) = receive(conn, halves, MAX_REQUEST).await?;
+    let name = member.shared().name();
+    let guard = Guard {
+        group: member.group(),
+        name,
+        keys: member.keys(),
+        tickets: match envelope.request.reveals_state() {
+            true => member.tickets(),
+            false => member.client_tickets(),
+        },
+        needs_secret: match envelope.request {
+            AnyRequest::Verify(_) | AnyRequest::ReadLastImport(_) => false,
+            AnyRequest::Steer(Steer(order)) => !steer::is_upkeep(order, member, conn),
+            _ => true,
+        },
     };
-    let needs_operator = match order.what {
-        AdminAction::Verify | AdminAction::LastImport => false,
-        AdminAction::Steer(order) => !steer::is_upkeep(order, local_member, conn),
-        _ => true,
-    };
-    let name = local_member.shared().name();
-    let rules = (local_member.keys(), tickets);
-    let key = match authorize(&order, conn, (local_member.group(), name), rules).await {
+    let key = match guard.authorize(peer_table, &envelope, &mut incoming).await {
         Ok(key) => key,
-        Err(refusal) => return reply(halves, &refusal).await,
+        Err(why) => return incoming.reject(why).await,
     };
-    let answer = if needs_operator && conn.operator.is_missing() {
-        no_operator(conn, peer_table.mesh().me, name, order.what)
-    } else if let AdminAction::ReadLog { after, follows } = order.what {
-        let operator = Operator::resume(halves, key);
-        return Box::pin(export::send_log(
-            local_member,
-            conn,
-            operator,
-            after,
-            follows,
-        ))
-        .await;
-    } else if let Ok(_permit) = local_member.admin_permits().try_acquire() {
-        if order.what == AdminAction::Recover {
-            warn!(peer = %conn.connection.peer().short(), group = name, "an operator asks to recover");
-        }
-        match order.what {
-            AdminAction::Export { copies_files } => {
-                let operator = Operator::resume(halves, key);
-                return export::send(local_member, conn, operator, copies_files).await;
-            }
-            AdminAction::Import => {
-                return import::receive(local_member, conn, Operator::resume(halves, key)).await;
-            }
-            AdminAction::Timers => {
-                conn.operator.log.transfer(name, "list the timers");
-                return timers::send(local_member, Operator::resume(halves, key)).await;
-            }
-            AdminAction::Steer(order) => {
-                let is_proved =
-                    local_member.resolved().is_guarded() || key != options::derived(None);
-                let from = steer::Requester::of(conn, is_proved);
-                AdminResponse::Steered(steer::execute(peer_table, local_member, order, from).await)
-            }
-            what => execute(peer_table, local_member, what).await,
-        }
-    } else {
-        AdminResponse::Busy
-    };
-    reply(halves, &answer).await
-}
 
-/// Executes a request that has one response.
-pub(super) async fn execute(
-    peer_table: &PeerTable,
-    local_member: &LocalMember,
-    what: AdminAction,
-) -> AdminResponse {
-    let requests = local_member.shared().charter_requests();
-    let decide = |request, charter| requests.give(request, CharterId::from_bytes(charter));
-    match what {
-        AdminAction::Recover => AdminResponse::Recovered(local_member.shared().recover().await),
-        AdminAction::EndCharter(id) => {
-            AdminResponse::Charter(decide(CharterRequest::End, id).await)
+    let permits = match envelope.request {
+        // A follower of the log stays for long, so it must not keep other requests out.
+        AnyRequest::ReadLog(_) => member.log_reader_permits(),
+        _ => member.admin_permits(),
+    };
+    let Ok(permit) = permits.try_acquire() else {
+        return incoming.reject(Rejection::Busy).await;
+    };
+    let admitted = Admitted {
+        peer_table,
+        member,
+        incoming,
+        permit,
+    };
+    match envelope.request {
+        AnyRequest::Recover(order) => {
+            warn!(peer = %conn.connection.peer().short(), group = name, "an operator asks to recover");
+            admitted.execute(order).await
         }
-        AdminAction::ResumeCharter(id) => {
-            AdminResponse::Charter(decide(CharterRequest::Resume, id).await)
+        AnyRequest::ChangeCharter(order) => admitted.execute(order).await,
+        AnyRequest::UpgradeSchema(order) => admitted.execute(order).await,
+        AnyRequest::Verify(order) => admitted.execute(order).await,
+        AnyRequest::Repair(order) => admitted.execute(order).await,
+        AnyRequest::DropResults(order) => admitted.execute(order).await,
+        AnyRequest::Compact(order) => admitted.execute(order).await,
+        AnyRequest::ReadLastImport(order) => admitted.execute(order).await,
+        AnyRequest::Steer(Steer(order)) => {
+            let is_proved = member.resolved().is_guarded() || key != options::derived(None);
+            let from = Requester::of(conn, is_proved);
+            let answer = steer::execute(peer_table, member, order, from).await;
+            admitted.release().respond::<Steer>(answer).await
         }
-        AdminAction::Upgrade(order) => AdminResponse::Upgraded(order.execute(local_member).await),
-        AdminAction::Steer(order) => {
-            let from = steer::Requester::own(peer_table);
-            AdminResponse::Steered(steer::execute(peer_table, local_member, order, from).await)
+        // A transfer keeps its permit until it has ended.
+        AnyRequest::ExportState(request) => export::send(member, request, admitted.incoming).await,
+        AnyRequest::ImportState(_) => import::receive(member, admitted.incoming).await,
+        AnyRequest::ListTimers(_) => timers::send(member, admitted.incoming).await,
+        AnyRequest::ReadLog(request) => {
+            Box::pin(export::send_log(member, request, admitted.incoming)).await
         }
-        AdminAction::Verify => Box::pin(verify::compare(local_member)).await,
-        AdminAction::Compact { through } => AdminResponse::Compacted(
-            Box::pin(compact_order::execute(peer_table, local_member, through)).await,
-        ),
-        AdminAction::LastImport => {
-            let replica = local_member.serving().borrow().clone();
-            AdminResponse::LastImport(replica.and_then(|replica| {
-                let tag = replica.import();
-                replica.time().map(|now| LastImport { tag, now })
-            }))
-        }
-        AdminAction::DropResults => {
-            AdminResponse::Compacted(Box::pin(compact_order::drop_results(local_member)).await)
-        }
-        AdminAction::Repair(from) => {
-            verify::repair(local_member, |comparison| comparison.repair(from)).await
-        }
-        AdminAction::AcceptWithEffects => {
-            verify::repair(local_member, |comparison| comparison.accept(true)).await
-        }
-        AdminAction::Export { .. }
-        | AdminAction::Import
-        | AdminAction::ReadLog { .. }
-        | AdminAction::Timers => {
-            unreachable!("a transfer has many responses")
-        }
+        AnyRequest::Delete(_) => refuse(admitted.incoming.halves, CloseCode::NotFound),
     }
 }
 
-async fn reply(halves: Halves, answer: &AdminResponse) -> Result<(), LinkError> {
-    let link = Link::<_, ()>::resume(halves, MAX_RESPONSE);
-    within(STALL_TIMEOUT, link.tx.reply(answer)).await
-}
-
-/// Serves an admin request for a stopped member, which can only be exported.
+/// Serves a request for a stopped member, which can only be exported.
 async fn serve_stopped(
+    peer_table: &PeerTable,
     stopped: &Stopped,
     conn: &PeerConnection,
     halves: Halves,
 ) -> Result<(), LinkError> {
-    let (order, mut halves) = receive(halves).await?;
-    let AdminAction::Export { copies_files } = order.what else {
-        halves.0.reset(CloseCode::NotFound);
-        return Ok(());
+    let (envelope, mut incoming) = receive(conn, halves, MAX_REQUEST).await?;
+    let AnyRequest::ExportState(request) = &envelope.request else {
+        return refuse(incoming.halves, CloseCode::NotFound);
     };
-    let name = stopped.shared.name();
-    let rules = (&stopped.keys, &stopped.tickets);
-    let key = match authorize(&order, conn, (stopped.shared.id(), name), rules).await {
-        Ok(key) => key,
-        Err(refusal) => return reply(halves, &refusal).await,
+    let guard = Guard {
+        group: stopped.shared.id(),
+        name: stopped.shared.name(),
+        keys: &stopped.keys,
+        tickets: &stopped.tickets,
+        needs_secret: true,
     };
-    let answer = if conn.operator.is_missing() {
-        no_operator(conn, stopped.shared.peer(), name, order.what)
-    } else if let Some(_exporting) = stopped.try_begin_export() {
-        let operator = Operator::resume(halves, key);
-        return export::send_stopped(stopped, conn, operator, copies_files).await;
-    } else {
-        AdminResponse::Busy
+    if let Err(why) = guard.authorize(peer_table, &envelope, &mut incoming).await {
+        return incoming.reject(why).await;
+    }
+    let Some(_exporting) = stopped.try_begin_export() else {
+        return incoming.reject(Rejection::Busy).await;
     };
-    reply(halves, &answer).await
+    export::send_stopped(stopped, request.copies_files, incoming).await
 }
 
-/// Serves the orders for a whole node. The key of any of its clients counts as a proof.
-async fn serve_without_group(
+/// Serves the requests for a whole node. The key of any of its clients counts as a proof.
+async fn serve_node(
     peer_table: &PeerTable,
     conn: &PeerConnection,
     halves: Halves,
+    max_request: usize,
 ) -> Result<(), LinkError> {
-    let (order, halves) = receive(halves).await?;
-    let group = GroupId::from_name(steer::NO_GROUP);
-    let fits = |key: &[u8; 32]| {
-        *key != options::derived(None) && order.proof == conn.proof_as(key, order.what.end(), group)
+    let (Envelope { request, proof }, incoming) = receive(conn, halves, max_request).await?;
+    let writers = peer_table.own_writers();
+    if conn.operator.is_missing() {
+        let action = match request {
+            AnyRequest::Delete(_) => "delete".into(),
+            request => format!("{request:?}"),
+        };
+        let why = lacks_secret(peer_table, conn, NO_GROUP, &action);
+        return incoming.reject(why).await;
+    }
+    let requester = || {
+        let group = GroupId::from_name(NO_GROUP);
+        let fits = |key: &[u8; 32]| {
+            *key != options::derived(None) && proof == conn.proof_as(key, End::Operator, group)
+        };
+        Requester::of(conn, writers.has_client_key(fits))
     };
-    let from = steer::Requester::of(conn, peer_table.own_writers().has_client_key(fits));
-    let answer = match order.what {
-        what if conn.operator.is_missing() => {
-            no_operator(conn, peer_table.mesh().me, steer::NO_GROUP, what)
+    match request {
+        AnyRequest::Steer(Steer(steer::Order::Seal)) => {
+            let answer = steer::seal_without_group(peer_table, requester()).await;
+            incoming.respond::<Steer>(answer).await
         }
-        AdminAction::Steer(steer::Order::Seal) => {
-            AdminResponse::Steered(steer::seal_without_group(peer_table, from).await)
+        AnyRequest::Steer(Steer(steer::Order::Undo)) => {
+            let answer = steer::undo_without_group(peer_table, requester()).await;
+            incoming.respond::<Steer>(answer).await
         }
-        AdminAction::Steer(steer::Order::Undo) => {
-            AdminResponse::Steered(steer::undo_without_group(peer_table, from).await)
+        AnyRequest::Delete(Delete(step)) if let Some(deleter) = writers.deleter() => {
+            let log = &conn.operator.log;
+            log.accepted(NO_GROUP, "plan or make a deletion", false);
+            let answer = deleter.answer(step).await?;
+            incoming.respond::<Delete>(answer.into()).await
         }
-        _ => return refuse(halves, CloseCode::NotFound),
-    };
-    reply(halves, &answer).await
+        _ => refuse(incoming.halves, CloseCode::NotFound),
+    }
 }
 
-fn no_operator(conn: &PeerConnection, me: PeerId, name: &str, what: AdminAction) -> AdminResponse {
-    conn.operator.log.lacks_secret(name, &format!("{what:?}"));
-    AdminResponse::Refused(Refusal::Operator { by: me })
-}
-
-async fn receive(halves: Halves) -> Result<(AdminRequest, Halves), LinkError> {
-    let mut link = Link::<AdminResponse, AdminRequest>::resume(halves, MAX_REQUEST);
-    let order = within(REQUEST_TIMEOUT, link.rx.answer()).await?;
-    Ok((order, link.into_halves()))
-}
-
-/// Returns the key that the operator has proved, or the answer for an operator that lacks the group's key or its tickets.
-async fn authorize(
-    order: &AdminRequest,
+async fn receive(
     conn: &PeerConnection,
-    (group, name): (GroupId, &str),
-    (keys, tickets): (&GroupKeys, &RequiredTickets),
-) -> Result<[u8; 32], Box<AdminResponse>> {
-    let Some(key) = conn.proved_key(keys, order.proof, order.what.end(), group) else {
-        warn!(peer = %conn.connection.peer().short(), group = name, action = ?order.what, "admin request has an invalid key proof");
-        return Err(AdminResponse::Refused(Refusal::Key).into());
+    halves: Halves,
+    max_request: usize,
+) -> Result<(Envelope, Incoming<'_>), LinkError> {
+    let mut link = Link::<(), Envelope>::resume(halves, max_request);
+    let envelope = within(REQUEST_TIMEOUT, link.rx.answer()).await?;
+    let incoming = Incoming {
+        conn,
+        halves: link.into_halves(),
+        proof: None,
     };
-    match conn.admissions.admit_soon(group, tickets).await {
-        Ok(()) => Ok(key),
-        Err(NotAdmitted::Unknown) => Err(AdminResponse::Busy.into()),
-        Err(NotAdmitted::Denied(denial)) => {
-            let action = format!("{:?}", order.what);
-            conn.operator
-                .log
-                .refused(name, &action, &denial.to_string());
-            Err(AdminResponse::Refused(denial.into()).into())
+    Ok((envelope, incoming))
+}
+
+/// The credentials that a group demands for one request.
+struct Guard<'a> {
+    group: GroupId,
+    name: &'a str,
+    keys: &'a GroupKeys,
+    tickets: &'a RequiredTickets,
+    /// Whether the operator must prove the operator's secret, if this node has one.
+    needs_secret: bool,
+}
+
+impl Guard<'_> {
+    /// Checks the operator's credentials, and returns the key that it has proved.
+    ///
+    /// The member's own proof uses that key too, because during a change of keys the operator may know no other.
+    async fn authorize(
+        &self,
+        peer_table: &PeerTable,
+        Envelope { request, proof }: &Envelope,
+        incoming: &mut Incoming<'_>,
+    ) -> Result<[u8; 32], Rejection> {
+        let conn = incoming.conn;
+        let Some(key) = conn.proved_key(self.keys, *proof, End::Operator, self.group) else {
+            warn!(peer = %conn.connection.peer().short(), group = self.name, action = ?request, "admin request has an invalid key proof");
+            return Err(Rejection::Refused(Refusal::Key));
+        };
+        match conn.admissions.admit_soon(self.group, self.tickets).await {
+            Ok(()) => {}
+            Err(NotAdmitted::Unknown) => return Err(Rejection::Busy),
+            Err(NotAdmitted::Denied(denial)) => {
+                let log = &conn.operator.log;
+                log.refused(self.name, &format!("{request:?}"), &denial.to_string());
+                return Err(Rejection::Refused(denial.into()));
+            }
         }
+        if self.needs_secret && conn.operator.is_missing() {
+            return Err(lacks_secret(
+                peer_table,
+                conn,
+                self.name,
+                &format!("{request:?}"),
+            ));
+        }
+        incoming.proof = Some(conn.proof_as(&key, End::Member, self.group));
+        Ok(key)
+    }
+}
+
+fn lacks_secret(
+    peer_table: &PeerTable,
+    conn: &PeerConnection,
+    name: &str,
+    action: &str,
+) -> Rejection {
+    conn.operator.log.lacks_secret(name, action);
+    let by = peer_table.mesh().me;
+    Rejection::Refused(Refusal::Operator { by })
+}
+
+/// An authorized request that holds one of the member's permits.
+struct Admitted<'a> {
+    peer_table: &'a PeerTable,
+    member: &'a LocalMember,
+    incoming: Incoming<'a>,
+    permit: SemaphorePermit<'a>,
+}
+
+impl<'a> Admitted<'a> {
+    async fn execute<R: Order>(self, order: R) -> Result<(), LinkError> {
+        let response = Box::pin(order.execute(self.peer_table, self.member)).await;
+        self.release().respond::<R>(response).await
+    }
+
+    /// Returns the permit before the response is sent, or the operator's next request could find the member still busy.
+    fn release(self) -> Incoming<'a> {
+        drop(self.permit);
+        self.incoming
     }
 }

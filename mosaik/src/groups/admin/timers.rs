@@ -1,11 +1,17 @@
 //! Lists the pending timers of a group for an operator.
 //!
-//! The member sends one encoded [`TimerList`] in chunks. An empty chunk ends the list.
+//! The member sends one encoded [`TimerList`] in chunks.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{message::AdminResponse, serve::Operator};
+use super::{
+    incoming::Incoming,
+    message::Rejection,
+    request::{ListTimers, Opens},
+};
 use crate::{
     groups::{member::local_member::LocalMember, proto::timers::Timers, snapshot::format::CHUNK},
     rt,
@@ -21,11 +27,18 @@ pub(crate) struct TimerList {
     timers: Timers,
 }
 
+impl Opens for ListTimers {
+    type Upload = ();
+    type Download = Bytes;
+
+    /// The member encodes all timers before it responds.
+    const TIME_LIMIT: Duration = Duration::from_secs(30);
+}
+
 /// Sends this member's timers.
-pub(super) async fn send(
-    member: &LocalMember,
-    mut operator: Operator<()>,
-) -> Result<(), LinkError> {
+pub(super) async fn send(member: &LocalMember, incoming: Incoming<'_>) -> Result<(), LinkError> {
+    let log = &incoming.conn.operator.log;
+    log.transfer(member.shared().name(), "list the timers");
     let replica = member.serving().borrow().clone();
     let copy = move || {
         replica
@@ -33,8 +46,7 @@ pub(super) async fn send(
             .copy_timers()
     };
     let Some(timers) = rt::compute(copy).await else {
-        operator.respond(&AdminResponse::Busy).await?;
-        return operator.finish().await;
+        return incoming.reject(Rejection::Busy).await;
     };
     let selection = member.shared().program().schemas().get();
     let methods = selection.timers.written.iter();
@@ -43,30 +55,25 @@ pub(super) async fn send(
         .collect();
     let encode = move || wire::encode(&TimerList { methods, timers });
     let encoded = Bytes::from(rt::compute(encode).await?);
-    for chunk in encoded.chunks(CHUNK).chain([&[][..]]) {
-        operator
-            .respond(&AdminResponse::Chunk(encoded.slice_ref(chunk)))
-            .await?;
+    let mut transfer = incoming.open::<ListTimers>(()).await?;
+    for chunk in encoded.chunks(CHUNK) {
+        transfer.send(&encoded.slice_ref(chunk)).await?;
     }
-    operator.finish().await
+    transfer.finish().await
 }
 
 #[cfg(feature = "cli")]
 mod operator {
     use std::time::Duration;
 
-    use anyhow::{bail, ensure};
+    use anyhow::ensure;
 
-    use super::{AdminResponse, TimerList};
+    use super::{ListTimers, TimerList};
     use crate::{
         compact::Order as _,
         groups::{
             Groups,
-            admin::{
-                ask::{self, Unanswered},
-                message::AdminAction,
-            },
-            common::options,
+            admin::{ask::Unanswered, client::AskError},
             machine::timers::key_text,
         },
         id::{GroupId, PeerId},
@@ -75,8 +82,6 @@ mod operator {
 
     /// The largest encoded list, in bytes.
     const MAX_LIST: usize = 1 << 30;
-    /// Time limit for each chunk. The member encodes all timers before the first chunk.
-    const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
     /// How long a busy member is asked again.
     const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
     /// The pause before it is asked again.
@@ -90,42 +95,25 @@ mod operator {
             peer: PeerId,
             key: Option<&str>,
         ) -> anyhow::Result<TimerList> {
+            let member = self.member_at(group, peer, key);
             let began = rt::now();
-            loop {
-                if let Some(list) = self.ask_for_timers(group, peer, key).await? {
-                    return Ok(list);
+            let ((), mut transfer) = loop {
+                match member.open(ListTimers).await {
+                    Err(AskError::Busy) => {}
+                    opened => break opened?,
                 }
                 ensure!(
                     began.elapsed() < BUSY_TIMEOUT,
                     "it is busy, or its state is being rebuilt; try again"
                 );
                 rt::sleep(RETRY).await;
-            }
-        }
-
-        /// Returns `None` if the member is busy.
-        async fn ask_for_timers(
-            &self,
-            group: GroupId,
-            peer: PeerId,
-            key: Option<&str>,
-        ) -> anyhow::Result<Option<TimerList>> {
-            let key = options::derived(key);
+            };
             let mut encoded = Vec::new();
-            let (_conn, mut link) =
-                ask::order(self.peer_table(), peer, AdminAction::Timers, &key, group).await?;
-            loop {
-                match ask::answer(&mut link, CHUNK_TIMEOUT).await? {
-                    AdminResponse::Chunk(chunk) if chunk.is_empty() => {
-                        return Ok(Some(wire::decode(&encoded)?));
-                    }
-                    AdminResponse::Chunk(chunk) => encoded.extend_from_slice(&chunk),
-                    AdminResponse::Refused(why) => bail!(why),
-                    AdminResponse::Busy => return Ok(None),
-                    _ => bail!(Unanswered::unexpected()),
-                }
+            while let Some(chunk) = transfer.recv().await.map_err(Unanswered::link)? {
+                encoded.extend_from_slice(&chunk);
                 ensure!(encoded.len() <= MAX_LIST, "its timers take more than 1 GiB");
             }
+            Ok(wire::decode(&encoded)?)
         }
     }
 

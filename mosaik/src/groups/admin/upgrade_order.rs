@@ -4,9 +4,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::{
+    ask::TIMEOUT,
+    request::{Order, UpgradeSchema},
+};
 use crate::{
     groups::{
-        member::{local_member::LocalMember, schema_status::SchemaStatus},
+        member::{local_member::LocalMember, peers::PeerTable, schema_status::SchemaStatus},
         proto::upgrade::Wait,
     },
     rt::{self, join_all},
@@ -14,7 +18,7 @@ use crate::{
 };
 
 /// Time limit for an order. The switch converts the whole state twice.
-pub(super) const ORDER_TIMEOUT: Duration = Duration::from_secs(60);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An order to [`Groups::upgrade`](crate::groups::Groups::upgrade).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,14 +36,19 @@ pub enum Upgrade {
     Release,
 }
 
-impl Upgrade {
-    /// Returns the number of the schema afterwards.
-    pub(super) async fn execute(self, local_member: &LocalMember) -> Result<u32, String> {
-        let executed = rt::timeout(ORDER_TIMEOUT, self.run(local_member)).await;
-        executed.map_err(|_| "the request timed out, and may still take effect")??;
-        Ok(SchemaStatus::of(local_member, false).number)
+impl Order for UpgradeSchema {
+    fn time_limit(&self) -> Duration {
+        ORDER_TIMEOUT + TIMEOUT
     }
 
+    async fn execute(self, _: &PeerTable, member: &LocalMember) -> Self::Response {
+        let executed = rt::timeout(ORDER_TIMEOUT, self.0.run(member)).await;
+        executed.map_err(|_| "the request timed out, and may still take effect")??;
+        Ok(SchemaStatus::of(member, false).number)
+    }
+}
+
+impl Upgrade {
     async fn run(self, local_member: &LocalMember) -> Result<(), String> {
         let replica = local_member
             .serving()

@@ -2,19 +2,16 @@
 
 use std::time::Duration;
 
-use tokio::sync::oneshot;
-
 use super::{
-    ask::UNEXPECTED,
-    message::{AdminAction, AdminResponse},
     report::{MemberRole, ReportError},
+    request::{Order, Repair, Verify},
 };
 use crate::{
     compact::Order as _,
     groups::{
         api::handle::Groups,
         common::error::Refusal,
-        member::{comparison::Comparison, local_member::LocalMember},
+        member::{local_member::LocalMember, peers::PeerTable},
     },
     id::{GroupId, PeerId},
     rt,
@@ -89,15 +86,7 @@ impl Groups {
     ) -> Result<Verification, RepairError> {
         let report = self.report(name).await?;
         let best = report.best().ok_or(RepairError::NoMember)?;
-        let failed = |why| RepairError::Failed {
-            peer: best.peer,
-            why,
-        };
-        let ordered = self.order_member(report.id, best.peer, AdminAction::Verify, key);
-        let AdminResponse::Verified(verified) = ordered.await? else {
-            return Err(failed(UNEXPECTED.into()));
-        };
-        let verified = verified.map_err(failed)?;
+        let verified = self.order_member(report.id, best.peer, Verify, key).await?;
         let mut members = verified.members;
         for place in best.members.iter().filter(|place| place.voter) {
             if members.iter().all(|(peer, _)| *peer != place.peer) {
@@ -173,77 +162,67 @@ impl Groups {
             .map(|answer| answer.peer)
             .filter(|peer| *peer != from)
             .collect();
-        let repair = AdminAction::Repair(from);
+        let repair = Repair::TakeFrom(from);
         let accept = match runs_effects {
-            true => AdminAction::AcceptWithEffects,
+            true => Repair::AcceptWithEffects,
             false => repair,
         };
-        self.repair_member(report.id, from, accept, key).await?;
+        self.order_member(report.id, from, accept, key).await?;
         for peer in &others {
-            self.repair_member(report.id, *peer, repair, key).await?;
+            self.order_member(report.id, *peer, repair, key).await?;
         }
         Ok(others)
     }
 
-    async fn repair_member(
+    async fn order_member<T>(
         &self,
         group: GroupId,
         peer: PeerId,
-        what: AdminAction,
+        order: impl Order<Response = Result<T, String>>,
         key: Option<&str>,
-    ) -> Result<(), RepairError> {
-        let result = match self.order_member(group, peer, what, key).await? {
-            AdminResponse::Repaired(result) => result,
-            _ => Err(UNEXPECTED.into()),
-        };
+    ) -> Result<T, RepairError> {
+        let result = self.member_at(group, peer, key).ask_or_explain(order).await;
+        let result = result.map_err(RepairError::Refused)?;
         result.map_err(|why| RepairError::Failed { peer, why })
     }
-
-    async fn order_member(
-        &self,
-        group: GroupId,
-        peer: PeerId,
-        what: AdminAction,
-        key: Option<&str>,
-    ) -> Result<AdminResponse, RepairError> {
-        let response = self
-            .send_order((group, peer), what, key, ORDER_TIMEOUT)
-            .await;
-        response.map_err(|error| match error.explain() {
-            Ok(why) => RepairError::Failed { peer, why },
-            Err(refusal) => RepairError::Refused(refusal),
-        })
-    }
 }
 
-/// Executes an order to verify.
-pub(super) async fn compare(local_member: &LocalMember) -> AdminResponse {
-    let mut serving = local_member.serving().subscribe();
-    // The comparison itself may cause a repair, which replaces the local replica.
-    for patience in [Duration::ZERO, RESTART] {
-        let next = async { serving.wait_for(Option::is_some).await.ok()?.clone() };
-        let Ok(Some(replica)) = rt::timeout(patience, next).await else {
-            break;
-        };
-        tokio::select! {
-            biased;
-            () = local_member.until_replaced(&replica) => {}
-            verified = replica.comparison().verify() => return AdminResponse::Verified(Ok(verified)),
+impl Order for Verify {
+    fn time_limit(&self) -> Duration {
+        ORDER_TIMEOUT
+    }
+
+    async fn execute(self, _: &PeerTable, member: &LocalMember) -> Self::Response {
+        let mut serving = member.serving().subscribe();
+        // The comparison itself may cause a repair, which replaces the local replica.
+        for patience in [Duration::ZERO, RESTART] {
+            let next = async { serving.wait_for(Option::is_some).await.ok()?.clone() };
+            let Ok(Some(replica)) = rt::timeout(patience, next).await else {
+                break;
+            };
+            tokio::select! {
+                biased;
+                () = member.until_replaced(&replica) => {}
+                verified = replica.comparison().verify() => return Ok(verified),
+            }
         }
+        Err(STOPPED.into())
     }
-    AdminResponse::Verified(Err(STOPPED.into()))
 }
 
-/// Executes an order to repair.
-pub(super) async fn repair(
-    local_member: &LocalMember,
-    order: impl FnOnce(&Comparison) -> oneshot::Receiver<Result<(), String>>,
-) -> AdminResponse {
-    let replica = local_member.serving().borrow().clone();
-    // The order must fail if the replica stops, so this task must not keep the replica alive.
-    let result = match replica.map(|replica| order(replica.comparison())) {
-        Some(result) => result.await.ok(),
-        None => None,
-    };
-    AdminResponse::Repaired(result.unwrap_or_else(|| Err(STOPPED.into())))
+impl Order for Repair {
+    fn time_limit(&self) -> Duration {
+        ORDER_TIMEOUT
+    }
+
+    async fn execute(self, _: &PeerTable, member: &LocalMember) -> Self::Response {
+        let replica = member.serving().borrow().clone().ok_or(STOPPED)?;
+        let result = match self {
+            Self::TakeFrom(from) => replica.comparison().repair(from),
+            Self::AcceptWithEffects => replica.comparison().accept(true),
+        };
+        // The order must fail if the replica stops, so this task must not keep the replica alive.
+        drop(replica);
+        result.await.map_err(|_| STOPPED)?
+    }
 }

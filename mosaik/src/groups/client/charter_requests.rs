@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::{
@@ -24,7 +25,7 @@ pub(crate) const RECOVERY: Duration = Duration::from_secs(30);
 /// Maximum number of queued requests to end or resume a charter.
 const MAX_WAITING: usize = 8;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CharterRequest {
     /// Ends the charter in favour of another charter of the group.
     End,

@@ -134,22 +134,10 @@ pub(crate) enum Unanswered {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     Client,
-    /// The member that serves a client.
+    /// The member that serves a client or an operator.
     Member,
-    /// An operator that requests recovery from a lost quorum.
-    Recovery,
-    /// An operator that requests an export.
-    Export,
-    /// The member that serves an export.
-    Exporter,
-    /// An operator that requests an import.
-    Import,
-    /// The member that serves an import.
-    Importer,
-    /// An operator that ends or resumes a charter.
-    Charter,
-    /// An operator that orders or holds a switch.
-    Upgrade,
+    /// An operator that sends an admin request.
+    Operator,
 }
 
 /// Proves knowledge of a group's key with a MAC over the role, the session and the group.
@@ -161,13 +149,7 @@ pub(crate) fn proof(key: &[u8; 32], session: &[u8; 32], end: End, group: GroupId
     hasher.update(match end {
         End::Client => b"mosaik/group/client/1",
         End::Member => b"mosaik/group/server/1",
-        End::Recovery => b"mosaik/group/recover/1",
-        End::Export => b"mosaik/group/export/1",
-        End::Exporter => b"mosaik/group/exporter/1",
-        End::Import => b"mosaik/group/import/1",
-        End::Importer => b"mosaik/group/importer/1",
-        End::Upgrade => b"mosaik/group/upgrade/1",
-        End::Charter => b"mosaik/group/charter/1",
+        End::Operator => b"mosaik/group/operator/1",
     });
     hasher.update(session);
     hasher.update(group.as_bytes());
@@ -184,12 +166,7 @@ mod tests {
         let one = proof(&[1; 32], &[2; 32], End::Client, group);
         for other in [
             proof(&[1; 32], &[2; 32], End::Member, group),
-            proof(&[1; 32], &[2; 32], End::Recovery, group),
-            proof(&[1; 32], &[2; 32], End::Export, group),
-            proof(&[1; 32], &[2; 32], End::Exporter, group),
-            proof(&[1; 32], &[2; 32], End::Import, group),
-            proof(&[1; 32], &[2; 32], End::Importer, group),
-            proof(&[1; 32], &[2; 32], End::Charter, group),
+            proof(&[1; 32], &[2; 32], End::Operator, group),
             proof(&[1; 32], &[3; 32], End::Client, group),
             proof(&[4; 32], &[2; 32], End::Client, group),
             proof(&[1; 32], &[2; 32], End::Client, GroupId::from_name("h")),

@@ -8,7 +8,7 @@ use crate::{
     compact::Order as _,
     groups::{
         GroupClient, GroupError, Refusal, decode_all,
-        layer::{Caller, Line, LineError},
+        layer::{AskError, Caller, Line},
         number,
     },
     id::PeerId,
@@ -121,11 +121,11 @@ impl Host {
     }
 }
 
-impl From<LineError> for Failure {
-    fn from(error: LineError) -> Self {
+impl From<AskError> for Failure {
+    fn from(error: AskError) -> Self {
         match error {
-            LineError::Refused(why) => ReadError::Refused(why.to_string()).into(),
-            LineError::Unanswered(why) => Self::unavailable(why),
+            AskError::Refused(why) => ReadError::Refused(why.to_string()).into(),
+            why => Self::unavailable(why),
         }
     }
 }

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::{
     message::{Answer, Failure, NO_GROUP, Order, Outcome},
-    pursue::{LONGEST, MAX_CONCURRENT, Pursuit},
+    pursue::{MAX_CONCURRENT, Pursuit},
     requester::Requester,
     retire::{drain, retire},
     seal::seal,
@@ -18,7 +18,7 @@ use crate::{
     groups::{
         Groups,
         admin::{
-            ask::{TIMEOUT, Unanswered},
+            ask::Unanswered,
             report::{GroupReport, ReportError},
         },
         common::{error::Refusal, options},
@@ -473,7 +473,7 @@ impl Groups {
     async fn order_at(&self, at: PeerId, name: &str, key: [u8; 32], order: Order) -> Answer {
         let pursuit = Pursuit::new(self.peer_table(), name, at);
         loop {
-            let answer = pursuit.send(&key, at, order, LONGEST + TIMEOUT).await;
+            let answer = pursuit.send(&key, at, order).await;
             if matches!(answer, Err(Failure::NotYet(_)))
                 && order != Order::Seal
                 && self.placement().has_moved_off(at, name).await

@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use super::{
-    lead::{self, ATTEMPT},
-    message::{Answer, Failure, NO_GROUP, Order, Outcome},
-};
+use super::message::{Answer, Failure, NO_GROUP, Order, Outcome};
 use crate::{
     groups::{
         admin::{
-            ask::{self, OrderError, TIMEOUT, Unanswered},
-            message::{AdminAction, AdminResponse},
+            ask::{self, Unanswered},
+            client::{AskError, MemberClient},
             report::MemberReport,
+            request::Steer,
         },
         common::error::Refusal,
         member::peers::PeerTable,
@@ -83,15 +81,8 @@ impl<'a> Pursuit<'a> {
         let show = suggest("group show {}", &[self.name]);
         let why = &format!("the group has no leader; {show} lists the voters that answer");
         let leader = self.leader().await.ok_or_else(|| Failure::not_yet(why))?;
-        let own = self.peer_table.local_member(&self.group());
-        if let Some(member) = own.filter(|member| member.me().peer == leader) {
-            if !member.keys().accepts(key) {
-                return Err(Failure::Refused(Refusal::Key));
-            }
-            return lead::attempt(&member, goal, is_trial).await;
-        }
         let order = Order::Attempt { goal, is_trial };
-        let answer = self.send(key, leader, order, ATTEMPT + TIMEOUT).await;
+        let answer = self.send(key, leader, order).await;
         let has_moved =
             goal == Goal::Lead(leader) || matches!(goal, Goal::Yield(from) if from != leader);
         // A leader with another operator's secret confirms nothing. Its report does.
@@ -116,30 +107,26 @@ impl<'a> Pursuit<'a> {
         })
     }
 
-    /// Sends an order to another node.
-    pub(super) async fn send(
-        &self,
-        key: &[u8; 32],
-        peer: PeerId,
-        order: Order,
-        time_limit: Duration,
-    ) -> Answer {
-        let what = AdminAction::Steer(order);
-        let answer =
-            ask::send_remote_order(self.peer_table, (self.group(), peer), what, key, time_limit);
+    /// Sends an order to a node, which may be this one.
+    pub(super) async fn send(&self, key: &[u8; 32], peer: PeerId, order: Order) -> Answer {
+        let member = MemberClient {
+            peer_table: self.peer_table,
+            group: self.group(),
+            peer,
+            key: *key,
+        };
         let not_yet =
             |why: &dyn std::fmt::Display| Failure::NotYet(format!("{}: {why}", peer.short()));
         // A node drops an order only while it stops or stalls.
         let dropped = || not_yet(&"it has dropped the order");
-        match answer.await {
-            Ok(AdminResponse::Steered(answer)) => answer,
-            Err(OrderError::Refused(why)) => Err(Failure::Refused(why)),
-            Err(OrderError::Busy) => Err(not_yet(&"it is busy with other operator requests")),
-            Ok(_) => Err(not_yet(&Unanswered::unexpected())),
-            Err(OrderError::Unanswered(Unanswered::NoPart)) if self.name == NO_GROUP => {
+        match member.ask(Steer(order)).await {
+            Ok(answer) => answer,
+            Err(AskError::Refused(why)) => Err(Failure::Refused(why)),
+            Err(AskError::Busy) => Err(not_yet(&"it is busy with other operator requests")),
+            Err(AskError::Unanswered(Unanswered::NoPart)) if self.name == NO_GROUP => {
                 Err(dropped())
             }
-            Err(OrderError::Unanswered(Unanswered::NoPart)) => {
+            Err(AskError::Unanswered(Unanswered::NoPart)) => {
                 Err(match self.report_of(peer).await {
                     Some(report) => match report.sickness() {
                         Some(why) => does_not_run(self.name, peer, why),
@@ -148,7 +135,7 @@ impl<'a> Pursuit<'a> {
                     None => not_yet(&Unanswered::NoPart),
                 })
             }
-            Err(OrderError::Unanswered(why)) => Err(not_yet(&why)),
+            Err(AskError::Unanswered(why)) => Err(not_yet(&why)),
         }
     }
 

@@ -6,7 +6,7 @@
 //! 2. The member's driver makes it an observer.
 //! 3. The leader confirms the removal, because it may have promoted the writer again before step 2.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use tracing::info;
@@ -14,14 +14,17 @@ use tracing::info;
 use super::{
     lead,
     message::{Answer, Failure, Order, Outcome},
-    pursue::{Pursuit, does_not_run},
+    pursue::{LONGEST, Pursuit, does_not_run},
     requester::Requester,
     seal::seal,
     undo::undo,
 };
 use crate::{
     groups::{
-        admin::ask,
+        admin::{
+            ask,
+            request::{self, Steer},
+        },
         client::group_inner::GroupInner,
         common::{
             error::Unavailable,
@@ -37,6 +40,22 @@ use crate::{
     id::GroupId,
     status::suggest,
 };
+
+impl request::Order for Steer {
+    fn time_limit(&self) -> Duration {
+        match self.0 {
+            Order::Attempt { .. } => lead::ATTEMPT + ask::TIMEOUT,
+            Order::Retire { .. } | Order::Seal | Order::Drain | Order::Undo => {
+                LONGEST + ask::TIMEOUT
+            }
+        }
+    }
+
+    /// Serves this node's own program. The order of another node has another [`Requester`].
+    async fn execute(self, peer_table: &PeerTable, member: &LocalMember) -> Answer {
+        execute(peer_table, member, self.0, Requester::own(peer_table)).await
+    }
+}
 
 /// Executes the order of an operator that has proved the key of the member's group.
 pub(in crate::groups::admin) fn execute<'a>(

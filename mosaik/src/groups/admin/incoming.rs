@@ -1,0 +1,56 @@
+//! The ways in which a member can reply to a [`Request`].
+
+use serde::Serialize;
+
+use super::{
+    message::{Accepted, Proof, Rejection, Reply},
+    request::{Opens, Request},
+    transfer::{STALL_TIMEOUT, Transfer},
+};
+use crate::{
+    groups::member::peers::PeerConnection,
+    transport::{Halves, Link, LinkError, within},
+    wire::MAX_FRAME,
+};
+
+/// The stream of an operator that waits for the reply to its request.
+pub(super) struct Incoming<'a> {
+    pub(super) conn: &'a PeerConnection,
+    pub(super) halves: Halves,
+    /// This member's proof of the key. It is set once the operator has proved that key.
+    pub(super) proof: Option<Proof>,
+}
+
+impl Incoming<'_> {
+    /// Sends the response, and ends the stream.
+    pub(super) async fn respond<R: Request>(self, response: R::Response) -> Result<(), LinkError> {
+        let proof = self.proof;
+        self.end_with(Ok(Accepted { proof, response })).await
+    }
+
+    /// Tells the operator that the request is not executed, and ends the stream.
+    pub(super) async fn reject(self, why: Rejection) -> Result<(), LinkError> {
+        self.end_with::<()>(Err(why)).await
+    }
+
+    /// Sends the response, and continues with the transfer.
+    pub(super) async fn open<R: Opens>(
+        self,
+        response: R::Response,
+    ) -> Result<Transfer<R::Download, R::Upload>, LinkError> {
+        let proof = self.proof;
+        let reply = Ok(Accepted { proof, response });
+        let mut link = Link::<Reply<R::Response>, ()>::resume(self.halves, MAX_FRAME);
+        within(STALL_TIMEOUT, link.tx.send(&reply)).await?;
+        Ok(Transfer::new(
+            self.conn.clone(),
+            link.into_halves(),
+            R::MAX_FRAME,
+        ))
+    }
+
+    async fn end_with<T: Serialize>(self, reply: Reply<T>) -> Result<(), LinkError> {
+        let link = Link::<Reply<T>, ()>::resume(self.halves, MAX_FRAME);
+        within(STALL_TIMEOUT, link.tx.reply(&reply)).await
+    }
+}
