@@ -90,6 +90,24 @@ impl<T: Serialize> LinkSender<T> {
     }
 }
 
+impl<T> LinkSender<T> {
+    /// Sends one frame with a payload that needs no encoding, without copying it. The peer reads it with
+    /// [`LinkReceiver::recv_frame`].
+    pub(crate) async fn send_frame(&mut self, payload: Bytes) -> Result<(), LinkError> {
+        debug_assert!(!payload.is_empty(), "an empty frame is the end marker");
+        let len = payload.len();
+        let limit = self.limit;
+        if len > limit {
+            return Err(EncodeError::TooLarge { len, limit }.into());
+        }
+        let header = u32::try_from(len).map_err(|_| EncodeError::TooLarge { len, limit })?;
+        let header: [u8; HEADER_LEN] = header.to_le_bytes();
+        self.half
+            .write_chunks(&mut [Bytes::copy_from_slice(&header), payload])
+            .await
+    }
+}
+
 /// The receiving direction of a link.
 #[derive(Debug)]
 pub(crate) struct LinkReceiver<T> {

@@ -9,7 +9,6 @@
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
 use tokio::task::coop::{consume_budget, unconstrained};
@@ -29,7 +28,12 @@ use crate::{
             log_id::LogId,
         },
         raft::{Contradiction, RaftMachine, can_share_log},
-        snapshot::{format::Header as SnapshotHeader, store::SnapshotStore, transfers::Transfer},
+        snapshot::{
+            chunks::{self, ReceiveError},
+            format::Header as SnapshotHeader,
+            store::SnapshotStore,
+            transfers::Transfer,
+        },
         storage::{GroupLog, Record, WriteError, purged_terms},
     },
     id::{MemberId, PeerId},
@@ -60,9 +64,8 @@ const RETRY: Duration = Duration::from_millis(100);
 /// A message from the source to an observer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Frame {
-    /// A snapshot follows, in chunks.
+    /// The snapshot's [`chunks`] follow.
     Snapshot(SnapshotHeader),
-    Chunk(Bytes),
     /// Entries that are committed.
     Entries(Vec<Record>),
     /// The sender's view of the group. Also serves as a keep-alive.
@@ -281,26 +284,15 @@ async fn send_some(
     let snapshot = replica.store().current();
     let snapshot = snapshot.filter(|snapshot| snapshot.header().last.index >= next);
     let snapshot = snapshot.ok_or_else(|| broken(&"no snapshot has the purged entries"))?;
-    let damaged = |error: &dyn std::fmt::Display| {
-        replica.store().report_damage();
-        broken(error)
-    };
     if snapshot.is_damaged() {
-        return Err(damaged(&"the snapshot is being replaced"));
+        replica.store().report_damage();
+        return Err(broken(&"the snapshot is being replaced"));
     }
     let header = snapshot.header().clone();
     let after = header.last.index + 1;
     *transfer = Some(replica.store().transfers().send(observer, &header));
     link.tx.send(&Frame::Snapshot(header)).await?;
-    let mut number = 0;
-    while let Some(chunk) = snapshot
-        .chunk(number)
-        .await
-        .map_err(|error| damaged(&error))?
-    {
-        link.tx.send(&Frame::Chunk(chunk)).await?;
-        number += 1;
-    }
+    chunks::send(replica.store(), &snapshot, 0, &mut link.tx).await?;
     Ok(after)
 }
 
@@ -533,7 +525,7 @@ async fn follow(
                     theirs,
                 }));
             }
-            Frame::Chunk(_) | Frame::Contradicts(_) => {
+            Frame::Contradicts(_) => {
                 return Err(LinkError::Stream(CloseCode::Malformed).into());
             }
         }
@@ -648,16 +640,14 @@ impl Follower<'_> {
         if !sound {
             return Err(LinkError::Stream(CloseCode::Malformed).into());
         }
-        let chunks = header.chunks;
+        let numbers = 0..header.chunks;
         let mut receiving = replica.store().receive(header).await?;
-        for number in 0..chunks {
-            let Frame::Chunk(chunk) = receive(link).await? else {
-                return Err(LinkError::Stream(CloseCode::Malformed).into());
-            };
-            if number >= receiving.next() {
-                receiving.push(chunk).await?;
-            }
-        }
+        // An observer has other sources, so it gives up on a silent one sooner than a follower does.
+        let received = chunks::receive(&mut receiving, numbers, &mut link.rx, SILENCE).await;
+        received.map_err(|error| match error {
+            ReceiveError::Link(error) => FollowError::Link(error),
+            ReceiveError::Store(error) => FollowError::Io(error),
+        })?;
         let snapshot = receiving.finish().await?;
         Ok(self.machine.follow_snapshot(snapshot).await?)
     }

@@ -2,7 +2,6 @@
 
 use std::{io, time::Duration};
 
-use bytes::Bytes;
 use futures::TryFutureExt as _;
 
 use super::replica::Replica;
@@ -10,6 +9,7 @@ use crate::{
     groups::{
         message::peer::{GroupHeader, Header},
         snapshot::{
+            chunks::{self, ReceiveError, STALL_TIMEOUT},
             format::{Header as SnapshotHeader, Snapshot},
             store::SnapshotStore,
         },
@@ -23,8 +23,6 @@ use crate::{
 const WRITING: Duration = Duration::from_secs(300);
 /// How long the source waits until it has applied the entries that the snapshot must cover.
 const CATCHING_UP: Duration = Duration::from_secs(5);
-/// How long the transfer of one chunk may take.
-const STALL: Duration = Duration::from_secs(10);
 /// The interval at which the source repeats its request for a snapshot. Raft ignores a request while it
 /// writes an earlier snapshot.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
@@ -38,14 +36,7 @@ pub(super) async fn serve(replica: &Replica, least: u64, halves: Halves) -> Resu
     let snapshot = snapshot.ok_or(LinkError::Stream(CloseCode::NotFound))?;
     let mut link = Link::<SnapshotHeader, ()>::resume(halves, MAX_FRAME);
     link.tx.send(snapshot.header()).await?;
-    let mut link = link.cast::<Bytes, ()>(MAX_FRAME);
-    for number in 0..snapshot.header().chunks {
-        let Ok(Some(chunk)) = snapshot.chunk(number).await else {
-            replica.store().report_damage();
-            return Err(LinkError::Stream(CloseCode::NotFound));
-        };
-        within(STALL, link.tx.send(&chunk)).await?;
-    }
+    chunks::send(replica.store(), &snapshot, 0, &mut link.tx).await?;
     link.tx.finish().await
 }
 
@@ -98,23 +89,20 @@ pub(super) async fn fetch(
     header: GroupHeader,
     store: &SnapshotStore,
 ) -> io::Result<Snapshot> {
-    let broken = |error: LinkError| io::Error::other(error.to_string());
+    let broken = |error| match error {
+        LinkError::TIMED_OUT => io::ErrorKind::TimedOut.into(),
+        error => io::Error::other(error.to_string()),
+    };
     let halves = Header::Group(header).open(connection).await;
     let mut link = Link::<(), SnapshotHeader>::resume(halves.map_err(broken)?, MAX_FRAME);
-    let header = rt::timeout(WRITING + STALL, link.rx.recv()).await;
-    let header = header.map_err(|_| io::ErrorKind::TimedOut)?;
+    let header = within(WRITING + STALL_TIMEOUT, link.rx.recv()).await;
     let header = header.map_err(broken)?.ok_or(io::ErrorKind::NotFound)?;
-    let mut link = link.cast::<(), Bytes>(MAX_FRAME);
-    let chunks = header.chunks;
+    let numbers = 0..header.chunks;
     let mut receiving = store.receive(header).await?;
-    for number in 0..chunks {
-        let chunk = rt::timeout(STALL, link.rx.recv()).await;
-        let chunk = chunk.map_err(|_| io::ErrorKind::TimedOut)?;
-        let chunk = chunk.map_err(broken)?.ok_or(io::ErrorKind::UnexpectedEof)?;
-        // The store may hold the beginning from an interrupted transfer.
-        if number >= receiving.next() {
-            receiving.push(chunk).await?;
-        }
-    }
+    let received = chunks::receive(&mut receiving, numbers, &mut link.rx, STALL_TIMEOUT).await;
+    received.map_err(|error| match error {
+        ReceiveError::Link(error) => broken(error),
+        ReceiveError::Store(error) => error,
+    })?;
     receiving.finish().await
 }

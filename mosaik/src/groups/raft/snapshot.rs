@@ -3,11 +3,10 @@
 //! The leader offers a snapshot, and sends it from the first chunk that the receiver lacks. The
 //! receiver installs the snapshot and answers. A retry of the same snapshot resumes where the
 //! transfer broke. The stream provides flow control. Every wait for the peer is limited to
-//! [`PROGRESS`].
+//! [`STALL_TIMEOUT`].
 
 use std::{pin::pin, time::Duration};
 
-use bytes::Bytes;
 use openraft::{
     RPCTypes, StoredMembership,
     errors::{ReplicationClosed, StreamingError},
@@ -23,19 +22,19 @@ use super::{
 };
 use crate::{
     groups::{
-        snapshot::format::{Header, Snapshot},
+        snapshot::{
+            chunks::{self, ReceiveError, STALL_TIMEOUT, SendError},
+            format::{Header, Snapshot},
+        },
         storage::Vote,
     },
     id::MemberId,
     rt,
-    transport::{Link, LinkError, LinkReceiver, LinkSender, SendHalf},
-    wire::{EncodeError, HEADER_LEN, MAX_FRAME},
+    transport::{Link, LinkError, LinkReceiver, LinkSender},
 };
 
 /// Maximum number of snapshots that a process sends concurrently.
 pub(super) const MAX_SNAPSHOTS: usize = 2;
-/// How long a transfer may stall.
-const PROGRESS: Duration = Duration::from_secs(10);
 /// Interval between the receiver's `Working` messages.
 const WORKING: Duration = Duration::from_secs(2);
 /// How long checking and installing a snapshot may take.
@@ -74,33 +73,29 @@ async fn transfer(
     // The semaphore is never closed.
     let _permit = shared.slots.snapshots.acquire().await.ok();
     let halves = open(shared, to, Purpose::Snapshot).await?;
-    let Link { mut tx, mut rx } = Link::<Offer, OfferAnswer>::new(halves, OFFER_FRAME);
+    let mut link = Link::<Offer, OfferAnswer>::new(halves, OFFER_FRAME);
     let header = snapshot.header();
-    tx.send(&Offer {
-        vote,
-        header: header.clone(),
-    })
-    .await?;
-    let first = match recv_answer(&mut rx).await? {
+    link.tx
+        .send(&Offer {
+            vote,
+            header: header.clone(),
+        })
+        .await?;
+    let first = match recv_answer(&mut link.rx).await? {
         OfferAnswer::From(first) if first <= header.chunks => first,
         OfferAnswer::Done(vote) => return Ok(vote),
         OfferAnswer::From(_) | OfferAnswer::Working => return Err(ProtocolViolation::Answer.into()),
     };
     let transfer = shared.store.transfers().send(to, header);
-    let mut half = tx.into_half();
-    for n in first..header.chunks {
-        let Ok(Some(chunk)) = snapshot.chunk(n).await else {
-            // The snapshot has logged the cause. openraft retries with the current snapshot.
-            shared.store.report_damage();
-            return Err(CallError::Damaged);
-        };
-        if send_chunk(&mut half, chunk).await.is_err() {
-            // If the receiver stopped reading, its answer gives the reason.
-            break;
-        }
+    let mut link = link.cast::<(), OfferAnswer>(CHUNK_FRAME);
+    match chunks::send(&shared.store, snapshot, first, &mut link.tx).await {
+        // openraft retries with the current snapshot.
+        Err(SendError::Damaged) => return Err(CallError::Damaged),
+        // If the receiver stopped reading, its answer gives the reason.
+        Ok(()) | Err(SendError::Link(_)) => {}
     }
     loop {
-        match recv_answer(&mut rx).await? {
+        match recv_answer(&mut link.rx).await? {
             OfferAnswer::Working => {}
             OfferAnswer::Done(vote) => {
                 transfer.complete();
@@ -111,20 +106,9 @@ async fn transfer(
     }
 }
 
-async fn send_chunk(half: &mut SendHalf, chunk: Bytes) -> Result<(), CallError> {
-    let len = chunk.len();
-    let limit = MAX_FRAME;
-    let header = u32::try_from(len).map_err(|_| EncodeError::TooLarge { len, limit })?;
-    let mut frame = [Bytes::copy_from_slice(&header.to_le_bytes()), chunk];
-    debug_assert_eq!(frame[0].len(), HEADER_LEN);
-    let written = rt::timeout(PROGRESS, half.write_chunks(&mut frame)).await;
-    written.map_err(|_| CallError::Late(PROGRESS))??;
-    Ok(())
-}
-
 async fn recv_answer(rx: &mut LinkReceiver<OfferAnswer>) -> Result<OfferAnswer, CallError> {
-    let received = rt::timeout(PROGRESS, rx.recv()).await;
-    let answer = received.map_err(|_| CallError::Late(PROGRESS))??;
+    let received = rt::timeout(STALL_TIMEOUT, rx.recv()).await;
+    let answer = received.map_err(|_| CallError::Late(STALL_TIMEOUT))??;
     let answer = answer.ok_or(LinkError::Truncated)?;
     if let OfferAnswer::Done(vote) = answer {
         wire::check_vote(vote)?;
@@ -154,7 +138,7 @@ async fn take(
     tx: &mut LinkSender<OfferAnswer>,
     rx: &mut LinkReceiver<Offer>,
 ) -> Result<Vote, ServeError> {
-    let offer = rt::timeout(PROGRESS, rx.recv()).await;
+    let offer = rt::timeout(STALL_TIMEOUT, rx.recv()).await;
     let offer = offer.map_err(|_| ServeError::Late)??;
     let offer = offer.ok_or(LinkError::Truncated)?;
     let Offer { vote, header } = server.checked(from, offer)?;
@@ -191,14 +175,16 @@ async fn receive(
     tx: &mut LinkSender<OfferAnswer>,
     rx: &mut LinkReceiver<Offer>,
 ) -> Result<Snapshot, ServeError> {
-    let chunks = header.chunks;
+    let count = header.chunks;
     let mut receiving = server.store.receive(header).await?;
-    tx.send(&OfferAnswer::From(receiving.next())).await?;
-    while receiving.next() < chunks {
-        let chunk = rt::timeout(PROGRESS, rx.recv_frame()).await;
-        let chunk = chunk.map_err(|_| ServeError::Late)??;
-        receiving.push(chunk.ok_or(LinkError::Truncated)?).await?;
-    }
+    let first = receiving.next();
+    tx.send(&OfferAnswer::From(first)).await?;
+    let received = chunks::receive(&mut receiving, first..count, rx, STALL_TIMEOUT).await;
+    received.map_err(|error| match error {
+        ReceiveError::Link(LinkError::TIMED_OUT) => ServeError::Late,
+        ReceiveError::Link(error) => error.into(),
+        ReceiveError::Store(error) => error.into(),
+    })?;
     working(tx, async { Ok(receiving.finish().await?) }).await
 }
 

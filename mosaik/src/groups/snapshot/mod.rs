@@ -1,7 +1,8 @@
-//! Snapshots of a replica: their format, their files and their reception from another member.
+//! Snapshots of a replica: their format, their files and their transfer between members.
 //!
 //! Start with [`mod@format`].
 
+pub(crate) mod chunks;
 mod events;
 pub(crate) mod export_file;
 pub(crate) mod file;
