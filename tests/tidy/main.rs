@@ -133,7 +133,7 @@ const RELEASED_WORDS: [(&str, &str); 16] = [
     ("admin/export.rs", "durable topic"),
     ("api/handle.rs", "a keyed group"),
     ("common/error.rs", "a full outbox"),
-    ("common/status.rs", " segment"),
+    ("common/problem.rs", " segment"),
     ("machine/recording/coverage.rs", "outbox messages"),
     ("member/comparison/alarm.rs", " outbox"),
     ("member/comparison/catch_up.rs", "its outboxes"),

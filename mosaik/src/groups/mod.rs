@@ -152,9 +152,9 @@ pub use common::error::{
     CharterError, GroupError, RecoverError, Refusal, TransferError, Unavailable, Unsupported,
 };
 pub use common::event::{Event, Events};
+pub use common::explanation::GroupExplanation;
 pub use common::options::{Durability, Options, Preference};
 pub use common::pending::Pending;
-pub use common::status::GroupExplanation;
 pub use machine::timers::{Timer, TimerKey};
 pub use machine::{Application, Ctx, StateMachine};
 #[doc(hidden)]
@@ -258,9 +258,9 @@ pub(crate) mod layer {
 pub(crate) mod facts {
     pub(crate) use super::{
         client::group_inner::{CloseReason, GroupInner},
-        common::status::{
-            AWAITS_FILES, AWAITS_VOTE, GroupStatus, NO_ROOM, PeerRefusal, Phase, SnapshotFailure,
-            TAKES_RESTORE, YOUNGER,
+        common::{
+            problem::{GroupProblem, NO_ROOM, SnapshotFailure},
+            status::{GroupStatus, PeerRefusal, Phase, TAKES_RESTORE},
         },
         proto::session::MAX_SESSIONS,
         supervisor::{

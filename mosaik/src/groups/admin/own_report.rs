@@ -3,11 +3,14 @@
 use super::report::{Conditions, MemberReport, MemberRole, Place};
 use crate::{
     groups::{
-        common::status::{GroupStatus, Incomplete, Phase},
+        common::{
+            problem::{GroupProblem, Incomplete},
+            status::{GroupStatus, Phase},
+        },
         member::peers::PeerTable,
         supervisor::facts::{GroupFacts, lag},
     },
-    id::{GroupId, MemberId},
+    id::{GroupId, MemberId, PeerNames},
     status::suggestion::shorten,
 };
 
@@ -17,9 +20,6 @@ const MAX_MEMBERS: usize = 64;
 const MAX_NOTES: usize = 32;
 /// Maximum length of a note, in bytes.
 const MAX_NOTE: usize = 512;
-/// The note of a member that lacks only a restore.
-const AWAITS_RESTORE: &str =
-    "`mosaik restore DIR` fills it, and `mosaik restore --lift` starts all waiting groups empty";
 
 /// Returns whether this node may vote in a group, and its report. Returns `None` if it takes no part.
 pub(super) fn own_report(peer_table: &PeerTable, group: &GroupId) -> Option<(bool, MemberReport)> {
@@ -46,7 +46,7 @@ pub(super) fn own_report(peer_table: &PeerTable, group: &GroupId) -> Option<(boo
         development: false,
         resting: false,
         members: Vec::new(),
-        notes: vec![sick_note(sickness.reason())],
+        notes: vec![GroupProblem::Sick(sickness.reason().into()).describe().text],
         conditions: Conditions {
             sickness: Some(sickness.reason().into()),
             ..Conditions::default()
@@ -69,17 +69,17 @@ fn render(me: MemberId, facts: &GroupFacts) -> MemberReport {
             .replica
             .as_ref()
             .map(|replica| replica.charter)
-            .or(status.held)
-            .or(status.abandoned)
+            .or(status.founding.held)
+            .or(status.founding.abandoned)
             .map(|charter| *charter.as_bytes()),
         version,
         behind: match facts.position().and_then(|position| position.committed) {
             Some(committed) => lag(committed, version),
-            None => status.behind,
+            None => status.behind(),
         },
         durable: status.durable,
         development: status.founders == 1,
-        resting: status.resting,
+        resting: status.replica.is_some_and(|replica| replica.resting),
         members: places(facts),
         notes: notes(status),
         conditions: conditions(status),
@@ -123,19 +123,15 @@ fn behind(facts: &GroupFacts, member: &MemberId) -> Option<u64> {
 fn conditions(status: &GroupStatus) -> Conditions {
     let mut conditions = Conditions {
         awaits_restore: status.awaits_restore() && status.works(),
-        repaired: status.repaired.clone(),
-        changed_by_restart: status.open_difference.clone(),
-        incomplete: status.incomplete.map(Incomplete::note),
-        sickness: status.sickness.clone(),
+        repaired: status.incidents.repaired.clone(),
+        changed_by_restart: status.problems.open_difference().cloned(),
+        incomplete: status.problems.incomplete().map(Incomplete::note),
+        sickness: status.problems.sickness().cloned(),
     };
     for text in conditions.texts() {
         shorten(text, MAX_NOTE);
     }
     conditions
-}
-
-fn sick_note(reason: &str) -> String {
-    format!("sick: {reason}")
 }
 
 /// Describes the member's faults and waits.
@@ -146,33 +142,13 @@ fn notes(status: &GroupStatus) -> Vec<String> {
         Phase::Ended(why) => notes.push(format!("ended: {why}")),
         _ => {}
     }
-    notes.extend(status.sickness.as_deref().map(sick_note));
-    notes.extend(status.incomplete.map(Incomplete::note));
     let unavailable = status
         .unavailable
         .as_ref()
         .map(|why| status.describe(why).text);
     notes.extend(unavailable.map(|why| format!("not available: {why}")));
-    if status.awaits_restore() && status.works() {
-        notes.push(AWAITS_RESTORE.into());
-    }
-    notes.extend(
-        status
-            .recovery
-            .as_ref()
-            .map(|waits| format!("recovery: {waits}")),
-    );
-    notes.extend(status.clock.clone());
-    notes.extend(status.snapshot_failure.as_ref().map(ToString::to_string));
-    notes.extend(status.membership_notes.iter().cloned());
-    let missing = status.missing.iter();
-    notes.extend(missing.map(|(peer, why)| format!("voter {}: {why}", peer.short())));
-    notes.extend(status.conflicts.iter().map(ToString::to_string));
-    if status.rebuilds > 0 {
-        notes.push(format!("rebuilt from its log {} times", status.rebuilds));
-    }
-    let refused = status.refusals.iter();
-    notes.extend(refused.map(|(peer, refusal)| refusal.describe(peer).text));
+    // The reader of a report adds the names of the peers.
+    notes.extend(status.notes(&PeerNames::default()));
     let more = notes.len().saturating_sub(MAX_NOTES - 1);
     if more > 1 {
         notes.truncate(MAX_NOTES - 1);
@@ -220,9 +196,9 @@ mod tests {
         let repaired = "repaired since its start".to_owned();
         let mut status = GroupStatus {
             membership_notes: vec!["sick: only a text".into(); MAX_NOTES],
-            repaired: Some(repaired.clone()),
             ..GroupStatus::default()
         };
+        status.incidents.repaired = Some(repaired.clone());
         status.membership_notes.push(repaired.clone());
         assert!(!notes(&status).contains(&repaired));
         let expected = Conditions {

@@ -11,8 +11,8 @@ use crate::{
         common::{
             error::{GroupError, RecoverError, TransferError},
             event::Events,
+            explanation::GroupExplanation,
             options::Preference,
-            status::GroupExplanation,
         },
         leader::permit::Permit,
         machine::{Application, Local, StateMachine},

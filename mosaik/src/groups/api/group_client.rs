@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     groups::{
-        common::{error::GroupError, event::Events, status::GroupExplanation},
+        common::{error::GroupError, event::Events, explanation::GroupExplanation},
         machine::StateMachine,
         supervisor::explanation,
     },

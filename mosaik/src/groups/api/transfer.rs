@@ -55,11 +55,11 @@ pub(super) async fn to_voter(shared: &Arc<GroupInner>, to: PeerId) -> Result<(),
     };
     let voter = voter.ok_or(TransferError::NotVoter(to))?;
     let node = &local.node;
-    let missing = shared.status().borrow().missing.clone();
+    let missing = shared.status().borrow().problems.why_missing(to).cloned();
     // Only a new entry shows whether the voter's disk works.
     let write = Box::pin(async { local.fence().await.is_ok() });
-    let why = match missing.into_iter().find(|(peer, _)| *peer == to) {
-        Some((_, why)) => Some(why),
+    let why = match missing {
+        Some(why) => Some(why),
         None if node.is_ready(&voter, write).await => None,
         None => Some("it does not answer, or is behind".into()),
     };

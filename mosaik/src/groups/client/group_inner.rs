@@ -26,7 +26,8 @@ use crate::{
             event,
             hooks::{Locator, Placer, Reporter, Responder},
             outside_calls::OutsideCalls,
-            status::{GroupStatus, Incomplete, Phase},
+            problem::Incomplete,
+            status::{GroupStatus, Phase},
             task_failures::TaskRecords,
             wishes::Wishes,
         },
@@ -550,7 +551,7 @@ impl GroupInner {
         match rt::timeout(RECOVERY, self.charter_requests.recover()).await {
             Ok(result) => result,
             Err(_) => {
-                let waits = self.status.borrow().recovery.clone();
+                let waits = self.status.borrow().problems.recovery().cloned();
                 let waits = waits.unwrap_or_else(|| "the member has reported no progress".into());
                 Err(RecoverError::TimedOut { waits })
             }

@@ -7,7 +7,10 @@ use futures::{
     stream::{BoxStream, Fuse},
 };
 
-use super::status::{GroupStatus, OtherCharter, Phase};
+use super::{
+    problem::OtherCharter,
+    status::{GroupStatus, Incidents, Phase},
+};
 use crate::{
     id::PeerId,
     metrics::{
@@ -130,6 +133,38 @@ fn changes(before: &GroupStatus, now: &GroupStatus) -> Vec<Event> {
     if before.leader != now.leader {
         events.push(Event::LeaderChanged(now.leader.map(|leader| leader.peer)));
     }
+    events.extend(new_incidents(&before.incidents, &now.incidents));
+    let was_reported = |other: &OtherCharter| {
+        let mut known = before.problems.other_charters();
+        known.any(|known| (&known.charter, known.quorum) == (&other.charter, other.quorum))
+    };
+    for other in now
+        .problems
+        .other_charters()
+        .filter(|other| !was_reported(other))
+    {
+        events.push(Event::OtherCharter {
+            charter: other.charter.clone(),
+            quorum: other.quorum,
+        });
+    }
+    match (before.online, now.online) {
+        (false, true) => events.push(Event::Online),
+        (true, false) => events.push(Event::Offline),
+        _ => {}
+    }
+    if before.phase != now.phase {
+        match &now.phase {
+            Phase::Superseded => events.push(Event::Superseded),
+            Phase::Ended(why) => events.push(Event::Ended(why.clone())),
+            _ => {}
+        }
+    }
+    events
+}
+
+fn new_incidents(before: &Incidents, now: &Incidents) -> Vec<Event> {
+    let mut events = Vec::new();
     if before.refounded < now.refounded {
         let unfenced = now.unfenced.clone();
         events.push(Event::Refounded { unfenced });
@@ -152,28 +187,6 @@ fn changes(before: &GroupStatus, now: &GroupStatus) -> Vec<Event> {
     if before.timer_panics.0 < now.timer_panics.0 {
         events.push(Event::TimerPanicked(now.timer_panics.1.message.clone()));
     }
-    let was_reported = |other: &OtherCharter| {
-        let mut known = before.conflicts.iter();
-        known.any(|known| (&known.charter, known.quorum) == (&other.charter, other.quorum))
-    };
-    for other in now.conflicts.iter().filter(|other| !was_reported(other)) {
-        events.push(Event::OtherCharter {
-            charter: other.charter.clone(),
-            quorum: other.quorum,
-        });
-    }
-    match (before.online, now.online) {
-        (false, true) => events.push(Event::Online),
-        (true, false) => events.push(Event::Offline),
-        _ => {}
-    }
-    if before.phase != now.phase {
-        match &now.phase {
-            Phase::Superseded => events.push(Event::Superseded),
-            Phase::Ended(why) => events.push(Event::Ended(why.clone())),
-            _ => {}
-        }
-    }
     events
 }
 
@@ -186,19 +199,25 @@ pub(crate) fn count(before: &GroupStatus, now: &GroupStatus) {
     };
     gauge(GROUPS_ONLINE, before.online, now.online);
     gauge(GROUPS_LED, before.leads_quorum(), now.leads_quorum());
-    if before.missing.len() != now.missing.len() {
-        let more = now.missing.len() as f64 - before.missing.len() as f64;
+    let were_missing = before.problems.missing_voters().count();
+    let are_missing = now.problems.missing_voters().count();
+    if were_missing != are_missing {
+        let more = are_missing as f64 - were_missing as f64;
         metrics::gauge!(GROUP_VOTERS_MISSING).increment(more);
     }
     if now.leader.is_some() && before.leader != now.leader {
         metrics::counter!(GROUP_LEADER_CHANGES).increment(1);
     }
+    if now.phase == Phase::Superseded && before.phase != Phase::Superseded {
+        metrics::counter!(GROUP_SUPERSEDED).increment(1);
+    }
+    count_incidents(&before.incidents, &now.incidents);
+}
+
+fn count_incidents(before: &Incidents, now: &Incidents) {
     if before.refounded < now.refounded {
         metrics::counter!(GROUP_REFOUNDED).increment(1);
         metrics::counter!(GROUP_VOTERS_UNFENCED).increment(now.unfenced.len() as u64);
-    }
-    if now.phase == Phase::Superseded && before.phase != Phase::Superseded {
-        metrics::counter!(GROUP_SUPERSEDED).increment(1);
     }
     if before.rebuilds < now.rebuilds {
         metrics::counter!(GROUP_REBUILDS).increment(1);

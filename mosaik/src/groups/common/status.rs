@@ -4,36 +4,20 @@ use std::fmt;
 
 use super::{
     error::{Refusal, Unavailable},
-    task_failures::TaskFailures,
+    problem::{GroupProblem, Problems},
 };
 use crate::{
-    groups::proto::{
-        declaration::Difference,
-        founding::{charter::CharterId, verdict::Rival},
-        membership::Membership,
-        timing::Timing,
-    },
-    id::{GroupId, MemberId, PeerId, PeerNames, Sentence},
-    status::LayerStatus,
+    groups::proto::{founding::charter::CharterId, membership::Membership, timing::Timing},
+    id::{MemberId, PeerId, PeerNames, Sentence},
 };
-
-/// Begins the note of a member whose disk is too full for a snapshot.
-pub(crate) const NO_ROOM: &str = "no room for a snapshot";
 
 /// The remedy for a member that lacks only a restore.
 pub(crate) const TAKES_RESTORE: &str =
     "`mosaik restore DIR` fills it, and `mosaik restore --lift` starts all waiting groups empty";
 
-/// Describes [`GroupStatus::awaits_vote`].
-pub(crate) const AWAITS_VOTE: &str = "a voter is missing, so this new node is not ready until it or another learner has replaced that voter";
-/// Describes [`GroupStatus::awaits_files`].
-pub(crate) const AWAITS_FILES: &str =
-    "this node is not ready until it has fetched the topic's segments";
-/// Describes [`GroupStatus::is_younger`].
-pub(crate) const YOUNGER: &str =
-    "an older charter of the group also serves commands, so the nodes of the younger are not ready";
-
 /// This node's view of a group.
+///
+/// A member's driver builds a new status in each turn, and each of its concerns adds what it knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupStatus {
     /// This member, once its log is open.
@@ -52,77 +36,66 @@ pub(crate) struct GroupStatus {
     pub(crate) unavailable: Option<Unavailable>,
     /// Whether the other members may have a leader that this node does not know.
     pub(crate) is_doubtful: bool,
-    /// The other voters that are not connected or do not work, each with the reason.
-    pub(crate) missing: Vec<(PeerId, String)>,
-    /// Why this member's replica has stopped, until it has recovered.
-    pub(crate) sickness: Option<String>,
+    /// Whether this member would be online, if its placer had confirmed the founding, or ended a freeze.
+    pub(crate) awaits_placer: bool,
+    /// The declared number of founders. One founder means development mode.
+    pub(crate) founders: usize,
+    /// Whether the log is on disk.
+    pub(crate) durable: bool,
+    /// The peers that this member refuses, or that refuse this member.
+    pub(crate) refusals: Vec<(PeerId, PeerRefusal)>,
+    /// The reasons for the current membership. Only the leader knows them.
+    pub(crate) membership_notes: Vec<String>,
+    /// Set while this member's replica runs.
+    pub(crate) replica: Option<ReplicaStatus>,
+    pub(crate) founding: FoundingWaits,
+    pub(crate) problems: Problems,
+    pub(crate) incidents: Incidents,
+}
+
+/// The facts that begin and end with a running replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ReplicaStatus {
     /// The number of entries that are known to be committed but are not applied locally.
     pub(crate) behind: u64,
     /// Whether this member has yet to apply entries that were committed when it joined.
     pub(crate) joining: bool,
-    /// Whether this member would be online, if its placer had confirmed the founding, or ended a freeze.
-    pub(crate) awaits_placer: bool,
-    /// Whether this writer could replace a missing voter, and has never been ready.
-    pub(crate) awaits_vote: bool,
-    /// Set while this member is online, but may lack files.
-    pub(crate) incomplete: Option<Incomplete>,
-    /// Whether this member is `incomplete`, and has not been complete since its start.
-    pub(crate) awaits_files: bool,
+    /// Whether the group is quiesced.
+    pub(crate) resting: bool,
+    /// The heartbeat and election timeouts.
+    pub(crate) timing: Timing,
+}
+
+/// The reasons why a writer founds no group. They choose the remedy, while [`Phase::Founding`] has the words.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct FoundingWaits {
     /// The charter that this writer has held, while no replica runs.
     pub(crate) held: Option<CharterId>,
     /// The unfinished charter that this founder has pledged against, while it waits for further pledges.
     pub(crate) abandoned: Option<CharterId>,
-    /// Whether this writer founds nothing because another writer remembers a charter.
+    /// Whether another writer remembers a charter.
     pub(crate) is_held_elsewhere: bool,
     /// Whether this writer waits for a founding that `founded_by` restricts.
     pub(crate) awaits_named_founders: bool,
-    /// Whether this writer founds nothing because a node with another protocol number runs.
+    /// Whether a node with another protocol number runs.
     pub(crate) awaits_other_protocol: bool,
-    /// Whether an older charter also serves commands, so that this node is not ready.
-    pub(crate) is_younger: bool,
-    /// The reasons for the current membership. Only the leader knows them.
-    pub(crate) membership_notes: Vec<String>,
-    /// The peers that this member refuses, or that refuse this member.
-    pub(crate) refusals: Vec<(PeerId, PeerRefusal)>,
-    /// A writer that holds another charter, and the reason why the two members cannot meet.
-    pub(crate) namesake: Option<(PeerId, Refusal)>,
-    /// Other established charters of the group that are connected.
-    pub(crate) conflicts: Vec<OtherCharter>,
-    /// The declared number of founders. One founder means development mode.
-    pub(crate) founders: usize,
-    /// The options on which the writers have differed for longer than a deployment takes.
-    pub(crate) differing_options: Vec<Difference>,
-    /// The spare writers that do not check a ticket class which all voters require, each with that class.
-    pub(crate) lax_writers: Vec<(PeerId, String)>,
-    /// Whether a voter has no disk, although another writer has one.
-    pub(crate) awaits_disks: bool,
-    /// A ticket class that this member both requires and withdraws.
-    pub(crate) waived_class: Option<String>,
-    /// Whether the log is on disk.
-    pub(crate) durable: bool,
-    /// While the quorum is lost, the condition that recovery waits for.
-    pub(crate) recovery: Option<String>,
+}
+
+/// The past events of a member. Unlike a [`GroupProblem`], they stay in the status after the member has stopped.
+/// A listener finds a new event by comparing the counts of two statuses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Incidents {
     /// The number of descendant charters that this member founded, or joined after losing its
     /// quorum.
     pub(crate) refounded: u32,
     /// The voters that were neither reachable nor proven dead at the last recovery.
     pub(crate) unfenced: Vec<PeerId>,
-    /// Whether the group is quiesced.
-    pub(crate) resting: bool,
-    /// Describes a fault of this member's clock and its consequences.
-    pub(crate) clock: Option<String>,
-    /// Why the last attempt to write a snapshot has failed.
-    pub(crate) snapshot_failure: Option<SnapshotFailure>,
-    /// The heartbeat and election timeouts, once there is a charter.
-    pub(crate) timing: Option<Timing>,
     /// The number of differences between replicas, and a description of the latest.
     pub(crate) differences: (u32, String),
     /// Like `differences`, for those within one build. A difference between two builds is part of a deployment.
     pub(crate) harmful_differences: (u32, String),
     /// If this member's state was wrong since its start, the note that says why.
     pub(crate) repaired: Option<String>,
-    /// Describes an entry that this member cannot pass, and that no peer has given it a copy for.
-    pub(crate) open_difference: Option<String>,
     /// The number of times that a damaged snapshot has kept the replica from starting.
     pub(crate) damaged_snapshots: u32,
     /// The number of times that the state was replaced with the snapshot of a peer.
@@ -163,36 +136,6 @@ impl LocalState {
     }
 }
 
-/// A member may lack files that another member has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Incomplete {
-    /// The number of those files, once they are counted.
-    pub(crate) missing: Option<usize>,
-}
-
-impl Incomplete {
-    pub(crate) fn note(self) -> String {
-        match self.missing {
-            Some(count) => format!("incomplete: it lacks {count} segment(s)"),
-            None => "incomplete: it has not checked its segments yet".into(),
-        }
-    }
-}
-
-/// Why a snapshot was not written. The member keeps its log, and tries again.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SnapshotFailure {
-    #[error("{NO_ROOM} of the state, so the log grows; free some disk space: {0}")]
-    NoRoom(String),
-    #[error("a snapshot cannot be written, so the log grows: {0}")]
-    Io(String),
-    /// The state cannot be encoded, or cannot be read back.
-    #[error(
-        "no snapshot can be made, so the log grows until the state or the program is corrected: {0}"
-    )]
-    State(String),
-}
-
 /// The panic of a timer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TimerPanic {
@@ -200,19 +143,6 @@ pub(crate) struct TimerPanic {
     /// Has the key and the panic's text. Both can hold the application's data, so the message never leaves the node.
     pub(crate) message: String,
 }
-
-/// Another established charter of the group that is connected.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OtherCharter {
-    /// The charter id, as text.
-    pub(crate) charter: String,
-    /// Members that hold the charter, at most [`MAX_HOLDERS`].
-    holders: Vec<PeerId>,
-    pub(crate) quorum: bool,
-}
-
-/// Maximum number of members that are listed for another charter.
-const MAX_HOLDERS: usize = 8;
 
 /// A refusal between this node and a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -252,30 +182,6 @@ impl fmt::Display for Obstacle {
     }
 }
 
-impl OtherCharter {
-    pub(crate) fn new(rival: &Rival) -> Self {
-        let holders = rival.members.iter().map(|member| member.peer);
-        Self {
-            charter: rival.charter.charter_id.to_string(),
-            holders: holders.take(MAX_HOLDERS).collect(),
-            quorum: rival.serves(),
-        }
-    }
-}
-
-impl fmt::Display for OtherCharter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let holders: Vec<String> = self.holders.iter().map(PeerId::short).collect();
-        let quorum = if self.quorum { "a" } else { "no" };
-        write!(
-            f,
-            "another charter of the group was found: {}, held by {}; they report that it has {quorum} quorum",
-            self.charter,
-            holders.join(", ")
-        )
-    }
-}
-
 /// A node's role in a group, or its stage on the way to a role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Phase {
@@ -302,93 +208,6 @@ pub(crate) enum Phase {
     Ended(String),
 }
 
-/// A human-readable description of a group's status, returned by `explain()`.
-///
-/// The `Display` format may change.
-#[derive(Clone, Debug)]
-pub struct GroupExplanation {
-    pub(crate) name: String,
-    pub(crate) id: GroupId,
-    pub(crate) version: Option<u64>,
-    /// Why the group cannot answer. `None` if the group is online or has ended.
-    pub(crate) obstacle: Option<Obstacle>,
-    pub(crate) status: GroupStatus,
-    pub(crate) tasks: Vec<TaskFailures>,
-    pub(crate) layers: LayerStatus,
-    /// A line from the handle of a higher layer.
-    pub(crate) note: Option<&'static str>,
-    pub(crate) names: PeerNames,
-}
-
-impl fmt::Display for GroupExplanation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = &self.names;
-        let status = &self.status;
-        let state = if status.online {
-            "online"
-        } else {
-            "not online"
-        };
-        write!(f, "group {} ({}): {state}", self.name, self.id.short())?;
-        if let Some(version) = self.version {
-            write!(f, ", version {version}")?;
-        }
-        writeln!(f)?;
-        status.phase(f, names)?;
-        if let Some(note) = self.note {
-            writeln!(f, "  {note}")?;
-        }
-        if let Some(obstacle) = &self.obstacle {
-            let why = names.apply(&status.describe_fully(obstacle));
-            writeln!(f, "  not available: {why}")?;
-        }
-        if let Some(why) = status
-            .sickness
-            .as_ref()
-            .filter(|_| status.phase != Phase::Opening)
-        {
-            writeln!(f, "  has restarted its replica after: {why}")?;
-        }
-        if let Some(recovery) = &status.recovery {
-            let recovery = names.apply(&Sentence::decode(recovery));
-            writeln!(f, "  recovery: {recovery}")?;
-        }
-        status.led(f, names)?;
-        status.membership(f, names)?;
-        if status.behind > 0 {
-            writeln!(f, "  catching up: {} entries behind", status.behind)?;
-        } else if status.joining && status.unavailable.is_none() {
-            writeln!(f, "  catching up: waiting for the leader's commit index")?;
-        }
-        if let Some(incomplete) = status.incomplete {
-            writeln!(f, "  {}", incomplete.note())?;
-        }
-        if status.resting {
-            writeln!(f, "  rests: nothing to do")?;
-        }
-        for failures in &self.tasks {
-            writeln!(f, "  {failures}")?;
-        }
-        self.layers.explain(f)?;
-        status.notes(f, names)
-    }
-}
-
-impl GroupExplanation {
-    /// Removes the errors of the program's tasks, for a text that other nodes may read.
-    pub(crate) fn without_task_errors(mut self) -> Self {
-        self.tasks.iter_mut().for_each(|task| task.error = None);
-        self
-    }
-
-    /// Why the group is not available. If the underlying cause is known, returns only that cause.
-    pub(crate) fn cause(&self) -> Option<String> {
-        let Obstacle { reason, cause, .. } = self.obstacle.as_ref()?;
-        let reason = self.status.describe(reason);
-        Some(self.names.apply(cause.as_ref().unwrap_or(&reason)))
-    }
-}
-
 impl GroupStatus {
     pub(crate) fn awaits_restore(&self) -> bool {
         matches!(self.unavailable, Some(Unavailable::AwaitsRestore))
@@ -410,30 +229,29 @@ impl GroupStatus {
         self.leader.is_some() && self.leader == self.me && self.works()
     }
 
+    /// The number of entries that are known to be committed but are not applied locally.
+    pub(crate) fn behind(&self) -> u64 {
+        self.replica.map_or(0, |replica| replica.behind)
+    }
+
     /// Records that this node no longer takes part.
     pub(crate) fn end(&mut self, why: String) {
-        self.phase = Phase::Ended(why);
-        self.online = false;
-        self.leader = None;
-        self.unavailable = None;
-        self.forget_peers();
+        self.stop(Phase::Ended(why), None);
     }
 
     /// Records that the replica waits for its storage.
     pub(crate) fn wait_for_storage(&mut self, unavailable: Unavailable) {
-        (self.phase, self.unavailable) = (Phase::Opening, Some(unavailable));
-        (self.online, self.leader) = (false, None);
-        self.forget_peers();
+        self.stop(Phase::Opening, Some(unavailable));
     }
 
-    /// Drops the knowledge that only a running replica keeps current.
-    fn forget_peers(&mut self) {
-        (self.resting, self.joining, self.behind) = (false, false, 0);
-        (self.recovery, self.sickness, self.open_difference) = (None, None, None);
-        self.awaits_vote = false;
-        self.is_younger = false;
-        (self.incomplete, self.awaits_files) = (None, false);
-        self.missing.clear();
+    /// Goes offline, and drops the facts that only a running driver keeps current.
+    fn stop(&mut self, phase: Phase, unavailable: Option<Unavailable>) {
+        self.phase = phase;
+        self.unavailable = unavailable;
+        self.online = false;
+        self.leader = None;
+        self.replica = None;
+        self.problems = Problems::default();
     }
 
     /// Describes why the group is not available. `NoLeader` also stands for a leader
@@ -463,113 +281,48 @@ impl GroupStatus {
         }
     }
 
-    fn notes(&self, f: &mut fmt::Formatter<'_>, names: &PeerNames) -> fmt::Result {
-        let snapshot_failure = self.snapshot_failure.as_ref().map(ToString::to_string);
-        for note in self.clock.iter().chain(&snapshot_failure) {
-            writeln!(f, "  {note}")?;
+    /// The lines that `explain()` and this member's report have in common. The problems come first, because a
+    /// report cuts a long list short.
+    pub(crate) fn notes(&self, names: &PeerNames) -> Vec<String> {
+        let mut notes = Vec::new();
+        if self.awaits_restore() {
+            notes.push(TAKES_RESTORE.into());
         }
-        let flags = [
-            (self.awaits_restore(), TAKES_RESTORE),
-            (self.awaits_vote, AWAITS_VOTE),
-            (self.awaits_files, AWAITS_FILES),
-            (self.is_younger, YOUNGER),
-        ];
-        for (_, note) in flags.iter().filter(|(is_set, _)| *is_set) {
-            writeln!(f, "  {note}")?;
+        for problem in self.problems.iter() {
+            // The repair gives the same text as its reason for being offline, or as a note.
+            if !matches!(problem, GroupProblem::ReplicasDiffer(_)) {
+                notes.push(names.apply(&problem.describe()));
+            }
         }
-        if let Some(timing) = self.timing.filter(|timing| *timing != Timing::default()) {
-            writeln!(f, "  timing: {timing}")?;
+        for note in &self.membership_notes {
+            // A note is a finished text, and may quote a panic.
+            notes.push(names.append_to(note));
         }
-        for reason in &self.membership_notes {
-            // A note is a finished text of a released message, and may quote a panic.
-            writeln!(f, "  {}", names.append_to(reason))?;
-        }
-        for (peer, why) in &self.missing {
-            writeln!(f, "  voter {}: {why}", names.label(*peer))?;
+        let rebuilds = self.incidents.rebuilds;
+        if rebuilds > 0 {
+            notes.push(format!("rebuilt from its log {rebuilds} times"));
         }
         for (peer, refusal) in &self.refusals {
-            writeln!(f, "  {}", names.apply(&refusal.describe(peer)))?;
+            notes.push(names.apply(&refusal.describe(peer)));
         }
-        for other in &self.conflicts {
-            let note = Sentence::decode(&other.to_string());
-            writeln!(f, "  {}", names.apply(&note))?;
-        }
-        if self.rebuilds > 0 {
-            writeln!(f, "  rebuilt from its log {} times", self.rebuilds)?;
-        }
-        if self.founders == 1 {
-            writeln!(
-                f,
-                "  development mode: one founder is enough; set `founders = 3` for production"
-            )?;
-        }
-        // A refused member has no log.
-        if !self.durable && (self.me.is_some() || !matches!(self.phase, Phase::Ended(_))) {
-            writeln!(f, "  volatile: the log is in memory")?;
-        }
-        Ok(())
+        notes
     }
+}
 
-    fn membership(&self, f: &mut fmt::Formatter<'_>, names: &PeerNames) -> fmt::Result {
-        let Some(membership) = &self.membership else {
-            return Ok(());
-        };
-        write!(f, "  voters:")?;
-        for voter in &membership.voters {
-            write!(f, " {}", names.label(voter.peer))?;
-        }
-        for learner in &membership.learners {
-            write!(f, " ({})", names.label(learner.peer))?;
-        }
-        writeln!(f)
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    fn led(&self, f: &mut fmt::Formatter<'_>, names: &PeerNames) -> fmt::Result {
-        let Some(leader) = self.leader else {
-            return Ok(());
-        };
-        write!(f, "  leader: {}", names.label(leader.peer))?;
-        match self.term {
-            Some(term) => writeln!(f, ", term {term}"),
-            None => writeln!(f),
-        }
-    }
-
-    fn phase(&self, f: &mut fmt::Formatter<'_>, names: &PeerNames) -> fmt::Result {
-        match &self.phase {
-            Phase::Opening if self.unavailable.is_some() => writeln!(f, "  waits for its storage")?,
-            Phase::Opening => writeln!(f, "  opening its log")?,
-            Phase::Founding(waits) => {
-                writeln!(f, "  founding: {}", names.apply(&Sentence::decode(waits)))?
-            }
-            Phase::Following { source: None } => {
-                writeln!(
-                    f,
-                    "  joining: no member that holds the state can be reached yet"
-                )?;
-            }
-            Phase::Following {
-                source: Some(source),
-            } => {
-                let source = names.label(source.peer);
-                writeln!(f, "  follows {source}, outside the membership")?;
-            }
-            Phase::Voter => writeln!(f, "  this member votes")?,
-            Phase::Learner => writeln!(f, "  this member is a learner, and does not vote")?,
-            Phase::Connecting => writeln!(
-                f,
-                "  a client: no member that holds the state can be reached yet"
-            )?,
-            Phase::Client(member) => {
-                writeln!(f, "  a client, served by {}", names.label(member.peer))?
-            }
-            Phase::RolledBack => writeln!(f, "  rolled back: waiting to be readmitted")?,
-            Phase::Superseded => writeln!(
-                f,
-                "  superseded: another charter of the group continues; the state here can be read"
-            )?,
-            Phase::Ended(why) => writeln!(f, "  ended: {why}")?,
-        }
-        Ok(())
+    #[test]
+    fn ended_member_drops_problems_and_keeps_incidents() {
+        let names = PeerNames::default();
+        let rebuilt = "rebuilt from its log 2 times";
+        let mut status = GroupStatus::default();
+        status.incidents.rebuilds = 2;
+        status.problems.set_recovery("a guess".into());
+        status.problems.set_recovery("the voters".into());
+        assert_eq!(status.notes(&names), ["recovery: the voters", rebuilt]);
+        status.end("left".into());
+        assert_eq!(status.notes(&names), [rebuilt]);
     }
 }

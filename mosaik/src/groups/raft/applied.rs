@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::types;
 use crate::{
     groups::{
-        common::status::{SnapshotFailure, TimerPanic},
+        common::{problem::SnapshotFailure, status::TimerPanic},
         machine::{
             Applier, FatalError, Superseded, UsedCommands, applied_index::AppliedIndex,
             recorder::Recorder, timers::TimerStatus,

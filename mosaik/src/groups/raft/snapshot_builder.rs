@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     groups::{
-        common::status::SnapshotFailure,
+        common::problem::SnapshotFailure,
         machine::{Unencodable, recorder::HeldCopy},
         snapshot::{
             format::{Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},

@@ -728,7 +728,9 @@ impl Connector {
                 now.membership_notes = vec![format!("{member} is not online itself")];
             }
         } else {
-            now.recovery = known.waits.clone();
+            if let Some(waits) = &known.waits {
+                now.problems.set_recovery(waits.clone());
+            }
             let refused = known.refused();
             now.unavailable = refused.map(|(by, why)| Unavailable::Refused { by, why });
         }

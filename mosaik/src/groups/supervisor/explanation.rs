@@ -5,7 +5,7 @@ use crate::{
     discovery::Discovery,
     groups::{
         client::group_inner::GroupInner,
-        common::status::{GroupExplanation, Phase},
+        common::{explanation::GroupExplanation, status::Phase},
     },
     id::PeerNames,
 };

@@ -84,7 +84,7 @@ impl AllGroups {
         };
         let mut late = self
             .members_of(host)
-            .filter(|member| !works(member) || member.status.awaits_vote);
+            .filter(|member| !works(member) || member.status.problems.awaits_vote());
         if let Some(member) = late.find(|member| is_early || self.may_be_led(member)) {
             return Some(format!("its member of `{}` has not caught up", member.name));
         }

@@ -5,4 +5,5 @@ pub(super) mod facts;
 pub(super) mod key_ledger;
 mod key_report;
 pub(super) mod placement;
+mod problems;
 mod report;

@@ -63,7 +63,7 @@ impl Mover {
                     .is_some_and(|announced| announced.writer)
             });
             let is_member = members.iter().any(|known| known.peer == peer);
-            let is_missing = status.missing.iter().any(|(missing, _)| *missing == peer);
+            let is_missing = status.problems.is_missing(peer);
             peer == me || (writes && is_member && !is_missing)
         };
         let since = |place: Place| self.absent.get(&place).copied().unwrap_or_else(rt::now);

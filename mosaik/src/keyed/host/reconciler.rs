@@ -440,7 +440,7 @@ fn news(member: &Group<()>) -> impl Future<Output = ()> + Send + use<> {
         (
             status.online,
             status.leads_quorum(),
-            status.missing.len(),
+            status.problems.missing_voters().count(),
             status
                 .membership
                 .as_ref()

@@ -72,9 +72,9 @@ async fn round(replica: &TopicReplica, membership: Membership, sealed: &[Segment
     };
     loop {
         let has_majority = poll.of_majority() > 0;
-        if has_majority
-            && poll.has_all_live(&replica.group.joined().shared.status().borrow().missing)
-        {
+        let status = replica.group.joined().shared.status();
+        let is_missing = |peer| status.borrow().problems.is_missing(peer);
+        if has_majority && poll.has_all_live(is_missing) {
             break;
         }
         tokio::select! {
@@ -119,10 +119,11 @@ impl Poll {
             .is_quorum(|member| self.answer(member).is_some_and(&counts))
     }
 
-    fn has_all_live(&self, missing: &[(PeerId, String)]) -> bool {
-        self.membership.members().iter().all(|member| {
-            self.answer(member).is_some() || missing.iter().any(|(peer, _)| *peer == member.peer)
-        })
+    fn has_all_live(&self, is_missing: impl Fn(PeerId) -> bool) -> bool {
+        self.membership
+            .members()
+            .iter()
+            .all(|member| self.answer(member).is_some() || is_missing(member.peer))
     }
 
     /// The number of segments that a majority of each set of voters has.

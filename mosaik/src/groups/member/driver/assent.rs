@@ -58,8 +58,8 @@ impl Canvass {
         if let Some(waits) = &self.waits {
             text.clone_from(waits);
         }
-        status.is_held_elsewhere = self.knows_holder;
-        status.awaits_named_founders = host.resolved().names.founded_by.is_some();
+        status.founding.is_held_elsewhere = self.knows_holder;
+        status.founding.awaits_named_founders = host.resolved().names.founded_by.is_some();
     }
 
     /// Updates the ballot, and tells the founding protocol whether it may propose.

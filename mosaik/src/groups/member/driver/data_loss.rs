@@ -74,8 +74,11 @@ impl DataLoss {
 
     /// Adds the losses to a status. The last loss of commands becomes a note once this member has rejoined.
     pub(super) fn describe(&self, status: &mut GroupStatus) {
-        status.rollbacks.clone_from(&self.rollbacks);
-        status.lost_commands.clone_from(&self.lost_commands);
+        status.incidents.rollbacks.clone_from(&self.rollbacks);
+        status
+            .incidents
+            .lost_commands
+            .clone_from(&self.lost_commands);
         let (count, message) = &self.lost_commands;
         if *count > 0 && self.excluded.as_ref() != Some(message) {
             status.membership_notes.push(message.clone());

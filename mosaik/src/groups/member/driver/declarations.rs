@@ -6,7 +6,7 @@ use super::{host::Host, parts::DriverExit};
 use crate::{
     compact::VecMap,
     groups::{
-        common::status::GroupStatus,
+        common::{problem::GroupProblem, status::GroupStatus},
         proto::{
             declaration::{Declaration, Difference, Voters, differences},
             founding::charter::{Charter, CharterId},
@@ -72,14 +72,20 @@ impl Census {
             status.refusals.extend(host.member().unfit_founders());
             return;
         }
-        status.lax_writers.clone_from(&self.lax_writers);
-        status.awaits_disks = self.awaits_disks;
-        status.waived_class = host.member().declarations().own.waived_class().cloned();
-        let lasting = self
-            .differing
-            .iter()
-            .filter(|(_, since)| since.elapsed() > DEPLOYMENT);
-        status.differing_options = lasting.map(|(noted, _)| noted.clone()).collect();
+        let problems = &mut status.problems;
+        for (peer, class) in self.lax_writers.iter().cloned() {
+            problems.push(GroupProblem::LaxWriter { peer, class });
+        }
+        if self.awaits_disks {
+            problems.push(GroupProblem::VotersInMemory);
+        }
+        let waived = host.member().declarations().own.waived_class().cloned();
+        problems.extend(waived.map(GroupProblem::WaivedClass));
+        for (difference, since) in &self.differing {
+            if since.elapsed() > DEPLOYMENT {
+                problems.push(GroupProblem::OptionsDiffer(difference.clone()));
+            }
+        }
     }
 
     fn note_differences(&mut self, found: Vec<Difference>) {

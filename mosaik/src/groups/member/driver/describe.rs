@@ -8,7 +8,8 @@ use crate::{
     groups::{
         common::{
             error::{Unavailable, peers},
-            status::{GroupStatus, LocalState, Phase},
+            problem::{GroupProblem, Problems},
+            status::{FoundingWaits, GroupStatus, Incidents, LocalState, Phase, ReplicaStatus},
         },
         proto::{
             founding::{charter::CharterId, status::Status as Founding},
@@ -50,6 +51,16 @@ pub(super) fn begin(
         .is_some_and(|membership| membership.votes(&me));
     let machine = running.map(|running| running.machine()).unwrap_or_default();
     let online = unavailable.is_none() && is_current && !superseded;
+    let replica = running.map(|_| ReplicaStatus {
+        behind: if is_current { 0 } else { behind },
+        joining: !is_caught_up && !superseded,
+        ..ReplicaStatus::default()
+    });
+    let mut problems = Problems::default();
+    problems.extend(waits_for_charter(host).map(GroupProblem::AwaitsRecovery));
+    let clock_trouble = running.and_then(|running| running.clock_trouble());
+    problems.extend(clock_trouble.map(GroupProblem::ClockWrong));
+    problems.extend(machine.snapshot_failure.map(GroupProblem::SnapshotFailed));
     GroupStatus {
         me: Some(me),
         phase: phase(host, data_loss, votes),
@@ -59,18 +70,21 @@ pub(super) fn begin(
         leader,
         term,
         unavailable,
-        behind: if is_current { 0 } else { behind },
-        joining: running.is_some() && !is_caught_up && !superseded,
         membership,
         refusals: host.member().refusals(),
         founders: host.resolved().founders,
-        abandoned: host.abandoned(),
         durable: host.resolved().durable,
-        recovery: waits_for_charter(host),
-        rebuilds: host.rebuilds(),
-        clock: running.and_then(|running| running.clock_trouble()),
-        snapshot_failure: machine.snapshot_failure,
-        timer_panics: machine.timer_panics,
+        replica,
+        founding: FoundingWaits {
+            abandoned: host.abandoned(),
+            ..FoundingWaits::default()
+        },
+        problems,
+        incidents: Incidents {
+            rebuilds: host.rebuilds(),
+            timer_panics: machine.timer_panics,
+            ..Incidents::default()
+        },
         ..GroupStatus::default()
     }
 }

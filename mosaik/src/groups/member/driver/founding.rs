@@ -10,6 +10,7 @@ use crate::{
     groups::{
         common::{
             error::Refusal,
+            problem::GroupProblem,
             status::{GroupStatus, PeerRefusal, Phase},
         },
         member::local_member::FOUNDING_TIMEOUT,
@@ -114,14 +115,18 @@ impl Founding {
 
     pub(super) fn describe(&self, host: &Host, base: &BaseSchema, status: &mut GroupStatus) {
         // Such a writer has no session, and so is no rival.
-        status.namesake = host.running().and_then(|running| {
+        let namesake = host.running().and_then(|running| {
             let own = running.charter().charter_id;
             let mut holders = refused_holders(host, base, &status.refusals).into_iter();
             holders.find_map(|holder| match (holder.charter, holder.why) {
-                (Some(id), Closed::Refused(why)) if id != own => Some((holder.peer, why)),
+                (Some(id), Closed::Refused(why)) if id != own => Some(GroupProblem::Namesake {
+                    peer: holder.peer,
+                    why,
+                }),
                 _ => None,
             })
         });
+        status.problems.extend(namesake);
         if let (Phase::Founding(text), Some(holder)) = (&mut status.phase, &self.holder) {
             let peer = holder.peer.short();
             *text = match &holder.why {
@@ -134,13 +139,13 @@ impl Founding {
                 text.push_str("; that member has gone, so start it again, or restart this node to give its data up");
             }
         } else if let Phase::Founding(text) = &mut status.phase
-            && status.held.is_none()
+            && status.founding.held.is_none()
             && let Some(other) = host.other_protocol()
         {
             *text = other.to_string();
-            status.awaits_other_protocol = true;
+            status.founding.awaits_other_protocol = true;
         } else if let Phase::Founding(text) = &mut status.phase
-            && !status.is_held_elsewhere
+            && !status.founding.is_held_elsewhere
             && wants_to_found(host)
             && let Some(peers) = host.silent_bootstrap()
         {

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     compact::VecMap,
     groups::{
-        common::{error::Unavailable, status::GroupStatus},
+        common::{error::Unavailable, problem::GroupProblem, status::GroupStatus},
         member::peers::PeerConnection,
         proto::{
             absence::{Absences, Attendance, Line},
@@ -106,9 +106,17 @@ impl Checkup {
             Some(_) => status.leader.is_some(),
             None => self.judged.is_doubtful,
         };
-        status.sickness = self.sickness.clone().filter(|_| !status.online);
+        if let Some(why) = &self.sickness
+            && !status.online
+        {
+            status.problems.push(GroupProblem::Sick(why.clone()));
+        }
         if let Some(membership) = &status.membership {
-            status.missing = self.missing(host, membership);
+            for (peer, why) in self.missing(host, membership) {
+                status
+                    .problems
+                    .push(GroupProblem::VoterMissing { peer, why });
+            }
             let notes = self.link_notes(host, membership);
             status.membership_notes.extend(notes);
         }
@@ -362,7 +370,7 @@ impl Checkup {
     }
 
     /// The other voters that are not connected or do not work, each with the reason.
-    fn missing(&self, host: &Host, membership: &Membership) -> Vec<(PeerId, String)> {
+    fn missing(&self, host: &Host, membership: &Membership) -> VecMap<PeerId, String> {
         let roll = &self.roll_call;
         let me = host.me();
         let leads = host.leads();
@@ -379,7 +387,7 @@ impl Checkup {
             };
             missing.insert(voter.peer, why);
         }
-        missing.into_iter().collect()
+        missing
     }
 
     /// Describes the missing links between the voters.

@@ -220,8 +220,8 @@ fn is_needed_for_quorum(host: &Host) -> bool {
     };
     let mut live = host.live();
     let has_peers = live.iter().any(|member| stays(host, member));
-    let missing = host.shared().status().borrow().missing.clone();
-    live.retain(|member| missing.iter().all(|(peer, _)| *peer != member.peer));
+    let problems = host.shared().status().borrow().problems.clone();
+    live.retain(|member| !problems.is_missing(member.peer));
     let has_quorum = quorum(&membership, &live).reached();
     live.remove(&host.me());
     has_peers && has_quorum && !quorum(&membership, &live).reached()

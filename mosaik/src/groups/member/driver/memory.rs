@@ -128,8 +128,8 @@ impl Memory {
         let is_idle = host.running().is_none() && matches!(status.phase, Phase::Founding(_));
         let idle = || (is_idle && !host.member().record().is_bound()).then(|| host.held())?;
         let stranded = self.stranded().filter(|_| !status.online);
-        status.held = stranded.map(|log| log.charter_id).or_else(idle);
-        let Some(charter) = status.held else {
+        status.founding.held = stranded.map(|log| log.charter_id).or_else(idle);
+        let Some(charter) = status.founding.held else {
             return;
         };
         if is_idle {
@@ -156,11 +156,10 @@ impl Memory {
             advice += "; after a minute, new writers may found an empty group, and this state is then lost";
         }
         // While a member runs, the status names that member.
-        let known = status
-            .recovery
-            .take()
-            .filter(|_| host.member().is_announced(charter));
-        status.recovery = self.waits.clone().or(known).or(Some(advice));
+        let known = status.problems.recovery().cloned();
+        let known = known.filter(|_| host.member().is_announced(charter));
+        let waits = self.waits.clone().or(known).unwrap_or(advice);
+        status.problems.set_recovery(waits);
     }
 
     /// Updates whether the writer is stranded, and returns the next change.

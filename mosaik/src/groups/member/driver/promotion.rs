@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use super::host::Host;
 use crate::{
-    groups::{common::status::GroupStatus, proto::founding::charter::CharterId},
+    groups::{
+        common::{problem::GroupProblem, status::GroupStatus},
+        proto::founding::charter::CharterId,
+    },
     id::MemberId,
     rt::{self, Instant},
 };
@@ -37,14 +40,21 @@ impl Promotion {
     /// Adds to a status whether this writer waits for a vote or for files.
     pub(super) fn describe(&mut self, host: &Host, status: &mut GroupStatus) {
         if status.online {
-            status.incomplete = host.shared().incomplete();
-            self.was_complete |= status.incomplete.is_none();
-            status.awaits_files = !self.was_complete;
+            let incomplete = host.shared().incomplete();
+            self.was_complete |= incomplete.is_none();
+            status
+                .problems
+                .extend(incomplete.map(GroupProblem::Incomplete));
+            if !self.was_complete {
+                status.problems.push(GroupProblem::AwaitsFiles);
+            }
         }
         if status.online && !self.was_ready {
             let online_for = self.online_since.get_or_insert_with(rt::now).elapsed();
-            status.awaits_vote = self.awaits_vote(host, online_for).unwrap_or(true);
-            self.was_ready = !status.awaits_vote;
+            match self.awaits_vote(host, online_for) {
+                Some(false) => self.was_ready = true,
+                Some(true) | None => status.problems.push(GroupProblem::AwaitsVote),
+            }
         }
     }
 

@@ -185,9 +185,12 @@ impl Recovery {
 
     /// Adds the descendants to a status, and the event that recovery waits for.
     pub(super) fn describe(&self, status: &mut GroupStatus) {
-        (status.refounded, status.unfenced) = (self.refounded, peers(&self.unfenced));
-        if self.waits.is_some() && !status.online {
-            status.recovery.clone_from(&self.waits);
+        status.incidents.refounded = self.refounded;
+        status.incidents.unfenced = peers(&self.unfenced);
+        if let Some(waits) = &self.waits
+            && !status.online
+        {
+            status.problems.set_recovery(waits.clone());
         }
     }
 

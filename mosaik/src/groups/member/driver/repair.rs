@@ -31,7 +31,7 @@ use super::{
 };
 use crate::{
     groups::{
-        common::{error::Unavailable, status::GroupStatus},
+        common::{error::Unavailable, problem::GroupProblem, status::GroupStatus},
         machine::unsealed,
         member::{
             comparison::{Finding, RepairOrder},
@@ -182,16 +182,19 @@ impl Repair {
     /// Adds the alarms, the repairs and their notes to a status.
     pub(super) fn describe(&self, host: &Host, status: &mut GroupStatus) {
         let history = &self.history;
-        status.differences = history.alarms.clone();
-        status.repairs = history.repairs;
-        status.harmful_differences = history.harmful.clone();
-        status.damaged_snapshots = history.damages;
-        status.open_difference = self.finding.stuck.clone();
+        status.incidents.differences = history.alarms.clone();
+        status.incidents.repairs = history.repairs;
+        status.incidents.harmful_differences = history.harmful.clone();
+        status.incidents.damaged_snapshots = history.damages;
         let describe = |why| format!("repaired since its start, after this alarm: {why}");
-        status.repaired = history.was_wrong.as_ref().map(describe);
+        status.incidents.repaired = history.was_wrong.as_ref().map(describe);
+        let stuck = self.finding.stuck.clone();
+        status
+            .problems
+            .extend(stuck.map(GroupProblem::ReplicasDiffer));
 
         let notes = &mut status.membership_notes;
-        notes.extend(status.repaired.clone());
+        notes.extend(status.incidents.repaired.clone());
         if let (count @ 1.., latest) = &history.alarms
             && self.finding.stuck.is_none()
         {

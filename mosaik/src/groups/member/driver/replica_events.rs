@@ -134,7 +134,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::groups::common::status::SnapshotFailure;
+    use crate::groups::common::problem::SnapshotFailure;
     use crate::{
         groups::{
             proto::{log_id::LogId, membership::Membership},

@@ -11,7 +11,10 @@ use super::{host::Host, running::Request};
 use crate::{
     compact::VecMap,
     groups::{
-        common::status::OtherCharter,
+        common::{
+            problem::{GroupProblem, OtherCharter},
+            status::GroupStatus,
+        },
         proto::{
             fencing,
             founding::{
@@ -87,7 +90,7 @@ impl Rivals {
     }
 
     /// Whether the local charter and an older charter both serve commands, and the local one does not descend from it.
-    pub(super) fn is_younger(&self, host: &Host) -> bool {
+    fn is_younger(&self, host: &Host) -> bool {
         let running = host.running().filter(|_| !host.is_development());
         running.is_some_and(|ours| {
             self.rivals.iter().any(|other| {
@@ -115,10 +118,15 @@ impl Rivals {
             .map(|rival| &rival.charter)
     }
 
-    /// Describes the other announced charters for the status.
-    pub(super) fn others(&self) -> Vec<OtherCharter> {
+    /// Adds the other announced charters to a status.
+    pub(super) fn describe(&self, host: &Host, status: &mut GroupStatus) {
         let others = self.rivals.iter().map(OtherCharter::new);
-        others.collect()
+        status
+            .problems
+            .extend(others.map(GroupProblem::OtherCharter));
+        if status.online && self.is_younger(host) {
+            status.problems.push(GroupProblem::YoungerCharter);
+        }
     }
 
     /// Records which other charters are currently announced.

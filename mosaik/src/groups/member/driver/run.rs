@@ -897,13 +897,12 @@ impl Driver {
         self.memory.describe(host, &mut status);
         self.founding.describe(host, &self.base, &mut status);
         self.census.describe(host, &mut status);
-        status.conflicts = self.rivals.others();
-        status.is_younger = status.online && self.rivals.is_younger(host);
+        self.rivals.describe(host, &mut status);
         self.promotion.describe(host, &mut status);
-        status.resting = self.is_quiesced();
-        status.timing = host
-            .running()
-            .map(|running| self.measured.timing(running.charter()));
+        if let (Some(replica), Some(running)) = (&mut status.replica, host.running()) {
+            replica.resting = self.is_quiesced();
+            replica.timing = self.measured.timing(running.charter());
+        }
         if let Some(charter_id) = host.charter_id().filter(|_| status.online) {
             self.host.note_online(charter_id);
         }
