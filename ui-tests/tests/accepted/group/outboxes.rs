@@ -279,12 +279,19 @@ async fn each_form_of_key_repeats_its_answer() -> anyhow::Result<()> {
     let till = Till::join(&network);
     for _ in 0..2 {
         assert_eq!(till.by_field(Parcel { id: 1 }).await?, 1);
-        let shared = till.batch().by_name("a".into()).by_call(" a ".into());
-        assert_eq!(shared.await?, (2, 2));
+        let twice = till.batch().by_name("a".into()).by_name("a".into());
+        assert_eq!(twice.await?, (2, 2));
+        // The trimmed name is the key that another command has used in the same table.
+        let shared = till.by_call(" a ".into()).await;
+        assert!(
+            matches!(shared, Err(mosaik::GroupError::KeyReused { .. })),
+            "{shared:?}"
+        );
         assert_eq!(till.by_macro_many([1, 2, 1]).await?, [3, 4, 3]);
         for (name, id, answer) in [("a", 1, 5), ("a", 2, 6), ("b", 1, 7)] {
             assert_eq!(till.by_pair(name.into(), id).await?.err(), Some(answer));
         }
+        assert_eq!(till.by_call(" b ".into()).await?, 8);
     }
     Ok(())
 }
