@@ -190,3 +190,42 @@ fn converted(kept: &Kept, schema: &[u8]) -> Result<Vec<u8>, String> {
     let transcoder = Transcoder::new(&old?, &new?)?.without_renames()?;
     transcoder.convert(&kept.value, Dropped::Ignored)
 }
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+
+    use super::*;
+    use crate::outbox::state::position::Position;
+
+    #[derive(Serialize, Deserialize)]
+    struct Receipt {
+        memo: Option<u8>,
+    }
+
+    /// Keeps a [`Receipt`], and reads it as the output `O` of a later release.
+    fn revived<O: Serialize + DeserializeOwned>() -> Result<O, String> {
+        let kept = Kept {
+            position: Position::default(),
+            schema: schema::<Receipt>(),
+            value: wire::encode(&Receipt { memo: Some(7) }).unwrap(),
+        };
+        Ok(wire::decode(&converted(&kept, &schema::<O>())?).unwrap())
+    }
+
+    #[test]
+    fn kept_output_with_renamed_field_needs_an_alias() {
+        #[derive(Debug, Serialize, Deserialize)]
+        struct Renamed {
+            note: Option<u8>,
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Aliased {
+            #[serde(alias = "memo")]
+            note: Option<u8>,
+        }
+        let error = revived::<Renamed>().unwrap_err();
+        assert!(error.contains(".memo` is written"), "{error}");
+        assert_eq!(revived::<Aliased>().unwrap().note, Some(7));
+    }
+}
