@@ -9,7 +9,10 @@ use crate::{
     declare::{KeyOf, MessageEncoder, TopicDecl},
     groups::GroupExplanation,
     rt,
-    schema::{FullSchema, Plan, Readable, Schema, Transcoder, leaf},
+    schema::{
+        FullSchema, Plan, Readable, Schema, Transcoder,
+        leaf::{self, Outline},
+    },
     streams::Key,
     topics::state::block::Layout,
     wire,
@@ -31,8 +34,18 @@ pub(crate) struct Codec {
     own: Option<(Arc<FullSchema>, Resolve)>,
     /// For a handle without a type, the declared type that its layout stands for.
     declared: Option<Arc<FullSchema>>,
-    /// The way to read each known layout. A layout without a plan equals the own type.
-    plans: VecMap<u64, Result<Option<Arc<Plan>>, String>>,
+    /// The way to read each known layout.
+    readings: VecMap<u64, Result<Reading, String>>,
+}
+
+/// How the own type reads the messages of one layout.
+#[derive(Clone)]
+enum Reading {
+    /// The layout is that of the own type.
+    Direct,
+    Planned(Arc<Plan>),
+    /// The layout is JSON without an outline, so each message is checked against this outline of the own type.
+    Checked(Arc<Outline>),
 }
 
 impl Codec {
@@ -52,8 +65,8 @@ impl Codec {
         let key = &declaration.options.key;
         let outlined = schema.clone().with_rewrite(leaf::rewrite::<T>);
         let layout = Layout::new(&outlined, key.is_some())?;
-        let mut plans = VecMap::new();
-        plans.insert(layout.id(), Ok(None));
+        let mut readings = VecMap::new();
+        readings.insert(layout.id(), Ok(Reading::Direct));
         Ok(Self {
             layout,
             own: Some((
@@ -63,7 +76,7 @@ impl Codec {
             )),
             declared: None,
             encoder: encoder.with_key(key.clone()),
-            plans,
+            readings,
         })
     }
 
@@ -145,19 +158,29 @@ impl Codec {
             if self.knows(layout.id()) {
                 continue;
             }
-            let mut plan = self.plan(layout);
-            if has_renamed && plan.is_ok() {
-                plan = self.check_renames(layout).and(plan);
+            let mut reading = self.reading_of(layout);
+            if has_renamed && reading.is_ok() {
+                reading = self.check_renames(layout).and(reading);
             }
-            self.plans.insert(layout.id(), plan);
+            self.readings.insert(layout.id(), reading);
         }
+    }
+
+    fn reading_of(&self, written: &Layout) -> Result<Reading, String> {
+        let Some(plan) = self.plan(written)? else {
+            return Ok(Reading::Direct);
+        };
+        Ok(match (written.outline(), self.layout.outline()) {
+            (None, Some(own)) => Reading::Checked(Arc::new(own)),
+            _ => Reading::Planned(plan),
+        })
     }
 
     /// Returns a codec that also decodes this layout.
     pub(crate) fn reading(&self, layout: &Layout) -> Result<Self, String> {
         let mut codec = self.clone();
         codec.learn(std::slice::from_ref(layout));
-        match codec.plans.get(&layout.id()) {
+        match codec.readings.get(&layout.id()) {
             Some(Err(why)) => Err(why.clone()),
             _ => Ok(codec),
         }
@@ -203,7 +226,7 @@ impl Codec {
     }
 
     pub(crate) fn knows(&self, layout: u64) -> bool {
-        self.plans.contains_key(&layout)
+        self.readings.contains_key(&layout)
     }
 
     pub(crate) fn decode<T: DeserializeOwned>(
@@ -211,15 +234,18 @@ impl Codec {
         layout: u64,
         payload: &[u8],
     ) -> Result<T, String> {
-        let plan = self
-            .plans
+        let reading = self
+            .readings
             .get(&layout)
             .ok_or("its schema is not known")?
             .as_ref()?;
-        let decoded = rt::caught(|| match plan {
+        let decoded = rt::caught(|| match reading {
+            Reading::Checked(own) if let Err(why) = leaf::check_renames_in(payload, own) => {
+                Err(why)
+            }
             _ if self.encoder.is_json() => leaf::read_message(payload),
-            Some(plan) => plan.decode_message(payload),
-            None => wire::decode(payload).map_err(|error| error.to_string()),
+            Reading::Planned(plan) => plan.decode_message(payload),
+            _ => wire::decode(payload).map_err(|error| error.to_string()),
         });
         decoded.map_err(|_| "the type's `Deserialize` has panicked")?
     }
@@ -247,5 +273,66 @@ impl Codec {
             })
         })?;
         Ok(Some(Arc::new(plan)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::any::{TypeId, type_name};
+
+    use serde::Deserialize;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::declare::{self, Location, SchemaSource, TopicOptions, traced};
+
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Order {
+        note: Option<u8>,
+        #[serde(alias = "parts", default)]
+        lines: Vec<Order>,
+        // A `Value` makes the whole message travel as JSON.
+        extra: Value,
+    }
+
+    /// Reads a message of a layout that has no outline, as the versions before 0.2.0 have stored it.
+    fn read_without_outline(message: &Value) -> Result<Order, String> {
+        let mut codec = Codec::of::<Order>(&TopicDecl {
+            name: "orders",
+            type_name: type_name::<Order>(),
+            type_id: TypeId::of::<Order>(),
+            location: Location { file: "", line: 1 },
+            schema: SchemaSource::Traced(|| declare::Codec::Automatic.traced(traced::<Order>)),
+            options: TopicOptions::DEFAULT,
+        })?;
+        let bare = FullSchema::bare(&codec.schema());
+        let old = Layout {
+            schema: wire::encode(&bare).unwrap().into(),
+            has_key: false,
+        };
+        // The upgraded producer has already sent a message, so the newest layout shows no rename.
+        codec.learn(&[old.clone(), codec.layout.clone()]);
+        codec.decode(old.id(), &wire::encode(&message.to_string()).unwrap())
+    }
+
+    #[test]
+    fn json_without_outline_is_refused_if_a_field_seems_renamed() {
+        let renamed = json!({ "memo": 7, "lines": [], "extra": 0 });
+        let nested = json!({ "note": 1, "parts": [renamed], "extra": 0 });
+        for message in [renamed, nested] {
+            let error = read_without_outline(&message).unwrap_err();
+            let names = "`Order.memo` is written, but `Order.note` is read in its place";
+            assert!(error.contains(names), "{error}");
+        }
+    }
+
+    #[test]
+    fn json_without_outline_is_read_if_no_value_can_be_lost_to_a_rename() {
+        let added = json!({ "extra": { "memo": 7 } });
+        let removed = json!({ "memo": 7, "note": 1, "parts": [], "extra": 0 });
+        let empty = json!({ "memo": null, "extra": 0 });
+        for (message, note) in [(added, None), (removed, Some(1)), (empty, None)] {
+            assert_eq!(read_without_outline(&message).unwrap().note, note);
+        }
     }
 }

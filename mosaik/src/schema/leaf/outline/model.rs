@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     compact::{VecMap, VecSet},
-    schema::model::{Body, OR, Ref, Table, Type, is_named},
+    schema::model::{Body, Field, OR, Ref, Table, Type, is_named},
     wire,
 };
 
@@ -158,6 +158,20 @@ impl<'a> Cursor<'a> {
         let members = self.outline.members.get(&self.owner);
         members.is_some_and(|members| members.is_derived && !members.is_partial)
             && !fields.iter().any(|field| is_named(&field.name, key))
+    }
+
+    /// Returns a field of the struct that none of the `keys` names.
+    pub(in crate::schema::leaf) fn field_besides<'k>(
+        self,
+        keys: impl Iterator<Item = &'k str> + Clone,
+    ) -> Option<&'a str> {
+        let Some(Body::Struct(fields)) = self.body() else {
+            return None;
+        };
+        let is_given = |field: &&Field| keys.clone().any(|key| is_named(&field.name, key));
+        let absent = fields.iter().find(|field| !is_given(field))?;
+        let members = self.outline.members_of(self.owner);
+        members.spellings(&absent.name).first().copied()
     }
 
     /// Moves to the value under a key of an object.
