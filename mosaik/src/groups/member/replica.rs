@@ -40,7 +40,7 @@ use crate::{
             fencing,
             founding::charter::CharterId,
             log_id::LogId,
-            membership::{Change, Step},
+            membership::{Change, HAND_OVER_TIME, Step},
             seal::SealedBy,
             timers::Timers,
         },
@@ -506,7 +506,11 @@ impl Replica {
         let drafts = self.comparison.drafts();
         if let Step::HandOver(to) | Step::MoveLead(to) = change.step {
             let _pause = Box::pin(self.prepare_successor(raft, to)).await?;
-            return raft.node.change(change).await;
+            let deposed = raft.node.leads_no_longer();
+            raft.node.change(change).await?;
+            // Raft would reject a further entry, and that costs a clone. After a failed transfer, the planner tries again.
+            _ = rt::timeout(HAND_OVER_TIME, deposed).await;
+            return Ok(());
         }
         // The draft has not run the membership's entry, and must not predict an index meanwhile.
         let _turn = drafts.turn().await;

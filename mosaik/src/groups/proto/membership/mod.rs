@@ -37,7 +37,9 @@ pub(crate) use quorum::{Death, quorum};
 pub(crate) use reason::Reason;
 pub(crate) use recover::{Loss, RecoveryBlocked, Replica, refound};
 pub(crate) use steer::{Course, Goal, Objection, steer};
-pub(crate) use view::{Facts, Membership, Options, Preference, Program, Reach, Role, Site, View};
+pub(crate) use view::{
+    Facts, HAND_OVER_TIME, Membership, Options, Preference, Program, Reach, Role, Site, View,
+};
 #[cfg(test)]
 use {
     plan::{explain, plan},
