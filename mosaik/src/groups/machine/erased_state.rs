@@ -208,9 +208,9 @@ impl ErasedState {
     }
 
     /// Digests the state in place, unless that takes more than `words` steps.
-    pub(super) fn small_digest(&self, ignored: &[String], words: usize) -> Option<u64> {
+    pub(super) fn digest_within(&self, ignored: &[String], words: usize) -> Option<u64> {
         let slot = self.local.shared.read();
-        guarded(|| slot.state.small_digest(ignored, words)).ok()?
+        guarded(|| slot.state.digest_within(ignored, words)).ok()?
     }
 
     /// Returns a copy of the state that shares nothing mutable with it.

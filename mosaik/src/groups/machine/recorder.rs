@@ -57,8 +57,10 @@ struct Inner {
     marks: Marks,
     /// The last entry whose events differ from its seal, until the comparison has reported that.
     other_events: Option<(u64, Seal)>,
-    /// The time that the last digest of the state took.
+    /// The time that the last digest of the state took, with its clone.
     cost: Duration,
+    /// The same without the clone. `None` before the first digest.
+    digest_time: Option<Duration>,
     /// Whether the state's digest changes when the state is encoded and decoded.
     is_unstable: bool,
     copies: CopyBudget,

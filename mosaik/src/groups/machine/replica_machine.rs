@@ -150,6 +150,12 @@ impl Machine {
         !self.state.current.of.is_built_in
     }
 
+    /// Whether [`digest_within`](Self::digest_within) needs no clone, and covers all that a clone's digest does. A
+    /// hand-written machine digests its `snapshot`, and the library's own states have annexes.
+    pub(super) fn digests_in_place(&self) -> bool {
+        self.is_drafted() && self.state.current.of.is_named
+    }
+
     /// Remembers that a seal of this build has failed on this member.
     pub(crate) fn note_failed_build(&self, build: Build) {
         lock(&self.failed_builds).insert(build);
@@ -469,10 +475,15 @@ impl Machine {
         if pending.is_some_and(|pending| lock(pending).len() > SMALL_TIMERS) {
             return None;
         }
+        self.digest_within(SMALL_WORDS)
+    }
+
+    /// Digests the state and its timers in place, unless the state has more than `words` words.
+    pub(super) fn digest_within(&self, words: usize) -> Option<Typed> {
         let selection = self.schemas.get();
         let of = selection.digest_type();
         let running = self.state.running(&selection);
-        let of_state = running.small_digest(&of.ignored, SMALL_WORDS)?;
+        let of_state = running.digest_within(&of.ignored, words)?;
         Some(Typed {
             schema: of.schema,
             digest: self.state.capture(&selection, |_| of_state).digest()?,

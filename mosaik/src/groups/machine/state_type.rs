@@ -123,7 +123,7 @@ pub(super) trait DynState: Any + Send + Sync {
     fn image(&self) -> Box<dyn DynImage>;
 
     /// Digests the state's image, unless that takes more than `words` steps.
-    fn small_digest(&self, ignored: &[String], words: usize) -> Option<u64>;
+    fn digest_within(&self, ignored: &[String], words: usize) -> Option<u64>;
 
     fn rebase(&self) -> Option<DynRebase>;
 
@@ -152,7 +152,7 @@ impl<M: Application> DynState for M {
         Box::new(ImageOf::<M>(Application::image(self)))
     }
 
-    fn small_digest(&self, ignored: &[String], words: usize) -> Option<u64> {
+    fn digest_within(&self, ignored: &[String], words: usize) -> Option<u64> {
         // A declared state is its own image, and needs no clone. A hand-written `snapshot` may do anything.
         match (self as &dyn Any).downcast_ref::<M::Image>() {
             Some(image) if M::NAMED => wire::digest_within(image, ignored, words),

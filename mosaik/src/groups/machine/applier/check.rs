@@ -337,8 +337,7 @@ impl Applier {
         }
         sealed?.state?;
         // This state may have grown where the leader's has not.
-        let small = self.machine.small_digest();
-        small.or_else(|| self.machine.freeze().digest().ok())
+        self.machine.digest_within(usize::MAX)
     }
 
     fn difference(&self, sealed: &Outcome) -> Option<Aspect> {

@@ -26,6 +26,12 @@ const EXPORT_PATIENCE: Duration = Duration::from_secs(20);
 /// items to show an unstable order.
 const SMALL: Duration = Duration::from_micros(200);
 
+/// A costly state is digested in place, unless that takes more than this many times as long as its clone.
+///
+/// Commands wait in either case, but a clone must also be digested and dropped, and needs fresh memory. A state that is
+/// mostly in persistent collections is far quicker to clone than to digest, and keeps its clone.
+const IN_PLACE_UP_TO: u32 = 3;
+
 /// The time that the copies of one replica have taken.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CopyBudget {
@@ -75,6 +81,8 @@ pub(crate) struct Digested {
     pub(crate) digest: Result<Typed, String>,
     /// The time of the copy and of its digest.
     pub(crate) cost: Duration,
+    /// The time of the digest alone.
+    pub(super) digest_time: Duration,
     /// The copy, if it is [`SMALL`].
     pub(crate) small: Mutex<Option<FrozenState>>,
 }
@@ -104,6 +112,11 @@ impl Inner {
             budget.due = budget.due.max(Some(rt::now() + WHILE_HELD));
         }
         budget
+    }
+
+    fn prefers_no_copy(&self) -> bool {
+        let limit = self.copies.last * IN_PLACE_UP_TO;
+        self.copies.is_costly() && self.digest_time.is_some_and(|took| took <= limit)
     }
 
     fn is_held(&self) -> bool {
@@ -177,8 +190,11 @@ impl Recorder {
         }
     }
 
-    /// Copies the state for a digest.
+    /// Copies the state for a digest, or digests it at once if that is cheaper.
     pub(crate) fn freeze(&self, machine: &Machine) -> Arc<DigestCopy> {
+        if machine.digests_in_place() && lock(&self.inner).prefers_no_copy() {
+            return self.digest_in_place(machine);
+        }
         self.make_room(machine);
         // A replay or an operator may need the next digest before the comparison has got to the last copy.
         self.digest_waiting_copy();
@@ -196,6 +212,7 @@ impl Recorder {
             Digested {
                 digest,
                 cost: budget.last + took,
+                digest_time: took,
                 small: Mutex::new(small),
             }
         })));
@@ -203,6 +220,20 @@ impl Recorder {
             lock(&self.inner).costly_copy = Arc::downgrade(&copy);
         }
         copy
+    }
+
+    fn digest_in_place(&self, machine: &Machine) -> Arc<DigestCopy> {
+        let began = rt::now();
+        let digest = machine.digest_within(usize::MAX);
+        let took = began.elapsed();
+        // Commands have waited as they would for a copy.
+        lock(&self.inner).copies.due = Some(rt::now() + took * REST);
+        Arc::new(DigestCopy::new(Box::new(move || Digested {
+            digest: digest.ok_or_else(|| "it cannot be encoded".into()),
+            cost: took,
+            digest_time: took,
+            small: Mutex::new(None),
+        })))
     }
 }
 

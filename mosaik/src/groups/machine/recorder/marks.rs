@@ -101,7 +101,10 @@ impl Recorder {
         if LazyLock::get(&copy).is_none() {
             rt::blocking(move || _ = LazyLock::force(&copy)).await;
         }
-        lock(&self.inner).cost = capture.state.cost;
+        let mut inner = lock(&self.inner);
+        inner.cost = capture.state.cost;
+        inner.digest_time = Some(capture.state.digest_time);
+        drop(inner);
         // A snapshot of such a state fails too, and reports the cause.
         let digest = capture.state.digest.as_ref();
         let digest = digest.inspect_err(|why| tracing::debug!(%why, "the state has no digest"));

@@ -23,7 +23,7 @@ use crate::{
         proto::seal::{Aspect, Behind, Build, Cause, Point, Seal, SealedBy},
         schema::Settings,
     },
-    rt::lock,
+    rt::{COSTLY_COPY, lock},
 };
 
 const OLD: u8 = 0;
@@ -535,4 +535,22 @@ fn digest_at_newest_mark_is_checked_by_replay() {
     edited.applier.expect_state(1, marked);
     let behind = edited.follow(&journal).unwrap_err();
     assert_eq!((behind.index, behind.cause), (1, Cause::WrongState));
+}
+
+#[tokio::test]
+async fn costly_state_is_digested_in_place_with_the_same_result() {
+    let (mut leader, journal) = Member::<OLD>::leader();
+    leader.lead(&journal, vec![calls(1, &[("grow", 10_000)])]);
+    let recorder = leader.applier.recorder().clone();
+    let machine = &*leader.applier.machine();
+    let of_clone = recorder.capture(1, machine).unwrap();
+    let digest = recorder.digest(&of_clone).await.unwrap();
+
+    #[expect(clippy::disallowed_methods, reason = "the sleep plays a slow clone")]
+    recorder.charge(|| std::thread::sleep(COSTLY_COPY.max(of_clone.state.cost)));
+    let slow_clone = recorder.copy_budget().last;
+    let in_place = recorder.capture(1, machine).unwrap();
+    assert_eq!(recorder.digest(&in_place).await, Some(digest));
+    // A further clone would have replaced this time.
+    assert_eq!(recorder.copy_budget().last, slow_clone);
 }
