@@ -97,6 +97,7 @@ impl Access {
         directory
             .caller()
             .shared
+            .as_client
             .is_internal
             .store(true, Ordering::Release);
         Self {

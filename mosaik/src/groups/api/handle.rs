@@ -251,7 +251,7 @@ impl Groups {
     pub(crate) fn yield_leads(&self) {
         let joined: Vec<_> = lock(&self.inner.state).joined.values().cloned().collect();
         for group in joined {
-            let mut records = lock(&group.shared.task_records);
+            let mut records = lock(&group.shared.task_state.records);
             records.has_stopped = true;
             group
                 .shared

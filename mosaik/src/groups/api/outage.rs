@@ -29,6 +29,7 @@ pub(crate) enum Outage {
 pub(crate) async fn announce_end(group: &Group<()>, task: &'static str, outage: Outage) {
     let shared = &group.joined().shared;
     shared
+        .task_state
         .outage_ends
         .send_modify(|tasks| _ = tasks.insert(task.to_owned()));
     // While another task fails here, the others would probably fail at it too, and the lead would go round again.
@@ -46,7 +47,7 @@ pub(crate) async fn announce_end(group: &Group<()>, task: &'static str, outage: 
     };
     if outage == Outage::Presumed {
         // Some tasks often fail at first. They must not keep returning the lead to a preferred voter that is really broken.
-        let mut records = lock(&shared.task_records);
+        let mut records = lock(&shared.task_state.records);
         let last = records.presumed_outages.get(task);
         if last.is_some_and(|at| at.elapsed() < PRESUMPTION_PAUSE) {
             return;
@@ -65,6 +66,6 @@ pub(crate) async fn announce_end(group: &Group<()>, task: &'static str, outage: 
         member.send_end_of_outage(task);
         rt::sleep(HAND_OVER).await;
     };
-    let calls = &shared.outside_calls;
+    let calls = &shared.task_state.outside_calls;
     calls.pause_in_stages(shared.name(), None, hand_over).await;
 }

@@ -1,11 +1,14 @@
-//! The state that a group's handles share with its driver.
+//! This node's side of one group: the state that its handles share with the task that serves them.
+//!
+//! The handles send their calls along the *route*, and read the *status*. On a member, the driver sets both, and on a
+//! client, the connector does. This state outlives every replica and connection, so a handle stays valid when the
+//! replica restarts or the client moves to another member.
 
 use std::{
-    collections::BTreeSet,
     fmt,
     sync::{
         Arc, Mutex, OnceLock, Weak,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
 };
 
@@ -25,10 +28,9 @@ use crate::{
             error::{GroupError, RecoverError, Refusal, Unavailable},
             event,
             hooks::{Locator, Placer, Reporter, Responder},
-            outside_calls::OutsideCalls,
             problem::Incomplete,
             status::{GroupStatus, Phase},
-            task_failures::TaskRecords,
+            task_state::TaskState,
             wishes::Wishes,
         },
         leader::{alarm::AlarmState, reads::Reads},
@@ -42,7 +44,7 @@ use crate::{
     transport::CONNECTION_IDLE,
 };
 
-/// The state that a group's handles share with its driver.
+/// One group as this node's handles see it. A member and a client of the same group each have their own.
 pub(crate) struct GroupInner {
     id: GroupId,
     name: String,
@@ -72,26 +74,9 @@ pub(crate) struct GroupInner {
     founding_delay: FoundingDelay,
     pub(crate) commands: Tally,
     pub(crate) queries: Tally,
-    pub(crate) task_records: Mutex<TaskRecords>,
-    /// The number of open steps of all leader tasks.
-    pub(crate) leader_steps: watch::Sender<usize>,
-    pub(crate) outside_calls: OutsideCalls,
-    /// The tasks for which a leader, on this node or another, has seen the end of an outage since their last turn here.
-    pub(crate) outage_ends: watch::Sender<BTreeSet<String>>,
-    /// Whether the leader tasks must outlast the jobs of a node that stops. It is set before the first task starts.
-    pub(crate) serves_jobs: AtomicBool,
-    /// The index of a periodic entry that a leader task adds to an idle log. No further work is likely to follow that
-    /// entry, so the group quiesces again without waiting for `quiesce_after`.
-    pub(crate) idle_entry: AtomicU64,
+    pub(crate) task_state: TaskState,
     pub(crate) alarm: Arc<AlarmState>,
-    /// Whether this client works for a higher layer. The node's status and readiness leave such a client out.
-    pub(crate) is_internal: AtomicBool,
-    /// Once this is set, a command fails with `SessionExpired` instead of reaching another charter.
-    pub(crate) sole_charter: OnceLock<CharterId>,
-    /// Whether this client has a key, but also uses members without a key.
-    pub(crate) has_optional_proof: AtomicBool,
-    /// Whether this client has no handle, and so no part in any report of the node.
-    pub(crate) is_unused: AtomicBool,
+    pub(crate) as_client: ClientUse,
     responder: Option<Weak<dyn Responder>>,
     reporters: Mutex<Vec<Weak<dyn Reporter>>>,
     has_assignment: bool,
@@ -100,6 +85,19 @@ pub(crate) struct GroupInner {
     pub(crate) locator: Option<Arc<dyn Locator>>,
     /// Set on a group without a node. All calls then go there.
     pub(crate) solo: Option<Arc<Solo>>,
+}
+
+/// How a client is used. A member leaves all of this at the default.
+#[derive(Default)]
+pub(crate) struct ClientUse {
+    /// Whether this client works for a higher layer. The node's status and readiness leave such a client out.
+    pub(crate) is_internal: AtomicBool,
+    /// Once this is set, a command fails with `SessionExpired` instead of reaching another charter.
+    pub(crate) sole_charter: OnceLock<CharterId>,
+    /// Whether this client has a key, but also uses members without a key.
+    pub(crate) has_optional_proof: AtomicBool,
+    /// Whether this client has no handle, and so no part in any report of the node.
+    pub(crate) is_unused: AtomicBool,
 }
 
 /// The parts of a [`GroupInner`] that its maker chooses.
@@ -209,18 +207,10 @@ impl GroupInner {
             founding_delay: FoundingDelay::new(),
             commands: Tally::default(),
             queries: Tally::default(),
-            task_records: Mutex::default(),
-            leader_steps: watch::Sender::default(),
-            outside_calls: OutsideCalls::default(),
-            outage_ends: watch::Sender::default(),
-            serves_jobs: AtomicBool::new(false),
-            idle_entry: AtomicU64::new(u64::MAX),
+            task_state: TaskState::default(),
             alarm: Arc::default(),
             reporters: Mutex::default(),
-            is_internal: AtomicBool::new(false),
-            sole_charter: OnceLock::new(),
-            has_optional_proof: AtomicBool::new(false),
-            is_unused: AtomicBool::new(false),
+            as_client: ClientUse::default(),
             responder: setup.responder,
             has_assignment: setup.has_assignment,
             placed: setup.placer.map(|placer| (placer, rt::now())),

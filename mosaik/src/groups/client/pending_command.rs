@@ -338,7 +338,7 @@ impl PendingCommand {
 
     /// Whether the item has a sequence number in a session of this charter.
     fn has_slot(&self, charter_id: CharterId) -> Result<bool, GroupError> {
-        let sole_charter = self.shared.sole_charter.get();
+        let sole_charter = self.shared.as_client.sole_charter.get();
         if sole_charter.is_some_and(|sole| *sole != charter_id) {
             return Err(GroupError::SessionExpired);
         }
@@ -656,7 +656,7 @@ mod tests {
         let tasks = Tasks::new(tracing::Span::none());
         let pending = placed(&tasks);
         let sole = CharterId::from_bytes([1; 16]);
-        pending.shared.sole_charter.set(sole).unwrap();
+        pending.shared.as_client.sole_charter.set(sole).unwrap();
         assert!(pending.has_slot(sole).unwrap());
         let other = CharterId::from_bytes([2; 16]);
         pending.has_slot(other).unwrap_err();

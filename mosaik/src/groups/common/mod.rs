@@ -16,4 +16,5 @@ pub(crate) mod problem;
 pub(crate) mod right;
 pub(crate) mod status;
 pub(crate) mod task_failures;
+pub(crate) mod task_state;
 pub(crate) mod wishes;

@@ -84,10 +84,10 @@ impl Connected {
 impl Drop for Connected {
     fn drop(&mut self) {
         let shared = self.shared();
-        shared.is_unused.store(true, Ordering::Release);
+        shared.as_client.is_unused.store(true, Ordering::Release);
         let is_reusable = self.client.purpose.is_some()
             && !self.has_events.load(Ordering::Relaxed)
-            && !shared.is_internal.load(Ordering::Acquire)
+            && !shared.as_client.is_internal.load(Ordering::Acquire)
             && shared.is_led();
         if is_reusable && let Some(kept) = self.kept.upgrade() {
             kept.keep(self.client.clone());
@@ -153,7 +153,7 @@ impl Client {
         shared.progress().reset();
         shared.commands.reset();
         shared.queries.reset();
-        shared.is_unused.store(false, Ordering::Release);
+        shared.as_client.is_unused.store(false, Ordering::Release);
         Some(())
     }
 }

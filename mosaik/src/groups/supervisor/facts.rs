@@ -79,7 +79,7 @@ impl NodeFacts {
             .iter()
             .map(|((_, side), shared)| (*side, GroupFacts::of_handle(shared)));
         let mut clients = node.clients();
-        clients.retain(|client| !client.is_internal.load(Relaxed));
+        clients.retain(|client| !client.as_client.is_internal.load(Relaxed));
         clients.retain(|client| {
             let is_online = client.status().borrow().online;
             client.placer().is_none() || !is_online || client.unfit_method().is_some()
@@ -157,7 +157,7 @@ impl GroupFacts {
         let closed = shared.routes().borrow().as_ref().err().cloned();
         let status = shared.status().borrow().clone();
         let obstacle = (!status.online).then(|| shared.obstacle()).flatten();
-        let tasks = lock(&shared.task_records).clone();
+        let tasks = lock(&shared.task_state.records).clone();
         let timer_loop = *lock(&shared.alarm.looping);
         let (commands, queries) = shared.calls();
         let voters = status
@@ -194,7 +194,7 @@ impl GroupFacts {
             zones,
             spans_zones,
             has_optional_proof: member.is_some_and(|member| member.keys().is_optional())
-                || shared.has_optional_proof.load(Relaxed),
+                || shared.as_client.has_optional_proof.load(Relaxed),
             replica: replica.map(|replica| ReplicaFacts::of(shared, &replica)),
         }
     }

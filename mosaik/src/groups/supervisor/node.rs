@@ -401,6 +401,7 @@ impl Node {
         };
         let shared = self.open(name, setup, &tasks);
         shared
+            .as_client
             .has_optional_proof
             .store(resolved.keys.is_optional(), Ordering::Relaxed);
         lock(&self.failed).remove(&(shared.id(), Side::Client));
@@ -433,7 +434,7 @@ impl Node {
     /// The clients that have a handle.
     pub(crate) fn clients(&self) -> Vec<Arc<GroupInner>> {
         let mut clients = self.all_clients();
-        clients.retain(|client| !client.is_unused.load(Ordering::Acquire));
+        clients.retain(|client| !client.as_client.is_unused.load(Ordering::Acquire));
         clients
     }
 

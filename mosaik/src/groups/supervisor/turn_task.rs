@@ -100,7 +100,7 @@ impl TurnTask {
         let Some(node) = joined.node.upgrade() else {
             return Supervised(CancellationToken::new().drop_guard());
         };
-        let set = match joined.shared.serves_jobs.load(Relaxed) {
+        let set = match joined.shared.task_state.serves_jobs.load(Relaxed) {
             true => node.job_tasks.clone(),
             false => node.turn_tasks.clone(),
         };
@@ -221,7 +221,9 @@ impl Supervisor {
         let shared = self.shared.clone();
         if self.leads() {
             record(&shared, |records| records.leader_tasks -= 1);
-            if self.set.stopping.is_cancelled() && lock(&shared.task_records).leader_tasks == 0 {
+            if self.set.stopping.is_cancelled()
+                && lock(&shared.task_state.records).leader_tasks == 0
+            {
                 tasks.spawn(async move {
                     rt::sleep(IDLE_LEAD).await;
                     record(&shared, |records| records.has_stopped = true);
@@ -240,7 +242,7 @@ impl Supervisor {
         let stopping = self.set.stopping.clone();
         let loading = self.node.peer_table.mesh().loading.clone();
         while let Some(turn) = stopping.run_until_cancelled(self.next_turn()).await {
-            if !loading.is_done() && !self.shared.serves_jobs.load(Relaxed) {
+            if !loading.is_done() && !self.shared.task_state.serves_jobs.load(Relaxed) {
                 // The task may read any store of the node. The turn could end during the wait, so take a new one.
                 drop(turn);
                 stopping.run_until_cancelled(self.await_replicas()).await;
@@ -287,7 +289,7 @@ impl Supervisor {
         if self.failures > 0 || self.is_marked() {
             let is_marked = self.is_marked();
             let declared = self.task.declared;
-            let mut ends = self.shared.outage_ends.subscribe();
+            let mut ends = self.shared.task_state.outage_ends.subscribe();
             // `shared` owns the sender, so the channel stays open.
             let outage_ended = ends
                 .wait_for(|tasks| declared.is_some_and(|name| tasks.contains(name)))
@@ -320,7 +322,7 @@ impl Supervisor {
         }
         // While a step keeps the lead on this node, the other leader tasks must continue too.
         let joint_steps = match self.leads() {
-            true => self.shared.leader_steps.clone(),
+            true => self.shared.task_state.leader_steps.clone(),
             false => watch::Sender::default(),
         };
         let control = TaskControl::new(self.node.tasks.clone(), grant.ended.clone(), joint_steps);
@@ -475,11 +477,14 @@ impl Supervisor {
     async fn end_turn(&mut self, back_off: Option<Duration>) {
         // An outage that has ended before now says nothing about the failures of this turn.
         if let Some(name) = self.task.declared {
-            self.shared.outage_ends.send_if_modified(|tasks| {
-                tasks.remove(name);
-                // The other outboxes would take a notification for the end of an outage.
-                false
-            });
+            self.shared
+                .task_state
+                .outage_ends
+                .send_if_modified(|tasks| {
+                    tasks.remove(name);
+                    // The other outboxes would take a notification for the end of an outage.
+                    false
+                });
         }
         self.settle().await;
         self.release().await;
@@ -541,7 +546,9 @@ impl Supervisor {
     }
 
     fn is_marked(&self) -> bool {
-        lock(&self.shared.task_records).unfit.contains(&self.id)
+        lock(&self.shared.task_state.records)
+            .unfit
+            .contains(&self.id)
     }
 
     fn leads(&self) -> bool {
@@ -573,7 +580,7 @@ impl Drop for Counted {
 
 /// Edits the records of a member's tasks, and tells its driver whether the member should lead.
 fn record(shared: &GroupInner, edit: impl FnOnce(&mut TaskRecords)) {
-    let mut records = lock(&shared.task_records);
+    let mut records = lock(&shared.task_state.records);
     edit(&mut records);
     shared.wish(|wishes| wishes.is_failing = records.is_unfit());
 }
@@ -590,7 +597,7 @@ fn mark(shared: &GroupInner, id: u64, is_unfit: bool) {
 
 /// Updates the retry of a task, if the task has failed.
 fn advance(shared: &GroupInner, id: u64, next: fn(Retry) -> Retry) {
-    if let Some(failures) = lock(&shared.task_records).failing.get_mut(&id) {
+    if let Some(failures) = lock(&shared.task_state.records).failing.get_mut(&id) {
         failures.retry = next(failures.retry);
     }
 }

@@ -57,7 +57,7 @@ impl KeyLedger {
 }
 
 fn count(totals: &mut VecMap<String, Group>, shared: &GroupInner) {
-    if shared.is_internal.load(Acquire) {
+    if shared.as_client.is_internal.load(Acquire) {
         return;
     }
     let Some((family, _)) = keyed::split(shared.name()) else {
@@ -70,7 +70,7 @@ fn count(totals: &mut VecMap<String, Group>, shared: &GroupInner) {
     line.commands.add(&commands);
     line.queries.add(&queries);
     line.timer_lateness.add(&shared.alarm.lateness.read());
-    let tasks = lock(&shared.task_records);
+    let tasks = lock(&shared.task_state.records);
     line.task_turns += tasks.turns;
     line.task_failures += tasks.failures;
 }

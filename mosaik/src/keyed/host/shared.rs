@@ -228,7 +228,11 @@ impl Host {
             groups.flush_frozen(member.id()).await?;
         }
         let client = (self.kind.connect)(groups, member.name().into(), options.clone());
-        client.shared.is_internal.store(true, Ordering::Release);
+        client
+            .shared
+            .as_client
+            .is_internal
+            .store(true, Ordering::Release);
         let (messages, ends) = outbox::undelivered(&client).await.ok()?;
         let remains = Remains {
             timers: groups.count_timers(member.id()).await.unwrap_or_default(),

@@ -93,7 +93,7 @@ impl<'a> Effects<'a> {
                     to_next_voter(turn.group.joined().shared.clone()).await;
                 }
             };
-            let calls = &turn.group.joined().shared.outside_calls;
+            let calls = &turn.group.joined().shared.task_state.outside_calls;
             tokio::select! {
                 biased;
                 // A call that was still running has succeeded, so nothing needs to pause any longer.
@@ -121,7 +121,7 @@ impl<'a> Effects<'a> {
     /// It may have given up all its messages, and then has no success of its own for a long time.
     async fn follow_recoveries(&self) {
         let shared = &self.outbox.turn.group.joined().shared;
-        let mut ends = shared.outage_ends.subscribe();
+        let mut ends = shared.task_state.outage_ends.subscribe();
         while ends.changed().await.is_ok() {
             let is_empty = |queue: &dyn Queue| queue.ledger().marks.is_empty();
             if self.outbox.read(is_empty).await {
@@ -315,7 +315,7 @@ impl<'a> Effects<'a> {
         let turn = self.outbox.turn;
         let first = job[0].number;
         // An orderly hand-over and a shutdown wait for these guards, so neither repeats an effect.
-        let calls = &turn.group.joined().shared.outside_calls;
+        let calls = &turn.group.joined().shared.task_state.outside_calls;
         let _outside = calls.begin(self.outbox.at).await;
         let Some(_step) = turn.control.step() else {
             return std::future::pending().await;

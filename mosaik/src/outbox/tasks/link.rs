@@ -132,7 +132,7 @@ impl<'a> Link<'a> {
         let turn = outbox.turn;
         let (_, options, connect) = (receiver.locate)(&groups, &turn.resources, turn.group.name());
         let caller = connect(receiver_name(outbox, receiver, &groups));
-        caller.shared.is_internal.store(true, Relaxed);
+        caller.shared.as_client.is_internal.store(true, Relaxed);
         Self {
             outbox,
             receiver,
@@ -290,11 +290,11 @@ impl<'a> Link<'a> {
     async fn receipt(&self) -> Result<Receipt, GroupError> {
         let ask = async || self.client.ask(number(RECEIPT), &self.id).await;
         let caller = self.client.caller();
-        if self.outbox.key().is_some() && caller.shared.sole_charter.get().is_none() {
+        if self.outbox.key().is_some() && caller.shared.as_client.sole_charter.get().is_none() {
             // This query only connects. The key may be replaced before its charter is read.
             ask().await?;
             let charter = caller.charter().ok_or(NO_MEMBER)?;
-            caller.shared.sole_charter.get_or_init(|| charter);
+            caller.shared.as_client.sole_charter.get_or_init(|| charter);
         }
         let receipt = ask().await?;
         match self.has_other_charter() {
@@ -313,7 +313,7 @@ impl<'a> Link<'a> {
     /// Whether the client of a lane has lost the history that has answered first.
     fn has_other_charter(&self) -> bool {
         let caller = self.client.caller();
-        let sole = caller.shared.sole_charter.get();
+        let sole = caller.shared.as_client.sole_charter.get();
         sole.is_some_and(|sole| caller.charter() != Some(*sole))
     }
 
@@ -368,7 +368,7 @@ impl<'a> Link<'a> {
 
     /// The history to which a lane can deliver, from its first receipt. Other links have none.
     fn key_charter(&self) -> Option<u128> {
-        let charter = *self.client.caller().shared.sole_charter.get()?;
+        let charter = *self.client.caller().shared.as_client.sole_charter.get()?;
         Some(u128::from_be_bytes(*charter.as_bytes()))
     }
 

@@ -52,7 +52,7 @@ fn start(replica: Arc<TopicReplica>, limits: Limits) {
     let reporter = Arc::downgrade(&replica);
     let shared = &replica.group.joined().shared;
     shared.add_reporter(reporter);
-    shared.serves_jobs.store(true, Ordering::Relaxed);
+    shared.task_state.serves_jobs.store(true, Ordering::Relaxed);
     lead(&replica, "`topic.retention`", move |replica, lead| {
         async move { retention::run(&replica, &lead.caller(), limits).await }.boxed()
     });

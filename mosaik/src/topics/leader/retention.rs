@@ -59,7 +59,7 @@ async fn keep_ticking(replica: &TopicReplica, lead: &Caller) -> anyhow::Result<(
         } else if idle_since.elapsed() >= replica.access.reach.options.quiesce_after {
             // Otherwise each tick would cost an idle topic several seconds of heartbeats.
             let next = applied.map_or(0, |index| index + 1);
-            lead.shared.idle_entry.store(next, Relaxed);
+            lead.shared.task_state.idle_entry.store(next, Relaxed);
         }
         insist(lead, &Upkeep::Tick(passed.as_millis() as u64)).await?;
         last_tick = progress.get();

@@ -156,7 +156,13 @@ pub(super) async fn give_up(peer_table: &PeerTable, name: &str, is_trial: bool) 
     let retired = Box::pin(keep_trying(peer_table, name, is_trial));
     let member = peer_table.local_member(&GroupId::from_name(name));
     match member.map(|member| member.shared().clone()) {
-        Some(shared) if !is_trial => shared.outside_calls.pause_for(name, retired).await,
+        Some(shared) if !is_trial => {
+            shared
+                .task_state
+                .outside_calls
+                .pause_for(name, retired)
+                .await
+        }
         _ => retired.await,
     }
 }

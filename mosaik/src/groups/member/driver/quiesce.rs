@@ -131,7 +131,7 @@ impl Quiescence {
         self.quiesce
             .set_patience(raft.election_min + raft.election_max);
         let outputs = self.quiesce.handle(self.now(), &facts, event);
-        let idle_entry = host.shared().idle_entry.load(Relaxed);
+        let idle_entry = host.shared().task_state.idle_entry.load(Relaxed);
         let is_idle = status.last.is_some_and(|last| last.index == idle_entry);
         self.count(host.peer_table(), is_idle);
         for output in outputs {

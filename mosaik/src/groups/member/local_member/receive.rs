@@ -47,6 +47,7 @@ impl LocalMember {
                 let is_admitted = self.core().roster.member_on(&conn.connection).is_some();
                 if is_admitted {
                     self.shared()
+                        .task_state
                         .outage_ends
                         .send_modify(|tasks| _ = tasks.insert(task.clone()));
                 }
