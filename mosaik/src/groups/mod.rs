@@ -257,7 +257,7 @@ pub(crate) mod layer {
 /// The facts from which a higher layer renders the status of a node.
 pub(crate) mod facts {
     pub(crate) use super::{
-        client::group_inner::{CloseReason, GroupInner},
+        client::local_group::{CloseReason, LocalGroup},
         common::{
             problem::{GroupProblem, NO_ROOM, SnapshotFailure},
             status::{GroupStatus, PeerRefusal, Phase, TAKES_RESTORE},

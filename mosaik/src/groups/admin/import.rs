@@ -24,7 +24,7 @@ use super::{
 use crate::{
     groups::{
         Groups,
-        client::{group_inner::CloseReason, route::LeaderRoute},
+        client::{local_group::CloseReason, route::LeaderRoute},
         common::error::Refusal,
         machine::{ImportId, ImportReply, Item, ItemReply, MAX_IMPORT, Step},
         member::{local_member::LocalMember, replica::Replica},

@@ -17,7 +17,7 @@ use super::finish::{Finish, Finisher};
 use crate::{
     groups::{
         client::{
-            group_inner::GroupInner,
+            local_group::LocalGroup,
             pending_command::{PendingCommand, check_len},
             session::ClientSession,
             with_cursor,
@@ -44,7 +44,7 @@ use crate::{
 /// Sends the commands or the query of one call.
 #[derive(Clone)]
 pub(crate) struct Caller {
-    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) shared: Arc<LocalGroup>,
     /// How long to wait for an answer.
     pub(crate) timeout: Duration,
     /// On a client, keeps the connection open while a command is in flight.
@@ -358,7 +358,7 @@ fn check_events(outputs: &[u8]) -> Result<&[u8], GroupError> {
 /// Starts to time a call, or counts it and returns its error if the group rejects calls.
 #[inline]
 fn begin<'a>(
-    shared: &GroupInner,
+    shared: &LocalGroup,
     tally: &'a Tally,
     began: Instant,
 ) -> Result<Timing<'a>, GroupError> {
@@ -369,7 +369,7 @@ fn begin<'a>(
     Err(error)
 }
 
-fn command_span(shared: &GroupInner) -> RpcSpan {
+fn command_span(shared: &LocalGroup) -> RpcSpan {
     let span = RpcSpan::client(
         TraceContext::current_sampled().as_ref(),
         shared.name(),
@@ -412,7 +412,7 @@ enum GaveUp {
 
 /// Waits for the first part of the timeout. While a client has no route, it asks its locator whether the group exists.
 async fn wait_for<F: Future + Unpin>(
-    shared: &GroupInner,
+    shared: &LocalGroup,
     mut answer: F,
     timeout: Duration,
 ) -> Result<F::Output, GaveUp> {
@@ -437,7 +437,7 @@ async fn wait_for<F: Future + Unpin>(
 
 /// Logs the obstacle, then waits for the rest of the timeout, which a founding may extend.
 async fn wait_longer<F: Future + Unpin>(
-    shared: &GroupInner,
+    shared: &LocalGroup,
     mut answer: F,
     began: Instant,
     timeout: Duration,
@@ -456,7 +456,7 @@ async fn wait_longer<F: Future + Unpin>(
 }
 
 /// The error for a command that timed out before it was sent.
-fn unsent(shared: &GroupInner, began: Instant, waits_for_room: bool) -> GroupError {
+fn unsent(shared: &LocalGroup, began: Instant, waits_for_room: bool) -> GroupError {
     match shared.why_unavailable(began) {
         None if waits_for_room => GroupError::Busy,
         reason => GroupError::Unavailable(reason.unwrap_or(Unavailable::NoLeader { cause: None })),
@@ -464,7 +464,7 @@ fn unsent(shared: &GroupInner, began: Instant, waits_for_room: bool) -> GroupErr
 }
 
 /// The error for a query that timed out. A known leader that does not answer counts as no leader.
-fn unanswered(shared: &GroupInner, began: Instant) -> GroupError {
+fn unanswered(shared: &LocalGroup, began: Instant) -> GroupError {
     GroupError::Unavailable(
         shared
             .why_unavailable(began)
@@ -562,11 +562,11 @@ mod tests {
     /// Maximum number of commands in flight.
     const ROOM: usize = 2048;
 
-    fn pending_command(shared: &Arc<GroupInner>) -> PendingCommand {
+    fn pending_command(shared: &Arc<LocalGroup>) -> PendingCommand {
         PendingCommand::new(shared.clone(), 1, Bytes::from_static(b"?")).unwrap()
     }
 
-    fn set(shared: &GroupInner, phase: Phase, unavailable: Option<Unavailable>) {
+    fn set(shared: &LocalGroup, phase: Phase, unavailable: Option<Unavailable>) {
         let mut status = shared.status().borrow().clone();
         (status.phase, status.unavailable) = (phase, unavailable);
         shared.set_status(status);
@@ -575,7 +575,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn unsent_call_timeout_reports_obstacle() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        let shared = LocalGroup::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         let called = || async {
             let caller = Caller {
                 shared: shared.clone(),
@@ -632,7 +632,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn unsent_call_names_unreachable_leader() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        let shared = LocalGroup::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         let leader = MemberId {
             peer: PeerId::from_bytes([2; 32]),
             boot: 1,
@@ -657,7 +657,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn waiting_call_keeps_its_place_in_the_queue() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        let shared = LocalGroup::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         set(&shared, Phase::Voter, None);
         let mut before: Vec<_> = (0..ROOM).map(|_| pending_command(&shared)).collect();
         for pending_command in &mut before {

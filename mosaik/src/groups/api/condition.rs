@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::group::Version;
 use crate::{
     groups::{
-        client::group_inner::GroupInner,
+        client::local_group::LocalGroup,
         common::status::{GroupStatus, Phase},
         remote::Connected,
     },
@@ -21,14 +21,14 @@ use crate::{
 /// state.
 #[derive(Clone, Debug)]
 pub struct When {
-    shared: Arc<GroupInner>,
+    shared: Arc<LocalGroup>,
     /// Keeps a client connected while a condition waits.
     _connected: Option<Arc<Connected>>,
     is_negated: bool,
 }
 
 impl When {
-    pub(crate) fn new(shared: Arc<GroupInner>, connected: Option<Arc<Connected>>) -> Self {
+    pub(crate) fn new(shared: Arc<LocalGroup>, connected: Option<Arc<Connected>>) -> Self {
         Self {
             shared,
             _connected: connected,
@@ -174,7 +174,7 @@ pub(crate) enum Requirement {
 }
 
 impl Requirement {
-    fn holds(self, status: &GroupStatus, shared: &GroupInner) -> bool {
+    fn holds(self, status: &GroupStatus, shared: &LocalGroup) -> bool {
         match self {
             Self::Online(online) => status.online == online,
             Self::Leader => status.leader.is_some(),
@@ -244,7 +244,7 @@ mod tests {
     #[tokio::test]
     async fn condition_needs_all_states_at_once() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = GroupInner::new("g", peer(1), Vec::new(), &tasks);
+        let shared = LocalGroup::new("g", peer(1), Vec::new(), &tasks);
         let when = When::new(shared.clone(), None);
         let mut both = when.leader_is(peer(2)).reaches(Version(7));
         let lead = |leader: Option<u8>| {
@@ -275,11 +275,11 @@ mod tests {
     #[tokio::test]
     async fn closed_group_completes_only_final_state() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = GroupInner::new("g", peer(1), Vec::new(), &tasks);
+        let shared = LocalGroup::new("g", peer(1), Vec::new(), &tasks);
         let when = When::new(shared.clone(), None);
         let online = when.online();
         let offline = when.offline();
-        shared.end(crate::groups::client::group_inner::CloseReason::Closed);
+        shared.end(crate::groups::client::local_group::CloseReason::Closed);
         assert!(online.now_or_never().is_none());
         assert!(offline.now_or_never().is_some());
     }

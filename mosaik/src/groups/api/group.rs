@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{caller::Caller, condition::When, read::ReadPoint, transfer};
 use crate::{
     groups::{
-        client::{group_inner::GroupInner, route::LeaderRoute},
+        client::{local_group::LocalGroup, route::LeaderRoute},
         common::{
             error::{GroupError, RecoverError, TransferError},
             event::Events,
@@ -597,7 +597,7 @@ impl JoinedGroup {
 
 #[cold]
 #[track_caller]
-fn not_loaded(shared: &GroupInner) -> ! {
+fn not_loaded(shared: &LocalGroup) -> ! {
     panic!(
         "`{}` has no state on this node yet; await `when().loaded()` before the first read, or ask `is_loaded()`\n{}",
         shared.name(),
@@ -627,7 +627,7 @@ pub struct Member {
     pub leader: bool,
 }
 
-pub(crate) fn members(shared: &GroupInner) -> Vec<Member> {
+pub(crate) fn members(shared: &LocalGroup) -> Vec<Member> {
     let status = shared.status().borrow();
     let Some(membership) = &status.membership else {
         return Vec::new();

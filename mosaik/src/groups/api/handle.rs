@@ -19,7 +19,7 @@ use crate::{
     declare::Draft,
     groups::{
         admin,
-        client::group_inner::GroupInner,
+        client::local_group::LocalGroup,
         common::{
             error::Refusal,
             options::{Durability, Options, ResolvedOptions, setters},
@@ -165,7 +165,7 @@ impl Groups {
 
     /// Describes the clients of this node, and then its members.
     pub(crate) fn listings(&self) -> Vec<Listing> {
-        let listing = |group: &GroupInner, options: Option<&Options>| Listing {
+        let listing = |group: &LocalGroup, options: Option<&Options>| Listing {
             state_type: None,
             name: group.name().into(),
             types: GroupTypes::of(group.program().schemas()),
@@ -443,7 +443,7 @@ impl Groups {
 
     /// Like `refused_client`, for a mistake that says nothing about the node's health.
     pub(crate) fn failing_client(&self, name: &str, timeout: Duration, why: Refusal) -> Caller {
-        let shared = GroupInner::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
+        let shared = LocalGroup::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
         shared.refuse(why);
         Caller {
             shared,
@@ -457,7 +457,7 @@ impl Groups {
     /// Creates a handle on which every call fails with the refusal.
     fn refused(&self, of: &StateType, name: &str, options: Options, why: Refusal) -> JoinedGroup {
         warn!(group = name, %why, "the group is refused");
-        let shared = GroupInner::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
+        let shared = LocalGroup::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
         // With `Declared`, the node has a member of this group already.
         if why != Refusal::Declared {
             self.inner.note_failed(&shared, Side::Member);

@@ -5,7 +5,7 @@ use std::{any::Any, io, sync::Arc};
 use super::handle::Groups;
 use crate::{
     groups::{
-        client::group_inner::GroupInner,
+        client::local_group::LocalGroup,
         machine::QueryError,
         member::driver::{ExpiringState, expiring_states},
         supervisor::{
@@ -38,7 +38,7 @@ impl Groups {
     }
 
     /// The running members, and then the handles that have failed.
-    pub(crate) fn joined_or_failed(&self) -> Vec<Arc<GroupInner>> {
+    pub(crate) fn joined_or_failed(&self) -> Vec<Arc<LocalGroup>> {
         let mut all: Vec<_> = lock(&self.inner.state)
             .joined
             .values()

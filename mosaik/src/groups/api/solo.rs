@@ -9,7 +9,7 @@ use super::group::Group;
 use crate::{
     compact::VecMap,
     groups::{
-        client::group_inner::{GroupInner, Setup},
+        client::local_group::{LocalGroup, Setup},
         common::status::Phase,
         machine::{
             AnyLocal, Application, Machine, Program, StateType,
@@ -125,7 +125,7 @@ impl SoloGroup {
         let solo = Solo::found(name, inputs, setup.progress.clone(), machines, separate)?;
         let solo = Arc::new(solo);
         setup.solo = Some(solo.clone());
-        let shared = GroupInner::hosting(name, LEADER, setup, &Tasks::without_runtime());
+        let shared = LocalGroup::hosting(name, LEADER, setup, &Tasks::without_runtime());
         shared.status().send_modify(|status| {
             let me = Some(MemberId {
                 peer: LEADER,

@@ -8,7 +8,7 @@ use tracing::{debug, info};
 use super::condition::When;
 use crate::{
     groups::{
-        client::{group_inner::GroupInner, route::LeaderRoute},
+        client::{local_group::LocalGroup, route::LeaderRoute},
         common::error::TransferError,
     },
     id::PeerId,
@@ -19,7 +19,7 @@ use crate::{
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Moves the lead to the next ready voter in the order of ids, so that repeated moves reach each voter.
-pub(crate) async fn to_next_voter(shared: Arc<GroupInner>) {
+pub(crate) async fn to_next_voter(shared: Arc<LocalGroup>) {
     let membership = shared.status().borrow().membership.clone();
     let voters = membership
         .iter()
@@ -36,7 +36,7 @@ pub(crate) async fn to_next_voter(shared: Arc<GroupInner>) {
 }
 
 /// Implements [`Group::transfer_leadership`](crate::Group::transfer_leadership).
-pub(super) async fn to_voter(shared: &Arc<GroupInner>, to: PeerId) -> Result<(), TransferError> {
+pub(super) async fn to_voter(shared: &Arc<LocalGroup>, to: PeerId) -> Result<(), TransferError> {
     let leader = shared.status().borrow().leader.map(|leader| leader.peer);
     if leader == Some(to) {
         shared.pin(to);
@@ -73,8 +73,8 @@ pub(super) async fn to_voter(shared: &Arc<GroupInner>, to: PeerId) -> Result<(),
 }
 
 /// Waits until `to` leads, and pins its lead.
-async fn pin_successor(shared: &Arc<GroupInner>, to: PeerId) -> Result<(), TransferError> {
-    let pin = move |shared: Arc<GroupInner>| async move {
+async fn pin_successor(shared: &Arc<LocalGroup>, to: PeerId) -> Result<(), TransferError> {
+    let pin = move |shared: Arc<LocalGroup>| async move {
         let took_over = When::new(shared.clone(), None).leader_is(to);
         let took_over = rt::timeout(TRANSFER_TIMEOUT, took_over).await;
         took_over.map_err(|_| TransferError::TimedOut)?;

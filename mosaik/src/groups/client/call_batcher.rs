@@ -27,7 +27,7 @@ use futures::FutureExt as _;
 use tokio::sync::{Notify, oneshot};
 use tracing::{debug, warn};
 
-use super::{group_inner::GroupInner, pending_command::PendingCommand};
+use super::{local_group::LocalGroup, pending_command::PendingCommand};
 use crate::{
     groups::{
         common::error::GroupError,
@@ -137,7 +137,7 @@ impl CallBatcher {
     /// Queues a command for the next batch. Returns `None` if the command should be sent alone.
     pub(crate) fn join(
         &self,
-        shared: &Arc<GroupInner>,
+        shared: &Arc<LocalGroup>,
         command: &Bytes,
         traces: &Traces,
     ) -> Option<BatchedCall> {
@@ -255,7 +255,7 @@ impl Queue {
 
 /// Sends batches until no more calls arrive.
 struct BatchSender {
-    shared: Arc<GroupInner>,
+    shared: Arc<LocalGroup>,
     /// Whether this task has given up the queue, so that another task sends any new calls.
     ended: bool,
 }
@@ -296,7 +296,7 @@ impl BatchSource for BatchSender {
 
 /// Submits the calls as one batch and delivers their results. Stops early if all calls are
 /// cancelled. Returns the number of applied calls.
-async fn send(shared: Arc<GroupInner>, mut calls: Vec<QueuedCall>) -> usize {
+async fn send(shared: Arc<LocalGroup>, mut calls: Vec<QueuedCall>) -> usize {
     calls.retain(|call| !call.reply.is_closed());
     if calls.is_empty() {
         return 0;
@@ -390,12 +390,12 @@ mod tests {
     use super::*;
     use crate::{id::PeerId, rt::Tasks};
 
-    fn shared(tasks: &Tasks) -> Arc<GroupInner> {
-        GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), tasks)
+    fn shared(tasks: &Tasks) -> Arc<LocalGroup> {
+        LocalGroup::new("g", PeerId::from_bytes([1; 32]), Vec::new(), tasks)
     }
 
     /// Tries to queue a call of `len` bytes.
-    fn join(shared: &Arc<GroupInner>, len: usize) -> Option<BatchedCall> {
+    fn join(shared: &Arc<LocalGroup>, len: usize) -> Option<BatchedCall> {
         let command = Bytes::from(vec![7; len]);
         shared
             .client()
@@ -404,7 +404,7 @@ mod tests {
     }
 
     /// A group with enough calls in flight to enable batching.
-    fn crowded(tasks: &Tasks) -> Arc<GroupInner> {
+    fn crowded(tasks: &Tasks) -> Arc<LocalGroup> {
         let shared = shared(tasks);
         (0..MIN_CALLS).for_each(|_| shared.client().batcher().enter());
         shared

@@ -14,7 +14,7 @@ use tracing::debug;
 use super::{
     call_batcher::{BatchResult, BatchedCall},
     encoded::Encoded,
-    group_inner::GroupInner,
+    local_group::LocalGroup,
     route::LeaderRoute,
     session::{ClientSession, SequenceSlot, current_route, or_unavailable, pause, wait_for_route},
 };
@@ -42,7 +42,7 @@ use crate::groups::{
 /// Dropping this value stops the retries. The commands may still be applied, at most once.
 #[derive(Debug)]
 pub(crate) struct PendingCommand {
-    shared: Arc<GroupInner>,
+    shared: Arc<LocalGroup>,
     count: u32,
     commands: Bytes,
     /// The commands as they are sent, if the group's schema requires another form.
@@ -80,7 +80,7 @@ enum Stage {
 
 impl PendingCommand {
     pub(crate) fn new(
-        shared: Arc<GroupInner>,
+        shared: Arc<LocalGroup>,
         count: u32,
         commands: Bytes,
     ) -> Result<Self, GroupError> {
@@ -89,7 +89,7 @@ impl PendingCommand {
 
     #[inline]
     fn begin(
-        shared: Arc<GroupInner>,
+        shared: Arc<LocalGroup>,
         count: u32,
         commands: Bytes,
         traces: Traces,
@@ -130,7 +130,7 @@ impl PendingCommand {
     }
 
     /// Starts one command, which is batched with other calls if many are in flight.
-    pub(crate) fn of_one(shared: Arc<GroupInner>, command: Bytes) -> Result<Self, GroupError> {
+    pub(crate) fn of_one(shared: Arc<LocalGroup>, command: Bytes) -> Result<Self, GroupError> {
         let mut pending = Self::new(shared, 1, command)?;
         let shared = &pending.shared;
         let command = &pending.commands;
@@ -148,7 +148,7 @@ impl PendingCommand {
 
     /// Starts the commands of `count` calls as one [`Item::Calls`].
     pub(crate) fn of_calls(
-        shared: Arc<GroupInner>,
+        shared: Arc<LocalGroup>,
         count: u32,
         commands: Bytes,
         traces: Traces,
@@ -483,7 +483,7 @@ mod tests {
     use super::*;
     use crate::{
         groups::{
-            client::group_inner::CloseReason, message::result::ResultReceiver,
+            client::local_group::CloseReason, message::result::ResultReceiver,
             proto::session::SessionId,
         },
         id::PeerId,
@@ -491,11 +491,11 @@ mod tests {
         status::Outcome,
     };
 
-    fn shared(tasks: &Tasks) -> Arc<GroupInner> {
-        GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), tasks)
+    fn shared(tasks: &Tasks) -> Arc<LocalGroup> {
+        LocalGroup::new("g", PeerId::from_bytes([1; 32]), Vec::new(), tasks)
     }
 
-    fn pending(shared: &Arc<GroupInner>) -> PendingCommand {
+    fn pending(shared: &Arc<LocalGroup>) -> PendingCommand {
         PendingCommand::new(shared.clone(), 1, Bytes::from_static(b"?")).unwrap()
     }
 

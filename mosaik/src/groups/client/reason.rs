@@ -6,7 +6,7 @@ use crate::{
     declare::mistaken_tag,
     discovery::is_similar,
     groups::{
-        client::group_inner::GroupInner,
+        client::local_group::LocalGroup,
         common::{
             error::{GroupError, Unavailable},
             status::{GroupStatus, Obstacle, Phase},
@@ -16,7 +16,7 @@ use crate::{
     rt::{self, Instant},
 };
 
-impl GroupInner {
+impl LocalGroup {
     /// Why the group cannot answer, as far as this node knows.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         let status = self.status().borrow().clone();

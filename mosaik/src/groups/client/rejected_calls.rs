@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::group_inner::GroupInner;
+use super::local_group::LocalGroup;
 use crate::{
     groups::{
         common::error::{GroupError, Refusal, Unsupported},
@@ -26,7 +26,7 @@ pub(super) struct UnfitCall {
     at: Instant,
 }
 
-impl GroupInner {
+impl LocalGroup {
     /// The error for commands that a member has not admitted.
     pub(crate) fn declined(&self, why: Declined) -> GroupError {
         match why {

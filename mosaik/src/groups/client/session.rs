@@ -29,7 +29,7 @@ use tracing::debug;
 use super::{
     call_batcher::CallBatcher,
     encoded::Encoded,
-    group_inner::{CloseReason, GroupInner},
+    local_group::{CloseReason, LocalGroup},
     route::LeaderRoute,
     with_cursor::{self, WITH_CURSOR},
 };
@@ -103,7 +103,7 @@ impl Default for ClientSession {
 /// A sequence number in the session. Dropping the slot marks the number as answered.
 #[derive(Debug)]
 pub(crate) struct SequenceSlot {
-    shared: Arc<GroupInner>,
+    shared: Arc<LocalGroup>,
     session: (CharterId, SessionId),
     sequence: u64,
 }
@@ -146,7 +146,7 @@ impl ClientSession {
     /// opened or this client is refused.
     pub(crate) async fn acquire_permits(
         &self,
-        shared: &GroupInner,
+        shared: &LocalGroup,
         bytes: usize,
     ) -> Result<(), GroupError> {
         let slot = acquire(shared, &self.in_flight, 1).await?;
@@ -166,18 +166,18 @@ impl ClientSession {
     }
 
     /// Waits until this replica can serve a linearizable read.
-    pub(crate) async fn read(shared: &Arc<GroupInner>) -> Result<(), GroupError> {
+    pub(crate) async fn read(shared: &Arc<LocalGroup>) -> Result<(), GroupError> {
         Self::catch_up(shared).await.map(drop)
     }
 
     /// Waits until this replica has applied all entries that are committed now. Returns the number
     /// of such entries, or slightly more.
-    pub(crate) async fn catch_up(shared: &Arc<GroupInner>) -> Result<u64, GroupError> {
+    pub(crate) async fn catch_up(shared: &Arc<LocalGroup>) -> Result<u64, GroupError> {
         caught_up(shared, || Self::committed(shared)).await
     }
 
     /// Like `catch_up`, but also waits for an awaited restore, so that no query sees the empty state.
-    pub(crate) async fn catch_up_restored(shared: &Arc<GroupInner>) -> Result<u64, GroupError> {
+    pub(crate) async fn catch_up_restored(shared: &Arc<LocalGroup>) -> Result<u64, GroupError> {
         loop {
             let has_waited = shared.delays_calls();
             let entries = Self::catch_up(shared).await?;
@@ -194,7 +194,7 @@ impl ClientSession {
 
     /// Fetches the index of the last committed entry, which this replica may not have applied yet.
     /// Returns `None` if there is nothing to wait for.
-    async fn committed(shared: &Arc<GroupInner>) -> Result<Option<u64>, GroupError> {
+    async fn committed(shared: &Arc<LocalGroup>) -> Result<Option<u64>, GroupError> {
         let mut routes = shared.routes();
         loop {
             let route = match or_unavailable(shared, wait_for_route(shared, &mut routes)).await? {
@@ -219,7 +219,7 @@ impl ClientSession {
 
     /// Sends a query to the serving member, with retries. Only for clients.
     pub(crate) async fn query(
-        shared: &Arc<GroupInner>,
+        shared: &Arc<LocalGroup>,
         query: &Bytes,
     ) -> Result<Result<Answer, Unanswered>, GroupError> {
         if query.len() > MAX_ITEM {
@@ -268,7 +268,7 @@ impl ClientSession {
     }
 
     /// Sends an encoded query, and records its cursor if the caller wants it.
-    async fn ask(shared: &GroupInner, route: &LeaderRoute, query: &Bytes) -> Answered {
+    async fn ask(shared: &LocalGroup, route: &LeaderRoute, query: &Bytes) -> Answered {
         if !with_cursor::is_wanted(shared.id()) {
             return route.query(query.clone()).await;
         }
@@ -284,7 +284,7 @@ impl ClientSession {
 
     /// Whether the group still writes `schema`. A call must not fail because this node lags.
     pub(super) fn is_current<'a>(
-        shared: &'a Arc<GroupInner>,
+        shared: &'a Arc<LocalGroup>,
         route: &'a LeaderRoute,
         schema: SchemaTag,
     ) -> BoxFuture<'a, Result<bool, GroupError>> {
@@ -308,7 +308,7 @@ impl ClientSession {
     }
 
     /// Closes the session for good. Later commands wait until the group ends on this node.
-    pub(crate) async fn close(shared: &GroupInner, limit: Duration) {
+    pub(crate) async fn close(shared: &LocalGroup, limit: Duration) {
         let client = shared.client();
         let closed = async {
             client.errands.close();
@@ -337,7 +337,7 @@ impl ClientSession {
     /// Allocates a sequence number, and opens a session first if needed. Returns `None` if the
     /// leader did not open a session.
     pub(crate) async fn slot(
-        shared: &Arc<GroupInner>,
+        shared: &Arc<LocalGroup>,
         route: &LeaderRoute,
     ) -> Result<Option<SequenceSlot>, GroupError> {
         match shared.client().allocate(shared, route.charter_id()) {
@@ -349,7 +349,7 @@ impl ClientSession {
     /// Opens a session, unless a concurrent call has just opened one, and allocates a sequence
     /// number.
     async fn open(
-        shared: &Arc<GroupInner>,
+        shared: &Arc<LocalGroup>,
         route: &LeaderRoute,
     ) -> Result<Option<SequenceSlot>, GroupError> {
         let turn = shared.client().opening.clone().lock_owned().await;
@@ -391,7 +391,7 @@ impl ClientSession {
     #[cfg(test)]
     pub(crate) fn opened(
         &self,
-        shared: &Arc<GroupInner>,
+        shared: &Arc<LocalGroup>,
         charter_id: CharterId,
         id: SessionId,
     ) -> Option<SequenceSlot> {
@@ -399,7 +399,7 @@ impl ClientSession {
         self.allocate(shared, charter_id)
     }
 
-    fn allocate(&self, shared: &Arc<GroupInner>, charter_id: CharterId) -> Option<SequenceSlot> {
+    fn allocate(&self, shared: &Arc<LocalGroup>, charter_id: CharterId) -> Option<SequenceSlot> {
         let mut session = lock(&self.session);
         let (known, id) = session.id.filter(|(known, _)| *known == charter_id)?;
         let sequence = session.next;
@@ -421,7 +421,7 @@ impl ClientSession {
 
 /// Opens a session, and installs it. The call that waits for `sender` may be cancelled at any time.
 async fn submit_open(
-    shared: Arc<GroupInner>,
+    shared: Arc<LocalGroup>,
     route: LeaderRoute,
     turn: OwnedMutexGuard<()>,
     sender: oneshot::Sender<SubmitResult>,
@@ -457,7 +457,7 @@ async fn submit_open(
 }
 
 /// Closes a session, with retries. Under another charter, its id could name the session of another node.
-async fn submit_close(shared: &GroupInner, (charter_id, session): (CharterId, SessionId)) {
+async fn submit_close(shared: &LocalGroup, (charter_id, session): (CharterId, SessionId)) {
     let mut routes = shared.routes();
     while let Ok(route) = wait_for_route(shared, &mut routes).await
         && route.charter_id() == charter_id
@@ -475,7 +475,7 @@ async fn submit_close(shared: &GroupInner, (charter_id, session): (CharterId, Se
 /// If the leader and the entry are lost, the next leader's log may stay shorter. So this function
 /// asks again and uses the smallest answer. Every answer covers the entries that were committed at
 /// the start.
-async fn caught_up<F>(shared: &GroupInner, ask: impl Fn() -> F) -> Result<u64, GroupError>
+async fn caught_up<F>(shared: &LocalGroup, ask: impl Fn() -> F) -> Result<u64, GroupError>
 where
     F: Future<Output = Result<Option<u64>, GroupError>>,
 {
@@ -495,7 +495,7 @@ where
 
 /// Waits for permits. Fails if the local log cannot be opened or this client is refused.
 async fn acquire<'a>(
-    shared: &GroupInner,
+    shared: &LocalGroup,
     room: &'a Semaphore,
     count: u32,
 ) -> Result<SemaphorePermit<'a>, GroupError> {
@@ -525,7 +525,7 @@ pub(crate) fn current_route(
 
 /// Waits for a route to the leader. Fails if the group is closed.
 pub(crate) async fn wait_for_route(
-    shared: &GroupInner,
+    shared: &LocalGroup,
     routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>,
 ) -> Result<LeaderRoute, GroupError> {
     let known = routes.wait_for(|route| !matches!(route, Ok(None))).await;
@@ -539,7 +539,7 @@ pub(crate) async fn wait_for_route(
 /// Awaits a future. Fails if the local log cannot be opened, this client is refused, or `fail_fast`
 /// is set and there is no quorum. A future that is already ready costs nothing extra.
 pub(crate) async fn or_unavailable<T>(
-    shared: &GroupInner,
+    shared: &LocalGroup,
     awaited: impl Future<Output = T>,
 ) -> Result<T, GroupError> {
     let shut = async {
@@ -576,7 +576,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn catch_up_does_not_wait_for_lost_entry() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        let shared = LocalGroup::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         // Each pair is a leader's answer and the applied index at that time.
         for (answers, applied, expected) in [
             ([(9, 4), (4, 4), (4, 4)], 4, 5),
@@ -597,7 +597,7 @@ mod tests {
     #[tokio::test]
     async fn superseded_group_can_be_read() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        let shared = LocalGroup::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         shared.end(CloseReason::Superseded);
         let read = ClientSession::read(&shared).now_or_never();
         assert_matches!(read, Some(Ok(())));

@@ -17,7 +17,7 @@ use tracing::debug;
 use super::{local_member::LocalMember, replica::Replica};
 use crate::{
     groups::{
-        client::group_inner::GroupInner,
+        client::local_group::LocalGroup,
         common::{
             error::Unavailable,
             status::{GroupStatus, Phase},
@@ -159,7 +159,7 @@ impl FollowStatus {
 
 /// Sends the committed entries after `applied` to an observer, until the stream breaks.
 pub(crate) async fn serve(
-    shared: &GroupInner,
+    shared: &LocalGroup,
     replica: &Arc<Replica>,
     observer: MemberId,
     applied: Option<LogId>,

@@ -40,7 +40,7 @@ use crate::{
     compact::{Order as _, VecMap},
     discovery::{Discovery, Entry},
     groups::{
-        client::group_inner::GroupInner,
+        client::local_group::LocalGroup,
         common::{keys::GroupKeys, options::ResolvedOptions, status::PeerRefusal},
         message::peer::{
             Control, GroupHeader, Header, HealthReport, LastMembership, Presence, Stance, Standing,
@@ -86,7 +86,7 @@ const LEARNED: Duration = Duration::from_secs(60);
 /// This node's member of one group.
 #[derive(Debug)]
 pub(crate) struct LocalMember {
-    shared: Arc<GroupInner>,
+    shared: Arc<LocalGroup>,
     resolved: Arc<ResolvedOptions>,
     core: Mutex<MemberState>,
     /// Wakes the driver.
@@ -177,7 +177,7 @@ pub(crate) enum Notice {
 impl LocalMember {
     /// Creates the member from its persisted founding record and the state of its disk, if any.
     pub(crate) fn new(
-        shared: Arc<GroupInner>,
+        shared: Arc<LocalGroup>,
         resolved: ResolvedOptions,
         writer: bool,
         me: MemberId,
@@ -298,7 +298,7 @@ impl LocalMember {
         self.shared.id()
     }
 
-    pub(crate) fn shared(&self) -> &Arc<GroupInner> {
+    pub(crate) fn shared(&self) -> &Arc<LocalGroup> {
         &self.shared
     }
 

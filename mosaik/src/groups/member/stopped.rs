@@ -9,7 +9,7 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use crate::{
     groups::{
-        client::group_inner::GroupInner,
+        client::local_group::LocalGroup,
         common::keys::GroupKeys,
         machine::{FatalError, Machine, image::Image, replay},
         proto::{founding::charter::CharterId, log_id::LogId},
@@ -21,7 +21,7 @@ use crate::{
 
 /// A stopped member. The node keeps it until it joins the group again.
 pub(crate) struct Stopped {
-    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) shared: Arc<LocalGroup>,
     pub(crate) keys: GroupKeys,
     pub(crate) tickets: RequiredTickets,
     pub(crate) charter_id: CharterId,

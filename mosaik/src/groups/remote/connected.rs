@@ -22,7 +22,7 @@ use super::connector::Dialer;
 use crate::{
     groups::{
         client::{
-            group_inner::{CloseReason, GroupInner},
+            local_group::{CloseReason, LocalGroup},
             session::ClientSession,
         },
         common::{event::Events, options::Options, status::GroupStatus},
@@ -54,7 +54,7 @@ pub(crate) struct Connected {
 }
 
 impl Connected {
-    pub(crate) fn shared(&self) -> &Arc<GroupInner> {
+    pub(crate) fn shared(&self) -> &Arc<LocalGroup> {
         &self.client.shared
     }
 
@@ -113,7 +113,7 @@ pub(crate) struct Purpose {
 
 /// A running client. Dropping it closes the session, and then the connection.
 pub(crate) struct Client {
-    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) shared: Arc<LocalGroup>,
     pub(crate) dialer: Arc<Dialer>,
     /// `None` if the client is never kept.
     pub(crate) purpose: Option<Purpose>,

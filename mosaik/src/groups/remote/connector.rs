@@ -19,8 +19,8 @@ use crate::{
     discovery::{Catalog, Entry, RestoreStage, Subset},
     groups::{
         client::{
-            group_inner::GroupInner,
             leader_client::LeaderClient,
+            local_group::LocalGroup,
             via_member::{MemberRoute, ViaMember},
         },
         common::{
@@ -78,7 +78,7 @@ impl fmt::Debug for Dialer {
 
 /// Keeps a client connected to a member.
 pub(crate) struct Connector {
-    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) shared: Arc<LocalGroup>,
     pub(crate) peer_table: PeerTable,
     pub(crate) dialer: Arc<Dialer>,
     /// Advances with the versions in the answers.
@@ -214,7 +214,7 @@ impl ConnectorState {
     }
 
     /// Tells the pin of a client the hosts that its locator names, and subscribes to them.
-    fn follow_hosts(&mut self, shared: &GroupInner) -> Option<watch::Receiver<Vec<PeerId>>> {
+    fn follow_hosts(&mut self, shared: &LocalGroup) -> Option<watch::Receiver<Vec<PeerId>>> {
         let hosts = shared.locator.as_ref()?.hosts().subscribe();
         self.pinned.as_mut()?.on_hosts(&hosts.borrow());
         Some(hosts)
@@ -308,7 +308,7 @@ impl ConnectorState {
     }
 
     /// Handles the loss of the serving member.
-    fn lost(&mut self, shared: &GroupInner) {
+    fn lost(&mut self, shared: &LocalGroup) {
         if let Some(gone) = self.served.take() {
             if gone.remote.route.is_disowned() {
                 shared.discard_events();

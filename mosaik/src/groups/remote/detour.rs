@@ -11,7 +11,7 @@ use tracing::debug;
 use super::connector::{Connector, Dialer, Served};
 use crate::{
     groups::{
-        client::{group_inner::GroupInner, pages::FOLLOW_FROM},
+        client::{local_group::LocalGroup, pages::FOLLOW_FROM},
         proto::{cursor::Cursor, journal::Page},
     },
     wire,
@@ -28,7 +28,7 @@ impl Detour {
     /// with a reset to `reset`. Returns the first member that has the events, with its first page.
     pub(crate) async fn find(
         dialer: &Arc<Dialer>,
-        shared: &Arc<GroupInner>,
+        shared: &Arc<LocalGroup>,
         from: Cursor,
         reset: Cursor,
     ) -> Option<(Self, (Page, Cursor))> {

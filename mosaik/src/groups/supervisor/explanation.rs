@@ -4,14 +4,14 @@ use super::facts::GroupFacts;
 use crate::{
     discovery::Discovery,
     groups::{
-        client::group_inner::GroupInner,
+        client::local_group::LocalGroup,
         common::{explanation::GroupExplanation, status::Phase},
     },
     id::PeerNames,
 };
 
 /// Describes one group to the program that holds its handle.
-pub(crate) fn of_handle(shared: &GroupInner) -> GroupExplanation {
+pub(crate) fn of_handle(shared: &LocalGroup) -> GroupExplanation {
     let names = shared.discovery().map(Discovery::names).unwrap_or_default();
     GroupFacts::of_handle(shared).explain(names)
 }

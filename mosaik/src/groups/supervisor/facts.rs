@@ -18,7 +18,7 @@ use crate::{
     compact::VecMap,
     discovery::Catalog,
     groups::{
-        client::group_inner::{CloseReason, GroupInner},
+        client::local_group::{CloseReason, LocalGroup},
         common::{
             status::{GroupStatus, Obstacle},
             task_failures::TaskRecords,
@@ -143,7 +143,7 @@ pub(crate) struct GroupFacts {
 
 impl GroupFacts {
     /// The facts that a handle can reach, which leave out the zones and the replica.
-    pub(crate) fn of_handle(shared: &GroupInner) -> Self {
+    pub(crate) fn of_handle(shared: &LocalGroup) -> Self {
         Self::gather(shared, None)
     }
 
@@ -151,7 +151,7 @@ impl GroupFacts {
         Self::gather(member.shared(), Some(member))
     }
 
-    fn gather(shared: &GroupInner, member: Option<&LocalMember>) -> Self {
+    fn gather(shared: &LocalGroup, member: Option<&LocalMember>) -> Self {
         let replica = member.and_then(|member| member.serving().borrow().clone());
         // Read before the status, so that a closed group never comes with a status from before its end.
         let closed = shared.routes().borrow().as_ref().err().cloned();
@@ -228,7 +228,7 @@ pub(crate) struct ReplicaFacts {
 }
 
 impl ReplicaFacts {
-    fn of(shared: &GroupInner, replica: &Replica) -> Self {
+    fn of(shared: &LocalGroup, replica: &Replica) -> Self {
         let schemas = shared.program().schemas();
         let has_failed_switch = matches!(schemas.upgrade().wait, Some(Wait::Failed(_)));
         let has_retired_items = has_failed_switch && schemas.upgrade().has_retired_items;

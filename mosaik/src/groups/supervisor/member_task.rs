@@ -14,7 +14,7 @@ use crate::{
     declare::DefaultName,
     discovery::check_name,
     groups::{
-        client::group_inner::{CloseReason, GroupInner},
+        client::local_group::{CloseReason, LocalGroup},
         common::{
             error::{Refusal, Unavailable},
             options::ResolvedOptions,
@@ -34,7 +34,7 @@ use crate::{
 /// The parts that outlive each driver of a member.
 pub(crate) struct MemberTask {
     pub(crate) node: Arc<Node>,
-    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) shared: Arc<LocalGroup>,
     pub(crate) resolved: ResolvedOptions,
     pub(crate) hosted: MakeMachine,
     pub(crate) separate: MakeMachine,
@@ -353,7 +353,7 @@ impl MemberTask {
 }
 
 /// Whether a member has ended because it cannot read its files.
-fn has_failed_to_load(shared: &GroupInner) -> bool {
+fn has_failed_to_load(shared: &LocalGroup) -> bool {
     let is_loading = shared.status().borrow().local_state.is_loading();
     is_loading
         && matches!(

@@ -23,7 +23,7 @@ use crate::{
     compact::{VecMap, VecSet},
     groups::{
         client::{
-            group_inner::{CloseReason, GroupInner, Setup},
+            local_group::{CloseReason, LocalGroup, Setup},
             session::ClientSession,
         },
         common::{
@@ -88,7 +88,7 @@ pub(crate) trait Placement: Send + Sync {
     fn placer_of(&self, name: &str) -> Option<Placer>;
 
     /// Runs for each new member or client that has a placer.
-    fn on_open(&self, shared: &Arc<GroupInner>);
+    fn on_open(&self, shared: &Arc<LocalGroup>);
 
     /// Runs after the log of a placed member was erased.
     fn on_erase(&self);
@@ -113,7 +113,7 @@ pub(crate) struct Node {
     pub(crate) placement: Arc<dyn Placement>,
     kept: Arc<KeptClients>,
     /// The members and clients that were refused or have stopped for good, until the program makes another.
-    pub(crate) failed: Mutex<VecMap<(GroupId, Side), Arc<GroupInner>>>,
+    pub(crate) failed: Mutex<VecMap<(GroupId, Side), Arc<LocalGroup>>>,
     /// Notified once the handle of a failed member shows the reason, and when such a member is replaced or erased.
     pub(crate) has_failed: watch::Sender<()>,
     /// Whether the program has joined a durable group that declares `recover_after`.
@@ -173,13 +173,13 @@ pub(crate) struct State {
     /// Whether the node is stopping. If so, nothing more is opened.
     stopping: bool,
     /// The shared state of each client on this node.
-    clients: Vec<Weak<GroupInner>>,
+    clients: Vec<Weak<LocalGroup>>,
 }
 
 /// A group that this node takes part in.
 #[derive(Clone, Debug)]
 pub(crate) struct JoinedGroup {
-    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) shared: Arc<LocalGroup>,
     pub(crate) options: Arc<Options>,
     /// Whether this node may become a voter.
     pub(crate) writer: bool,
@@ -267,7 +267,7 @@ impl Node {
         name: &str,
         program: Program,
         resolved: &ResolvedOptions,
-    ) -> Arc<GroupInner> {
+    ) -> Arc<LocalGroup> {
         for hazard in program.hazards() {
             warn!(group = name, "{hazard}");
         }
@@ -317,8 +317,8 @@ impl Node {
         }
     }
 
-    fn open(&self, name: &str, setup: Setup, tasks: &Tasks) -> Arc<GroupInner> {
-        let shared = GroupInner::hosting(name, self.peer, setup, tasks);
+    fn open(&self, name: &str, setup: Setup, tasks: &Tasks) -> Arc<LocalGroup> {
+        let shared = LocalGroup::hosting(name, self.peer, setup, tasks);
         if shared.placer().is_some() {
             self.placement.on_open(&shared);
         }
@@ -326,12 +326,12 @@ impl Node {
     }
 
     /// Keeps a handle that has failed in the node's status, so that the node is not ready without its group.
-    pub(crate) fn note_failed(&self, shared: &Arc<GroupInner>, side: Side) {
+    pub(crate) fn note_failed(&self, shared: &Arc<LocalGroup>, side: Side) {
         lock(&self.failed).insert((shared.id(), side), shared.clone());
     }
 
     /// Waits until a failed member has been replaced by a new one, or its data has been erased.
-    pub(super) async fn failure_forgotten(&self, member: &Arc<GroupInner>) {
+    pub(super) async fn failure_forgotten(&self, member: &Arc<LocalGroup>) {
         let is_forgotten = |(): &()| {
             let failed = lock(&self.failed);
             let listed = failed.get(&(member.id(), Side::Member));
@@ -342,7 +342,7 @@ impl Node {
     }
 
     /// Waits until the member of a needed group is refused.
-    pub(crate) async fn refused_member(&self, is_needed: impl Fn(&str) -> bool) -> Arc<GroupInner> {
+    pub(crate) async fn refused_member(&self, is_needed: impl Fn(&str) -> bool) -> Arc<LocalGroup> {
         let mut changes = self.has_failed.subscribe();
         loop {
             for ((_, side), shared) in &*lock(&self.failed) {
@@ -432,13 +432,13 @@ impl Node {
     }
 
     /// The clients that have a handle.
-    pub(crate) fn clients(&self) -> Vec<Arc<GroupInner>> {
+    pub(crate) fn clients(&self) -> Vec<Arc<LocalGroup>> {
         let mut clients = self.all_clients();
         clients.retain(|client| !client.as_client.is_unused.load(Ordering::Acquire));
         clients
     }
 
-    fn all_clients(&self) -> Vec<Arc<GroupInner>> {
+    fn all_clients(&self) -> Vec<Arc<LocalGroup>> {
         let state = lock(&self.state);
         state.clients.iter().filter_map(Weak::upgrade).collect()
     }
@@ -495,7 +495,7 @@ impl Node {
     }
 
     /// Closes a session, unless no leader is in sight. A group that is down must not delay a shutdown.
-    async fn close_session(&self, shared: &GroupInner) {
+    async fn close_session(&self, shared: &LocalGroup) {
         let may_elect = matches!(
             shared.status().borrow().unavailable,
             None | Some(Unavailable::NoLeader { .. })

@@ -16,7 +16,7 @@ use super::control::TaskControl;
 use crate::{
     groups::{
         client::{
-            group_inner::GroupInner, route::LeaderRoute, session::current_route,
+            local_group::LocalGroup, route::LeaderRoute, session::current_route,
             with_cursor::read_settled,
         },
         leader::{local_leader::LocalLeader, permit::Permit},
@@ -88,7 +88,7 @@ pub(crate) struct Turn {
 
 impl Turn {
     /// Waits until this member leads, is online, and has applied all earlier entries without a contradiction.
-    pub(crate) async fn of_leader(shared: Arc<GroupInner>) -> Self {
+    pub(crate) async fn of_leader(shared: Arc<LocalGroup>) -> Self {
         loop {
             let leader = watch_lead(&shared, |leading| leading).await;
             if let Some(turn) = Self::begin(shared.clone(), leader).await {
@@ -98,7 +98,7 @@ impl Turn {
         }
     }
 
-    async fn begin(shared: Arc<GroupInner>, leader: Arc<LocalLeader>) -> Option<Self> {
+    async fn begin(shared: Arc<LocalGroup>, leader: Arc<LocalLeader>) -> Option<Self> {
         let deposed = leader.node.leads_no_longer();
         let permit = leader.permit();
         let revoked = permit.revoked.clone();
@@ -150,7 +150,7 @@ impl Turn {
 
 /// Waits until `find` returns a value. Its argument is this member while it leads and is online.
 async fn watch_lead<T>(
-    shared: &GroupInner,
+    shared: &LocalGroup,
     find: impl Fn(Option<Arc<LocalLeader>>) -> Option<T>,
 ) -> T {
     let mut routes = shared.routes();

@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     groups::{
-        client::group_inner::GroupInner,
+        client::local_group::LocalGroup,
         common::{
             error::GroupError,
             status::Phase,
@@ -76,7 +76,7 @@ impl Supervised {
     }
 }
 
-type PassLead = fn(Arc<GroupInner>) -> BoxFuture<'static, ()>;
+type PassLead = fn(Arc<LocalGroup>) -> BoxFuture<'static, ()>;
 type NextTurn = dyn Fn() -> BoxFuture<'static, Result<Turn, GroupError>> + Send + Sync;
 pub(crate) type Body = dyn Fn(Hold) -> BoxFuture<'static, anyhow::Result<()>> + Send + Sync;
 
@@ -136,7 +136,7 @@ struct Supervisor {
     task: TurnTask,
     /// The key of the task's published stage and failures.
     id: u64,
-    shared: Arc<GroupInner>,
+    shared: Arc<LocalGroup>,
     node: Arc<Node>,
     set: TaskSet,
     restart: Backoff,
@@ -561,10 +561,10 @@ impl Supervisor {
 }
 
 /// Counts a run as a turn, and as running until this value is dropped.
-struct Counted(Arc<GroupInner>);
+struct Counted(Arc<LocalGroup>);
 
 impl Counted {
-    fn new(shared: &Arc<GroupInner>) -> Self {
+    fn new(shared: &Arc<LocalGroup>) -> Self {
         record(shared, |records| {
             (records.turns, records.running) = (records.turns + 1, records.running + 1)
         });
@@ -579,14 +579,14 @@ impl Drop for Counted {
 }
 
 /// Edits the records of a member's tasks, and tells its driver whether the member should lead.
-fn record(shared: &GroupInner, edit: impl FnOnce(&mut TaskRecords)) {
+fn record(shared: &LocalGroup, edit: impl FnOnce(&mut TaskRecords)) {
     let mut records = lock(&shared.task_state.records);
     edit(&mut records);
     shared.wish(|wishes| wishes.is_failing = records.is_unfit());
 }
 
 /// Records whether a task has found its node unfit. Once all voters are unfit, the lead stays where it is.
-fn mark(shared: &GroupInner, id: u64, is_unfit: bool) {
+fn mark(shared: &LocalGroup, id: u64, is_unfit: bool) {
     record(shared, |records| {
         match is_unfit {
             true => records.unfit.insert(id),
@@ -596,7 +596,7 @@ fn mark(shared: &GroupInner, id: u64, is_unfit: bool) {
 }
 
 /// Updates the retry of a task, if the task has failed.
-fn advance(shared: &GroupInner, id: u64, next: fn(Retry) -> Retry) {
+fn advance(shared: &LocalGroup, id: u64, next: fn(Retry) -> Retry) {
     if let Some(failures) = lock(&shared.task_state.records).failing.get_mut(&id) {
         failures.retry = next(failures.retry);
     }

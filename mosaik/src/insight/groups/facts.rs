@@ -7,7 +7,7 @@ use crate::{
     compact::Order as _,
     groups::{
         Groups,
-        facts::{GroupFacts, GroupInner, NodeFacts},
+        facts::{GroupFacts, LocalGroup, NodeFacts},
     },
     id::{GroupId, keyed},
     rt::lock,
@@ -20,7 +20,7 @@ const MAX_PANICS: usize = 32;
 /// A node's host of one keyed group. Each is a [singleton](Groups::singleton) of the type `Arc<dyn KeyHost>`.
 pub(crate) trait KeyHost: Send + Sync {
     /// The keyed group, if `member` is this host's member of the directory.
-    fn family_of(&self, member: &Arc<GroupInner>) -> Option<&str>;
+    fn family_of(&self, member: &Arc<LocalGroup>) -> Option<&str>;
 
     fn problems(&self) -> Vec<Problem>;
 
@@ -95,7 +95,7 @@ pub(super) struct HostFacts {
 impl HostFacts {
     fn of(
         host: &Arc<dyn KeyHost>,
-        directory: &Arc<GroupInner>,
+        directory: &Arc<LocalGroup>,
         keys: &Mutex<KeyLedger>,
     ) -> Option<Self> {
         let family = host.family_of(directory)?;

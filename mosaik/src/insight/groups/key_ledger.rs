@@ -4,7 +4,7 @@ use std::sync::{Arc, atomic::Ordering::Acquire};
 
 use crate::{
     compact::{VecMap, VecSet},
-    groups::facts::{CloseReason, GroupInner},
+    groups::facts::{CloseReason, LocalGroup},
     id::keyed,
     rt::{self, Instant, lock},
     status::Group,
@@ -15,7 +15,7 @@ pub(crate) struct KeyLedger {
     pub(super) began: Instant,
     /// The keyed groups for which this host has been ready.
     pub(super) started: VecSet<String>,
-    open: Vec<Arc<GroupInner>>,
+    open: Vec<Arc<LocalGroup>>,
     /// For each keyed group, the counters of the handles that have ended.
     ended: VecMap<String, Group>,
 }
@@ -31,14 +31,14 @@ impl KeyLedger {
     }
 
     /// Adds the member or a client of a key.
-    pub(super) fn add(&mut self, shared: &Arc<GroupInner>) {
+    pub(super) fn add(&mut self, shared: &Arc<LocalGroup>) {
         self.sweep();
         self.open.push(shared.clone());
     }
 
     /// Releases the handles that have ended.
     pub(super) fn sweep(&mut self) {
-        let has_ended = |group: &mut Arc<GroupInner>| match &*group.routes().borrow() {
+        let has_ended = |group: &mut Arc<LocalGroup>| match &*group.routes().borrow() {
             Err(why) => *why != CloseReason::Superseded,
             Ok(_) => false,
         };
@@ -56,7 +56,7 @@ impl KeyLedger {
     }
 }
 
-fn count(totals: &mut VecMap<String, Group>, shared: &GroupInner) {
+fn count(totals: &mut VecMap<String, Group>, shared: &LocalGroup) {
     if shared.as_client.is_internal.load(Acquire) {
         return;
     }

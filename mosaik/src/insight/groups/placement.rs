@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 
 use super::key_ledger::KeyLedger;
 use crate::{
-    groups::{Placement, facts::GroupInner, layer::Placer},
+    groups::{Placement, facts::LocalGroup, layer::Placer},
     id::{GroupId, GroupKind, PeerId, keyed},
     insight::exchange::ask_inventory,
     mesh::Mesh,
@@ -42,7 +42,7 @@ impl Placement for KeyPlacement {
         })
     }
 
-    fn on_open(&self, shared: &Arc<GroupInner>) {
+    fn on_open(&self, shared: &Arc<LocalGroup>) {
         lock(&self.ledger).add(shared);
     }
 

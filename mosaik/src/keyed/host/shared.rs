@@ -17,7 +17,7 @@ use crate::{
     discovery,
     groups::{
         Group, Groups, Options, Refusal,
-        facts::GroupInner,
+        facts::LocalGroup,
         layer::{Caller, Placed, Responder, Selector},
     },
     id::{
@@ -359,7 +359,7 @@ impl Responder for Host {
 }
 
 impl KeyHost for Host {
-    fn family_of(&self, member: &Arc<GroupInner>) -> Option<&str> {
+    fn family_of(&self, member: &Arc<LocalGroup>) -> Option<&str> {
         Arc::ptr_eq(member, &self.directory.joined().shared).then_some(&self.access.family)
     }
 

@@ -25,7 +25,7 @@ use crate::{
             ask,
             request::{self, Steer},
         },
-        client::group_inner::GroupInner,
+        client::local_group::LocalGroup,
         common::{
             error::Unavailable,
             hooks::Placer,
@@ -102,7 +102,7 @@ pub(super) async fn retire(peer_table: &PeerTable, name: &str, is_trial: bool) -
 }
 
 /// This node's member of the group, if a host has placed it here.
-fn assigned(peer_table: &PeerTable, name: &str) -> Option<(Arc<GroupInner>, Placer)> {
+fn assigned(peer_table: &PeerTable, name: &str) -> Option<(Arc<LocalGroup>, Placer)> {
     let member = peer_table.local_member(&GroupId::from_name(name))?;
     Some((member.shared().clone(), member.shared().placer()?))
 }
@@ -110,7 +110,7 @@ fn assigned(peer_table: &PeerTable, name: &str) -> Option<(Arc<GroupInner>, Plac
 /// Has the host move its member to another node, and waits until the member has ended.
 async fn evict(
     peer_table: &PeerTable,
-    shared: &GroupInner,
+    shared: &LocalGroup,
     placer: Placer,
     is_trial: bool,
 ) -> Answer {

@@ -16,7 +16,7 @@ use super::host::Host;
 use crate::{
     groups::{
         GroupError,
-        client::{group_inner::GroupInner, session::ClientSession},
+        client::{local_group::LocalGroup, session::ClientSession},
         proto::founding::charter::CharterId,
     },
     id::MemberId,
@@ -55,7 +55,7 @@ impl CatchUp {
     pub(super) fn begin(
         &mut self,
         joined: (CharterId, MemberId),
-        shared: &Arc<GroupInner>,
+        shared: &Arc<LocalGroup>,
         tasks: &Tasks,
     ) {
         if self
@@ -83,7 +83,7 @@ impl CatchUp {
 
     /// Requests a new target after the leader is lost, to cover entries committed in the meantime.
     /// Does nothing if a request is pending, because that request is retried anyway.
-    fn begin_again(&mut self, shared: &Arc<GroupInner>, tasks: &Tasks) {
+    fn begin_again(&mut self, shared: &Arc<LocalGroup>, tasks: &Tasks) {
         let answered = self.asked.as_ref();
         let answered = answered.filter(|asked| asked.committed.borrow().is_some());
         if let Some(joined) = answered.map(|asked| asked.joined) {
@@ -98,7 +98,7 @@ impl CatchUp {
         }
     }
 
-    fn ask(&mut self, joined: (CharterId, MemberId), shared: &Arc<GroupInner>, tasks: &Tasks) {
+    fn ask(&mut self, joined: (CharterId, MemberId), shared: &Arc<LocalGroup>, tasks: &Tasks) {
         let tasks = tasks.child();
         let (committed_tx, committed) = watch::channel(None);
         tasks.spawn(ask(shared.clone(), committed_tx));
@@ -130,7 +130,7 @@ impl CatchUp {
 
 /// Requests the commit index, with retries. Publishes the entry count once this replica has applied
 /// that far.
-async fn ask(shared: Arc<GroupInner>, committed_tx: watch::Sender<Option<u64>>) {
+async fn ask(shared: Arc<LocalGroup>, committed_tx: watch::Sender<Option<u64>>) {
     let count = loop {
         match ClientSession::catch_up(&shared).await {
             Ok(count) => break count,
@@ -154,7 +154,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::{groups::client::group_inner::CloseReason, id::PeerId};
+    use crate::{groups::client::local_group::CloseReason, id::PeerId};
 
     fn catching_up(committed: Option<u64>) -> (CatchUp, watch::Sender<Option<u64>>) {
         let tasks = Tasks::new(tracing::Span::none());
@@ -199,7 +199,7 @@ mod tests {
     #[tokio::test]
     async fn replica_joins_a_charter_once() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        let shared = LocalGroup::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         // With a superseded charter, catching up completes without a leader.
         shared.end(CloseReason::Superseded);
         let (mut catch_up, _committed_tx) = catching_up(Some(8));

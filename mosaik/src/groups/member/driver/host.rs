@@ -18,7 +18,7 @@ use crate::groups::common::assignment::Gate;
 use crate::{
     discovery::OtherProtocol,
     groups::{
-        client::group_inner::GroupInner,
+        client::local_group::LocalGroup,
         common::options::ResolvedOptions,
         machine::{FatalError, Judge},
         member::{local_member::LocalMember, peers::PeerTable, replica::Replica, stopped::Stopped},
@@ -87,7 +87,7 @@ impl Host {
         &self.parts
     }
 
-    pub(super) fn shared(&self) -> &Arc<GroupInner> {
+    pub(super) fn shared(&self) -> &Arc<LocalGroup> {
         &self.parts.shared
     }
 

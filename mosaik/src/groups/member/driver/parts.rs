@@ -6,7 +6,7 @@ use tracing::info;
 
 use crate::{
     groups::{
-        client::group_inner::GroupInner,
+        client::local_group::LocalGroup,
         common::{error::Refusal, options::ResolvedOptions},
         leader::marker::Turns,
         machine::Machine,
@@ -24,7 +24,7 @@ pub(crate) type MakeMachine = Arc<dyn Fn() -> Machine + Send + Sync>;
 
 /// The dependencies of a driver.
 pub(crate) struct DriverParts {
-    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) shared: Arc<LocalGroup>,
     pub(crate) resolved: ResolvedOptions,
     pub(crate) writer: bool,
     pub(crate) machine: MakeMachine,

@@ -78,7 +78,7 @@ use super::{
 use crate::{
     discovery::RestoreStage,
     groups::{
-        client::group_inner::CloseReason,
+        client::local_group::CloseReason,
         common::{error::CharterError, wishes::Wishes},
         member::local_member::Notice,
         message::peer::{Control, Stance},

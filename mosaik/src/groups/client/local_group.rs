@@ -45,7 +45,7 @@ use crate::{
 };
 
 /// One group as this node's handles see it. A member and a client of the same group each have their own.
-pub(crate) struct GroupInner {
+pub(crate) struct LocalGroup {
     id: GroupId,
     name: String,
     peer: PeerId,
@@ -100,7 +100,7 @@ pub(crate) struct ClientUse {
     pub(crate) is_unused: AtomicBool,
 }
 
-/// The parts of a [`GroupInner`] that its maker chooses.
+/// The parts of a [`LocalGroup`] that its maker chooses.
 #[derive(Default)]
 pub(crate) struct Setup {
     pub(crate) program: Program,
@@ -116,10 +116,10 @@ pub(crate) struct Setup {
     pub(crate) solo: Option<Arc<Solo>>,
 }
 
-impl fmt::Debug for GroupInner {
+impl fmt::Debug for LocalGroup {
     /// Omits the calls in flight, and all that derives from the key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GroupInner")
+        f.debug_struct("LocalGroup")
             .field("name", &self.name)
             .finish_non_exhaustive()
     }
@@ -157,7 +157,7 @@ impl CloseReason {
     }
 }
 
-impl GroupInner {
+impl LocalGroup {
     /// Creates a group without a driver.
     pub(crate) fn new(name: &str, peer: PeerId, awaited: Vec<Awaited>, tasks: &Tasks) -> Arc<Self> {
         let setup = Setup {
