@@ -26,8 +26,8 @@ fn check(node: &Node<'_>, at: Option<Cursor<'_>>) -> Result<(), String> {
             items.try_for_each(|(index, item)| check(item, at.item(index)))
         }
         Content::Object(entries) => {
-            let mut with_values = entries.iter().filter(|(_, value)| value.text != "null");
-            if let Some((old, _)) = with_values.find(|(key, _)| at.lacks(key))
+            // Even a `null` counts, because the default of the reader's field may be a `Some`.
+            if let Some((old, _)) = entries.iter().find(|(key, _)| at.lacks(key))
                 && let Some(new) = at.field_besides(entries.iter().map(|(key, _)| &**key))
             {
                 let owner = at.ty().name().unwrap_or("value");

@@ -316,10 +316,11 @@ mod tests {
     }
 
     #[test]
-    fn json_without_outline_is_refused_if_a_field_seems_renamed() {
+    fn json_without_outline_is_refused_after_a_rename() {
         let renamed = json!({ "memo": 7, "lines": [], "extra": 0 });
         let nested = json!({ "note": 1, "parts": [renamed], "extra": 0 });
-        for message in [renamed, nested] {
+        let empty = json!({ "memo": null, "extra": 0 });
+        for message in [renamed, nested, empty] {
             let error = read_without_outline(&message).unwrap_err();
             let names = "`Order.memo` is written, but `Order.note` is read in its place";
             assert!(error.contains(names), "{error}");
@@ -327,11 +328,10 @@ mod tests {
     }
 
     #[test]
-    fn json_without_outline_is_read_if_no_value_can_be_lost_to_a_rename() {
+    fn json_without_outline_may_lack_a_field_or_have_one_more() {
         let added = json!({ "extra": { "memo": 7 } });
         let removed = json!({ "memo": 7, "note": 1, "parts": [], "extra": 0 });
-        let empty = json!({ "memo": null, "extra": 0 });
-        for (message, note) in [(added, None), (removed, Some(1)), (empty, None)] {
+        for (message, note) in [(added, None), (removed, Some(1))] {
             assert_eq!(read_without_outline(&message).unwrap().note, note);
         }
     }
