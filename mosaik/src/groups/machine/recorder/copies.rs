@@ -115,8 +115,13 @@ impl Inner {
     }
 
     fn prefers_no_copy(&self) -> bool {
-        let limit = self.copies.last * IN_PLACE_UP_TO;
-        self.copies.is_costly() && self.digest_time.is_some_and(|took| took <= limit)
+        // A digest in place measures no clone, so one clone on a busy machine must not decide for good.
+        let clone_time = self.copies.usual();
+        let worthwhile = SMALL..=clone_time * IN_PLACE_UP_TO;
+        clone_time >= COSTLY_COPY
+            && self
+                .digest_time
+                .is_some_and(|took| worthwhile.contains(&took))
     }
 
     fn is_held(&self) -> bool {
@@ -252,6 +257,29 @@ mod tests {
         assert!(!budget.allows_copy());
         rt::sleep(Duration::from_secs(1)).await;
         assert!(budget.allows_copy());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn copy_is_skipped_only_if_it_is_usually_as_slow_as_the_digest() {
+        let millis = Duration::from_millis;
+        for (clone_times, digest_time, is_skipped) in [
+            ([100, 100], Some(millis(120)), true),
+            ([100, 100], None, false),
+            ([100, 100], Some(SMALL / 2), false),
+            ([0, 100], Some(millis(120)), false),
+            ([20, 20], Some(millis(120)), false),
+            ([1, 1], Some(millis(1)), false),
+        ] {
+            let mut inner = Inner {
+                digest_time,
+                ..Inner::default()
+            };
+            for took in clone_times {
+                inner.copies.spend(millis(took));
+            }
+            let case = (clone_times, digest_time);
+            assert_eq!(inner.prefers_no_copy(), is_skipped, "{case:?}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

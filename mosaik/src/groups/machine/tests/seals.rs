@@ -540,14 +540,16 @@ fn digest_at_newest_mark_is_checked_by_replay() {
 #[tokio::test]
 async fn costly_state_is_digested_in_place_with_the_same_result() {
     let (mut leader, journal) = Member::<OLD>::leader();
-    leader.lead(&journal, vec![calls(1, &[("grow", 10_000)])]);
+    leader.lead(&journal, vec![calls(1, &[("grow", 1_000_000)])]);
     let recorder = leader.applier.recorder().clone();
     let machine = &*leader.applier.machine();
     let of_clone = recorder.capture(1, machine).unwrap();
     let digest = recorder.digest(&of_clone).await.unwrap();
 
-    #[expect(clippy::disallowed_methods, reason = "the sleep plays a slow clone")]
-    recorder.charge(|| std::thread::sleep(COSTLY_COPY.max(of_clone.state.cost)));
+    for _ in 0..2 {
+        #[expect(clippy::disallowed_methods, reason = "the sleep plays a slow clone")]
+        recorder.charge(|| std::thread::sleep(COSTLY_COPY.max(of_clone.state.cost)));
+    }
     let slow_clone = recorder.copy_budget().last;
     let in_place = recorder.capture(1, machine).unwrap();
     assert_eq!(recorder.digest(&in_place).await, Some(digest));
