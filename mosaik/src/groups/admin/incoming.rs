@@ -17,7 +17,7 @@ use crate::{
 pub(super) struct Incoming<'a> {
     pub(super) conn: &'a PeerConnection,
     pub(super) halves: Halves,
-    /// This member's proof of the key. It is set once the operator has proved that key.
+    /// Shows the operator that this member knows the group's key. It is set once the operator has proved the same.
     pub(super) proof: Option<Proof>,
 }
 
@@ -33,7 +33,7 @@ impl Incoming<'_> {
         self.end_with::<()>(Err(why)).await
     }
 
-    /// Sends the response, and continues with the transfer.
+    /// Sends the response, and keeps the stream open for the data that follows, such as an export.
     pub(super) async fn open<R: Opens>(
         self,
         response: R::Response,

@@ -1,4 +1,7 @@
 //! Follows the events that a group's commands emit.
+//!
+//! A follower here is a reader of events, and is unrelated to Raft's followers. It reads pages from a replica's *journal*, which
+//! holds the events of recent log entries.
 
 use std::{
     collections::VecDeque,
@@ -290,6 +293,7 @@ impl<E> fmt::Debug for Follower<E> {
     }
 }
 
+/// How often the local journal was emptied because its events may have been wrong.
 fn discards(caller: &Caller) -> Option<u64> {
     let (journal, _) = caller.shared.program().events()?;
     Some(rt::lock(journal).discards)
@@ -299,10 +303,13 @@ fn discards(caller: &Caller) -> Option<u64> {
 pub(super) struct Reading {
     caller: Caller,
     dialer: Option<Arc<Dialer>>,
+    /// A connection to another member, while that member supplies events that the usual source lacks.
     detour: Option<Detour>,
-    /// The discards of the local journal, at the start or at the last reset.
+    /// The result of `discards` at the start or at the last reset.
     discards: Option<u64>,
+    /// The place from which the next page is read.
     pub(super) from: Cursor,
+    /// The entries of the last page that were not returned yet.
     entries: VecDeque<Emitted>,
     /// The encoded schema of `entries`, and a plan if this program has another type.
     pub(super) schema: Bytes,
@@ -393,7 +400,7 @@ impl Reading {
         if self.caller.connected.is_none() {
             let catch_up = ClientSession::read(shared).map(|read| read.is_ok());
             let page = async {
-                // A follower may read the local state after any step.
+                // The application may read the local state after any step, so that state must be loaded first.
                 if !shared.is_loaded() {
                     When::new(shared.clone(), None).loaded().await;
                 }
@@ -405,6 +412,7 @@ impl Reading {
                 () = routes.wait_for(Result::is_err).map(drop) => Err(shared.gone()),
             };
         }
+        // The member leaves the events' schema out of the page if it has this digest.
         let known = *blake3::hash(&self.schema).as_bytes();
         let request = wire::encode(&(FOLLOW_FROM.to_le_bytes(), self.from, known));
         let request =

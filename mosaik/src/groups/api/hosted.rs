@@ -1,4 +1,6 @@
 //! The operations on a node that higher layers need beside the public ones.
+//!
+//! Several of them serve keyed groups. A *placer* is the group that decides on which nodes other groups run: the key directory.
 
 use std::{any::Any, io, sync::Arc};
 
@@ -54,7 +56,9 @@ impl Groups {
             || stored::has_member(&self.inner, GroupId::from_name(name)).await?)
     }
 
-    /// Succeeds if this node leads a group whose gate is closed, and all earlier proposals are applied.
+    /// Waits until a group that refuses commands and timers, such as a frozen key, has applied all that it admitted before.
+    ///
+    /// Returns `None` if this node doesn't lead the group, or if the group still admits commands.
     pub(crate) async fn flush_frozen(&self, group: GroupId) -> Option<()> {
         let replica = self
             .peer_table()
@@ -66,11 +70,11 @@ impl Groups {
         replica.fence().await.ok().map(drop)
     }
 
-    /// Holds the next switch of a group back, or ends that hold. Succeeds only if this node leads the group.
+    /// Postpones the next schema migration of a group, or ends that hold. Succeeds only if this node leads the group.
     pub(crate) async fn set_held(&self, group: GroupId, is_held: bool) -> Option<()> {
         let member = self.peer_table().local_member(&group)?;
         let replica = member.serving().borrow().clone()?;
-        // An earlier leader may have logged a hold.
+        // An earlier leader may have logged a hold, so apply all committed entries before the comparison.
         let index = replica.read_index().await.ok()?;
         replica.progress().wait_for(index.unwrap_or(0)).await;
         if member.shared().program().schemas().get().state.is_held != is_held {
@@ -84,7 +88,7 @@ impl Groups {
         stored::erase(&self.inner, GroupId::from_name(name)).await
     }
 
-    /// The exports that the deletions of a placer have left on this node.
+    /// The export files that were left on this node when `placer` deleted groups.
     pub(crate) async fn expiring_exports(&self, placer: GroupId) -> io::Result<Vec<ExpiringState>> {
         match self.inner.config.dir.clone() {
             Some(dir) => rt::blocking(move || expiring_states(&dir, placer)).await,

@@ -1,6 +1,7 @@
-//! Runs the leader tasks of a layer while their type applies the commands.
+//! Runs the leader tasks that a higher layer adds to a state type, such as those that deliver the messages of its outboxes.
 //!
-//! Until a switch, that is the `previous` type. Its tasks must finish their work even if the new type lacks them.
+//! During an upgrade, a program has two state types, and only the tasks of the type that applies the commands run. Until the
+//! switch, that is the `previous` type. Its tasks must finish their work even if the new type lacks them.
 
 use std::{
     any::{Any, TypeId},
@@ -21,14 +22,15 @@ use crate::groups::{
 
 type Body = dyn Fn(Group<()>, Hold, Resources, Arc<Look>) -> BoxFuture<'static, ()> + Send + Sync;
 
-/// A leader task of a layer. Its handle is confined to the turn.
+/// A leader task of a layer. The `Group` that its body gets can make calls only during the task's turn.
 pub(crate) struct LayerTask {
     pub(crate) name: &'static str,
+    /// The id and the name of each type of resource that the body needs.
     pub(crate) needs: Vec<(TypeId, &'static str)>,
     pub(crate) body: Box<Body>,
 }
 
-/// A task, and the type that it belongs to.
+/// A task, and the state type that it belongs to: the current or the previous one.
 pub(super) struct Scheduled {
     pub(super) task: LayerTask,
     pub(super) runs: Runs,
@@ -70,12 +72,13 @@ impl Scheduled {
             when_certain(group, look),
         );
         Box::pin(async move {
-            // The body's handle keeps the channel open.
+            // The body's `Group` keeps the channel open, so this wait ends only once the previous type no longer runs.
             let switched = selection
                 .wait_for(|selection| selection.runs != Ok(Runs::Previous))
                 .map(drop);
             if runs == Runs::Current {
                 switched.await;
+                // Wait until all tasks of the previous type have ended.
                 drop(previous.write().await);
                 body.await;
             } else {
@@ -103,11 +106,12 @@ pub(super) fn unerase<T: 'static>(list: Box<dyn Any>) -> Result<Vec<T>, Refusal>
     }
 }
 
-/// Hides the state once it is known to be wrong. A task could otherwise send a message that a repair takes back.
+/// Wraps `look`, through which a task reads the local state, so that it reads nothing once that state is known to be wrong.
+/// A task could otherwise send a message that a repair takes back.
 fn when_certain(group: &Group<()>, look: Arc<Look>) -> Arc<Look> {
     let shared = group.joined().shared.clone();
     Arc::new(move |read| {
-        // Without this route, the turn is about to end.
+        // If this node no longer leads, the turn is about to end.
         let Some(LeaderRoute::Local(leader)) = current_route(&mut shared.routes()) else {
             return;
         };

@@ -1,4 +1,6 @@
 //! Holds the leader's [`Draft`], which the proposer runs and other tasks save or discard.
+//!
+//! The draft is a hidden copy of the state, on which the leader runs each entry before it proposes that entry.
 
 use std::{
     io,
@@ -27,9 +29,11 @@ pub(crate) struct Drafts {
     /// Empty while the proposer runs an entry.
     draft: Mutex<Option<Draft>>,
     facts: Mutex<Option<Facts>>,
-    /// Commands see the index of their entry, so the proposer predicts it. Whoever else appends to the log holds this lock.
+    /// The right to append to the log. Commands see the index of their entry, so the proposer predicts that index when it runs
+    /// the draft. Whoever else appends holds this lock too, or the prediction would be wrong.
     turn: tokio::sync::Mutex<()>,
-    /// The term in which the leader's own replica has failed a seal.
+    /// The term in which the leader's own replica could not reproduce a sealed outcome. The draft may then be the only state
+    /// with that outcome, so for the rest of the term, the proposer runs no entry on it before its last one is shown.
     differed_in: Mutex<Option<u64>>,
 }
 
@@ -40,7 +44,7 @@ pub(crate) struct Facts {
     pub(crate) last: LogId,
     /// See [`Draft::is_small`].
     pub(crate) is_small: bool,
-    /// Set once the log may not end with the draft's last entry. The proposer then needs a new draft.
+    /// Set once the log might end with another entry than the draft's last. The proposer then needs a new draft.
     pub(super) is_spoiled: Arc<AtomicBool>,
 }
 
@@ -73,6 +77,7 @@ impl Drafts {
 
     fn discard_if_beyond(&self, end: LogId) {
         let last = self.facts().map(|facts| facts.last);
+        // If the log ends in a later term, a later leader may have replaced the draft's entry. `DraftKeeper` handles that case.
         if last.is_some_and(|last| last.term == end.term && last.index > end.index) {
             self.discard();
         }
@@ -111,7 +116,7 @@ impl Drafts {
         .await
     }
 
-    /// Records that the replica has failed a seal of this member's own draft.
+    /// Records that the replica could not reproduce an outcome that this member has sealed in `term`.
     pub(crate) fn note_difference(&self, term: u64) {
         *lock(&self.differed_in) = Some(term);
     }
@@ -124,7 +129,7 @@ impl Drafts {
         lock(&self.draft).take()
     }
 
-    /// Stores a new draft, or returns the one that was [taken](Self::take).
+    /// Stores a new draft, or puts back the one that was [taken](Self::take). Returns the flag that marks the draft as spoiled.
     pub(super) fn put(&self, draft: Draft, last: LogId) -> Arc<AtomicBool> {
         let mut facts = lock(&self.facts);
         let is_spoiled = facts.take().map(|facts| facts.is_spoiled);

@@ -25,7 +25,8 @@ const SLOW_LOG_PER_SNAPSHOT: u64 = 1;
 /// or of [`Limits::every`].
 const LOG_PER_TRANSFER: u64 = 4;
 
-/// While the copies of a costly state have used up their time, the log grows to this multiple of [`Limits::every`].
+/// A snapshot begins with a copy of the state, which holds up commands. While such copies have used up their budget of time,
+/// the log grows to this multiple of [`Limits::every`] before a snapshot is due.
 const PATIENCE: u64 = 4;
 
 /// However small the size limit of a group is, its log grows by this much between two snapshots: 1 MiB.
@@ -103,7 +104,7 @@ pub(crate) struct Compaction {
     floor: u64,
     /// The entries below this index are dropped too, but step by step, and not while a receiver needs them.
     expired: u64,
-    /// The floor and the covered entries when a snapshot was last requested for a floor.
+    /// The floor and `covered` when a snapshot was last requested because of `floor` or `expired`.
     forced: Option<(u64, u64)>,
     /// The size of the last snapshot on disk, in bytes.
     stored: u64,
@@ -152,7 +153,7 @@ impl Compaction {
         self.size_limit = bytes.unwrap_or(u64::MAX);
     }
 
-    /// The limits for this group's size: a snapshot after half of the size limit, which keeps a quarter.
+    /// The limits for this group's size: a snapshot is due after half of the size limit, and a quarter stays in the log.
     ///
     /// The backlog of a connected follower does not shrink, because more than that may be in flight.
     fn sized_limits(&self) -> Limits {
@@ -186,17 +187,20 @@ impl Compaction {
         self.slowest_follower = first;
     }
 
-    /// The entries whose purge has been requested, and must wait for no follower.
+    /// The entries whose purge has been requested, and that are too far back to keep for any follower. The caller ends the
+    /// streams that still need them, because openraft would postpone the purge for those streams.
     pub(crate) fn given_up(&self, log: &LogSizeIndex, covered: u64) -> Range<u64> {
         log.first()..self.kept.min(log.tail(covered, self.max_backlog))
     }
 
-    /// Asks to drop the log up to and including `index`, regardless of the limits.
+    /// Asks to drop the log up to and including `index`, because another member could not replay those entries. They go in
+    /// one step, regardless of the limits and of followers.
     pub(crate) fn drop_through(&mut self, index: Option<u64>) {
         self.floor = index.map_or(0, |index| index.saturating_add(1));
     }
 
-    /// Asks to drop the log up to and including `index`, however short the log is.
+    /// Asks to drop the log up to and including `index`, because those entries may hold data that was deleted since. They go
+    /// however short the log is, but in steps, and may stay for a follower or a transfer.
     pub(crate) fn expire_through(&mut self, index: Option<u64>) {
         self.expired = index.map_or(0, |index| index.saturating_add(1));
     }
@@ -234,9 +238,10 @@ impl Compaction {
     /// is one past the last snapshot's last index.
     pub(crate) fn purge(&mut self, log: &LogSizeIndex, covered: u64) -> Option<u64> {
         let goal = self.first_to_keep(log, covered);
-        // Without the first entry, a new member starts from the snapshot, and replays no old command with its own build.
+        // The first entry always goes once a snapshot covers it. A new member then starts from the snapshot, and replays no
+        // old command with its own build.
         let floor = self.floor.max(1).min(covered);
-        // Raft may put the last step off, and then takes it up only for a higher request.
+        // Raft may postpone the previous step, and then resumes only for a higher index. So ask for at least one more entry.
         let step = self.end_of_step(log).max(self.kept + 1);
         let kept = goal.min(step).max(floor);
         self.last_step = (kept < goal).then(|| log.next());
@@ -273,7 +278,8 @@ impl Compaction {
         let recent = log.next().saturating_sub(MAX_CATCH_UP.entries);
         let recent = recent.max(log.tail(log.next(), MAX_CATCH_UP.bytes));
         let last_end = self.last_step.unwrap_or(u64::MAX).clamp(recent, log.next());
-        // After this step, the log is one step shorter than these entries.
+        // `older` is the log without the recent appends. This step leaves the log one `PURGE_STEP` shorter than `older`, so it
+        // also makes up for those appends.
         let older = log.first()..last_end;
         let entries = older.end.saturating_sub(older.start);
         let by_entries = log.next() - entries.saturating_sub(PURGE_STEP.entries);

@@ -1,4 +1,6 @@
 //! The place of an event follower or a feed, which stays meaningful across restores.
+//!
+//! An event follower reads the events that a group's commands emit, and a feed reads the changes of a collection.
 
 use std::collections::VecDeque;
 
@@ -19,6 +21,7 @@ pub struct Cursor {
     pub(crate) charter: Option<CharterId>,
     /// Identifies the last import, and is 0 if there was none. `None` if the import is unknown.
     pub(crate) import: Option<u64>,
+    /// The version, which is a log index. Reading continues after this entry.
     pub(crate) after: u64,
     /// No entry up to `after` has a later term. A group that has lost entries reuses their indices in a
     /// later term. `None` if the term is unknown.
@@ -75,7 +78,8 @@ impl TermStarts {
         Some(terms.find(|first| first.index <= index)?.term)
     }
 
-    /// Whether the cursor is of entries that the group has lost.
+    /// Whether the cursor points into entries that the group has lost. That is so if a later term than the cursor's had begun
+    /// by the cursor's index, because the entry at that index is then not the one that the cursor was made from.
     pub(crate) fn has_lost(&self, cursor: &Cursor) -> bool {
         cursor.term.is_some() && cursor.term < self.by(cursor.after)
     }

@@ -2,8 +2,8 @@
 //!
 //! Raft makes members agree on the commands, but not on what the commands do. A command can panic, read a clock, or
 //! be edited between two builds. So the leader runs each entry on a hidden copy of the state before it proposes the
-//! entry, and that run is the entry's only outcome. A replica shows an entry only if its own run matches the seal.
-//! Otherwise it is [behind](Behind), and copies the state from a member that is further.
+//! entry, and that run is the entry's only outcome. A replica *shows* an entry, which lets callers see its effects,
+//! only if its own run matches the seal. Otherwise it is [behind](Behind), and copies the state from a member that is ahead.
 //!
 //! The encodings in this file are part of format level 6, and of recordings.
 
@@ -40,7 +40,7 @@ pub(crate) struct Build(pub(crate) [u8; 8]);
 pub(crate) struct Failure {
     /// The position of the item in its entry.
     pub(crate) item: u32,
-    /// The position of the command in its item, or of the timer in its firing.
+    /// The position of the command in its item, or of the timer among those that fire together.
     pub(crate) command: u32,
     pub(crate) message: String,
     /// The method, if a timer has failed.
@@ -62,7 +62,8 @@ pub(crate) struct Outcome {
     pub(crate) state: Option<Typed>,
 }
 
-/// Compares a state that is too large to digest for each entry.
+/// Compares a state that is too large to digest for each entry. That takes two entries: `Set` names the place in the log, and a
+/// later `Value` brings the leader's digest of the state at that place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Mark {
     /// Each replica digests a clone of its state after this entry, in the background.
@@ -110,7 +111,7 @@ pub(crate) enum Cause {
     Differs(Aspect),
     /// A call has panicked with this message, and no seal records that.
     Panicked(String),
-    /// The same in an entry from before format level 6, when a panic needed a vote of the members.
+    /// Like `Panicked`, in an entry from before format level 6, when a panic needed a vote of the members.
     PanickedUnsealed(String),
     /// The replica has not run the entry, because the sealing build is known to behave differently.
     OtherBuild,

@@ -62,7 +62,7 @@ impl RaftLog {
         self
     }
 
-    /// [Limits the reads ahead](read_ahead) of the replica with this progress.
+    /// Sets the progress of the replica that applies this log, which [limits how far openraft reads ahead](read_ahead).
     pub(super) fn applied_by(mut self, replica: Option<watch::Receiver<Progress>>) -> Self {
         self.replica = replica;
         self
@@ -73,7 +73,7 @@ impl RaftLog {
     }
 
     /// If the log ends at a lower index but a later term than `last`, returns the first entry with
-    /// such a later term.
+    /// such a later term. `last` ends a received snapshot, and those entries must go before its install.
     pub(super) async fn first_after_term(&self, last: LogId) -> io::Result<Option<LogId>> {
         let later = |end: &LogId| end.index < last.index && end.term > last.term;
         let Some(end) = self.log.ends().1.filter(later) else {
@@ -99,7 +99,7 @@ impl RaftLog {
         Ok(None)
     }
 
-    /// The leader that the stored vote names.
+    /// The leader that the stored vote names. In openraft, a vote is *committed* once a majority has granted it.
     pub(super) fn leader(&self) -> Option<MemberId> {
         let vote = self.log.vote()?;
         vote.committed.then_some(vote.candidate)
@@ -171,7 +171,8 @@ impl RaftLogReader<Types> for RaftLog {
     {
         let log = self.clone();
         let (start, end) = bounds(&range);
-        // openraft calls this method only for entries that it passes to the replica.
+        // openraft calls this method only for entries that it passes to the replica. `ahead` counts the bytes that it has read
+        // and the replica has not applied yet.
         let mut ahead = self.replica.as_ref().map(|progress| {
             let next = LogId::behind(progress.borrow().applied);
             self.sizes(|sizes| sizes.bytes(next..start))
@@ -270,7 +271,7 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn purge(&mut self, upto: RaftLogId) -> io::Result<()> {
-        // openraft sends no heartbeat during this call, so the purge does not wait for the disk.
+        // The purge must not wait for the disk, because openraft sends no heartbeat during this call.
         let purged = self.log.purge(types::log_id(&upto)).await;
         purged.map_err(write_error)
     }

@@ -85,7 +85,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// A member as its peers see it.
+/// The parts of one member that are needed to serve its peers' Raft streams.
 #[derive(Debug)]
 pub(super) struct Server {
     pub(super) me: MemberId,
@@ -98,10 +98,13 @@ pub(super) struct Server {
     /// Admits one entry stream and one heartbeat stream per sender, and one snapshot stream in
     /// total.
     pub(super) turns: LatestWins<(Purpose, MemberId)>,
+    /// Closed before an orderly stop. The member then takes no further entries, but still learns of commits.
     pub(super) intake: Intake,
     pub(super) heartbeat: Arc<Heartbeat>,
     pub(super) connections: Arc<dyn MemberConnections>,
+    /// Restricts this member's votes while its log may lack entries that it has acknowledged, as after a power cut.
     pub(super) caution: Arc<Caution>,
+    /// How much of the log each connected follower still needs, while this member leads.
     pub(super) backlogs: Arc<Backlogs>,
     /// Set once a leader has contradicted a committed entry.
     pub(super) contradiction: watch::Sender<Option<Contradiction>>,
@@ -138,7 +141,7 @@ impl Server {
     }
 
     /// Rejects a pre-vote if this member is quiesced and its leader is alive, even though the lease
-    /// has expired.
+    /// has expired. A quiesced group sends no heartbeats, so a recent contact with the leader's node stands in for them.
     ///
     /// A pre-vote means that the candidate has lost contact with the leader, so this also wakes the
     /// member.
@@ -170,7 +173,7 @@ impl Server {
         })
     }
 
-    /// Publishes a violation if it shows that `leader` lacks an entry which this member has committed.
+    /// Sets `contradiction` if the violation shows that `leader` lacks an entry which this member has committed.
     fn notice_loss(&self, leader: Vote, held: TermAndCommit, violation: &ProtocolViolation) {
         if let ProtocolViolation::Contradicts { id, committed } = *violation
             && held.committed_before(leader) == Some(committed)
@@ -283,8 +286,8 @@ struct Entries<'s> {
 struct PendingAppend {
     size: usize,
     reply_to: Requester,
-    /// The commit notification that this member submits to itself once the request is done (early
-    /// commit).
+    /// The commit notification that this member submits to itself once the request is done. This is an *early commit*: the
+    /// leader has stored the entries and forms a majority with this member, so this member need not wait to be told.
     commits: Option<AppendEntriesRequest<Types>>,
 }
 
@@ -309,6 +312,8 @@ impl<'s> Entries<'s> {
             Some((*requests.recv().await?, requests))
         });
         let mut answers: BoxStream<'s, _> = server.core.append(requests.boxed());
+        // The leader takes an acknowledged heartbeat as a sign that this member can store entries. So the acknowledgement
+        // waits while the disk is stuck.
         if purpose == Purpose::Heartbeat && !server.log.is_volatile() {
             let withhold = move |answer| async move {
                 // A refusal acknowledges no entry, and a deposed leader must learn of it.
@@ -376,6 +381,7 @@ impl<'s> Entries<'s> {
         Ok(())
     }
 
+    /// Validates one request of the leader, and submits it to openraft unless the intake is closed.
     fn hand_over(&mut self, frame: &Bytes) -> Result<(), ServeError> {
         let append = Append::decode(frame)?;
         let held = self.server.held();
@@ -385,7 +391,7 @@ impl<'s> Entries<'s> {
         self.server.heartbeat.led(self.from);
         // A heartbeat names the last entry that this member has acknowledged to its sender. So does the first request
         // of a stream of entries, unless the leader still searches: among the entries of earlier terms, or for the
-        // end of a learner's log.
+        // end of a learner's log. If the local log ends before an acknowledged entry, this member has lost entries.
         let resumes = std::mem::take(&mut self.is_new)
             && append
                 .prev
@@ -416,7 +422,8 @@ impl<'s> Entries<'s> {
         self.feed(request(append)?, waiting)
     }
 
-    /// Commits the local entries that the leader has committed, and leaves the request unanswered.
+    /// Handles a request after the intake has closed. Commits the local entries that the leader has committed, and leaves the
+    /// request unanswered.
     fn take_only_commit(&mut self, append: &Append) -> Result<(), ServeError> {
         // A log that ends in the leader's term is a prefix of the leader's log.
         let shared = (self.server.log.last()).filter(|last| last.term == append.vote.term);
@@ -599,7 +606,7 @@ async fn answer_call(
     let call = rx.recv().await?.ok_or(LinkError::Truncated)?;
     call.check(from)?;
     if let Call::Vote { vote, last, .. } | Call::PreVote { vote, last } = call {
-        // Term 0 only asks for the end of the log.
+        // Term 0 is no campaign. With it, a member asks for the end of this log after a power cut.
         if vote.term > 0 {
             server.caution.saw_candidate();
         }
@@ -631,6 +638,7 @@ async fn answer_call(
             let last = last.map(types::raft_log_id);
             let request = VoteRequest::new(types::raft_vote(vote), last);
             let mut answer = voted(server.core.pre_vote(request).await)?;
+            // openraft would grant the pre-votes of several candidates at once, which then split the vote.
             if let CallAnswer::Vote { granted, .. } = &mut answer {
                 *granted = *granted && server.heartbeat.grants_pre_vote(candidate, server.lease());
             }

@@ -1,11 +1,15 @@
 //! Declarations that change what commands do, and therefore take effect only at a switch.
+//!
+//! An outbox is an example. A release that adds one has the setting at once, but the group gets it only at its next schema
+//! migration, so that all replicas change their behaviour at the same entry.
 
 use std::sync::{Arc, Mutex};
 
 use super::revision::FIRST_REVISION;
 use crate::{compact::VecMap, rt::lock};
 
-/// One declaration of a layer, as a group's schema records it. No word contains a space.
+/// One declaration of a layer, as a group's schema records it. Spaces separate the parts of its clause, so neither the kind
+/// nor a name contains one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Setting {
     pub(crate) kind: String,
@@ -56,13 +60,15 @@ impl Setting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SettingId(u64);
 
-/// For each field that has dropped a message before its switch, the first and the last index of such commands.
+/// For each outbox that has dropped messages because the group didn't have it yet, the first and the last log index of such
+/// a message.
 pub(crate) type EarlySends = VecMap<&'static str, (u64, u64)>;
 
 /// The settings of the running type that are in effect, with the values that the group's schema gives them.
 #[derive(Debug)]
 pub struct Settings {
     pub(crate) revision: u32,
+    /// The group's version of each setting, by the id of the running type's version.
     written: VecMap<SettingId, Setting>,
     early_sends: Arc<Mutex<EarlySends>>,
 }
@@ -90,7 +96,7 @@ impl Settings {
         self.written.get(&id)
     }
 
-    /// Records that the entry at `index` has sent to a field that the group lacks.
+    /// Records that the entry at `index` has sent a message to an outbox that the group lacks.
     pub(crate) fn note_early_send(&self, field: &'static str, index: u64) {
         let mut all = lock(&self.early_sends);
         let (_, last) = all.entry(field).or_insert_with(|| {

@@ -1,4 +1,6 @@
 //! Converts commands, queries and their results between a program's types and a group's schema.
+//!
+//! The two differ during an upgrade: the group keeps writing its old schema until the *switch*, its schema migration.
 
 use std::sync::Arc;
 
@@ -22,11 +24,13 @@ type Transcoders = VecMap<Key, Result<Arc<Transcoder>, String>>;
 pub(crate) struct Translation {
     tag: SchemaTag,
     program: Arc<ProgramSchema>,
+    /// From the group's schema to the program's types.
     inbound: Transcoders,
+    /// From the program's types to the group's schema.
     outbound: Transcoders,
-    /// The collections that the store gains at the switch.
+    /// The collections of the program's store that the group gains only at the switch.
     gained: Vec<Slot>,
-    /// Whether the clauses differ. Only a replica compares them.
+    /// Whether the parts of the schemas that aren't types differ, such as the revision or a setting. Only a replica compares them.
     pub(super) has_other_clauses: bool,
 }
 
@@ -114,7 +118,7 @@ impl Translation {
         if self.is_identity() {
             return self.program.members.clone();
         }
-        // The members of a new type are in no plan, so they stay false.
+        // The fields and variants of a type that the group lacks are in no conversion, so they stay false.
         let mut members: Members = self
             .program
             .members
@@ -138,8 +142,8 @@ impl Translation {
         Arc::new(members)
     }
 
-    /// Converts commands or queries for the group. Fails if a value would be lost, or if the result
-    /// could not be read.
+    /// Converts commands or queries for the group. Fails if a value would be lost, or if the program
+    /// could not convert the method's result back.
     pub(crate) fn send(
         &self,
         [call, result]: [Role; 2],
@@ -182,7 +186,7 @@ impl Translation {
     /// The conversion of a command's output for the group, if the output needs one.
     pub(crate) fn output(&self, method: u64) -> Option<Arc<Transcoder>> {
         let plan = self.outbound.get(&(Role::Output, method))?.as_ref().ok()?;
-        // An irregular type fits only if its bytes stay the same.
+        // An irregular type, such as an enum with a skipped variant, fits the group's schema only if its bytes stay the same.
         (!plan.target().is_irregular).then(|| plan.clone())
     }
 
@@ -227,6 +231,7 @@ fn find(transcoders: &Transcoders, key: Key) -> Result<Option<&Arc<Transcoder>>,
         .map_err(String::clone)
 }
 
+/// One pass over encoded calls or results, which converts each value of a changed type and copies the others.
 struct Walk<'a> {
     program: &'a ProgramSchema,
     gained: &'a [Slot],
@@ -252,6 +257,7 @@ impl Walk<'_> {
                 method = number;
                 self.copy(size_of_val(&number));
             }
+            // A transaction's arguments consist of several types, so that command has its own walk.
             let converted = match self.program.compound {
                 Some((number, walk)) if number == method => walk(&mut self),
                 _ => self.convert(role, method),
@@ -295,6 +301,7 @@ impl Cursor for Walk<'_> {
             self.rest = transcoder.convert_first(self.rest, self.dropped, &mut self.out)?;
             return Ok(());
         }
+        // The type is unchanged. Decode the value only to find where it ends, and copy its bytes.
         let skip = self
             .program
             .skips

@@ -1,4 +1,4 @@
-//! The snapshot store of a group.
+//! The snapshot store of a group, which writes and receives snapshots, tracks the current one, and removes the older ones.
 
 use std::{
     io,
@@ -39,8 +39,9 @@ pub(crate) const MAX_RECEIVING: usize = 2;
 /// log and updates the pointer in one write. The current snapshot is only ever replaced by a newer
 /// snapshot, or by a snapshot of the same entry if it is damaged.
 ///
-/// Beside it, the store may keep a newer *spare* snapshot, with outcomes that a replay may not reproduce. The spare
-/// replaces no entries. It is merely a source of copies, and is valid only if the log commits its last entry.
+/// Beside the current snapshot, the store may keep a newer *spare* snapshot, such as a saved draft of the leader. It has outcomes
+/// that a replay may not reproduce. The spare replaces no entries. It is merely a source from which replicas copy the state,
+/// and is valid only if the log commits its last entry.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotStore {
     pub(crate) shared: Arc<SnapshotStoreInner>,
@@ -111,7 +112,7 @@ impl SnapshotStore {
         let (store, unused) = rt::blocking(move || {
             let open = |pointer| open_current(&folder, group, charter_id, pointer, &stale_files);
             let current = stored_pointer.map(open).transpose()?;
-            // Without the spare, the log is whole all the same. A replica that needs it says so.
+            // The spare replaces no entries, so the store can open without it. A replica that needs the spare reports that.
             let spare = spare_pointer.map(open).transpose();
             let spare =
                 spare.inspect_err(|error| tracing::warn!(%error, "the spare snapshot is lost"));
@@ -242,7 +243,8 @@ impl SnapshotStore {
         rt::retry_blocking(move || events::remove_if_any_through(&path, index)).await
     }
 
-    /// Removes the files of older snapshots. Returns `false` while another file than the current snapshot is in use.
+    /// Removes the files of older snapshots. Returns `false` while the group has files of other snapshots than the current one
+    /// and the spare.
     pub(crate) async fn remove_older(&self) -> io::Result<bool> {
         let Some((dir, current)) = self.shared.dir.clone().zip(self.current()) else {
             return Ok(true);
@@ -263,6 +265,7 @@ impl SnapshotStore {
         .await
     }
 
+    /// Watches the highest index that was passed to `expire_through`.
     pub(crate) fn expired(&self) -> watch::Receiver<Option<u64>> {
         self.shared.expired.subscribe()
     }
@@ -320,7 +323,7 @@ impl SnapshotStore {
         let shared = self.shared.clone();
         let written = rt::blocking(move || {
             let written = shared.write(&frozen);
-            // The decoded state takes the place of the clone in memory.
+            // Free the clone of the state before the read-back decodes another copy, so that memory never holds both.
             dropping(|| drop(frozen.encode));
             let snapshot = written?;
             snapshot.decode(frozen.read_back)?;
@@ -368,6 +371,8 @@ impl SnapshotStore {
         self.replace(log, snapshot, true, also).await
     }
 
+    /// Makes `snapshot` current, and stores its pointer in the log. If `purge` is set, the same write removes the entries that
+    /// the snapshot covers or conflicts with.
     async fn replace(
         &self,
         log: &GroupLog,
@@ -525,6 +530,7 @@ fn unused(
     Ok(files)
 }
 
+/// Opens and verifies the snapshot that a stored pointer names, which may also be the spare.
 fn open_current(
     dir: &Path,
     group: GroupId,

@@ -1,4 +1,7 @@
 //! The state of one run of a task, and the handles by which the task talks to its supervisor.
+//!
+//! The task is a leader task or a lock task. A run is also called a *turn*, and lasts at most as long as the node leads the
+//! group or holds the lock.
 
 use std::{
     sync::{
@@ -58,7 +61,8 @@ impl TaskControl {
     /// Returns `None` once the task [is stopping](Self::is_stopping).
     #[must_use = "the step ends when this value is dropped"]
     pub fn step(&self) -> Option<TaskStep> {
-        // The count rises first, so that the supervisor cannot miss a step that begins during its notice.
+        // Count the step before checking `is_stopping`. `finish_steps` does the opposite, so either it waits for this step, or
+        // this step is refused.
         self.0.steps.send_modify(|steps| *steps += 1);
         self.0.joint_steps.send_modify(|steps| *steps += 1);
         let step = TaskStep(self.clone());
@@ -106,7 +110,8 @@ impl TaskControl {
                 }
             }
         });
-        // tokio reserves the latest task for the current thread, which the caller may block next.
+        // tokio reserves the last spawned task for the current thread, which the caller may block next. This empty task takes
+        // that place, so that another thread can run the watchdog.
         self.0.tasks.spawn(async {});
         watchdog
     }
@@ -139,12 +144,12 @@ impl TaskControl {
         CURRENT.scope(self, future).await
     }
 
-    /// Says whether the task keeps failing at its work, although it runs. The lead then moves to a voter without such a mark.
+    /// Says whether the task keeps failing at its work, although it runs. The lead then moves to a voter whose task is not unfit.
     pub(crate) fn set_unfit(&self, is_unfit: bool) {
         self.0.is_unfit.send_if_changed(is_unfit);
     }
 
-    /// Whether the task has such a mark, from this turn or an earlier one.
+    /// Whether the task was declared unfit, in this turn or an earlier one.
     pub(crate) fn is_unfit(&self) -> bool {
         *self.0.is_unfit.borrow()
     }

@@ -1,4 +1,7 @@
-//! Sends orders, and follows the lead from node to node.
+//! Pursues an operator's goal, such as a new leader or the removal of a member.
+//!
+//! Only the leader can meet a goal, and the leader may change meanwhile. So each attempt first finds the current leader, and
+//! then sends it the order.
 
 use std::time::Duration;
 
@@ -33,7 +36,7 @@ pub(super) const LONGEST: Duration = PATIENCE.saturating_mul(2);
 pub(super) struct Pursuit<'a> {
     peer_table: &'a PeerTable,
     pub(super) name: &'a str,
-    /// A member that probably knows the leader. A report of all members would wait for the dead ones.
+    /// A member that probably knows the leader. It is asked first, because asking all members would wait for the dead ones.
     informant: Option<PeerId>,
     deadline: Instant,
     /// Whether an earlier order may have taken effect.
@@ -63,7 +66,8 @@ impl<'a> Pursuit<'a> {
             if !self.repeats(&answer).await {
                 return answer;
             }
-            // A report also shows a removal that is not committed.
+            // Once the goal has begun, `attempt` may take a report as proof of success. A removal must not begin this way,
+            // because a report also shows a removal that is not committed.
             self.has_begun |= !matches!(goal, Goal::Remove(_));
         }
     }
@@ -77,6 +81,7 @@ impl<'a> Pursuit<'a> {
         repeats
     }
 
+    /// Sends the goal to the current leader once. A trial changes nothing.
     pub(super) async fn attempt(&mut self, key: &[u8; 32], goal: Goal, is_trial: bool) -> Answer {
         let show = suggest("group show {}", &[self.name]);
         let why = &format!("the group has no leader; {show} lists the voters that answer");
@@ -85,7 +90,8 @@ impl<'a> Pursuit<'a> {
         let answer = self.send(key, leader, order).await;
         let has_moved =
             goal == Goal::Lead(leader) || matches!(goal, Goal::Yield(from) if from != leader);
-        // A leader with another operator's secret confirms nothing. Its report does.
+        // The new leader may have a different operator's secret, and then rejects the order even if the goal is met. Its
+        // report needs no secret, so check the goal there.
         let lacks_secret = matches!(answer, Err(Failure::Refused(Refusal::Operator { .. })));
         let may_be_met = self.has_begun && (has_moved || matches!(goal, Goal::Remove(_)));
         if !(lacks_secret && may_be_met) {
@@ -168,7 +174,7 @@ impl<'a> Pursuit<'a> {
     }
 }
 
-/// The failure for a member that cannot retire, because it is sick.
+/// The failure for a member that cannot retire, because its process lives but its replica does not run.
 pub(super) fn does_not_run(group: &str, peer: PeerId, why: &str) -> Failure {
     let remove = suggest("group remove {} {}", &[group, &peer.to_string()]);
     Failure::Impossible(format!(

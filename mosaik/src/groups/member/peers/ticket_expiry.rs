@@ -17,6 +17,8 @@ pub(super) async fn run(peer_table: PeerTable) {
     .await;
 }
 
+/// Closes the connections without a valid ticket, and rechecks the peers that are not admitted yet. Returns when the next
+/// review is due, if ever.
 fn review(peer_table: &PeerTable, catalog: &Catalog) -> Option<SystemTime> {
     let mut next = None;
     for conn in peer_table.peer_connections() {

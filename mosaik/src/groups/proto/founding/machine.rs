@@ -1,4 +1,9 @@
 //! The state machine of the founding protocol.
+//!
+//! Read the header of `mod.rs` first, which has the protocol and its reasons. In short, a member is *free* until it accepts a
+//! charter, and is then *bound* to it. It *seals* the charter once all founders have accepted, which has nothing to do with the
+//! seal of a log entry. Until then, it may instead *pledge* never to hold an entry of the charter. Enough pledges *release* the
+//! bound members, and the first committed entry *establishes* the charter.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -31,10 +36,13 @@ pub(crate) struct Founding {
     pub(super) config: Config,
     /// Connected writers.
     pub(super) peers: VecMap<PeerId, Peer>,
+    /// The peers and lookups that must answer before this member proposes.
     pub(super) awaited: BTreeSet<Awaited>,
     /// The highest round that this member has accepted or pledged against.
     pub(super) round: u64,
+    /// The charter that this member has accepted, until it is released or a charter is established.
     pub(super) bound: Option<AcceptedCharter>,
+    /// An established charter that other members have announced, and that this member joins.
     pub(super) announced: Option<AnnouncedCharter>,
     /// The charter that this member is listed in and holds the state of.
     pub(super) established: Option<Charter>,
@@ -51,8 +59,11 @@ pub(crate) struct Founding {
     stopping: Option<CharterId>,
     /// Whether this member's state must be sent to all peers.
     changed: bool,
+    /// Whether `Timer::Resend` is set.
     resending: bool,
+    /// The last record that was restored or passed to `Output::Persist`.
     saved: Record,
+    /// The number of writes that have not reached the disk yet. This member's state is sent only while there are none.
     unpersisted: u32,
 }
 
@@ -251,7 +262,7 @@ impl Founding {
             && self.established.is_none()
     }
 
-    /// The eligible members and their rounds, including this member if it is free.
+    /// The members that could be founders, and their rounds: the connected peers that are free, and this member if it is free.
     pub(super) fn eligible(&self) -> VecMap<MemberId, u64> {
         let others = self.peers.iter().filter_map(|(peer, state)| {
             let boot = state.boot;
@@ -330,7 +341,7 @@ impl Founding {
         {
             peer.free = match &message {
                 Message::Free { round } => Some(*round),
-                // Both free and bound members refuse, so a refusal tells nothing about that.
+                // Both free and bound members refuse, so a refusal doesn't tell which the sender is.
                 Message::Refused(_) => peer.free,
                 _ => None,
             };
@@ -452,6 +463,8 @@ impl Founding {
                     return;
                 }
             } else {
+                // Another charter is established, so pledge against this one, unless it is sealed. The member stays bound,
+                // because its acceptance may still count if the announcers die.
                 self.changed |= bound.is_open();
                 bound.pledge(me);
             }
@@ -564,6 +577,8 @@ impl Founding {
         self.changed = true;
     }
 
+    /// Ends the established charter, which has lost a split brain to `winner`. If the loser has acknowledged `commands`, the
+    /// member only stops accepting further ones. Otherwise nothing is lost, so it erases its log and joins the winner.
     fn on_verdict(&mut self, winner: Charter, commands: bool, out: &mut Vec<Output>) {
         let ours = self.established.as_ref().map(|charter| charter.charter_id);
         if ours.is_none_or(|ours| ours == winner.charter_id) || self.superseded.is_some() {
@@ -655,7 +670,8 @@ impl Founding {
         eligible
     }
 
-    /// Whether this member has enough backers. Without assent, it must have the lowest id, unless that member is `late`.
+    /// Whether this member is the one to propose. If the writers' assent has named backers, it needs enough of them. Otherwise
+    /// it needs the lowest id, unless `late` says that the member with the lowest id has not proposed in time.
     fn is_proposer(&self, late: bool) -> bool {
         match &self.backers {
             Some(backers) => {
@@ -722,6 +738,7 @@ impl Founding {
         self.changed = true;
     }
 
+    /// Forgets the accepted charter if the pledges or deaths of the other founders allow it.
     fn release(&mut self) {
         let me = self.config.me;
         if self.established.is_none()
@@ -734,6 +751,7 @@ impl Founding {
         }
     }
 
+    /// Starts the timer after which this member pledges, unless all founders have accepted by then.
     fn time_acceptances(&self, charter: &Charter, out: &mut Vec<Output>) {
         if self.config.founders.max(charter.founders.len()) > 1 {
             let timer = Timer::Acceptances {
@@ -791,6 +809,7 @@ impl Founding {
             gathering.settled = false;
             gathering.broken = gathering.settling;
         } else if !gathering.settling && (turn || !gathering.settled) {
+            // Only a fired timer brings the random id for a charter, so even a proposal that is due now needs a timer.
             let wait = if gathering.settled {
                 Duration::ZERO
             } else {

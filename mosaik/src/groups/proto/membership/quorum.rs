@@ -47,6 +47,7 @@ pub(crate) fn quorum(membership: &Membership, live: &BTreeSet<MemberId>) -> Quor
         missing: config.difference(live).copied().collect(),
     };
     let shortfall = |quorum: &Quorum| quorum.need.saturating_sub(quorum.have);
+    // In a joint membership, `leaving` is the old voter set, and a quorum needs a majority of both sets.
     let target = of(&membership.voters);
     match membership.leaving.as_ref().map(of) {
         Some(left) if shortfall(&left) > shortfall(&target) => left,

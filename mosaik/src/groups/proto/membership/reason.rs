@@ -1,4 +1,7 @@
 //! The reasons why the planner does not make a membership change.
+//!
+//! The planner is the leader's choice of the next change, in `plan.rs`. The *files* in some reasons are those that a group keeps
+//! outside its state, such as the segments of a durable topic.
 
 use std::time::Duration;
 
@@ -48,7 +51,7 @@ pub(crate) enum Reason {
         "the votes move to the writers with data directories once {needed} have caught up; {ready} have"
     )]
     TooFewDisks { ready: usize, needed: usize },
-    /// A learner does not support a used command. As a voter, it would stop at that command.
+    /// A learner's binary lacks a command that the group has used. The learner stops at that command, so it is not promoted.
     #[error("{0} loses its vote: it does not know a command that was used; update it")]
     OutdatedProgram(MemberId),
     /// A learner has not announced which commands it supports.
@@ -64,7 +67,7 @@ pub(crate) enum Reason {
         /// The other incarnation.
         boot: u64,
     },
-    /// A voter is silent, but not yet for long enough.
+    /// A voter is silent, but not yet for long enough to be replaced.
     #[error(
         "{member} has been silent for {} s, and may be replaced in {}",
         silent_for.as_secs(),
