@@ -137,7 +137,8 @@ impl MemberClient<'_> {
             Err(Rejection::Refused(why)) => return Err(AskError::Refused(why)),
             Err(Rejection::Busy) => return Err(AskError::Busy),
         };
-        if needs_proof && proof != Some(conn.proof_as(&self.key, End::Member, self.group)) {
+        let is_valid = |proof| conn.is_proof(proof, &self.key, End::Member, self.group);
+        if needs_proof && !proof.is_some_and(is_valid) {
             return Err(AskError::Refused(Refusal::Key));
         }
         Ok((response, conn, link.into_halves()))

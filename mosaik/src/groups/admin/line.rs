@@ -77,7 +77,8 @@ impl Groups {
             Ok((link.rx.answer().await?, link.into_halves(), conn))
         });
         let (proof, halves, conn) = greeted.await?;
-        if proof.map_err(AskError::Refused)? != conn.proof_as(&key, End::Member, group) {
+        let proof = proof.map_err(AskError::Refused)?;
+        if !conn.is_proof(proof, &key, End::Member, group) {
             return Err(AskError::Refused(Refusal::Key));
         }
         match conn

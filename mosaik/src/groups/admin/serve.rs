@@ -193,7 +193,7 @@ async fn serve_node(
     let requester = || {
         let group = GroupId::from_name(NO_GROUP);
         let fits = |key: &[u8; 32]| {
-            *key != options::derived(None) && proof == conn.proof_as(key, End::Operator, group)
+            *key != options::derived(None) && conn.is_proof(proof, key, End::Operator, group)
         };
         Requester::of(conn, writers.has_client_key(fits))
     };

@@ -140,39 +140,79 @@ pub(crate) enum End {
     Operator,
 }
 
-/// Proves knowledge of a group's key with a MAC over the role, the session and the group.
+/// Makes and checks the proofs of a group's key at one end of a connection.
 ///
-/// A proof for one role is not valid for another role, and neither is the proof from a peer
-/// session.
-pub(crate) fn proof(key: &[u8; 32], session: &[u8; 32], end: End, group: GroupId) -> [u8; 32] {
-    let mut hasher = blake3::Hasher::new_keyed(key);
-    hasher.update(match end {
-        End::Client => b"mosaik/group/client/1",
-        End::Member => b"mosaik/group/server/1",
-        End::Operator => b"mosaik/group/operator/1",
-    });
-    hasher.update(session);
-    hasher.update(group.as_bytes());
-    *hasher.finalize().as_bytes()
+/// A proof is a MAC over the role, the sender's side, the session and the group. So it is not valid for another role, and
+/// neither is the proof from a peer session. Both ends have the same session, so only the side keeps a peer without the
+/// key from sending our own proof back to us.
+#[derive(Clone, Copy)]
+pub(crate) struct Prover {
+    pub(crate) session: [u8; 32],
+    pub(crate) is_dialer: bool,
+}
+
+impl Prover {
+    pub(crate) fn prove(self, key: &[u8; 32], end: End, group: GroupId) -> [u8; 32] {
+        let mut hasher = blake3::Hasher::new_keyed(key);
+        hasher.update(match end {
+            End::Client => b"mosaik/group/client/1",
+            End::Member => b"mosaik/group/server/1",
+            End::Operator => b"mosaik/group/operator/1",
+        });
+        hasher.update(&[u8::from(self.is_dialer)]);
+        hasher.update(&self.session);
+        hasher.update(group.as_bytes());
+        *hasher.finalize().as_bytes()
+    }
+
+    /// Whether the other end has made `proof` with `key`.
+    pub(crate) fn accepts(self, proof: [u8; 32], key: &[u8; 32], end: End, group: GroupId) -> bool {
+        let peer = Self {
+            is_dialer: !self.is_dialer,
+            ..self
+        };
+        peer.prove(key, end, group) == proof
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn prover(session: u8, is_dialer: bool) -> Prover {
+        Prover {
+            session: [session; 32],
+            is_dialer,
+        }
+    }
+
     #[test]
     fn proof_binds_role_session_group_and_key() {
         let group = GroupId::from_name("g");
-        let one = proof(&[1; 32], &[2; 32], End::Client, group);
+        let dialer = prover(2, true);
+        let one = dialer.prove(&[1; 32], End::Client, group);
         for other in [
-            proof(&[1; 32], &[2; 32], End::Member, group),
-            proof(&[1; 32], &[2; 32], End::Operator, group),
-            proof(&[1; 32], &[3; 32], End::Client, group),
-            proof(&[4; 32], &[2; 32], End::Client, group),
-            proof(&[1; 32], &[2; 32], End::Client, GroupId::from_name("h")),
+            dialer.prove(&[1; 32], End::Member, group),
+            dialer.prove(&[1; 32], End::Operator, group),
+            prover(3, true).prove(&[1; 32], End::Client, group),
+            dialer.prove(&[4; 32], End::Client, group),
+            dialer.prove(&[1; 32], End::Client, GroupId::from_name("h")),
         ] {
             assert_ne!(one, other);
         }
-        assert_eq!(one, proof(&[1; 32], &[2; 32], End::Client, group));
+        assert_eq!(one, dialer.prove(&[1; 32], End::Client, group));
+    }
+
+    #[test]
+    fn proof_sent_back_to_its_maker_is_rejected() {
+        let group = GroupId::from_name("g");
+        for end in [End::Client, End::Member, End::Operator] {
+            for is_dialer in [true, false] {
+                let maker = prover(2, is_dialer);
+                let proof = maker.prove(&[1; 32], end, group);
+                assert!(prover(2, !is_dialer).accepts(proof, &[1; 32], end, group));
+                assert!(!maker.accepts(proof, &[1; 32], end, group));
+            }
+        }
     }
 }

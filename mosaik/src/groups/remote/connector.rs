@@ -642,7 +642,7 @@ impl Connector {
                 standing,
                 proof,
             }) => {
-                if proof != peer_connection.proof_as(key, End::Member, group) || member.peer != peer
+                if !peer_connection.is_proof(proof, key, End::Member, group) || member.peer != peer
                 {
                     return Err(Unserved::Refused(Refusal::Key));
                 }

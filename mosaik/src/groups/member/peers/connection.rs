@@ -173,9 +173,27 @@ impl PeerConnection {
         Ok(())
     }
 
-    /// The proof with which one end of a client stream shows that it knows `key`.
+    /// The proof with which this end of a stream shows that it knows `key`.
     pub(crate) fn proof_as(&self, key: &[u8; 32], end: End, group: GroupId) -> [u8; 32] {
-        client::proof(key, &self.session, end, group)
+        self.prover().prove(key, end, group)
+    }
+
+    /// Whether the peer has made its `proof` for a stream with `key`.
+    pub(crate) fn is_proof(
+        &self,
+        proof: [u8; 32],
+        key: &[u8; 32],
+        end: End,
+        group: GroupId,
+    ) -> bool {
+        self.prover().accepts(proof, key, end, group)
+    }
+
+    fn prover(&self) -> client::Prover {
+        client::Prover {
+            session: self.session,
+            is_dialer: self.connection.dialed(),
+        }
     }
 
     /// The key with which the peer has made its `proof` for a stream, if that key is one of `keys`.
@@ -186,7 +204,7 @@ impl PeerConnection {
         end: End,
         group: GroupId,
     ) -> Option<[u8; 32]> {
-        let key = keys.find(|key| self.proof_as(key, end, group) == proof)?;
+        let key = keys.find(|key| self.is_proof(proof, key, end, group))?;
         self.admissions.record_proof(key);
         Some(key)
     }
