@@ -1,5 +1,7 @@
 //! The ways in which a member can reply to a [`Request`].
 
+use std::time::Duration;
+
 use serde::Serialize;
 
 use super::{
@@ -24,13 +26,23 @@ pub(super) struct Incoming<'a> {
 impl Incoming<'_> {
     /// Sends the response, and ends the stream.
     pub(super) async fn respond<R: Request>(self, response: R::Response) -> Result<(), LinkError> {
+        self.respond_within::<R>(STALL_TIMEOUT, response).await
+    }
+
+    /// Like [`respond`](Self::respond), for a response that can be much larger than a chunk.
+    pub(super) async fn respond_within<R: Request>(
+        self,
+        time_limit: Duration,
+        response: R::Response,
+    ) -> Result<(), LinkError> {
         let proof = self.proof;
-        self.end_with(Ok(Accepted { proof, response })).await
+        self.end_with(time_limit, Ok(Accepted { proof, response }))
+            .await
     }
 
     /// Tells the operator that the request is not executed, and ends the stream.
     pub(super) async fn reject(self, why: Rejection) -> Result<(), LinkError> {
-        self.end_with::<()>(Err(why)).await
+        self.end_with::<()>(STALL_TIMEOUT, Err(why)).await
     }
 
     /// Sends the response, and keeps the stream open for the data that follows, such as an export.
@@ -49,8 +61,12 @@ impl Incoming<'_> {
         ))
     }
 
-    async fn end_with<T: Serialize>(self, reply: Reply<T>) -> Result<(), LinkError> {
+    async fn end_with<T: Serialize>(
+        self,
+        time_limit: Duration,
+        reply: Reply<T>,
+    ) -> Result<(), LinkError> {
         let link = Link::<Reply<T>, ()>::resume(self.halves, MAX_FRAME);
-        within(STALL_TIMEOUT, link.tx.reply(&reply)).await
+        within(time_limit, link.tx.reply(&reply)).await
     }
 }

@@ -7,7 +7,7 @@ use tokio::sync::SemaphorePermit;
 use tracing::warn;
 
 use super::{
-    export, import,
+    deletion, export, import,
     incoming::Incoming,
     line,
     message::{Envelope, MAX_DELETION, MAX_REPORT, MAX_REQUEST, Rejection},
@@ -210,7 +210,9 @@ async fn serve_node(
             let log = &conn.operator.log;
             log.accepted(NO_GROUP, "plan or make a deletion", false);
             let answer = deleter.answer(step).await?;
-            incoming.respond::<Delete>(answer.into()).await
+            incoming
+                .respond_within::<Delete>(deletion::WORK, answer.into())
+                .await
         }
         _ => refuse(incoming.halves, CloseCode::NotFound),
     }
