@@ -5,7 +5,7 @@ use crate::{
     groups::{
         common::{
             problem::{GroupProblem, Incomplete},
-            status::{GroupStatus, Phase},
+            status::{GroupStatus, Phase, TAKES_RESTORE},
         },
         member::peers::PeerTable,
         supervisor::facts::{GroupFacts, lag},
@@ -147,6 +147,9 @@ fn notes(status: &GroupStatus) -> Vec<String> {
         .as_ref()
         .map(|why| status.describe(why).text);
     notes.extend(unavailable.map(|why| format!("not available: {why}")));
+    if status.awaits_restore() && status.works() {
+        notes.push(TAKES_RESTORE.into());
+    }
     // The reader of a report adds the names of the peers.
     notes.extend(status.notes(&PeerNames::default()));
     let more = notes.len().saturating_sub(MAX_NOTES - 1);

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{
-    status::{GroupStatus, Obstacle, Phase},
+    status::{GroupStatus, Obstacle, Phase, TAKES_RESTORE},
     task_failures::TaskFailures,
 };
 use crate::{
@@ -59,6 +59,9 @@ impl fmt::Display for GroupExplanation {
             writeln!(f, "  {failures}")?;
         }
         self.layers.explain(f)?;
+        if status.awaits_restore() {
+            writeln!(f, "  {TAKES_RESTORE}")?;
+        }
         for note in status.notes(names) {
             writeln!(f, "  {note}")?;
         }

@@ -285,9 +285,6 @@ impl GroupStatus {
     /// report cuts a long list short.
     pub(crate) fn notes(&self, names: &PeerNames) -> Vec<String> {
         let mut notes = Vec::new();
-        if self.awaits_restore() {
-            notes.push(TAKES_RESTORE.into());
-        }
         for problem in self.problems.iter() {
             // The repair gives the same text as its reason for being offline, or as a note.
             if !matches!(problem, GroupProblem::ReplicasDiffer(_)) {

@@ -222,6 +222,10 @@ impl Report {
         let subject = Subject::new(Kind::Group, &group.name);
         if let Some(why) = disk_failure(status) {
             self.without_disk.insert(group.name.clone(), why.clone());
+            // The disk explains the member's other problems, but not why its group is open.
+            let mut found = problems::of_status(&subject, status, &group, weight);
+            found.retain(|problem| problem.code == Code::GroupOpen);
+            self.problems.extend(found);
         } else if facts.closed.is_some() || facts.placed_for.is_none_or(|age| age >= SETTLING) {
             self.problems
                 .extend(problems::of_status(&subject, status, &group, weight));
