@@ -200,6 +200,7 @@ mod tests {
 
     #[derive(Serialize, Deserialize)]
     struct Receipt {
+        id: u8,
         memo: Option<u8>,
     }
 
@@ -208,7 +209,11 @@ mod tests {
         let kept = Kept {
             position: Position::default(),
             schema: schema::<Receipt>(),
-            value: wire::encode(&Receipt { memo: Some(7) }).unwrap(),
+            value: wire::encode(&Receipt {
+                id: 1,
+                memo: Some(7),
+            })
+            .unwrap(),
         };
         Ok(wire::decode(&converted(&kept, &schema::<O>())?).unwrap())
     }
@@ -217,10 +222,12 @@ mod tests {
     fn kept_output_with_renamed_field_needs_an_alias() {
         #[derive(Debug, Serialize, Deserialize)]
         struct Renamed {
+            id: u8,
             note: Option<u8>,
         }
         #[derive(Serialize, Deserialize)]
         struct Aliased {
+            id: u8,
             #[serde(alias = "memo")]
             note: Option<u8>,
         }
