@@ -15,7 +15,7 @@ use crate::{
         snapshot::{
             events,
             export_file::{Export, ExportHeader},
-            file::{Draft, Pointer, SnapshotFile},
+            file::{Pointer, SnapshotFile, UnfinishedFile},
             format::{self, Header},
         },
     },
@@ -58,10 +58,10 @@ fn snapshot_file() -> Vec<u8> {
     let folder = tempfile::tempdir().unwrap();
     let header = header();
     let stale_files = Arc::default();
-    let draft = Draft::create(folder.path(), header.group, &stale_files).unwrap();
+    let unfinished = UnfinishedFile::create(folder.path(), header.group, &stale_files).unwrap();
     let chunk = [STATE, &format::check(0, STATE)].concat();
-    draft.write(0, &chunk).unwrap();
-    let written = draft.finish(&header).unwrap();
+    unfinished.write(0, &chunk).unwrap();
+    let written = unfinished.finish(&header).unwrap();
 
     let pointer = Pointer::new(&header, written.name()).unwrap();
     let (read, file) = SnapshotFile::open(written.path().into(), &pointer, &stale_files).unwrap();

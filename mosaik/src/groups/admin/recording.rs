@@ -146,7 +146,7 @@ impl Sender<'_> {
             snapshot_len: header.map_or(0, |header| header.bytes),
         };
         self.transfer.send(&Frame::Start(Box::new(start))).await?;
-        self.next = LogId::behind(header.map(|header| header.last));
+        self.next = LogId::next_index(header.map(|header| header.last));
         let Some(snapshot) = snapshot else {
             return Ok(());
         };

@@ -249,7 +249,7 @@ impl Alarm {
             false => Item::Fire { leader, most },
         })?;
         item.permit = Some(permit);
-        InFlight::from(ask(|reply_to| self.proposer.hand_over(item, reply_to)).await).await
+        InFlight::from(ask(|reply_to| self.proposer.enqueue(item, reply_to)).await).await
     }
 
     fn now(&self) -> u64 {

@@ -31,7 +31,7 @@ pub(crate) struct Drafts {
     facts: Mutex<Option<Facts>>,
     /// The right to append to the log. Commands see the index of their entry, so the proposer predicts that index when it runs
     /// the draft. Whoever else appends holds this lock too, or the prediction would be wrong.
-    turn: tokio::sync::Mutex<()>,
+    append_lock: tokio::sync::Mutex<()>,
     /// The term in which the leader's own replica could not reproduce a sealed outcome. The draft may then be the only state
     /// with that outcome, so for the rest of the term, the proposer runs no entry on it before its last one is shown.
     differed_in: Mutex<Option<u64>>,
@@ -54,8 +54,8 @@ impl Drafts {
     }
 
     /// Keeps the proposer from appending entries until the guard is dropped.
-    pub(crate) async fn turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        self.turn.lock().await
+    pub(crate) async fn append_lock(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.append_lock.lock().await
     }
 
     /// Makes the proposer clone the replica's state before its next entry.
@@ -67,7 +67,7 @@ impl Drafts {
 
     /// Frees a draft that has run an entry which Raft has rejected.
     ///
-    /// The caller must hold the turn. Another entry could otherwise get the id of the rejected one, and the draft would
+    /// The caller must hold the append lock. Another entry could otherwise get the id of the rejected one, and the draft would
     /// pass for the state at that entry.
     pub(crate) async fn discard_if_rejected(&self, node: &Node) {
         if let Ok(Some(end)) = node.log_end().await {
@@ -85,7 +85,7 @@ impl Drafts {
 
     /// Frees the draft, if its last entry is still `last`.
     pub(crate) async fn discard_at(&self, last: LogId) {
-        let _turn = self.turn().await;
+        let _appending = self.append_lock().await;
         if self.facts().is_some_and(|facts| facts.last == last) {
             self.discard();
         }

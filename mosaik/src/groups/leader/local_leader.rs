@@ -56,11 +56,11 @@ impl LocalLeader {
     ) -> Result<InFlight, SubmitError> {
         let mut item = self.admit(item, SupportedCommands::admit_known)?;
         item.permit = permit.cloned();
-        let hand_over = |reply_to: ReplyTo| {
+        let enqueue = |reply_to: ReplyTo| {
             let reply_to = reply_to.traced(&self.name, &item.item, traces);
-            self.proposer.hand_over(item, reply_to)
+            self.proposer.enqueue(item, reply_to)
         };
-        Ok(ask(hand_over).await.into())
+        Ok(ask(enqueue).await.into())
     }
 
     /// Validates and proposes an item from another member or a client.
@@ -78,7 +78,7 @@ impl LocalLeader {
             _ => self.admit(item, SupportedCommands::admit),
         };
         match admitted {
-            Ok(item) => self.proposer.hand_over(item, reply_to),
+            Ok(item) => self.proposer.enqueue(item, reply_to),
             Err(failed) => {
                 reply_to.respond(Err(failed));
                 None

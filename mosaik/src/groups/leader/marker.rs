@@ -151,7 +151,7 @@ impl Marker {
     async fn submit(&self, mark: Mark) -> Result<LogId, SubmitError> {
         let mut admitted = self.gate.admit_known(Item::NOTHING)?;
         admitted.mark = Some(mark);
-        let sent = ask(|reply_to| self.proposer.hand_over(admitted, reply_to)).await;
+        let sent = ask(|reply_to| self.proposer.enqueue(admitted, reply_to)).await;
         let (at, _) = InFlight::from(sent).await?;
         Ok(at)
     }

@@ -219,7 +219,7 @@ impl Proposer {
 
     /// Queues an item. If the queue is full, returns a future that waits for room and then queues
     /// the item.
-    pub(crate) fn hand_over(&self, admitted: Admitted, reply_to: ReplyTo) -> Work {
+    pub(crate) fn enqueue(&self, admitted: Admitted, reply_to: ReplyTo) -> Work {
         match self.queue.try_send(Submission { admitted, reply_to }) {
             Ok(()) => None,
             Err(TrySendError::Closed(submission)) => {
@@ -239,10 +239,10 @@ impl Proposer {
     }
 }
 
-/// Runs `hand_over` for a local caller, and returns the receiver for the result.
-pub(crate) async fn ask(hand_over: impl FnOnce(ReplyTo) -> Work) -> ResultReceiver {
+/// Runs `enqueue` for a local caller, and returns the receiver for the result.
+pub(crate) async fn ask(enqueue: impl FnOnce(ReplyTo) -> Work) -> ResultReceiver {
     let (reply, receiver) = oneshot::channel();
-    if let Some(waits) = hand_over(ReplyTo::Local(reply)) {
+    if let Some(waits) = enqueue(ReplyTo::Local(reply)) {
         waits.await;
     }
     receiver
@@ -361,7 +361,7 @@ impl BatchSource for ProposerTask {
     async fn send(&mut self, mut batch: Vec<Submission>) -> BatchFuture {
         let nothing = || -> BatchFuture { Box::pin(std::future::ready(0)) };
         let drafts = self.sealer.drafts.clone();
-        let _turn = drafts.turn().await;
+        let _appending = drafts.append_lock().await;
         if let Err(failed) = self.sealer.prepare().await {
             let reply_targets = batch.into_iter().map(|submission| submission.reply_to);
             fail_all(reply_targets.collect(), &failed);
@@ -654,7 +654,7 @@ mod tests {
         let handed_over = |sequence| {
             let proposer = &proposer;
             let admitted = submission(sequence, 8).admitted;
-            ask(move |reply_to| proposer.hand_over(admitted, reply_to))
+            ask(move |reply_to| proposer.enqueue(admitted, reply_to))
         };
         let mut first = handed_over(0).now_or_never().unwrap();
         let mut second = Box::pin(handed_over(1));

@@ -93,7 +93,7 @@ impl Sealer {
         }
     }
 
-    /// Waits until the next entry can be sealed. The caller must hold the [turn](Drafts::turn).
+    /// Waits until the next entry can be sealed. The caller must hold the [append lock](Drafts::append_lock).
     pub(super) async fn prepare(&mut self) -> Result<(), SubmitError> {
         if self.recorder().is_behind() {
             Box::pin(self.until_copied()).await?;
@@ -206,8 +206,8 @@ impl Sealer {
     ) -> Result<(Outcome, Drafted), DraftError> {
         let mut draft = self.drafts.take();
         let after = draft.as_ref().and_then(Draft::last);
-        let after =
-            after.expect("the proposer prepares a draft, and holds the turn until it has run");
+        let after = after
+            .expect("the proposer prepares a draft, and holds the append lock until it has run");
         let id = LogId {
             index: after.index + 1,
             ..after

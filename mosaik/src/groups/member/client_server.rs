@@ -140,7 +140,7 @@ impl Gateway {
         }
     }
 
-    fn hand_over(&self, item: Item, traces: Traces, reply_to: ReplyTo) -> Work {
+    fn enqueue(&self, item: Item, traces: Traces, reply_to: ReplyTo) -> Work {
         match self.route_for(&item) {
             // The leader validates the item.
             Ok(LeaderRoute::Local(leader)) => leader.submit_for(item, &traces, reply_to),
@@ -297,8 +297,8 @@ impl Gateway {
 
 impl MemberRoute for Gateway {
     fn submit(&self, item: Item, traces: Traces) -> BoxFuture<'_, SubmitResult> {
-        let handed_over = ask(|reply_to| self.hand_over(item, traces, reply_to));
-        async move { InFlight::from(handed_over.await).await }.boxed()
+        let enqueued = ask(|reply_to| self.enqueue(item, traces, reply_to));
+        async move { InFlight::from(enqueued.await).await }.boxed()
     }
 
     fn query(&self, query: Bytes) -> BoxFuture<'_, Answered> {
@@ -319,7 +319,7 @@ impl RequestHandler for Gateway {
         traces: Traces,
         responder: Responder<(LogId, ItemReply)>,
     ) -> Work {
-        self.hand_over(item, traces, ReplyTo::Stream(responder))
+        self.enqueue(item, traces, ReplyTo::Stream(responder))
     }
 
     fn answer_query(

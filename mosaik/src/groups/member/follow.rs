@@ -270,7 +270,7 @@ async fn send_some(
 ) -> Result<u64, LinkError> {
     let end = replica.progress().get().map_or(0, |done| done + 1);
     // A purged entry needs no read, which would start again at each step of a purge.
-    let is_purged = next < LogId::behind(replica.log().ends().0);
+    let is_purged = next < LogId::next_index(replica.log().ends().0);
     let wanted = if is_purged { next..next } else { next..end };
     let records = replica.log().read(wanted, READ_BYTES).await;
     let records = records.map_err(|error| broken(&error))?;
@@ -306,7 +306,7 @@ pub(crate) async fn run(
 ) {
     // A repaired observer starts from the snapshot of a peer, and a retired member from its own log.
     if replica.store().current().is_some() || replica.log().committed().is_some() {
-        let end = LogId::behind(replica.log().committed());
+        let end = LogId::next_index(replica.log().committed());
         if let Err(error) = Box::pin(machine.replay(end)).await {
             // The machine status or the storage holds the reason.
             return debug!(%error, "cannot replay the followed log");
@@ -569,7 +569,7 @@ impl Follower<'_> {
     }
 
     async fn apply_records(&mut self, mut records: Vec<Record>) -> Result<(), FollowError> {
-        let next = LogId::behind(self.machine.last());
+        let next = LogId::next_index(self.machine.last());
         // A copy may have overtaken the stream.
         records.retain(|record| record.id.index >= next);
         let indices = records.iter().map(|record| record.id.index);
@@ -667,9 +667,9 @@ async fn compact(
     compaction.expire_through(*store.expired().borrow());
     compaction.set_size_limit(machine.size_limit());
     compaction.set_stored(store.bytes_on_disk());
-    let covered = || LogId::behind(store.current().map(|snapshot| snapshot.header().last));
+    let covered = || LogId::next_index(store.current().map(|snapshot| snapshot.header().last));
     let before = covered();
-    let applied = LogId::behind(machine.last());
+    let applied = LogId::next_index(machine.last());
     if log.sizes(|log| compaction.snapshot(log, before, applied)) || machine.owes_checkpoint() {
         machine.checkpoint().await?;
     }

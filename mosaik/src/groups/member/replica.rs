@@ -455,7 +455,7 @@ impl Replica {
             return Ok(());
         }
         // The draft has not run the membership's entry, and must not predict an index meanwhile.
-        let _turn = drafts.turn().await;
+        let _appending = drafts.append_lock().await;
         drafts.spoil();
         Box::pin(drafts.discard_if_rejected(&raft.node)).await;
         raft.node.change(change).await
@@ -487,7 +487,7 @@ impl Replica {
         let matched = async {
             let drafts = self.comparison.drafts();
             // The proposer may have admitted a last batch before the pause.
-            drop(drafts.turn().await);
+            drop(drafts.append_lock().await);
             if drafts.facts().is_some_and(|facts| !facts.is_small) {
                 raft.marker.mark(true).await.ok()?;
             }

@@ -45,7 +45,8 @@ impl Stopped {
     /// # Errors
     /// Fails if the log cannot be read, or if the log needs a snapshot that cannot be restored.
     pub(crate) async fn image(&self) -> Result<Option<Image>, String> {
-        self.image_before(LogId::behind(self.log.committed())).await
+        self.image_before(LogId::next_index(self.log.committed()))
+            .await
     }
 
     /// Like `image`, with the entries before `end`, whether they are committed or not.

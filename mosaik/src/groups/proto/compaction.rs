@@ -117,7 +117,7 @@ pub(crate) struct Compaction {
     /// The most bytes of log that are kept for either of them, although a snapshot covers the entries.
     max_backlog: u64,
     /// Whether a copy of the state would now hold the commands up for too much of their time.
-    is_copy_early: bool,
+    is_copy_budget_spent: bool,
     /// Whether the last snapshot is long ago, compared with the time that it took.
     is_rested: bool,
 }
@@ -137,7 +137,7 @@ impl Compaction {
             needed: None,
             slowest_follower: None,
             max_backlog: limits.every.bytes.saturating_mul(LOG_PER_TRANSFER),
-            is_copy_early: false,
+            is_copy_budget_spent: false,
             is_rested: false,
         }
     }
@@ -166,7 +166,7 @@ impl Compaction {
 
     /// Sets whether a further copy of the state would exceed its budget of time.
     pub(crate) fn set_copy_early(&mut self, is_early: bool) {
-        self.is_copy_early = is_early;
+        self.is_copy_budget_spent = is_early;
     }
 
     /// Sets whether the last snapshot is long ago, compared with the time that it took.
@@ -210,7 +210,11 @@ impl Compaction {
     pub(crate) fn snapshot(&mut self, log: &LogSizeIndex, covered: u64, applied: u64) -> bool {
         let from = covered.max(self.requested);
         let every = self.sized_limits().every;
-        let factor = if self.is_copy_early { PATIENCE } else { 1 };
+        let factor = if self.is_copy_budget_spent {
+            PATIENCE
+        } else {
+            1
+        };
         let per_snapshot = match self.is_rested {
             true => SLOW_LOG_PER_SNAPSHOT,
             false => LOG_PER_SNAPSHOT,

@@ -18,7 +18,7 @@ pub(crate) struct LogId {
 
 impl LogId {
     /// Returns the index after `last`, or 0 if there is no entry.
-    pub(crate) fn behind(last: Option<Self>) -> u64 {
+    pub(crate) fn next_index(last: Option<Self>) -> u64 {
         last.map_or(0, |last| last.index + 1)
     }
 }

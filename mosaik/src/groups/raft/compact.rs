@@ -40,8 +40,8 @@ pub(super) async fn compact(
         let (covered, applied) = {
             let status = status.borrow_and_update();
             (
-                LogId::behind(status.snapshot),
-                LogId::behind(status.applied),
+                LogId::next_index(status.snapshot),
+                LogId::next_index(status.applied),
             )
         };
         if std::mem::replace(&mut last_covered, covered) != covered {

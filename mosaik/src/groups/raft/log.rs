@@ -174,7 +174,7 @@ impl RaftLogReader<Types> for RaftLog {
         // openraft calls this method only for entries that it passes to the replica. `ahead` counts the bytes that it has read
         // and the replica has not applied yet.
         let mut ahead = self.replica.as_ref().map(|progress| {
-            let next = LogId::behind(progress.borrow().applied);
+            let next = LogId::next_index(progress.borrow().applied);
             self.sizes(|sizes| sizes.bytes(next..start))
         });
         let entries = chunks((start, end), move |start, end| {

@@ -329,7 +329,7 @@ impl RaftMachine {
         }
         let applied = async {
             if !std::mem::replace(&mut self.has_searched_mark, true) {
-                let end = LogId::behind(self.log.committed());
+                let end = LogId::next_index(self.log.committed());
                 Box::pin(replay::expect_newest_mark(
                     &mut self.applier,
                     &self.log,
@@ -447,7 +447,7 @@ impl RaftMachine {
         self.applier.found(store.charter_id(), founders);
         let frozen = self.applier.freeze().ok_or(io::ErrorKind::NotFound)?;
         let snapshot = store.write(frozen).await?;
-        store.found(&self.log, snapshot, also).await?;
+        store.start_log(&self.log, snapshot, also).await?;
         Ok(Ok(()))
     }
 

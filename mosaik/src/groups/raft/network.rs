@@ -347,7 +347,7 @@ fn tracked(
     let answers = answers.take_until(overrun.clone().cancelled_owned());
     let answers = answers.inspect(move |answer| {
         if let Ok(Ok(matched)) = answer {
-            backlog.advance(LogId::behind(ours(matched.as_ref())));
+            backlog.advance(LogId::next_index(ours(matched.as_ref())));
         }
     });
     // Only an error makes openraft plan again, and find that the follower needs a snapshot.
@@ -418,7 +418,7 @@ impl RaftNetworkV2<Types> for Client {
                     return stream::empty().boxed();
                 };
                 let stopped = shared.replication_stopped(target, first.vote.leader_id.term);
-                let first_index = LogId::behind(ours(first.prev_log_id.as_ref()));
+                let first_index = LogId::next_index(ours(first.prev_log_id.as_ref()));
                 let requests = stream::iter([first]).chain(input).boxed();
                 stream::once(self.replicate(requests, first_index).boxed())
                     .flatten()

@@ -156,8 +156,9 @@ impl Server {
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;
         let last_contact = self.connections.last_contact(leader);
-        let shows = last_contact.is_some_and(|at| rt::now().duration_since(at) < self.lease());
-        (leader == self.me || shows).then(|| CallAnswer::Vote {
+        let is_leader_alive =
+            last_contact.is_some_and(|at| rt::now().duration_since(at) < self.lease());
+        (leader == self.me || is_leader_alive).then(|| CallAnswer::Vote {
             vote: types::vote(&metrics.vote),
             granted: false,
             last: last.as_ref().map(types::log_id),
@@ -367,7 +368,7 @@ impl<'s> Entries<'s> {
                         if self.waiting.is_empty() {
                             working.set(rt::sleep(pause()));
                         }
-                        self.hand_over(&frame)?;
+                        self.enqueue(&frame)?;
                     }
                     None => open = false,
                 },
@@ -382,7 +383,7 @@ impl<'s> Entries<'s> {
     }
 
     /// Validates one request of the leader, and submits it to openraft unless the intake is closed.
-    fn hand_over(&mut self, frame: &Bytes) -> Result<(), ServeError> {
+    fn enqueue(&mut self, frame: &Bytes) -> Result<(), ServeError> {
         let append = Append::decode(frame)?;
         let held = self.server.held();
         let checked = append.check(self.from, held);

@@ -43,7 +43,7 @@ const MAGIC: [u8; 8] = *b"mosaik-1";
 const TAIL: usize = 4 + MAGIC.len();
 /// Maximum size of an encoded header in bytes: the membership, plus room for the other fields.
 const MAX_HEADER: usize = MAX_MEMBERSHIP + 1024;
-/// A draft is synced after this number of chunks.
+/// An unfinished file is synced after this number of chunks.
 ///
 /// Gain in `tests/compare`, row "compact: longest write" of a store with 30 MB: 34 ms with these syncs, 219 ms with a sync each 4 MiB.
 const CHUNKS_PER_SYNC: u64 = (fs::BYTES_PER_SYNC / CHUNK) as u64;
@@ -101,7 +101,7 @@ fn path(dir: &Path, group: GroupId, name: u64) -> PathBuf {
     dir.join(format!("{}{name:016x}.snapshot", prefix(group)))
 }
 
-/// Creates a file without a name, whose space is freed when it is closed. Until the name is gone, the file passes for a draft.
+/// Creates a file without a name, whose space is freed when it is closed. Until the name is gone, it passes for an unfinished snapshot.
 pub(super) fn create_nameless(dir: &Path, group: GroupId) -> io::Result<File> {
     let partial = path(dir, group, rt::random_u64()).with_added_extension("new");
     File::create_nameless(&partial)
@@ -251,7 +251,7 @@ impl Drop for SnapshotFile {
 
 /// A snapshot file that is being written. If dropped unfinished, the file is queued for removal.
 #[derive(Debug)]
-pub(crate) struct Draft {
+pub(crate) struct UnfinishedFile {
     dir: Dir,
     path: PathBuf,
     name: u64,
@@ -261,7 +261,7 @@ pub(crate) struct Draft {
     stale_files: Weak<StaleFiles>,
 }
 
-impl Draft {
+impl UnfinishedFile {
     pub(crate) fn create(
         dir: &Path,
         group: GroupId,
@@ -312,7 +312,7 @@ impl Draft {
     }
 }
 
-impl Drop for Draft {
+impl Drop for UnfinishedFile {
     fn drop(&mut self) {
         if !self.finished.load(Ordering::Relaxed) {
             StaleFiles::add(&self.stale_files, &self.partial);

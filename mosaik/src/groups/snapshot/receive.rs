@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
-    file::Draft,
+    file::UnfinishedFile,
     format::{Header, Snapshot, SnapshotLocation},
     store::SnapshotStoreInner,
     transfers::Transfer,
@@ -36,7 +36,7 @@ pub(crate) struct Incoming {
 #[derive(Debug)]
 enum Partial {
     Memory(Vec<Bytes>),
-    File(Arc<Draft>),
+    File(Arc<UnfinishedFile>),
 }
 
 impl Receiving {
@@ -116,7 +116,7 @@ impl Incoming {
         let location = if let Some(dir) = store.dir.clone() {
             let group = store.group;
             let stale_files = store.stale_files.clone();
-            let create = move || Draft::create(&dir, group, &stale_files);
+            let create = move || UnfinishedFile::create(&dir, group, &stale_files);
             Partial::File(Arc::new(rt::retry_blocking(create).await?))
         } else {
             Partial::Memory(Vec::new())
@@ -134,9 +134,9 @@ impl Incoming {
         let (_, check) = self.header.verify_chunk(n, chunk.clone())?;
         match &mut self.location {
             Partial::Memory(chunks) => chunks.push(chunk),
-            Partial::File(draft) => {
-                let draft = draft.clone();
-                rt::retry_blocking(move || draft.write(n, &chunk)).await?;
+            Partial::File(unfinished) => {
+                let unfinished = unfinished.clone();
+                rt::retry_blocking(move || unfinished.write(n, &chunk)).await?;
             }
         }
         self.checks.update(&check);
@@ -152,9 +152,9 @@ impl Incoming {
         }
         match self.location {
             Partial::Memory(chunks) => Ok(Snapshot::new(header, SnapshotLocation::Memory(chunks))),
-            Partial::File(draft) => {
+            Partial::File(unfinished) => {
                 rt::blocking(move || {
-                    let file = draft.finish(&header)?;
+                    let file = unfinished.finish(&header)?;
                     Ok(Snapshot::new(
                         header,
                         SnapshotLocation::File(Arc::new(file)),

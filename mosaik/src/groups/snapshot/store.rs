@@ -11,7 +11,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::{
     events,
-    file::{Draft, Pointer, SnapshotFile, StaleFiles, others, remove_all},
+    file::{Pointer, SnapshotFile, StaleFiles, UnfinishedFile, others, remove_all},
     format::{Chunker, Header, HeaderError, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
     receive::{Incoming, Receiving},
     state_image::StateImage,
@@ -110,7 +110,7 @@ impl SnapshotStore {
         let folder = dir.to_path_buf();
         let stale_files = Arc::new(StaleFiles::default());
         let (store, unused) = rt::blocking(move || {
-            let open = |pointer| open_current(&folder, group, charter_id, pointer, &stale_files);
+            let open = |pointer| open_pointed(&folder, group, charter_id, pointer, &stale_files);
             let current = stored_pointer.map(open).transpose()?;
             // The spare replaces no entries, so the store can open without it. A replica that needs the spare reports that.
             let spare = spare_pointer.map(open).transpose();
@@ -147,7 +147,7 @@ impl SnapshotStore {
         };
         let group = log.group();
         let dir = dir.to_path_buf();
-        let open = move || open_current(&dir, group, charter_id, pointer, &Arc::default());
+        let open = move || open_pointed(&dir, group, charter_id, pointer, &Arc::default());
         Ok(Some(rt::blocking(open).await?.snapshot))
     }
 
@@ -362,7 +362,7 @@ impl SnapshotStore {
     }
 
     /// Makes a snapshot the start of a log, atomically with the operations in `also`.
-    pub(crate) async fn found(
+    pub(crate) async fn start_log(
         &self,
         log: &GroupLog,
         snapshot: Snapshot,
@@ -429,14 +429,14 @@ impl SnapshotStoreInner {
             verified.map(|()| header).map_err(io::Error::other)
         };
         if let Some(dir) = &self.dir {
-            let draft = Draft::create(dir, self.group, &self.stale_files)?;
-            let mut chunker = Chunker::new(|n, chunk: Bytes| draft.write(n, &chunk));
+            let unfinished = UnfinishedFile::create(dir, self.group, &self.stale_files)?;
+            let mut chunker = Chunker::new(|n, chunk: Bytes| unfinished.write(n, &chunk));
             (frozen.encode)(&mut chunker)?;
             let header = header(chunker.finish()?)?;
             if let Some(events) = &frozen.events {
-                draft.write_events(events)?;
+                unfinished.write_events(events)?;
             }
-            let file = draft.finish(&header)?;
+            let file = unfinished.finish(&header)?;
             Ok(Snapshot::new(
                 header,
                 SnapshotLocation::File(Arc::new(file)),
@@ -531,7 +531,7 @@ fn unused(
 }
 
 /// Opens and verifies the snapshot that a stored pointer names, which may also be the spare.
-fn open_current(
+fn open_pointed(
     dir: &Path,
     group: GroupId,
     charter_id: CharterId,

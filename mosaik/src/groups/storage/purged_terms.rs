@@ -31,7 +31,7 @@ pub(crate) async fn remember(log: &GroupLog, charter_id: CharterId, upto: u64) {
 
 async fn store(log: &GroupLog, charter_id: CharterId, upto: u64) -> io::Result<()> {
     let purged = log.ends().0;
-    let first = LogId::behind(purged);
+    let first = LogId::next_index(purged);
     let mut found = Vec::new();
     let mut end = upto + 1;
     while found.len() < MAX_TERMS

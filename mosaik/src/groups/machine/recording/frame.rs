@@ -94,7 +94,7 @@ pub(crate) struct Position {
 impl Position {
     /// The index of the next entry.
     pub(crate) fn next(self) -> u64 {
-        LogId::behind(self.last)
+        LogId::next_index(self.last)
     }
 }
 
@@ -148,7 +148,7 @@ pub(crate) struct Beginning {
 impl Beginning {
     /// The index of the first entry after the snapshot.
     pub(crate) fn next(&self) -> u64 {
-        LogId::behind(self.metadata.last)
+        LogId::next_index(self.metadata.last)
     }
 }
 

@@ -162,7 +162,7 @@ impl Comparison {
         // The source has committed the copy's last entry, so this log gets that entry soon.
         let index = copy.header().last.index;
         let mut status = node.status();
-        let reached = status.wait_for(|status| LogId::behind(status.applied) > index);
+        let reached = status.wait_for(|status| LogId::next_index(status.applied) > index);
         let reached = rt::timeout(COMMIT, async { drop(reached.await) }).await;
         reached.map_err(|_| io::Error::other("the log has not reached the copy"))?;
         node.catch_up(copy).await?;
@@ -192,7 +192,7 @@ impl Comparison {
         let text = |error: &dyn std::fmt::Display| error.to_string();
         let log = &self.parts.log;
         let store = &self.parts.store;
-        let end = LogId::behind(node.status().borrow().applied);
+        let end = LogId::next_index(node.status().borrow().applied);
         let rebuilt = replay::rebuild(self.parts.checker.blank(), store, log, end).await;
         let own = rebuilt.map_err(|(_, error)| text(&error))?;
         let was_stray = log_metadata::contradicted(&log.state().metadata).is_some();

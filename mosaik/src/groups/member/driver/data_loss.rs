@@ -134,7 +134,7 @@ impl Rescue {
             return Ok(lost.clone());
         };
         let message = format!("{lost}; this node's state is saved in {}", path.display());
-        let end = LogId::behind(host.log().ends().1);
+        let end = LogId::next_index(host.log().ends().1);
         if end <= self.last.index + 1 {
             return Ok(message);
         }

@@ -857,8 +857,8 @@ fn found(state: &GroupState) -> DiskState {
         charter_id: log_metadata::charter_id(&state.metadata),
         extent: Extent {
             term: state.vote.map_or(0, |vote| vote.term),
-            entries: LogId::behind(last),
+            entries: LogId::next_index(last),
         },
-        committed: LogId::behind(state.committed),
+        committed: LogId::next_index(state.committed),
     }
 }

@@ -436,7 +436,7 @@ pub(super) async fn export(
         Err(error @ OpenError::Damaged { .. }) => Err(error.to_string()),
         opened => Ok(opened.map_err(DriverExit::storage)?),
     };
-    let end = LogId::behind(host.log().ends().1);
+    let end = LogId::next_index(host.log().ends().1);
     let files = host.files(charter_id, store);
     let mut image = files.image_before(end).await;
     for _ in 1..MAX_READS {

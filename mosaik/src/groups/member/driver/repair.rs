@@ -441,11 +441,11 @@ impl Repair {
         host.reopen_log().await?;
         let last = new.snapshot.header().last;
         // The log must continue the snapshot.
-        let is_installed = LogId::behind(host.log().ends().0) <= last.index + 1;
+        let is_installed = LogId::next_index(host.log().ends().0) <= last.index + 1;
         if is_installed {
             let is_ordered = new.order.is_some();
             let also = vec![unsealed::forget_points(), log_metadata::contradicts(None)];
-            let found = new.store.found(host.log(), new.snapshot, also).await;
+            let found = new.store.start_log(host.log(), new.snapshot, also).await;
             found.map_err(DriverExit::storage)?;
             info!(index = last.index, "copied the state of a peer");
             host.replace_snapshots(new.store);

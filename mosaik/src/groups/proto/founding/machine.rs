@@ -427,9 +427,14 @@ impl Founding {
         self.bound = Some(AcceptedCharter::new(charter, self.config.me));
     }
 
-    /// `bound` is true if the sender is still bound to the charter and so needs a pledge in
-    /// response.
-    fn on_pledged(&mut self, from: MemberId, charter: Charter, bound: bool, out: &mut Vec<Output>) {
+    /// A sender that is still bound to the charter `needs_reply`, which is a pledge.
+    fn on_pledged(
+        &mut self,
+        from: MemberId,
+        charter: Charter,
+        needs_reply: bool,
+        out: &mut Vec<Output>,
+    ) {
         let me = self.config.me;
         match &mut self.bound {
             Some(ours) if ours.charter == charter && charter.founders.contains(&from) => {
@@ -439,7 +444,7 @@ impl Founding {
                 self.release();
             }
             Some(ours) if ours.charter == charter => {}
-            _ if bound => self.refuse(from, charter, out),
+            _ if needs_reply => self.refuse(from, charter, out),
             _ => {}
         }
     }

@@ -52,7 +52,7 @@ pub(crate) enum Reason {
     )]
     TooFewDisks { ready: usize, needed: usize },
     /// A learner's binary lacks a command that the group has used. The learner stops at that command, so it is not promoted.
-    #[error("{0} loses its vote: it does not know a command that was used; update it")]
+    #[error("{0} gets no vote: it does not know a command that was used; update it")]
     OutdatedProgram(MemberId),
     /// A learner has not announced which commands it supports.
     #[error("{0} has not reported its commands yet")]

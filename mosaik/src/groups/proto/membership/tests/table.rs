@@ -345,7 +345,7 @@ fn gone_learners_are_dropped() {
 fn outdated_learner_is_dropped_not_promoted() {
     let outdated = |f: &mut Facts| f.program = Program::Outdated;
     let drop = |peers: &[u8]| Some(Step::DropLearners(set(peers)));
-    let says = "n3 loses its vote: it does not know a command that was used; update it";
+    let says = "n3 gets no vote: it does not know a command that was used; update it";
     let old = view(&[1, 2], &[3]).with(n(3), outdated);
     check(old.clone(), drop(&[3]), &[says]);
     // The dropped learner is not added again and does not count towards the floor.

@@ -56,7 +56,7 @@ async fn each_change_of_voters_passes_through_joint_membership() {
         (voters(Some(old), None), vec![(vec![3, 4], 4), (vec![4], 4)]),
         (voters(None, Some(old)), vec![(vec![4, 3], 4), (vec![3], 3)]),
     ] {
-        let next = LogId::behind(leads.log.ends().1);
+        let next = LogId::next_index(leads.log.ends().1);
         change(leads, step.clone()).await.unwrap();
         let mut entries = Vec::new();
         for record in leads.log.read_all(next..u64::MAX).await.unwrap() {
