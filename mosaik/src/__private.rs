@@ -24,6 +24,7 @@ pub use crate::declare::{
     Codec, Declared, GenericDecl, GroupDecl, Lag, Location, SchemaSource, Submission, TopicDecl,
     TopicOptions,
 };
+pub use crate::error_text::ErrorText;
 pub use crate::groups::{
     AnyKey, Application, AskError, Batch, BatchOfAtMostTwelve, DeclaredGroup, Here, Interface,
     OrderCheck, Previous, Reply, Unencodable, Unknown, number,

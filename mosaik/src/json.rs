@@ -49,7 +49,10 @@ use serde::{
 };
 use serde_json::Value;
 
-use crate::schema::leaf::{self, Node, PARSED, WRAPPED};
+use crate::{
+    error_text::ErrorText,
+    schema::leaf::{self, Node, PARSED, WRAPPED},
+};
 
 /// A `T` that is held as JSON text.
 ///
@@ -68,7 +71,7 @@ pub struct Json<T> {
 /// A value cannot be written as JSON, or a text cannot be read as the type.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{0}")]
-pub struct JsonError(String);
+pub struct JsonError(ErrorText);
 
 impl<T> Json<T> {
     /// Writes a value, with sorted keys.
@@ -104,7 +107,7 @@ impl<T> Json<T> {
     }
 
     /// Outside a check any text passes, because a replica stops at a value that it cannot decode.
-    fn received(text: String) -> Result<Self, String>
+    fn received(text: String) -> Result<Self, ErrorText>
     where
         T: Serialize + DeserializeOwned,
     {

@@ -6,6 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{Ctx, DeclaredGroup, GroupClient, Lead, Leadable},
     id::keyed,
 };
@@ -55,13 +56,13 @@ pub fn is_key<M: KeyedGroup>(text: &str) -> bool {
     parse_key::<M::Key>(text).is_some_and(|key| key_text(&key).as_deref() == Ok(text))
 }
 
-pub(crate) fn key_text<K: Serialize>(key: &K) -> Result<String, String> {
+pub(crate) fn key_text<K: Serialize>(key: &K) -> Result<String, ErrorText> {
     text_of_json(serde_json::to_string(key), type_name::<K>())
 }
 
 /// JSON shows a newtype as its content. A `Value` could not hold an integer of 128 bits.
-fn text_of_json(json: serde_json::Result<String>, type_name: &str) -> Result<String, String> {
-    let json = json.map_err(|error| error.to_string())?;
+fn text_of_json(json: serde_json::Result<String>, type_name: &str) -> Result<String, ErrorText> {
+    let json = json.map_err(ErrorText::of)?;
     let text = match json
         .bytes()
         .all(|byte| byte.is_ascii_digit() || byte == b'-')
@@ -74,10 +75,10 @@ fn text_of_json(json: serde_json::Result<String>, type_name: &str) -> Result<Str
     check_key(&text).map(|()| text)
 }
 
-pub(crate) fn check_key(text: &str) -> Result<(), String> {
+pub(crate) fn check_key(text: &str) -> Result<(), ErrorText> {
     match (1..=MAX_KEY).contains(&text.len()) && !text.contains(char::is_control) && text != "*" {
         true => Ok(()),
-        false => Err(format!(
+        false => Err(error_text!(
             "a key has 1 to {MAX_KEY} bytes without control characters, and is not `*`"
         )),
     }

@@ -103,6 +103,7 @@ pub mod declare;
 #[doc(alias("gossip", "service discovery"))]
 pub mod discovery;
 pub mod dynamic;
+mod error_text;
 mod explain;
 #[cfg(any(test, fuzzing))]
 #[path = "../harnesses/mod.rs"]

@@ -20,9 +20,10 @@ use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
 /// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups, services}`,
-/// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets. All modules may use `compact`.
-const DIRECTION: [(&str, &str); 31] = [
+/// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets. All modules may use those in [`COMMON`].
+const DIRECTION: [(&str, &str); 32] = [
     ("compact", ""),
+    ("error_text", ""),
     ("wire", ""),
     ("id", "wire"),
     ("metrics", ""),
@@ -155,8 +156,11 @@ const STREAM_LAYERS: [&str; 10] = [
     "proto",
 ];
 
+/// Modules that all others may use.
+const COMMON: [&str; 2] = ["compact", "error_text"];
+
 /// Modules that a `proto` may use besides its sibling protos and std.
-const PROTO_MODULES: [&str; 3] = ["compact", "id", "wire"];
+const PROTO_MODULES: [&str; 4] = ["compact", "error_text", "id", "wire"];
 const PROTO_CRATES: [&str; 5] = ["foldhash", "bytes", "imbl", "serde", "thiserror"];
 /// Words banned in a `proto`, which must not wait or read a clock.
 const PROTO_WORDS: [&str; 4] = ["async", "await", "Instant", "SystemTime"];
@@ -240,7 +244,8 @@ fn modules_use_only_lower_layers() {
                 exports.get(first).map(String::as_str)
             };
             match target {
-                Some(target) if target == top || [EXTERNAL, "compact"].contains(&target) => {}
+                Some(target) if target == top || target == EXTERNAL || COMMON.contains(&target) => {
+                }
                 Some(target) if allowed.split(' ').any(|a| a == target) => {}
                 Some(target) => {
                     let what = format!("`{top}` must not use `{target}` ({used})");

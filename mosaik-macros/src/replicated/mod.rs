@@ -274,7 +274,7 @@ impl<'a> Expansion<'a> {
             impl #parameters #private::ListedStore for #store #replicated {
                 // Only a crate that calls an inline function compiles it.
                 #[inline]
-                fn listing() -> ::core::result::Result<#private::Listing, ::std::string::String> {
+                fn listing() -> ::core::result::Result<#private::Listing, #private::ErrorText> {
                     #private::listing_of::<#content>()
                 }
             }

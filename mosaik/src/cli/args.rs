@@ -22,6 +22,7 @@ use super::{
     variables::{Credential, VariableOnly, literal, parse_switch},
 };
 use crate::{
+    error_text::ErrorText,
     id::SecretKey,
     insight::Doubt,
     network::{
@@ -863,13 +864,13 @@ impl Command {
     }
 }
 
-fn parse_topic(text: &str) -> Result<String, String> {
+fn parse_topic(text: &str) -> Result<String, ErrorText> {
     streams::check_name(text)?;
     Ok(text.into())
 }
 
 /// Parses a charter id or a prefix of one.
-fn parse_charter(text: &str) -> Result<String, String> {
+fn parse_charter(text: &str) -> Result<String, ErrorText> {
     let digits = text.bytes().all(|digit| digit.is_ascii_hexdigit());
     match digits && (4..=32).contains(&text.len()) {
         true => Ok(text.into()),
@@ -877,7 +878,7 @@ fn parse_charter(text: &str) -> Result<String, String> {
     }
 }
 
-pub(super) fn parse_count(text: &str) -> Result<usize, String> {
+pub(super) fn parse_count(text: &str) -> Result<usize, ErrorText> {
     match text.parse() {
         Ok(0) | Err(_) => Err("give a number, at least 1".into()),
         Ok(count) => Ok(count),

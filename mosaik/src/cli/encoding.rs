@@ -2,6 +2,8 @@
 
 use std::io::{self, Read};
 
+use crate::error_text::{ErrorText, error_text};
+
 /// Byte-order marks, and the encodings that they choose.
 const MARKS: [(&[u8], Encoding); 3] = [
     (b"\xef\xbb\xbf", Encoding::Utf8),
@@ -65,11 +67,11 @@ impl Encoding {
     ///
     /// # Errors
     /// Returns a message that completes the sentence "line N is not …".
-    pub(super) fn decode(self, line: Vec<u8>) -> Result<String, String> {
+    pub(super) fn decode(self, line: Vec<u8>) -> Result<String, ErrorText> {
         match self {
             Self::Utf8 => String::from_utf8(line).map_err(|error| {
                 let at = error.utf8_error().valid_up_to() + 1;
-                format!(
+                error_text!(
                     "UTF-8: byte {at} is invalid; give `--encoding latin-1` or `--encoding utf-16` for other \
                      encodings, or `--bytes` for binary data"
                 )
@@ -81,7 +83,7 @@ impl Encoding {
     }
 }
 
-fn utf16(line: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
+fn utf16(line: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, ErrorText> {
     let (units, odd) = line.as_chunks::<2>();
     let text: Result<String, _> = char::decode_utf16(units.iter().copied().map(unit)).collect();
     match text {

@@ -8,6 +8,7 @@ use tracing::Span;
 
 use super::encoding::Encoding;
 use crate::{
+    error_text::ErrorText,
     rt::{self, Tasks},
     wire::MAX_FRAME,
 };
@@ -85,7 +86,7 @@ struct Splitter<'a, T> {
     /// The newline in the encoding of the text: two bytes in UTF-16, otherwise one.
     newline: &'static [u8],
     /// Converts a line to a message. The error names the expected encoding.
-    parse: Box<dyn Fn(Vec<u8>) -> Result<T, String>>,
+    parse: Box<dyn Fn(Vec<u8>) -> Result<T, ErrorText>>,
     /// The beginning of a line whose end was not read yet.
     partial: Vec<u8>,
     /// The number of lines read so far.
@@ -117,7 +118,7 @@ impl<'a> Splitter<'a, Vec<u8>> {
         Self {
             reader: Box::new(reader),
             newline: b"\n",
-            parse: Box::new(Ok::<Vec<u8>, String>),
+            parse: Box::new(Ok::<Vec<u8>, ErrorText>),
             partial: Vec::new(),
             lines: 0,
             failure: None,
@@ -218,7 +219,7 @@ fn line_end(partial: &[u8], rest: &[u8], newline: &[u8]) -> Option<usize> {
 fn datum<T: AsRef<[u8]>>(
     line: Vec<u8>,
     lines: &mut u64,
-    parse: impl Fn(Vec<u8>) -> Result<T, String>,
+    parse: impl Fn(Vec<u8>) -> Result<T, ErrorText>,
 ) -> anyhow::Result<T> {
     *lines += 1;
     let datum = parse(line).map_err(|wrong| anyhow!("line {lines} is not {wrong}"))?;

@@ -5,7 +5,7 @@ use std::{ffi::OsStr, net::SocketAddr, path::PathBuf};
 use clap::{Arg, Args, Command, Error, builder::TypedValueParser, parser::ValueSource};
 
 use super::variables::{Credential, literal};
-use crate::{network::values::read_secret, transport::parse_relay};
+use crate::{error_text::ErrorText, network::values::read_secret, transport::parse_relay};
 
 #[derive(Debug, Args)]
 pub(super) struct Reach {
@@ -72,7 +72,7 @@ impl TypedValueParser for ProxyUrl {
     }
 }
 
-fn without_credentials(url: &str) -> Result<String, String> {
+fn without_credentials(url: &str) -> Result<String, ErrorText> {
     if url.contains('@') {
         let remedy =
             "a password is no argument; give `--relay-proxy-file FILE`, or set MOSAIK_RELAY_PROXY";
@@ -81,7 +81,7 @@ fn without_credentials(url: &str) -> Result<String, String> {
     Ok(url.into())
 }
 
-fn parse_url(text: &str) -> Result<String, String> {
+fn parse_url(text: &str) -> Result<String, ErrorText> {
     match parse_relay(text) {
         Some(url) => Ok(url.to_string()),
         None => Err("give the URL of a relay, such as `https://relay.example`".into()),

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     dynamic::{Client, Format, Formats},
+    error_text::ErrorText,
     id::PeerId,
     network::Network,
     rt,
@@ -208,17 +209,17 @@ impl Printer {
         &mut self,
         format: &Format,
         message: &[u8],
-    ) -> anyhow::Result<Result<Reader, String>> {
+    ) -> anyhow::Result<Result<Reader, ErrorText>> {
         if self.bytes && format.is_bytes() {
             return match wire::decode::<&[u8]>(message) {
                 Ok(bytes) => self.out.verbatim(bytes).map(Ok),
-                Err(error) => Ok(Err(error.to_string())),
+                Err(error) => Ok(Err(ErrorText::of(error))),
             };
         }
         if matches!(format, Format::Text) && !self.json {
             return match wire::decode::<&str>(message) {
                 Ok(text) => self.out.verbatim(text.as_bytes()).map(Ok),
-                Err(error) => Ok(Err(error.to_string())),
+                Err(error) => Ok(Err(ErrorText::of(error))),
             };
         }
         match format.to_json(message) {

@@ -8,6 +8,7 @@ use clap::{
 };
 
 use crate::{
+    error_text::ErrorText,
     insight::Doubt,
     network::{
         values::{is_true, plain},
@@ -126,7 +127,7 @@ pub(super) fn parse_switch(text: &str) -> Result<bool, !> {
 
 /// Reads a secret, a key or a ticket from a file. Unlike the parsers of clap, it keeps the value out of an error.
 #[derive(Clone)]
-pub(super) struct Credential<T>(pub(super) fn(&str) -> Result<T, String>);
+pub(super) struct Credential<T>(pub(super) fn(&str) -> Result<T, ErrorText>);
 
 impl<T: Clone + Send + Sync + 'static> TypedValueParser for Credential<T> {
     type Value = T;
@@ -160,7 +161,7 @@ impl<T: Clone + Send + Sync + 'static> TypedValueParser for Credential<T> {
 
 /// Parses the variable of a secret, and rejects the same secret as an argument.
 #[derive(Clone)]
-pub(super) struct VariableOnly<T>(pub(super) fn(&str) -> Result<T, String>);
+pub(super) struct VariableOnly<T>(pub(super) fn(&str) -> Result<T, ErrorText>);
 
 impl<T: Clone + Send + Sync + 'static> TypedValueParser for VariableOnly<T> {
     type Value = T;
@@ -199,6 +200,6 @@ fn variable_name(arg: Option<&Arg>) -> String {
 
 /// Takes a secret as it is, with any quotes and blanks.
 #[expect(clippy::unnecessary_wraps, reason = "the signature of a parser")]
-pub(super) fn literal(text: &str) -> Result<String, String> {
+pub(super) fn literal(text: &str) -> Result<String, ErrorText> {
     Ok(text.into())
 }

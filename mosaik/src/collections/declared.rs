@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     declare::{self, Declaration, GroupDecl, SchemaSource},
+    error_text::ErrorText,
     groups::{
         Group, GroupBuilder, GroupError, Groups, Listing, Options, Refusal, Version, number,
         recording::StateType,
@@ -53,14 +54,14 @@ pub trait DeclaredStore: Replicated {
 #[diagnostic::on_unimplemented(message = "`{Self}` is not declared with `#[mosaik::replicated]`")]
 pub trait ListedStore {
     /// Calls [`listing_of`] with the struct's marker type.
-    fn listing() -> Result<Listing, String>;
+    fn listing() -> Result<Listing, ErrorText>;
 }
 
 /// Describes a store for a file of schemas.
 ///
 /// # Errors
 /// Fails if a node would refuse the types or the options.
-pub fn listing_of<D: DeclaredStore>() -> Result<Listing, String> {
+pub fn listing_of<D: DeclaredStore>() -> Result<Listing, ErrorText> {
     let mut listing = Listing::of::<Replica<Several<D>>>(D::declaration().name, D::options())?;
     listing.state_type = Some(StateType::of::<Replica<Several<D>>>());
     Ok(listing)

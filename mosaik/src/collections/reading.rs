@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
+    error_text::ErrorText,
     groups::{GroupSchema, Program, number},
     rt::{self, Instant, Tasks, lock},
     wire::Rules,
@@ -136,8 +137,8 @@ impl Readings {
     pub(super) fn types(
         &self,
         program: usize,
-        trace: impl FnOnce() -> Result<RowTypes, String>,
-    ) -> Result<RowTypes, String> {
+        trace: impl FnOnce() -> Result<RowTypes, ErrorText>,
+    ) -> Result<RowTypes, ErrorText> {
         if let Some((_, types)) = lock(&self.0)
             .types
             .as_ref()
@@ -181,7 +182,7 @@ impl Readings {
         let is_new = reading.page == 0;
         let (rows, is_full) = match reading.page() {
             Ok(page) => page,
-            Err(why) => return Response::Failed(why),
+            Err(why) => return Response::Failed(why.into()),
         };
         let is_listed = rows.last().is_some_and(|row| row.verb == Verb::Listed);
         // A plain read ends with its listing, whereas a watch goes on to the changes.
@@ -243,7 +244,7 @@ impl Table {
 
 impl Reading {
     /// Returns the rows of the next page, and whether the page has ended at a limit.
-    fn page(&mut self) -> Result<(Vec<Row>, bool), String> {
+    fn page(&mut self) -> Result<(Vec<Row>, bool), ErrorText> {
         let mut rows = Vec::new();
         let mut steps = 0;
         let mut bytes = 0;
@@ -269,7 +270,7 @@ impl Reading {
         Ok((rows, is_full))
     }
 
-    fn row_of(&mut self, step: Step) -> Result<Option<Row>, String> {
+    fn row_of(&mut self, step: Step) -> Result<Option<Row>, ErrorText> {
         match step {
             Step::Reset(state) => {
                 let listed = iter::once(Ok(Row::bare(Verb::Listed)));
@@ -285,7 +286,7 @@ impl Reading {
             || self.key.as_ref().is_none_or(|key| *key == row.key)
     }
 
-    fn rows_of(&mut self, state: SharedState) -> Result<Rows<'static>, String> {
+    fn rows_of(&mut self, state: SharedState) -> Result<Rows<'static>, ErrorText> {
         let Some(key) = &mut self.key else {
             return Ok(owned_rows(state, self.rules.clone()));
         };

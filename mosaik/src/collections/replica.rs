@@ -21,6 +21,7 @@ use super::{
 use crate::{
     compact::Opaque,
     declare::SchemaSource,
+    error_text::{ErrorText, error_text},
     groups::{
         Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, Program, Rebase,
         Reply, Role, TRANSACTION, Unencodable, Unknown, number,
@@ -133,7 +134,7 @@ fn written_by(number: u64, writes: &[&str]) -> Result<usize, Unknown> {
 
 /// Calls its argument with the replica, unless the replica is being restored.
 type Look<'a> = &'a dyn Fn(&mut dyn FnMut(&Slots)) -> Result<(), AskError>;
-type ProgramOf = fn() -> Result<(Program, [u8; 32]), String>;
+type ProgramOf = fn() -> Result<(Program, [u8; 32]), ErrorText>;
 
 fn ask(
     look: Look<'_>,
@@ -164,7 +165,7 @@ fn read(look: Look<'_>, program: ProgramOf, request: Request) -> Result<Response
     };
     let types = match row_types(&published, program) {
         Ok(types) => types,
-        Err(error) => return Ok(Response::Failed(error)),
+        Err(error) => return Ok(Response::Failed(error.into())),
     };
     let Some(opening) = opening else {
         return Ok(Response::Described(types.schema));
@@ -207,7 +208,7 @@ fn page(
     })
 }
 
-fn row_types(published: &Published, program: ProgramOf) -> Result<RowTypes, String> {
+fn row_types(published: &Published, program: ProgramOf) -> Result<RowTypes, ErrorText> {
     let trace = || program().map(|(program, _)| RowTypes::of(&program));
     published.readings.types(program as usize, trace)
 }
@@ -233,12 +234,12 @@ fn describe_store(interface: &mut Interface) {
 fn read_back(
     window: &mut Window<'_>,
     names: &[&str],
-    collection: fn(usize, &mut Window<'_>) -> Result<(), String>,
-) -> Result<(), String> {
+    collection: fn(usize, &mut Window<'_>) -> Result<(), ErrorText>,
+) -> Result<(), ErrorText> {
     window.value::<Stamps>()?;
     for (index, name) in names.iter().enumerate() {
         collection(index, window).map_err(|why| match name.strip_suffix(".write") {
-            Some(field) => format!("`{field}`: {why}"),
+            Some(field) => error_text!("`{field}`: {why}"),
             None => why,
         })?;
     }
@@ -246,7 +247,7 @@ fn read_back(
 }
 
 /// Converts a transaction to another schema, part by part.
-fn convert_transaction(cursor: &mut dyn ConversionCursor) -> Result<(), String> {
+fn convert_transaction(cursor: &mut dyn ConversionCursor) -> Result<(), ErrorText> {
     cursor.pass::<Origin>()?;
     let count_start = cursor.converted().len();
     let parts = cursor.pass::<u32>()?;
@@ -267,7 +268,7 @@ fn convert_transaction(cursor: &mut dyn ConversionCursor) -> Result<(), String> 
         }
     }
     if kept < parts {
-        let count = wire::encode(&kept).map_err(|error| error.to_string())?;
+        let count = wire::encode(&kept).map_err(ErrorText::of)?;
         cursor.converted().splice(count_range, count);
     }
     Ok(())
@@ -299,7 +300,7 @@ impl<L: Layout> Application for Replica<L> {
     });
 
     const STEADY_TIME: bool = true;
-    const READ_IMAGE_BY_ITEM: Option<fn(&mut Window<'_>) -> Result<(), String>> =
+    const READ_IMAGE_BY_ITEM: Option<fn(&mut Window<'_>) -> Result<(), ErrorText>> =
         Some(|window| read_back(window, L::WRITES, L::States::read_back));
 
     fn interface() -> Interface {
@@ -344,7 +345,7 @@ impl<L: Layout> Application for Replica<L> {
 
     fn ask(here: &Here<'_, Self>, query: &[u8], reply: &mut Reply) -> Result<(), AskError> {
         let look: Look<'_> = &|look| here.look(|replica| look(&replica.slots));
-        let program = || Program::of::<Self>().map_err(|error| error.to_string());
+        let program = || Program::of::<Self>().map_err(ErrorText::of);
         ask(look, program, query, reply)
     }
 

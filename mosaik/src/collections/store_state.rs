@@ -14,6 +14,7 @@ use super::{
     state::{State, changes::Changes},
 };
 use crate::{
+    error_text::ErrorText,
     groups::{Interface, Reply, Unencodable, Unknown},
     wire::Window,
 };
@@ -67,7 +68,7 @@ pub trait States: Default + DeserializeOwned + Send + Sync + 'static {
     ///
     /// # Errors
     /// Says which item cannot be read.
-    fn read_back(index: usize, window: &mut Window<'_>) -> Result<(), String>;
+    fn read_back(index: usize, window: &mut Window<'_>) -> Result<(), ErrorText>;
 
     /// Appends the states to `erased`.
     fn erase(self, erased: &mut Vec<SharedState>);
@@ -177,7 +178,7 @@ impl States for () {
         match write {}
     }
 
-    fn read_back(_: usize, _: &mut Window<'_>) -> Result<(), String> {
+    fn read_back(_: usize, _: &mut Window<'_>) -> Result<(), ErrorText> {
         Ok(())
     }
 
@@ -237,7 +238,7 @@ impl<S: State, R: States> States for (S, R) {
         }
     }
 
-    fn read_back(index: usize, window: &mut Window<'_>) -> Result<(), String> {
+    fn read_back(index: usize, window: &mut Window<'_>) -> Result<(), ErrorText> {
         match index.checked_sub(1) {
             None => S::read_back(window),
             Some(index) => R::read_back(index, window),

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::topic::TopicOptions;
 use crate::{
     compact::VecMap,
+    error_text::ErrorText,
     schema::{
         Dialect, Dropped, Forms, FullSchema, JsonText, Schema, Style, Transcoder, leaf::Outline,
     },
@@ -198,7 +199,7 @@ impl Draft {
     }
 
     /// See [`Schema::rejection`].
-    pub(crate) fn rejection(&self, value: &Unchecked) -> Result<Option<String>, String> {
+    pub(crate) fn rejection(&self, value: &Unchecked) -> Result<Option<String>, ErrorText> {
         let found = self.types.iter().find(|(place, _)| *place == value.place);
         let (_, schema) = found.ok_or("it lacks the method")?;
         let arguments = match &value.place {

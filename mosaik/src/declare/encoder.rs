@@ -14,6 +14,7 @@ use super::{
     rules::KeyOf,
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     rt,
     schema::{
         Effort, Read, ReadError, Reader, Schema, SchemaError, Source, Writable,
@@ -137,7 +138,7 @@ impl MessageEncoder {
     }
 
     /// See [`Schema::check_exact`].
-    pub(crate) fn check_exact(&self, bytes: &[u8]) -> Result<(), String> {
+    pub(crate) fn check_exact(&self, bytes: &[u8]) -> Result<(), ErrorText> {
         match self.rewrite {
             Some(rewrite) if self.is_json => leaf::check_exact_message(bytes, rewrite),
             _ => Ok(()),
@@ -174,7 +175,7 @@ impl MessageEncoder {
         };
         key_of
             .write(message, &mut key)
-            .map_err(|_| Unwritable::new("its key cannot be displayed".into()))?;
+            .map_err(|_| Unwritable::new("its key cannot be displayed"))?;
         Ok(Some(key))
     }
 
@@ -289,7 +290,7 @@ impl MessageEncoder {
         Ok(())
     }
 
-    fn json_of(&self, message: &dyn ErasedMessage) -> Result<String, String> {
+    fn json_of(&self, message: &dyn ErasedMessage) -> Result<String, ErrorText> {
         let rewrite = self.rewrite.ok_or("the handle has no type")?;
         let text = message.to_text()?;
         match &self.comparer {
@@ -351,10 +352,10 @@ impl Comparer {
         &self,
         sent: &dyn ErasedMessage,
         source: &mut dyn Source<'_>,
-    ) -> Result<Text, String> {
+    ) -> Result<Text, ErrorText> {
         let read = (self.read_json)(source).map_err(ReadError::into_text)?;
         match (self.comparison.changed_field)(sent, &*read) {
-            Some(field) => Err(format!(
+            Some(field) => Err(error_text!(
                 "the field `{field}` would arrive as another variant: add a tag to an `untagged` enum, and omit only \
                  the default"
             )),
@@ -365,11 +366,11 @@ impl Comparer {
 
 /// A message whose type is erased, for either codec.
 trait ErasedMessage: Encodable + Any {
-    fn to_text(&self) -> Result<Text, String>;
+    fn to_text(&self) -> Result<Text, ErrorText>;
 }
 
 impl<T: Serialize + 'static> ErasedMessage for T {
-    fn to_text(&self) -> Result<Text, String> {
+    fn to_text(&self) -> Result<Text, ErrorText> {
         leaf::to_text(self)
     }
 }

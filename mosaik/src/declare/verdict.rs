@@ -6,10 +6,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeTuple as _};
 
 use super::rules::KeyOf;
-use crate::schema::leaf;
+use crate::{error_text::ErrorText, schema::leaf};
 
 /// A message whose type is erased, or the reason why the type rejects it.
-pub(crate) type AnyMessage = Result<Box<dyn Any>, String>;
+pub(crate) type AnyMessage = Result<Box<dyn Any>, ErrorText>;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Verdict {
@@ -26,7 +26,7 @@ impl Verdict {
         decode: &dyn Fn(&[u8]) -> AnyMessage,
     ) -> Self {
         let mut keys = Vec::new();
-        let mut judge = |payload: &Bytes| -> Result<(), String> {
+        let mut judge = |payload: &Bytes| -> Result<(), ErrorText> {
             let message = decode(payload)?;
             let mut key: Option<String> = None;
             if let Some(key_of) = key_of {
@@ -38,7 +38,10 @@ impl Verdict {
         };
         let judged = leaf::strictly(&mut || payloads.iter().try_for_each(&mut judge));
         let rejection = judged.err().unwrap_or_default();
-        Self { keys, rejection }
+        Self {
+            keys,
+            rejection: rejection.into(),
+        }
     }
 }
 

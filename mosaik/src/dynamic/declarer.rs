@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     declare::{Described, Place, Unchecked},
+    error_text::ErrorText,
     id::PeerId,
     schema::{FullSchema, Schema},
 };
@@ -114,7 +115,7 @@ impl<'a> Declarer<'a> {
     }
 
     /// Why the declared type rejects a value. Fails if no node can tell.
-    async fn rejection(&self, schema: &Schema, bytes: Bytes) -> Result<Option<String>, String> {
+    async fn rejection(&self, schema: &Schema, bytes: Bytes) -> Result<Option<String>, ErrorText> {
         let value = Unchecked {
             place: self.place.clone(),
             written: FullSchema::bare(schema),

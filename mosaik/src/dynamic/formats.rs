@@ -13,6 +13,7 @@ use crate::{
     compact::VecMap,
     declare::{Described, Description, Place},
     discovery::Catalog,
+    error_text::ErrorText,
     id::{PeerId, TopicId},
     rt::{self, Tasks, watch},
     schema::{Dialect, Fingerprint, JsonText, Schema},
@@ -36,15 +37,13 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    pub(crate) fn to_json(&self, message: &[u8]) -> Result<JsonText, String> {
+    pub(crate) fn to_json(&self, message: &[u8]) -> Result<JsonText, ErrorText> {
         match self {
             Self::Text => wire::decode::<&str>(message)
                 .map(|text| Value::from(text).into())
-                .map_err(|error| error.to_string()),
-            Self::Schema(schema) => schema
-                .to_json_text(message)
-                .map_err(|error| error.to_string()),
-            Self::Unknown(reason) => Err(reason.clone()),
+                .map_err(ErrorText::of),
+            Self::Schema(schema) => schema.to_json_text(message).map_err(ErrorText::of),
+            Self::Unknown(reason) => Err(reason.clone().into()),
         }
     }
 

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::error::{Error, ErrorKind};
 use crate::{
     declare::{Description, EncodedMessage, Verdict},
+    error_text::{ErrorText, error_text},
     schema::{JsonText, Schema, SchemaError},
     services::Outcome,
 };
@@ -138,11 +139,11 @@ impl Signature<'_> {
         let name = self.name;
         let texts: Vec<_> = arguments.iter().map(|input| input.text.clone()).collect();
         let encoded = match &texts[..] {
-            _ if self.returns.is_stated() => Err(SchemaError::Opaque.to_string()),
+            _ if self.returns.is_stated() => Err(ErrorText::of(SchemaError::Opaque)),
             [object] if self.is_list && takes.is_portable() => takes.encode_named(object),
             arguments if self.is_list => takes.encode_arguments(arguments),
             [] => (takes.encode_json("request", "null"))
-                .or(Err(format!("`request` is missing: give {takes}"))),
+                .or(Err(error_text!("`request` is missing: give {takes}"))),
             [request] => takes.encode_json("request", request),
             _ => Err("the method takes one JSON value".into()),
         };

@@ -20,6 +20,7 @@ use crate::{
     compact::{Order as _, VecMap},
     declare::{Described, Description, Draft, Unchecked},
     discovery::{Entry, Role, WATCHER},
+    error_text::{ErrorText, error_text},
     id::TOPIC_PREFIX,
     mesh::Mesh,
     rt,
@@ -55,10 +56,10 @@ enum Question {
 }
 
 /// Why the declared type rejects a value, or why the node cannot tell.
-type Rejection = Result<Option<String>, String>;
+type Rejection = Result<Option<String>, ErrorText>;
 
 /// The text that was asked for, or the reason why there is none.
-type Answer = Result<String, String>;
+type Answer = Result<String, ErrorText>;
 
 pub(super) async fn serve(insight: Insight, connection: Connection) {
     let acceptor = Acceptor::new(&connection, MAX_ANSWERING);
@@ -80,12 +81,12 @@ async fn answer(insight: &Insight, asker: &Connection, halves: Halves) -> Result
     let mut link = Link::<(), Question>::resume(halves, MAX_QUESTION);
     let text = match link.rx.answer().await? {
         Question::Status => {
-            serde_json::to_string(&insight.status_with_ids()).map_err(|error| error.to_string())
+            serde_json::to_string(&insight.status_with_ids()).map_err(ErrorText::of)
         }
         Question::Explanation => Ok(insight.explain().to_string()),
         Question::Inventory => {
             let inventory = Inventory::take(&insight.sources, &insight.sightings).await;
-            serde_json::to_string(&inventory).map_err(|error| error.to_string())
+            serde_json::to_string(&inventory).map_err(ErrorText::of)
         }
         Question::Check(kind, name) => {
             match admitted_draft(insight, kind, &name, Some(asker))
@@ -98,16 +99,14 @@ async fn answer(insight: &Insight, asker: &Connection, halves: Halves) -> Result
         }
         Question::Description(kind, name) => {
             match describe(insight, kind, &name, Some(asker)).boxed().await {
-                Ok(description) => {
-                    serde_json::to_string(&description).map_err(|error| error.to_string())
-                }
+                Ok(description) => serde_json::to_string(&description).map_err(ErrorText::of),
                 Err(why) => Err(why),
             }
         }
     };
     let text = text.and_then(|text| match text.len() < MAX_FRAME - MAX_QUESTION {
         true => Ok(text),
-        false => Err(format!(
+        false => Err(error_text!(
             "the answer has {} bytes, which is too large to send",
             text.len()
         )),
@@ -121,7 +120,7 @@ async fn describe(
     kind: Described,
     name: &str,
     asker: Option<&Connection>,
-) -> Result<Description, String> {
+) -> Result<Description, ErrorText> {
     // Any peer can fetch the schema of a group, which has the defaults.
     let is_public = matches!(kind, Described::Group | Described::Topic);
     let asker = if is_public { None } else { asker };
@@ -135,7 +134,7 @@ async fn admitted_draft(
     kind: Described,
     name: &str,
     asker: Option<&Connection>,
-) -> Result<Draft, String> {
+) -> Result<Draft, ErrorText> {
     let sources = &insight.sources;
     let (group, draft) = match kind {
         Described::Group => (name.to_owned(), sources.groups.draft(name)),
@@ -229,7 +228,9 @@ async fn ask(
         let connection = mesh.connect(&entry.peer()).await.map_err(failed)?;
         let link = Link::<Question, Answer>::request(&connection, MAX_FRAME, &question);
         let answer = link.await.map_err(failed)?.rx.answer().await;
-        answer.map_err(failed)?.map_err(Silence::Failed)
+        answer
+            .map_err(failed)?
+            .map_err(|why| Silence::Failed(why.into()))
     };
     rt::timeout(limit, asking)
         .await

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     compact::{Order, VecMap},
+    error_text::ErrorText,
     groups::{
         Application, GroupBuilder, GroupClient, Refusal,
         layer::{Caller, Locator, Selector},
@@ -131,7 +132,7 @@ impl<M: KeyedGroup> Keyed<M> {
     /// # Ok(()) }
     /// ```
     pub async fn create(&self, key: M::Key) -> Result<(), KeyError> {
-        let key = key_text(&key).map_err(KeyError::Invalid)?;
+        let key = key_text(&key).map_err(|why| KeyError::Invalid(why.into()))?;
         self.operator().create(&key).await
     }
 
@@ -212,7 +213,7 @@ impl<M: KeyedGroup> Keyed<M> {
         key: M::Key,
         options: DeleteOptions,
     ) -> Result<Deleted, KeyError> {
-        let key = key_text(&key).map_err(KeyError::Invalid)?;
+        let key = key_text(&key).map_err(|why| KeyError::Invalid(why.into()))?;
         let deleted = self.operator().delete_with(&key, options).await?;
         lock(&self.0.clients).remove(&key);
         Ok(deleted)
@@ -268,7 +269,7 @@ impl Shared {
         shared
     }
 
-    fn client(self: &Arc<Self>, key: Result<String, String>) -> Caller {
+    fn client(self: &Arc<Self>, key: Result<String, ErrorText>) -> Caller {
         let access = &self.operator.0;
         let key = match key {
             Ok(key) => key,
@@ -276,7 +277,7 @@ impl Shared {
                 return access.reach.groups.failing_client(
                     &access.name(""),
                     access.reach.options.command_timeout,
-                    Refusal::BadOptions(why),
+                    Refusal::BadOptions(why.into()),
                 );
             }
         };

@@ -2,6 +2,7 @@
 
 use super::proto::directory::Directory;
 use crate::{
+    error_text::ErrorText,
     groups::{Durability, Listing, Options},
     id::keyed::{directory_name, group_name},
 };
@@ -13,8 +14,8 @@ const ANY_KEY: &str = "*";
 pub(crate) fn listings(
     family: &str,
     mut options: Options,
-    of_key: fn(&str, Options) -> Result<Listing, String>,
-) -> [Result<Listing, String>; 2] {
+    of_key: fn(&str, Options) -> Result<Listing, ErrorText>,
+) -> [Result<Listing, ErrorText>; 2] {
     options.durable = Durability::Required;
     options.voters = options.voters.max(options.founders.unwrap_or(1) | 1);
     let directory = Listing::of::<Directory>(&directory_name(family), options.clone());

@@ -299,7 +299,7 @@ impl Operator {
         needs_import: bool,
     ) -> BoxFuture<'a, Result<(), KeyError>> {
         Box::pin(async move {
-            check_key(key).map_err(KeyError::Invalid)?;
+            check_key(key).map_err(|why| KeyError::Invalid(why.into()))?;
             match self.try_found(key, needs_import).await {
                 Err(error) if error.is_transient() && !matches!(error, KeyError::Directory(_)) => {}
                 known => return known,

@@ -1092,7 +1092,9 @@ impl Builder {
         let authorities: Result<Vec<_>, _> = authorities.collect();
         let proxy = |url: &str| parse_relay(url).ok_or(BuildError::RelayProxy);
         Ok(Reach {
-            authorities: authorities.map_err(BuildError::RelayAuthority)?.concat(),
+            authorities: authorities
+                .map_err(|why| BuildError::RelayAuthority(why.into()))?
+                .concat(),
             proxy: self.relay_proxy.as_deref().map(proxy).transpose()?,
             outside: !self.offline,
             relays: relays.transpose()?,

@@ -9,6 +9,7 @@ use super::handle::Network;
 use crate::{
     declare::{Described, Description, Unchecked},
     discovery::Entry,
+    error_text::{ErrorText, error_text},
     id::{GroupId, PeerId, TOPIC_PREFIX, TopicId},
     insight::{self, Silence},
     rt,
@@ -63,7 +64,7 @@ impl Network {
         name: &str,
         value: &Unchecked,
         limit: Duration,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, ErrorText> {
         let mut questions = Vec::new();
         for entry in self.declarers(kind, name) {
             if peer.is_none_or(|peer| peer == entry.peer()) {
@@ -84,8 +85,8 @@ impl Network {
                 Ok(Some(Ok(rejection))) => return Ok(rejection),
                 Ok(Some(Err(Silence::Failed(why)))) => failure = why,
                 Ok(Some(Err(Silence::TimedOut))) => {}
-                Ok(None) => return Err(failure),
-                Err(_) => return Err(format!("no answer came within {limit:?}")),
+                Ok(None) => return Err(failure.into()),
+                Err(_) => return Err(error_text!("no answer came within {limit:?}")),
             }
         }
     }

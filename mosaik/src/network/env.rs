@@ -18,6 +18,7 @@ use super::{
     },
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{MAX_ZONE, OperatorSecret},
     id::SecretText,
     insight::Doubt,
@@ -26,7 +27,7 @@ use crate::{
 };
 
 /// Sets an option from a variable's text. An error never quotes the text, which may be a misplaced secret.
-type Setter = fn(&mut Builder, &str) -> Result<(), String>;
+type Setter = fn(&mut Builder, &str) -> Result<(), ErrorText>;
 
 /// The variables that must not be empty. A gap in a template would else open the network, or lose the data.
 const NEVER_EMPTY: [&str; 9] = [
@@ -169,7 +170,10 @@ fn read_all(
             return Err(refusal_of_host(variable));
         }
         let read_into = |builder: &mut Builder| -> Result<(), BuildError> {
-            let failed = |reason| BuildError::Variable { variable, reason };
+            let failed = |reason: ErrorText| BuildError::Variable {
+                variable,
+                reason: reason.into(),
+            };
             let text = text_of(all, variable, value).map_err(failed)?;
             setter(builder, &text).map_err(failed)?;
             builder
@@ -278,44 +282,48 @@ fn value_of<'a>(all: &'a [(OsString, OsString)], variable: &str) -> Option<&'a O
 }
 
 /// The text for a variable's setter: its value, or the secret in the file that it names.
-fn text_of(all: &[(OsString, OsString)], variable: &str, value: &OsStr) -> Result<String, String> {
+fn text_of(
+    all: &[(OsString, OsString)],
+    variable: &str,
+    value: &OsStr,
+) -> Result<String, ErrorText> {
     let text = value.to_str().ok_or("give text in UTF-8")?;
     if text.is_empty() && NEVER_EMPTY.contains(&variable) {
         return Err(EMPTY.into());
     }
     match variable.strip_suffix("_FILE") {
         Some(direct) if value_of(all, direct).is_some() => {
-            Err(format!("{direct} is set too; unset one of them"))
+            Err(error_text!("{direct} is set too; unset one of them"))
         }
         Some(_) => read_secret(text),
         None => Ok(text.into()),
     }
 }
 
-fn set_secret(builder: &mut Builder, text: &str) -> Result<(), String> {
+fn set_secret(builder: &mut Builder, text: &str) -> Result<(), ErrorText> {
     set(&mut builder.shared_secret, Some(SecretText(text.into())))
 }
 
-fn set_also_accepted(builder: &mut Builder, text: &str) -> Result<(), String> {
+fn set_also_accepted(builder: &mut Builder, text: &str) -> Result<(), ErrorText> {
     set(&mut builder.also_accepted, vec![SecretText(text.into())])
 }
 
-fn set_operator_secret(builder: &mut Builder, text: &str) -> Result<(), String> {
+fn set_operator_secret(builder: &mut Builder, text: &str) -> Result<(), ErrorText> {
     let secret = OperatorSecret(text.into());
     set(&mut builder.operator_secret, Some(secret))
 }
 
-fn set_key(builder: &mut Builder, text: &str) -> Result<(), String> {
+fn set_key(builder: &mut Builder, text: &str) -> Result<(), ErrorText> {
     set(&mut builder.key, Some(parse_secret_key(text)?))
 }
 
-fn set_ticket(builder: &mut Builder, text: &str) -> Result<(), String> {
+fn set_ticket(builder: &mut Builder, text: &str) -> Result<(), ErrorText> {
     let ticket = parse_access_ticket(plain(text))?;
     set(&mut builder.access_tickets, vec![ticket])
 }
 
 /// Early releases took the text literally, so a directory of the literal name may hold the node's data.
-fn set_data_dir(builder: &mut Builder, text: &str) -> Result<(), String> {
+fn set_data_dir(builder: &mut Builder, text: &str) -> Result<(), ErrorText> {
     let unknown = |error| {
         format!(
             "it has quotes or blanks around it, and a directory of that literal name cannot be checked for data: {error}"
@@ -366,26 +374,26 @@ fn has_stray_data(dir: &str) -> bool {
     others.any(|spelling| matches!(datadir::is_used(spelling.as_ref()), Ok(true)))
 }
 
-fn set<T>(option: &mut T, value: T) -> Result<(), String> {
+fn set<T>(option: &mut T, value: T) -> Result<(), ErrorText> {
     *option = value;
     Ok(())
 }
 
 /// Applies a `MOSAIK_NO_…` variable. A false value only lifts the builder's ban, so that `offline` still holds.
 #[cfg(any(feature = "dht", feature = "lan"))]
-fn forbid(option: &mut Option<bool>, text: &str) -> Result<(), String> {
+fn forbid(option: &mut Option<bool>, text: &str) -> Result<(), ErrorText> {
     let allowed = option.filter(|is_on| *is_on);
     set(option, if is_true(text) { Some(false) } else { allowed })
 }
 
-fn word(text: &str, most: usize) -> Result<String, String> {
+fn word(text: &str, most: usize) -> Result<String, ErrorText> {
     match (1..=most).contains(&plain(text).len()) {
         true => Ok(plain(text).into()),
-        false => Err(format!("give 1 to {most} bytes")),
+        false => Err(error_text!("give 1 to {most} bytes")),
     }
 }
 
-fn address(text: &str) -> Result<SocketAddr, String> {
+fn address(text: &str) -> Result<SocketAddr, ErrorText> {
     let remedy = "give an IP address and a port, such as `0.0.0.0:4000`";
     plain(text).parse().map_err(|_| remedy.into())
 }

@@ -6,6 +6,7 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 
 use super::bootstrap::Start;
 use crate::{
+    error_text::{ErrorText, error_text},
     id::{ParseAddrError, SecretKey, unquoted},
     tickets::AccessTicket,
 };
@@ -90,7 +91,7 @@ impl FromStr for PeerList {
     }
 }
 
-pub(crate) fn parse_secret_key(text: &str) -> Result<SecretKey, String> {
+pub(crate) fn parse_secret_key(text: &str) -> Result<SecretKey, ErrorText> {
     let bytes = HEXLOWER_PERMISSIVE.decode(plain(text).as_bytes()).ok();
     let bytes = bytes.and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
     let bytes = bytes.ok_or("give 64 hexadecimal digits")?;
@@ -98,7 +99,7 @@ pub(crate) fn parse_secret_key(text: &str) -> Result<SecretKey, String> {
 }
 
 /// Parses `CLASS=TICKET`. Text without a class is a JSON Web Token, which never contains `=`.
-pub(crate) fn parse_access_ticket(text: &str) -> Result<AccessTicket, String> {
+pub(crate) fn parse_access_ticket(text: &str) -> Result<AccessTicket, ErrorText> {
     let (class, data) = text.split_once('=').unwrap_or(("jwt", unquoted(text)));
     if class.is_empty() || data.is_empty() {
         return Err("give a JSON Web Token, or `CLASS=TICKET`".into());
@@ -113,7 +114,7 @@ pub(crate) fn parse_access_ticket(text: &str) -> Result<AccessTicket, String> {
 ///
 /// # Errors
 /// Fails if the file cannot be read, is too large, or holds no secret. The text never quotes the file.
-pub fn read_secret(path: &str) -> Result<String, String> {
+pub fn read_secret(path: &str) -> Result<String, ErrorText> {
     let path = match Path::new(path).exists() {
         true => path,
         false => plain(path),
@@ -121,11 +122,11 @@ pub fn read_secret(path: &str) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(MAX_FILE + 1).read_to_end(&mut bytes));
     if read.map_err(|error| format!("cannot read the file: {error}"))? as u64 > MAX_FILE {
-        return Err(format!("the file has more than {MAX_FILE} bytes"));
+        return Err(error_text!("the file has more than {MAX_FILE} bytes"));
     }
     let Ok(text) = str::from_utf8(&bytes) else {
         let remedy = "save it as UTF-8 instead of UTF-16, and write random bytes in hexadecimal";
-        return Err(format!("the file holds no text in UTF-8; {remedy}"));
+        return Err(error_text!("the file holds no text in UTF-8; {remedy}"));
     };
     match trimmed(text) {
         "" => Err("the file is empty".into()),

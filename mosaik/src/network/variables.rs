@@ -5,7 +5,7 @@
 use std::{ffi::OsString, path::Path};
 
 use super::values::{assigned_value, is_placeholder, plain, switch};
-use crate::{discovery::edit_distance, id::NetworkId, insight::Doubt};
+use crate::{discovery::edit_distance, error_text::ErrorText, id::NetworkId, insight::Doubt};
 
 pub(super) const NETWORK: &str = "MOSAIK_NETWORK";
 pub(super) const SECRET: &str = "MOSAIK_SHARED_SECRET";
@@ -112,7 +112,7 @@ pub(crate) fn counts_as_unset(variable: &str, text: &str) -> bool {
 /// the network by mistake, such as a secret that is blank or a placeholder.
 ///
 /// If the variable names a file, `text` is the secret in that file.
-pub(crate) fn check(variable: &str, text: &str) -> Result<Option<Doubt>, String> {
+pub(crate) fn check(variable: &str, text: &str) -> Result<Option<Doubt>, ErrorText> {
     let is_blank = plain(text).is_empty();
     Ok(match (variable, form(variable)) {
         (SECRET | ALSO_ACCEPTED | OPERATOR, _) if is_blank => return Err(EMPTY.into()),

@@ -19,9 +19,12 @@ use super::state::{
     retries::{GivenUp, Retries},
     seen::{Table, Window},
 };
-use crate::groups::{
-    Ctx, GroupError, Groups, Options, Resources,
-    layer::{Annex, Caller, Setting, SettingId, Settings},
+use crate::{
+    error_text::ErrorText,
+    groups::{
+        Ctx, GroupError, Groups, Options, Resources,
+        layer::{Annex, Caller, Setting, SettingId, Settings},
+    },
 };
 
 /// A group takes no outside commands while its outboxes together hold this much: 256 MiB.
@@ -216,7 +219,7 @@ pub(crate) enum Address {
 }
 
 /// Runs an effect once, and returns one encoded output for each message.
-pub(super) type Attempt = BoxFuture<'static, Result<Vec<Vec<u8>>, String>>;
+pub(super) type Attempt = BoxFuture<'static, Result<Vec<Vec<u8>>, ErrorText>>;
 type Start = dyn Fn(&dyn Queue, &[usize], Resources, Caller) -> Attempt + Send + Sync;
 pub(super) type Needs = Vec<(TypeId, &'static str)>;
 
@@ -238,7 +241,7 @@ pub(super) struct Then {
     /// The encoded schema of the output.
     pub(super) schema: fn() -> Vec<u8>,
     /// Converts a stored output to this program's type.
-    pub(super) revive: fn(&Kept) -> Result<Vec<u8>, String>,
+    pub(super) revive: fn(&Kept) -> Result<Vec<u8>, ErrorText>,
 }
 
 type GiveUp = dyn Fn(&mut dyn Any, &Ctx, Option<&str>, usize, GivenUp, Option<&str>) + Send + Sync;

@@ -12,7 +12,11 @@ use super::state::{
     position::{Block, Position},
     retries::GivenUp,
 };
-use crate::{groups::GroupError, rt, wire};
+use crate::{
+    error_text::{ErrorText, error_text},
+    groups::GroupError,
+    rt, wire,
+};
 
 /// Takes an [`Order`], and returns whether it took effect.
 pub(super) const ORDER: &str = "outbox.order";
@@ -193,11 +197,14 @@ pub(super) fn timed_out(timeout: Duration) -> String {
 }
 
 /// Pairs the messages of a call with its outputs. The error counts as the error of that call.
-pub(super) fn pair_outputs(job: Vec<Position>, outputs: Vec<Vec<u8>>) -> Result<Vec<Done>, String> {
+pub(super) fn pair_outputs(
+    job: Vec<Position>,
+    outputs: Vec<Vec<u8>>,
+) -> Result<Vec<Done>, ErrorText> {
     let count = job.len();
     match outputs.len() {
         got if got == count => Ok(job.into_iter().zip(outputs).collect()),
-        got => Err(format!(
+        got => Err(error_text!(
             "it has returned {got} output(s) for {count} message(s)"
         )),
     }

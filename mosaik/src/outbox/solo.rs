@@ -28,6 +28,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
+    error_text::{ErrorText, error_text},
     groups::{
         Resources, append,
         layer::Caller,
@@ -93,21 +94,21 @@ impl SoloOutbox {
     }
 
     /// Finds an outbox by the name of its field.
-    pub(crate) fn named(sender: Arc<SoloGroup>, name: &str) -> Result<Self, String> {
+    pub(crate) fn named(sender: Arc<SoloGroup>, name: &str) -> Result<Self, ErrorText> {
         let (name, key) = split_lane(name);
         let all = fields(&sender);
         let Some(field) = all.iter().find(|outbox| outbox.field.label.name == name) else {
             let known = Vec::from_iter(all.iter().map(|outbox| outbox.field.label.name));
-            return Err(format!(
+            return Err(error_text!(
                 "`{}` has no outbox `{name}`; it has {known:?}",
                 sender.group.name()
             ));
         };
         match (key, &field.lanes) {
-            (None, Some(_)) => Err(format!(
+            (None, Some(_)) => Err(error_text!(
                 "`{name}` has a lane for each key: write `{name}/KEY`"
             )),
-            (Some(_), None) => Err(format!("`{name}` has no keys")),
+            (Some(_), None) => Err(error_text!("`{name}` has no keys")),
             _ => Ok(Self {
                 sender,
                 field,
@@ -145,7 +146,7 @@ impl SoloOutbox {
     pub(crate) fn deliver(
         &self,
         groups: &SoloGroups,
-    ) -> Result<Option<(&'static str, Vec<u8>)>, String> {
+    ) -> Result<Option<(&'static str, Vec<u8>)>, ErrorText> {
         let Target::Group(receiver) = &self.field.target else {
             return Err("it has an effect: call `run_effects` or `complete`".into());
         };
@@ -153,8 +154,7 @@ impl SoloOutbox {
         let message = match receiver.address {
             Address::Topic(name, encode) => Some((
                 name(),
-                self.read(|queue| encode(queue, 0))
-                    .map_err(|error| error.to_string())?,
+                self.read(|queue| encode(queue, 0)).map_err(ErrorText::of)?,
             )),
             Address::Group(name) => {
                 let to = self
@@ -181,7 +181,7 @@ impl SoloOutbox {
     }
 
     /// The queued messages, in the batches of the effect.
-    pub(crate) fn jobs(&self) -> Result<Vec<Job>, String> {
+    pub(crate) fn jobs(&self) -> Result<Vec<Job>, ErrorText> {
         let marks = self.read(|queue| Vec::from(queue.ledger().marks.clone()));
         Ok(marks.chunks(self.effect()?.batch).map(Vec::from).collect())
     }
@@ -191,11 +191,11 @@ impl SoloOutbox {
         self.effect().is_ok_and(|effect| effect.concurrency > 1)
     }
 
-    pub(crate) fn check_resources(&self, resources: &Resources) -> Result<(), String> {
+    pub(crate) fn check_resources(&self, resources: &Resources) -> Result<(), ErrorText> {
         let provided = [TypeId::of::<Try>(), TypeId::of::<NextTry>()];
         let is_missing = |id: TypeId| !provided.contains(&id) && !resources.has(id);
         match self.effect()?.needs.iter().find(|(id, _)| is_missing(*id)) {
-            Some((_, name)) => Err(format!(
+            Some((_, name)) => Err(error_text!(
                 "its effect needs a `{name}`: call `resource`, or skip the effect with `complete`"
             )),
             None => Ok(()),
@@ -209,7 +209,7 @@ impl SoloOutbox {
         mut resources: Resources,
         uncommitted: &Uncommitted,
         now: u64,
-    ) -> Result<Call, String> {
+    ) -> Result<Call, ErrorText> {
         let retries = self.effect()?.retries;
         let failures = |mark: &Mark| self.failures(mark, uncommitted);
         let rests = job.iter().filter_map(|mark| {
@@ -219,7 +219,7 @@ impl SoloOutbox {
         });
         let rest = rests.max().unwrap_or_default();
         if !rest.is_zero() {
-            return Err(format!(
+            return Err(error_text!(
                 "its effect is in a back-off for {rest:?} more: call `advance`"
             ));
         }
@@ -229,7 +229,7 @@ impl SoloOutbox {
         resources.insert(next.clone());
         let outputs = self.attempt(job, &resources).await;
         Ok(outputs.map_err(|error| FailedCall {
-            error,
+            error: error.into(),
             delay: next.delay(),
         }))
     }
@@ -241,7 +241,7 @@ impl SoloOutbox {
         call: &FailedCall,
         uncommitted: &Uncommitted,
         now: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), ErrorText> {
         lock(&uncommitted.delays).extend(job.iter().map(|mark| (mark.position.stamp, call.delay)));
         let next = |mark: &Mark| self.failures(mark, uncommitted).count.saturating_add(1);
         let counts = Vec::from_iter(job.iter().map(|mark| (mark.position, next(mark))));
@@ -259,7 +259,7 @@ impl SoloOutbox {
         &self,
         job: &mut Vec<Mark>,
         last_error: Option<&str>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ErrorText> {
         let retries = self.effect()?.retries;
         let mut ended = Vec::new();
         job.retain(|mark| {
@@ -283,7 +283,7 @@ impl SoloOutbox {
     }
 
     /// Gives the oldest message of an effect or of a lane with `otherwise` up, as an operator does.
-    pub(crate) fn skip(&self) -> Result<(), String> {
+    pub(crate) fn skip(&self) -> Result<(), ErrorText> {
         if self.field.otherwise.is_none() {
             self.effect()?;
         }
@@ -297,12 +297,12 @@ impl SoloOutbox {
         known.unwrap_or_else(|| self.read(|queue| queue.ledger().failures(mark.position)))
     }
 
-    fn report(&self, failure: &Failure) -> Result<(), String> {
+    fn report(&self, failure: &Failure) -> Result<(), ErrorText> {
         let arguments = (self.stored_name(), failure);
         applied(self.sender.group.call(number(FAILURE), &arguments))
     }
 
-    async fn attempt(&self, job: &[Mark], resources: &Resources) -> Result<Vec<Done>, String> {
+    async fn attempt(&self, job: &[Mark], resources: &Resources) -> Result<Vec<Done>, ErrorText> {
         let effect = self.effect()?;
         let (positions, running) = self.read(|queue| {
             let found = job
@@ -325,12 +325,11 @@ impl SoloOutbox {
     }
 
     /// Finishes the oldest message as if its effect had returned `output`.
-    pub(crate) fn complete<O: Value>(&self, output: &O) -> Result<(), String> {
+    pub(crate) fn complete<O: Value>(&self, output: &O) -> Result<(), ErrorText> {
         let effect = self.effect()?;
         let position = self.oldest()?;
         let schema = output_schema::<O>();
-        let value = append(self.sender.group.rules(), Vec::new(), output)
-            .map_err(|error| error.to_string())?;
+        let value = append(self.sender.group.rules(), Vec::new(), output).map_err(ErrorText::of)?;
         let output = match &effect.then {
             Some(then) => (then.revive)(&Kept {
                 position,
@@ -346,7 +345,7 @@ impl SoloOutbox {
         ))
     }
 
-    fn send(&self, receiver: &Receiver, to: Caller, position: Position) -> Result<(), String> {
+    fn send(&self, receiver: &Receiver, to: Caller, position: Position) -> Result<(), ErrorText> {
         let envelope = Envelope {
             link: (self.sender.group.name().into(), self.stored_name()),
             after: self.read(|queue| queue.ledger().head.dropped),
@@ -358,35 +357,35 @@ impl SoloOutbox {
             applied(self.read(|queue| (receiver.deliver)(to.clone(), &envelope, queue, 0..1)))?;
         match receipt.progress.position {
             reached if reached == position => Ok(()),
-            other => Err(self.read(|queue| queue.ledger().head.misfit(other))),
+            other => Err(self.read(|queue| queue.ledger().head.misfit(other)).into()),
         }
     }
 
     /// Removes a message whose effect has run, and applies `then`.
-    pub(crate) fn finish(&self, (position, output): Done) -> Result<(), String> {
+    pub(crate) fn finish(&self, (position, output): Done) -> Result<(), ErrorText> {
         let Some(then) = &self.effect()?.then else {
             return self.change(Change::Remove(vec![position]));
         };
-        let arguments = then_arguments(&self.stored_name(), &[(position, output)])
-            .map_err(|error| error.to_string())?;
+        let arguments =
+            then_arguments(&self.stored_name(), &[(position, output)]).map_err(ErrorText::of)?;
         removed(applied(
             self.sender.group.call_encoded(then.command, &arguments),
         )?)
     }
 
-    fn change(&self, change: Change) -> Result<(), String> {
+    fn change(&self, change: Change) -> Result<(), ErrorText> {
         let order = Order::Outbox(self.stored_name(), change);
         removed(applied(self.sender.group.call(number(ORDER), &order))?)
     }
 
-    fn effect(&self) -> Result<&'static Effect, String> {
+    fn effect(&self) -> Result<&'static Effect, ErrorText> {
         match &self.field.target {
             Target::Effect(effect) => Ok(effect),
             Target::Group(_) => Err("it has no effect: call `deliver`".into()),
         }
     }
 
-    fn oldest(&self) -> Result<Position, String> {
+    fn oldest(&self) -> Result<Position, ErrorText> {
         let oldest = self.read(|queue| queue.ledger().marks.front().copied());
         Ok(oldest.ok_or("it holds no message")?.position)
     }
@@ -426,12 +425,14 @@ fn fields(group: &SoloGroup) -> &'static [OutboxField] {
         .unwrap_or_default()
 }
 
-fn applied<T, E: ToString>(command: impl Future<Output = Result<T, E>>) -> Result<T, String> {
+fn applied<T, E: std::fmt::Display>(
+    command: impl Future<Output = Result<T, E>>,
+) -> Result<T, ErrorText> {
     let result = command.now_or_never().expect("a solo group never waits");
-    result.map_err(|error| error.to_string())
+    result.map_err(ErrorText::of)
 }
 
-fn removed(is_removed: bool) -> Result<(), String> {
+fn removed(is_removed: bool) -> Result<(), ErrorText> {
     if is_removed {
         Ok(())
     } else {

@@ -13,6 +13,7 @@ use super::{
     leaf::Outline,
     model::{OR, Type},
 };
+use crate::error_text::ErrorText;
 
 /// The forms of a type and of its nested types. The first is the root. Newtypes are left out.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -72,9 +73,9 @@ impl From<Content> for Bytes {
 }
 
 impl TryFrom<Bytes> for Content {
-    type Error = String;
+    type Error = ErrorText;
 
-    fn try_from(bytes: Bytes) -> Result<Self, String> {
+    fn try_from(bytes: Bytes) -> Result<Self, ErrorText> {
         Ok(Self(Outline::decode(&bytes)?.into()))
     }
 }

@@ -20,7 +20,10 @@ use super::{
     model::{Body, Field, Ref, Table, Variant, is_named},
     render,
 };
-use crate::wire;
+use crate::{
+    error_text::{ErrorText, error_text},
+    wire,
+};
 
 /// How deep values may nest.
 const MAX_DEPTH: usize = 128;
@@ -42,13 +45,13 @@ const AMBIGUOUS: &str =
 
 impl Schema {
     /// Encodes one JSON value, which errors call `name`. A field may be left out if it has a described default, or is a plain `Option`.
-    pub(crate) fn encode_json(&self, name: &str, json: &str) -> Result<Vec<u8>, String> {
+    pub(crate) fn encode_json(&self, name: &str, json: &str) -> Result<Vec<u8>, ErrorText> {
         let json = checked(name, json)?;
         self.write(|writer| writer.root(name, json))
     }
 
     /// Like `encode_json`, but a string needs no quotes.
-    pub(crate) fn encode_word(&self, name: &str, word: &str) -> Result<Vec<u8>, String> {
+    pub(crate) fn encode_word(&self, name: &str, word: &str) -> Result<Vec<u8>, ErrorText> {
         let quoted = serde_json::Value::from(word).to_string();
         self.encode_json(name, word).or_else(|error| {
             let is_json = checked(name, word).is_ok();
@@ -63,7 +66,7 @@ impl Schema {
     }
 
     /// Like `encode_word`, but takes the text for a string wherever the type has one.
-    pub(crate) fn encode_text(&self, name: &str, text: &str) -> Result<Vec<u8>, String> {
+    pub(crate) fn encode_text(&self, name: &str, text: &str) -> Result<Vec<u8>, ErrorText> {
         let quoted = serde_json::Value::from(text).to_string();
         self.encode_json(name, &quoted).or_else(|error| {
             let json = checked(name, text).map_err(|_| error)?;
@@ -77,7 +80,7 @@ impl Schema {
         name: &str,
         variant: &str,
         fields: &[String],
-    ) -> Result<Vec<u8>, String> {
+    ) -> Result<Vec<u8>, ErrorText> {
         let path = member(name, variant);
         let fields = fields.iter().map(|json| checked(&path, json));
         let fields = fields.collect::<Result<Vec<_>, _>>()?;
@@ -85,7 +88,7 @@ impl Schema {
     }
 
     /// Encodes a tuple or a struct from one object with the names of its members.
-    pub(crate) fn encode_named(&self, object: &str) -> Result<Vec<u8>, String> {
+    pub(crate) fn encode_named(&self, object: &str) -> Result<Vec<u8>, ErrorText> {
         let object = checked("arguments", object)?;
         if !object.starts_with('{') {
             return Err(misfit("an object", "arguments", object));
@@ -100,7 +103,7 @@ impl Schema {
 
     /// Encodes a tuple or a struct from one JSON value for each member. Members with names may also be given
     /// as a single object.
-    pub(crate) fn encode_arguments(&self, arguments: &[String]) -> Result<Vec<u8>, String> {
+    pub(crate) fn encode_arguments(&self, arguments: &[String]) -> Result<Vec<u8>, ErrorText> {
         let by_position = self.write(|writer| writer.arguments(arguments));
         let by_name = match arguments {
             [object] if self.names_arguments(object) => self.encode_json("", object),
@@ -152,9 +155,9 @@ impl Schema {
         argument_fields(self.root()?, self.style.as_ref()?.arguments.as_ref()?)
     }
 
-    fn write(&self, steps: impl Fn(&mut Writer<'_>) -> Written) -> Result<Vec<u8>, String> {
+    fn write(&self, steps: impl Fn(&mut Writer<'_>) -> Written) -> Result<Vec<u8>, ErrorText> {
         let Kind::Traced(table) = &self.kind else {
-            return Err(SchemaError::Opaque.to_string());
+            return Err(ErrorText::of(SchemaError::Opaque));
         };
         let style = self.style.as_deref();
         let mut writer = Writer {
@@ -180,7 +183,7 @@ impl Schema {
     }
 }
 
-type Written = Result<(), String>;
+type Written = Result<(), ErrorText>;
 
 /// Takes only JSON texts that are valid and trimmed.
 struct Writer<'a> {
@@ -216,7 +219,7 @@ impl<'a> Writer<'a> {
     fn root_variant(&mut self, name: &str, path: &str, fields: &[&str]) -> Written {
         let unknown = || format!("`{path}` is no variant with {} field(s)", fields.len());
         let Type::Enum { variants, .. } = self.table.get(Table::ROOT) else {
-            return Err(unknown());
+            return Err(unknown().into());
         };
         let index = variants
             .iter()
@@ -237,7 +240,7 @@ impl<'a> Writer<'a> {
                 }
                 Ok(())
             }
-            _ => Err(unknown()),
+            _ => Err(unknown().into()),
         }
     }
 
@@ -270,11 +273,13 @@ impl<'a> Writer<'a> {
         }
         if let Some((name, ty)) = wanted.get(given.len()) {
             let ty = render::expression(self.table, *ty);
-            return Err(format!("`{name}` is missing: give a value of type {ty}"));
+            return Err(error_text!(
+                "`{name}` is missing: give a value of type {ty}"
+            ));
         }
         if given.len() > wanted.len() {
             let count = wanted.len();
-            return Err(format!(
+            return Err(error_text!(
                 "`argument {}` is too many: the method takes {count}",
                 count + 1
             ));
@@ -324,7 +329,7 @@ impl<'a> Writer<'a> {
         at: Ref,
         path: &str,
         json: &str,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, ErrorText> {
         if json.starts_with(['[', '{']) {
             return Ok(None);
         }
@@ -361,7 +366,7 @@ impl<'a> Writer<'a> {
 
     fn value(&mut self, at: Ref, path: &str, json: &str) -> Written {
         if self.depth == MAX_DEPTH {
-            return Err(format!("`{path}` nests deeper than {MAX_DEPTH} levels"));
+            return Err(error_text!("`{path}` nests deeper than {MAX_DEPTH} levels"));
         }
         self.depth += 1;
         let written = match self.table.get(at) {
@@ -440,10 +445,10 @@ impl<'a> Writer<'a> {
             let Some(at) = fields.iter().position(|field| is_named(&field.name, &key)) else {
                 let known = listed(fields.iter().map(|field| &field.name));
                 let path = member(path, &key);
-                return Err(format!("`{path}` is unknown: the fields are {known}"));
+                return Err(error_text!("`{path}` is unknown: the fields are {known}"));
             };
             if values[at].replace(value).is_some() {
-                return Err(format!("`{}` is given twice", member(path, &key)));
+                return Err(error_text!("`{}` is given twice", member(path, &key)));
             }
         }
         for (index, (field, value)) in fields.iter().zip(values).enumerate() {
@@ -463,7 +468,7 @@ impl<'a> Writer<'a> {
                         writer.guided(Guide::default(), field.ty, &path, default)
                     })?;
                 }
-                (None, None) => return Err(format!("`{path}` is missing")),
+                (None, None) => return Err(error_text!("`{path}` is missing")),
             }
         }
         Ok(())
@@ -491,7 +496,7 @@ impl<'a> Writer<'a> {
         self.guide = self.guide.member(&variants[index].name);
         match (&variants[index].body, body) {
             (Body::Unit, None) => Ok(()),
-            (_, None) => Err(format!("`{path}` lacks its value: write {{{json}: …}}")),
+            (_, None) => Err(error_text!("`{path}` lacks its value: write {{{json}: …}}")),
             (wanted, Some(body)) => self.body(wanted, &path, body),
         }
     }
@@ -528,7 +533,7 @@ impl<'a> Writer<'a> {
             let start = self.out.len();
             self.key(key_type, &path, &key)?;
             if !self.checks_lengths && !seen.insert(self.out[start..].to_vec()) {
-                return Err(format!("`{path}` is given twice"));
+                return Err(error_text!("`{path}` is given twice"));
             }
             self.item(1, value_type, &path, value)?;
         }
@@ -553,7 +558,7 @@ impl<'a> Writer<'a> {
     }
 
     fn put(&mut self, value: &impl Serialize) -> Written {
-        wire::encode_onto(value, &mut self.out).map_err(|error| error.to_string())
+        wire::encode_onto(value, &mut self.out).map_err(ErrorText::of)
     }
 }
 
@@ -605,13 +610,13 @@ fn argument_fields(tuple: &Type, names: &[String]) -> Option<Vec<Field>> {
 }
 
 /// Returns the trimmed text of one valid JSON value.
-fn checked<'a>(name: &str, json: &'a str) -> Result<&'a str, String> {
+fn checked<'a>(name: &str, json: &'a str) -> Result<&'a str, ErrorText> {
     let json = json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json);
     let Err(error) = serde_json::from_str::<IgnoredAny>(json) else {
         return Ok(json.trim());
     };
     if !is_bracketed(json) {
-        return Err(format!(
+        return Err(error_text!(
             "`{name}` is not JSON: {error}; a string needs double quotes, as in '\"text\"'"
         ));
     }
@@ -621,7 +626,7 @@ fn checked<'a>(name: &str, json: &'a str) -> Result<&'a str, String> {
     let before = &line[..line.ceil_char_boundary(error.column())];
     let start = before.char_indices().rev().take(SYNTAX_CONTEXT).last();
     let place = &before[start.map_or(0, |(index, _)| index)..];
-    Err(format!("`{name}` is not JSON: {error}, near `{place}`"))
+    Err(error_text!("`{name}` is not JSON: {error}, near `{place}`"))
 }
 
 /// Whether a text begins as an object, an array or a string does.
@@ -634,12 +639,17 @@ fn parsed<'a, T: serde::Deserialize<'a>>(
     wanted: &str,
     path: &str,
     json: &'a str,
-) -> Result<T, String> {
+) -> Result<T, ErrorText> {
     serde_json::from_str(json).map_err(|_| misfit(wanted, path, json))
 }
 
 /// An integer of 64 bits or more may be in quotes, because many tools would round it otherwise. It may then be hexadecimal.
-fn integer<T: FromStr + fmt::Display>(min: T, max: T, path: &str, json: &str) -> Result<T, String> {
+fn integer<T: FromStr + fmt::Display>(
+    min: T,
+    max: T,
+    path: &str,
+    json: &str,
+) -> Result<T, ErrorText> {
     let digits = match size_of::<T>() >= size_of::<u64>() {
         true => json.trim_matches('"'),
         false => json,
@@ -669,7 +679,7 @@ fn float<T: FromStr + Copy + Into<f64>>(
     path: &str,
     json: &str,
     is_portable: bool,
-) -> Result<T, String> {
+) -> Result<T, ErrorText> {
     let is_integer = !is_portable && !json.contains(['.', 'e', 'E']);
     let mut mantissa = json.chars().take_while(|c| !matches!(c, 'e' | 'E'));
     let is_zero = !mantissa.any(|c| matches!(c, '1'..='9'));
@@ -702,16 +712,18 @@ fn check_len(len: usize, path: &str, json: &str) -> Written {
     };
     match given == len {
         true => Ok(()),
-        false => Err(format!("`{path}` must have {len} bytes, and has {given}")),
+        false => Err(error_text!(
+            "`{path}` must have {len} bytes, and has {given}"
+        )),
     }
 }
 
-pub(super) fn items<'a>(path: &str, json: &'a str) -> Result<Vec<&'a str>, String> {
+pub(super) fn items<'a>(path: &str, json: &'a str) -> Result<Vec<&'a str>, ErrorText> {
     let items = json.strip_prefix('[').map(split);
     items.ok_or_else(|| misfit("an array", path, json))
 }
 
-pub(super) fn entries<'a>(path: &str, json: &'a str) -> Result<Vec<(String, &'a str)>, String> {
+pub(super) fn entries<'a>(path: &str, json: &'a str) -> Result<Vec<(String, &'a str)>, ErrorText> {
     let parts = json.strip_prefix('{').map(split);
     let parts = parts.ok_or_else(|| misfit("an object", path, json))?;
     let pairs = parts.as_chunks().0.iter();
@@ -747,8 +759,8 @@ fn listed<'a>(names: impl Iterator<Item = &'a String>) -> String {
     names.join(", ")
 }
 
-fn misfit(wanted: impl fmt::Display, path: &str, json: &str) -> String {
-    format!("`{path}` must be {wanted}, and is {}", excerpt(json))
+fn misfit(wanted: impl fmt::Display, path: &str, json: &str) -> ErrorText {
+    error_text!("`{path}` must be {wanted}, and is {}", excerpt(json))
 }
 
 fn excerpt(text: &str) -> String {

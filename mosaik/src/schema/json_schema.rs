@@ -13,7 +13,7 @@ use super::{
     leaf::{MAX_EXACT, Outline, Owner},
     model::{Body, Field, Ref, Table, Variant},
 };
-use crate::compact::VecMap;
+use crate::{compact::VecMap, error_text::ErrorText};
 
 /// How deep types may nest.
 const MAX_DEPTH: usize = 128;
@@ -62,9 +62,9 @@ impl Definitions {
         schema: &Schema,
         selection: Selection,
         direction: Direction,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, ErrorText> {
         let Kind::Traced(table) = &schema.kind else {
-            return Err(SchemaError::Opaque.to_string());
+            return Err(ErrorText::of(SchemaError::Opaque));
         };
         let outline = schema.outline().filter(|_| schema.is_portable());
         let table = outline.map_or(table, |outline| &outline.table);
@@ -128,7 +128,7 @@ impl Definitions {
     }
 }
 
-type Described = Result<Value, String>;
+type Described = Result<Value, ErrorText>;
 
 struct Walk<'a> {
     definitions: &'a mut Definitions,
@@ -218,7 +218,7 @@ impl Walk<'_> {
         at: Ref,
         guide: Guide<'_>,
         direction: Direction,
-    ) -> Result<String, String> {
+    ) -> Result<String, ErrorText> {
         let outer = std::mem::replace(&mut self.direction, direction);
         self.inlined = Some(Vec::new());
         let signature = self.named(name, at, guide);

@@ -9,7 +9,7 @@ use super::{
     model::{Body, Ref, Table, Type},
     render,
 };
-use crate::compact::VecSet;
+use crate::{compact::VecSet, error_text::ErrorText};
 
 /// Stands for a place outside all structs and enums.
 const WHOLE: &str = "value";
@@ -119,7 +119,7 @@ impl Schema {
     }
 
     /// If the whole message travels as JSON, checks that its type `ty` keeps all of it.
-    pub(crate) fn check_exact(&self, bytes: &[u8], ty: &Origin) -> Result<(), String> {
+    pub(crate) fn check_exact(&self, bytes: &[u8], ty: &Origin) -> Result<(), ErrorText> {
         match self.rewrite {
             Some(rewrite) => leaf::check_exact_message(bytes, rewrite),
             None if self.is_json() => leaf::check_read_message(bytes, ty.readable.read),
@@ -135,21 +135,34 @@ impl Schema {
         written: &Self,
         bytes: &[u8],
         arguments: &[String],
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, ErrorText> {
         if let Some(rewrite) = self.rewrite
             && written.is_json()
         {
-            return Ok(leaf::strictly(&mut || leaf::check_exact_message(bytes, rewrite)).err());
+            return Ok(
+                leaf::strictly(&mut || leaf::check_exact_message(bytes, rewrite))
+                    .err()
+                    .map(String::from),
+            );
         }
         let ty = self.origin.as_ref().ok_or("it lacks the type")?.readable;
         let plan = self.resolve_readable(ty, written)?;
-        Ok(leaf::strictly(&mut || plan.check(bytes, ty.read, arguments)).err())
+        Ok(
+            leaf::strictly(&mut || plan.check(bytes, ty.read, arguments))
+                .err()
+                .map(String::from),
+        )
     }
 
     /// Replaces the `error` of a decoding by one with the field and the type's own reason, both of which postcard drops.
-    pub(crate) fn explain_rejection(&self, written: &Self, bytes: &[u8], error: String) -> String {
+    pub(crate) fn explain_rejection(
+        &self,
+        written: &Self,
+        bytes: &[u8],
+        error: ErrorText,
+    ) -> ErrorText {
         match self.rejection(written, bytes, &[]) {
-            Ok(Some(reason)) => reason,
+            Ok(Some(reason)) => reason.into(),
             Ok(None) | Err(_) => error,
         }
     }

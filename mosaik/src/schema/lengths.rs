@@ -77,7 +77,9 @@ impl Lengths {
         }
         let table: Table =
             wire::decode(bytes).map_err(|error| SchemaError::Malformed(error.to_string()))?;
-        table.check().map_err(SchemaError::Malformed)?;
+        table
+            .check()
+            .map_err(|why| SchemaError::Malformed(why.into()))?;
         Ok(Self(table))
     }
 

@@ -32,7 +32,10 @@ use std::{fmt, sync::Arc};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::wire::{self, Rules};
+use crate::{
+    error_text::{ErrorText, error_text},
+    wire::{self, Rules},
+};
 use difference::Purpose;
 pub(crate) use forms::{Dialect, Forms, Style};
 pub use given::{DeclaredSamples, Sample, add_samples};
@@ -180,7 +183,10 @@ impl Schema {
 
     fn of_table(table: Table, type_name: &'static str) -> Result<Self, SchemaError> {
         let checked = table.check();
-        checked.map_err(|reason| SchemaError::Untraceable { type_name, reason })?;
+        checked.map_err(|reason| SchemaError::Untraceable {
+            type_name,
+            reason: reason.into(),
+        })?;
         let schema = Self::of_kind(Kind::Traced(table));
         let len = schema.encode().len();
         if len > MAX_SCHEMA {
@@ -280,10 +286,10 @@ impl Schema {
     }
 
     /// Checks that no value of this schema has another fixed length in `target`.
-    fn keeps_lengths(&self, target: &Self) -> Result<(), String> {
+    fn keeps_lengths(&self, target: &Self) -> Result<(), ErrorText> {
         let both = self.lengths().zip(target.lengths());
         match both.and_then(|(from, to)| from.change(to)) {
-            Some((label, from, to)) => Err(format!("{label} changes from {from} to {to}")),
+            Some((label, from, to)) => Err(error_text!("{label} changes from {from} to {to}")),
             None => Ok(()),
         }
     }
@@ -332,7 +338,7 @@ impl Schema {
                 model::check_name(name).and_then(|()| model::check_name(version))
             }
         }
-        .map_err(SchemaError::Malformed)?;
+        .map_err(|why| SchemaError::Malformed(why.into()))?;
         Ok(Self::of_kind(kind))
     }
 

@@ -10,6 +10,7 @@ use super::{
     MAX_NAME,
     leaf::{PARSED, WRAPPED},
 };
+use crate::error_text::{ErrorText, error_text};
 
 /// Position of a type in its table.
 pub(super) type Ref = u32;
@@ -127,7 +128,7 @@ impl Table {
     }
 
     /// Checks that every reference has a target and every name is safe to print.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), ErrorText> {
         if self.types.is_empty() {
             return Err("it has no types".into());
         }
@@ -194,12 +195,12 @@ pub(super) fn is_named(names: &str, given: &str) -> bool {
 }
 
 /// Checks that `name` is short and has no control characters, which would garble a terminal.
-pub(super) fn check_name(name: &str) -> Result<(), String> {
+pub(super) fn check_name(name: &str) -> Result<(), ErrorText> {
     if name.len() > MAX_NAME {
-        return Err(format!("a name in it is longer than {MAX_NAME} bytes"));
+        return Err(error_text!("a name in it is longer than {MAX_NAME} bytes"));
     }
     if name.chars().any(char::is_control) {
-        return Err(format!("its name {name:?} has control characters"));
+        return Err(error_text!("its name {name:?} has control characters"));
     }
     Ok(())
 }

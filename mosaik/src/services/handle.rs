@@ -29,6 +29,7 @@ use super::{
 use crate::{
     compact::Opaque,
     declare::Draft,
+    error_text::ErrorText,
     mesh::Mesh,
     rt::{self, Instant, lock, watch},
     status,
@@ -143,7 +144,7 @@ impl Services {
         &self,
         name: &str,
         server: crate::id::PeerId,
-    ) -> Result<Vec<super::DynamicMethod>, String> {
+    ) -> Result<Vec<super::DynamicMethod>, ErrorText> {
         super::DynamicMethod::list(self.0.clone(), name, server).await
     }
 
@@ -151,7 +152,7 @@ impl Services {
         &self,
         name: &str,
         asker: Option<&Connection>,
-    ) -> Result<Draft, String> {
+    ) -> Result<Draft, ErrorText> {
         self.0.draft(name, asker).await
     }
 

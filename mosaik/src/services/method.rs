@@ -22,6 +22,7 @@ use super::{
 use crate::{
     compact::Order as _,
     declare::{Codec, Draft, MessageEncoder, Place},
+    error_text::{ErrorText, error_text},
     rt,
     schema::{
         FullSchema, Lengths, Plan, Schema, SchemaError,
@@ -207,11 +208,11 @@ impl Declaration {
         options: MethodOptions,
         types: &Types,
         is_stream: bool,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ErrorText> {
         let name = options.name;
         check_name(name)?;
         if options.hedge.is_some() && (is_stream || !options.is_idempotent) {
-            return Err(format!(
+            return Err(error_text!(
                 "`{name}` has a `hedge`, which needs an idempotent method with one answer"
             ));
         }
@@ -248,7 +249,7 @@ impl Declaration {
         signature: Signature,
         reads: Schema,
         defaults: Option<FullSchema>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ErrorText> {
         // A name must be static, so each name that is called is leaked once.
         static NAMES: Mutex<Vec<&str>> = Mutex::new(Vec::new());
         let mut names = rt::lock(&NAMES);
@@ -309,7 +310,7 @@ impl Declaration {
     }
 
     /// Fails if this server can read no request of a client with these outlines, or that client can read no answer.
-    pub(super) fn check_outlines(&self, client: &Outlines) -> Result<(), String> {
+    pub(super) fn check_outlines(&self, client: &Outlines) -> Result<(), ErrorText> {
         if let (Some(own), Some(request)) = (self.reads.outline(), &client.request) {
             Outline::decode(request)?
                 .check_reader(own)
@@ -352,7 +353,7 @@ impl Declaration {
     }
 
     /// Like [`reading`](Self::reading), for the requests of a client that has their type.
-    pub(super) fn request_reading(&self, other: &Signature) -> Result<Reading, String> {
+    pub(super) fn request_reading(&self, other: &Signature) -> Result<Reading, ErrorText> {
         Ok(Reading {
             rewrite: Some(self.types.read.rewrite),
             ..self.reading(other)?
@@ -360,7 +361,7 @@ impl Declaration {
     }
 
     /// Like [`reading`](Self::reading), for a client that lacks the types. See [`Schema::rejection`].
-    pub(super) fn checked_reading(&self, other: &Signature) -> Result<Reading, String> {
+    pub(super) fn checked_reading(&self, other: &Signature) -> Result<Reading, ErrorText> {
         let written = Self::written(other)?;
         // Decoding is a sufficient check for all values but JSON.
         if !written.has_json() {
@@ -368,7 +369,7 @@ impl Declaration {
         }
         let declared = self.declared(self.types.read);
         let check = Check {
-            declared: declared.map_err(|error| error.to_string())?,
+            declared: declared.map_err(ErrorText::of)?,
             written,
         };
         Ok(Reading {
@@ -378,7 +379,7 @@ impl Declaration {
     }
 
     /// Decodes the schema in a peer's signature.
-    pub(super) fn written(signature: &Signature) -> Result<Schema, String> {
+    pub(super) fn written(signature: &Signature) -> Result<Schema, ErrorText> {
         let lengths = signature
             .lengths
             .as_deref()
@@ -386,14 +387,14 @@ impl Declaration {
             .transpose();
         let written =
             Schema::decode(&signature.schema).and_then(|schema| Ok(schema.with_lengths(lengths?)));
-        written.map_err(|error| error.to_string())
+        written.map_err(ErrorText::of)
     }
 
     /// Plans how to read the values of the other side.
     ///
     /// # Errors
     /// Returns the difference that prevents it.
-    pub(super) fn reading(&self, other: &Signature) -> Result<Reading, String> {
+    pub(super) fn reading(&self, other: &Signature) -> Result<Reading, ErrorText> {
         if other.is_stream != self.signature.is_stream {
             return Err("only one side declares an answer stream".into());
         }
@@ -404,7 +405,9 @@ impl Declaration {
                 is_json,
                 ..Reading::default()
             }),
-            Some(difference) if self.reads.is_stated() || written.is_stated() => Err(difference),
+            Some(difference) if self.reads.is_stated() || written.is_stated() => {
+                Err(difference.into())
+            }
             Some(_) => (self.types.resolve)(&self.reads, &written).map(|plan| Reading {
                 plan: Some(plan.into()),
                 is_json,
@@ -477,7 +480,8 @@ impl Reading {
         if let Some(check) = self.check.clone() {
             let bytes = bytes.clone();
             let judge = move || check.declared.rejection(&check.written, &bytes, &[]);
-            if let Ok(Some(why)) | Err(why) = rt::compute(judge).boxed().await {
+            let judged = rt::compute(judge).boxed().await;
+            if let Ok(Some(why)) | Err(why) = judged.map_err(String::from) {
                 return Err(undecodable(&why, outcome));
             }
         }
@@ -489,7 +493,7 @@ impl Reading {
             let read = || match &reading.plan {
                 _ if reading.is_json => leaf::read_message_with(&bytes, by_name),
                 Some(plan) => plan.decode_with(&bytes, by_name),
-                None => by_position(&bytes).map_err(|error| error.to_string()),
+                None => by_position(&bytes).map_err(ErrorText::of),
             };
             let Some(rewrite) = reading.rewrite else {
                 return read();
@@ -533,24 +537,24 @@ fn subject(outcome: Outcome) -> &'static str {
 }
 
 /// Checks the name of a service or a method.
-pub(super) fn check_name(name: &str) -> Result<(), String> {
+pub(super) fn check_name(name: &str) -> Result<(), ErrorText> {
     match (1..=MAX_NAME).contains(&name.len()) && !name.contains(char::is_control) {
         true => Ok(()),
-        false => Err(format!(
+        false => Err(error_text!(
             "the name {name:?} must have 1 to {MAX_NAME} bytes, and no control characters"
         )),
     }
 }
 
 /// Checks the number of a service's methods, and that their names differ.
-pub(super) fn check_methods<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), String> {
+pub(super) fn check_methods<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), ErrorText> {
     let mut names: Vec<_> = names.collect();
     names.order();
     match names.windows(2).find(|pair| pair[0] == pair[1]) {
-        Some(pair) => Err(format!("the method `{}` is declared twice", pair[0])),
+        Some(pair) => Err(error_text!("the method `{}` is declared twice", pair[0])),
         None if names.is_empty() => Err("no method is declared".into()),
         None if names.len() > MAX_METHODS => {
-            Err(format!("more than {MAX_METHODS} methods are declared"))
+            Err(error_text!("more than {MAX_METHODS} methods are declared"))
         }
         None => Ok(()),
     }

@@ -26,6 +26,7 @@ use super::{
 use crate::{
     compact::VecMap,
     declare::Draft,
+    error_text::{ErrorText, error_text},
     mesh::Mesh,
     rt::{join_all, lock},
     transport::{Acceptor, Connection, Halves, Link, LinkError, tcp::TcpCarrier, within},
@@ -121,7 +122,7 @@ impl Node {
     }
 
     /// Announces a server, unless its declaration is invalid.
-    pub(super) fn add_server(&self, server: &Arc<Server>, checked: Result<(), String>) {
+    pub(super) fn add_server(&self, server: &Arc<Server>, checked: Result<(), ErrorText>) {
         (self.mesh.validators).note(&server.config.requirements.tickets);
         let mut state = lock(&self.state);
         state.servers.retain(|server| server.strong_count() > 0);
@@ -132,13 +133,13 @@ impl Node {
             _ if state.offered.contains_key(name) => {
                 Err("this node serves it already: close that server first".into())
             }
-            MAX_SERVERS.. => Err(format!("this node has {MAX_SERVERS} servers already")),
+            MAX_SERVERS.. => Err(error_text!("this node has {MAX_SERVERS} servers already")),
             _ => self.offers.add(name),
         });
         match announced {
             Ok(()) => drop(state.offered.insert(name.clone(), server.clone())),
             Err(reason) => {
-                warn!(service = name, reason, "server refused");
+                warn!(service = name, ?reason, "server refused");
                 server
                     .is_refused
                     .store(!self.is_closed(), Ordering::Relaxed);
@@ -179,7 +180,7 @@ impl Node {
         if is_paused {
             self.mesh.discovery.withdraw_service(name);
         } else if let Err(reason) = self.offers.add(name) {
-            warn!(service = name, reason, "the server stays paused");
+            warn!(service = name, ?reason, "the server stays paused");
             return;
         }
         server.pauses.toggle();
@@ -267,7 +268,7 @@ impl Node {
     pub(super) fn open_local(
         &self,
         hello: &Hello,
-    ) -> Result<(Pipe, Vec<Result<Signature, String>>), String> {
+    ) -> Result<(Pipe, Vec<Result<Signature, ErrorText>>), ErrorText> {
         let (server, _opening) = self.offered(hello)?;
         let bindings = Bindings::new(&server, hello);
         let methods = bindings.signatures();
@@ -289,7 +290,7 @@ impl Node {
 
     /// Finds the server for a session. A closing server waits for the token, because the client may already
     /// send calls.
-    fn offered(&self, hello: &Hello) -> Result<(Arc<Server>, TaskTrackerToken), String> {
+    fn offered(&self, hello: &Hello) -> Result<(Arc<Server>, TaskTrackerToken), ErrorText> {
         method::check_methods(hello.methods.iter().map(|method| method.name.as_str()))?;
         let state = lock(&self.state);
         let server = state
@@ -338,7 +339,7 @@ impl Node {
         &self,
         service: &str,
         asker: Option<&Connection>,
-    ) -> Result<Draft, String> {
+    ) -> Result<Draft, ErrorText> {
         let server = lock(&self.state).offered.get(service).cloned();
         let server = server.ok_or("the server has closed")?;
         if let Some(asker) = asker {
@@ -347,7 +348,7 @@ impl Node {
         let mut draft = Draft::default();
         for handler in &server.config.handlers {
             let described = handler.declaration.describe(&mut draft);
-            described.map_err(|error| error.to_string())?;
+            described.map_err(ErrorText::of)?;
         }
         Ok(draft)
     }
@@ -386,13 +387,15 @@ impl Node {
                     "this node has {MAX_SESSIONS} sessions there: clone clients"
                 ))
             })?;
-            let (server, opening) = self.offered(&hello).map_err(Welcome::Refused)?;
+            let (server, opening) = self
+                .offered(&hello)
+                .map_err(|why| Welcome::Refused(why.into()))?;
             let admission = server
                 .config
                 .requirements
                 .admit(&self.mesh, connection)
                 .await
-                .map_err(Welcome::Denied)?;
+                .map_err(|why| Welcome::Denied(why.into()))?;
             Ok((permit, server, opening, admission))
         };
         let (permit, server, _opening, admission) = match admitted.await {

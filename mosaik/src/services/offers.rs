@@ -7,6 +7,7 @@ use std::{
 };
 
 use crate::{
+    error_text::ErrorText,
     mesh::Mesh,
     rt::{self, lock, watch},
 };
@@ -48,12 +49,12 @@ impl Offers {
     }
 
     /// Announces a new instance of a service.
-    pub(super) fn add(self: &Arc<Self>, service: &str) -> Result<(), String> {
+    pub(super) fn add(self: &Arc<Self>, service: &str) -> Result<(), ErrorText> {
         (self.watching).call_once(|| self.mesh.tasks.spawn(self.clone().watch()));
         let mut is_ready = lock(&self.is_ready);
         self.check(&mut is_ready);
         let offered = (self.mesh.discovery).offer_service(service, rt::random_u64(), *is_ready);
-        offered.map_err(|error| error.to_string())
+        offered.map_err(ErrorText::of)
     }
 
     async fn watch(self: Arc<Self>) {

@@ -2,6 +2,7 @@
 
 use crate::{
     declare::Predicates,
+    error_text::ErrorText,
     mesh::{Admission, Mesh},
     tickets::RequiredTickets,
     transport::Connection,
@@ -24,9 +25,9 @@ impl Requirements {
         &self,
         mesh: &Mesh,
         connection: &Connection,
-    ) -> Result<Option<Admission>, String> {
+    ) -> Result<Option<Admission>, ErrorText> {
         let admitted = mesh.admit(connection, &self.tickets, &self.predicates);
-        admitted.await.map_err(|(_, reason)| reason)
+        admitted.await.map_err(|(_, reason)| reason.into())
     }
 }
 

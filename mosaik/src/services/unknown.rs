@@ -11,9 +11,12 @@ use super::{
     method::Declaration,
     proto::message::{Cause, Failure, Served},
 };
-use crate::schema::{
-    FullSchema, Plan,
-    leaf::{self, Outline, Rewrite},
+use crate::{
+    error_text::ErrorText,
+    schema::{
+        FullSchema, Plan,
+        leaf::{self, Outline, Rewrite},
+    },
 };
 
 /// A client's view of the arguments of one method that one server lacks.
@@ -35,7 +38,7 @@ pub(super) enum Unknown {
 
 impl Unknown {
     /// Compares a client's method with the server's. Returns `None` if the server can be given any request.
-    pub(super) fn find(own: &Declaration, served: &Served) -> Result<Option<Self>, String> {
+    pub(super) fn find(own: &Declaration, served: &Served) -> Result<Option<Self>, ErrorText> {
         if let (Some(written), Some(read)) = (&own.outlines().request, &served.request_outline)
             && written != read
         {

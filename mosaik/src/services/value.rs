@@ -12,6 +12,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::proto::frame::LARGE;
 use crate::{
     declare::{self, Codec, MessageEncoder},
+    error_text::ErrorText,
     schema::{
         Origin, Plan, Read, ReadError, Reader, Schema, SchemaError, Source,
         leaf::{self, Rewrite},
@@ -82,7 +83,7 @@ pub(super) struct Types {
     pub(super) written: Tracer,
     pub(super) encoder: FindEncoder,
     pub(super) read: Tracer,
-    pub(super) resolve: fn(&Schema, &Schema) -> Result<Plan, String>,
+    pub(super) resolve: fn(&Schema, &Schema) -> Result<Plan, ErrorText>,
     /// Reads by a plan, or from JSON.
     pub(super) decode_by_name: Read<Incoming>,
     pub(super) decode_by_position: fn(&[u8]) -> Result<Incoming, DecodeError>,

@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{DiskNemesis, Nemesis, Schedule, World};
-use crate::rt;
+use crate::{error_text::ErrorText, rt};
 
 /// The variable that names the one seed to run.
 const SEED: &str = "MOSAIK_SIM_SEED";
@@ -103,7 +103,7 @@ impl Campaign {
             }
             let digest = match attempt(self.hosts, seed, &schedule, &scenario) {
                 Ok(digest) => digest,
-                Err(why) => self.fail(seed, &schedule, why, &scenario),
+                Err(why) => self.fail(seed, &schedule, why.into(), &scenario),
             };
             if seed % every == 0 {
                 match attempt(self.hosts, seed, &schedule, &scenario) {
@@ -156,7 +156,7 @@ impl Campaign {
             fewer.remove(at);
             if let Err(same) = attempt(self.hosts, seed, &schedule.only(&fewer), scenario) {
                 kept = fewer;
-                why = same;
+                why = same.into();
             }
         }
         let numbers: Vec<_> = kept.iter().map(ToString::to_string).collect();
@@ -182,14 +182,14 @@ fn attempt(
     seed: u64,
     schedule: &Schedule,
     scenario: &impl Fn(&World, &Schedule),
-) -> Result<String, String> {
+) -> Result<String, ErrorText> {
     let run = AssertUnwindSafe(|| {
         let world = World::new(seed);
         world.make_hosts(hosts);
         scenario(&world, schedule);
         world.digest()
     });
-    catch_unwind(run).map_err(|panic| text(&*panic))
+    catch_unwind(run).map_err(|panic| text(&*panic).into())
 }
 
 fn text(panic: &(dyn Any + Send)) -> String {

@@ -25,6 +25,7 @@ use super::{
 };
 use crate::{
     discovery::{Discovery, Entry, Role},
+    error_text::{ErrorText, error_text},
     id::{PeerId, TopicId},
     mesh::Mesh,
     rt::{self, Tasks, watch},
@@ -80,9 +81,9 @@ struct State {
 
 impl State {
     /// Makes room for the producer of a further topic, or returns the reason for refusing that producer.
-    fn make_room(&mut self, topic: &str, discovery: &Discovery) -> Result<(), String> {
+    fn make_room(&mut self, topic: &str, discovery: &Discovery) -> Result<(), ErrorText> {
         if self.topic_producers.len() >= topic::MAX_TOPICS {
-            return Err(format!(
+            return Err(error_text!(
                 "this node produces {} topics already, and can announce no more: drop a producer, or use another node",
                 topic::MAX_TOPICS
             ));
@@ -543,7 +544,7 @@ impl Node {
         if let Some((current, guard)) = state.topic_producers.get(&topic.id) {
             if let Err(reason) = current.topic().admits_producer(&topic) {
                 drop(state);
-                return self.refused_guard(topic, reason);
+                return self.refused_guard(topic, reason.into());
             }
             // An epoch has one token.
             if topic.fence == current.topic().fence
@@ -564,7 +565,7 @@ impl Node {
             && let Err(reason) = state.make_room(&topic.name, self.discovery())
         {
             drop(state);
-            return self.refused_guard(topic, reason);
+            return self.refused_guard(topic, reason.into());
         }
         // The shares of a dropped producer continue with its open jobs.
         let shares = state.former_shares.take(&topic.name);

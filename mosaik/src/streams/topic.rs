@@ -9,6 +9,7 @@ use crate::{
     declare::{self, AnyMessage, Codec, TopicDecl, TopicOptions, checked, traced},
     discovery::Entry,
     discovery::MAX_LISTED,
+    error_text::{ErrorText, error_text},
     id::TopicId,
     schema::{
         Fingerprint, Lengths, Origin, Plan, Readable, Schema,
@@ -37,7 +38,7 @@ pub(crate) struct Topic {
 }
 
 /// [`Schema::resolve`] for the topic's type.
-type Resolve = fn(&Schema, &Schema) -> Result<Plan, String>;
+type Resolve = fn(&Schema, &Schema) -> Result<Plan, ErrorText>;
 /// Takes a message, and whether it is JSON.
 pub(crate) type DecodeAny = fn(&[u8], bool) -> AnyMessage;
 
@@ -49,13 +50,13 @@ fn decode_any<T: DeserializeOwned + 'static>(bytes: &[u8], is_json: bool) -> Any
 }
 
 /// Decodes a message that has this node's schema.
-pub(crate) fn decode_own<T: DeserializeOwned>(bytes: &[u8], is_json: bool) -> Result<T, String> {
+pub(crate) fn decode_own<T: DeserializeOwned>(bytes: &[u8], is_json: bool) -> Result<T, ErrorText> {
     if is_json {
         return leaf::read_message(bytes);
     }
     match wire::decode(bytes) {
         Ok(message) => Ok(message),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(ErrorText::of(error)),
     }
 }
 
@@ -64,14 +65,14 @@ impl Topic {
     ///
     /// # Errors
     /// Returns the reason if handles of `T` must be refused.
-    pub(crate) fn of_type<T: DeserializeOwned + 'static>() -> Result<Self, String> {
+    pub(crate) fn of_type<T: DeserializeOwned + 'static>() -> Result<Self, ErrorText> {
         if let Some(decl) = declare::topic_of_type(TypeId::of::<T>()) {
             return Self::of_decl::<T>(decl);
         }
         let type_name = std::any::type_name::<T>();
         if let Some(origin) = declare::generic_origin(type_name) {
             let arguments = type_name.split_once('<').map_or("", |(_, rest)| rest);
-            return Err(format!(
+            return Err(error_text!(
                 "`{ident}` at {place} is generic, and its instances cannot be found by type: use \
                  `{ident}::<{arguments}::producer(&network)` or `::consumer(&network)`",
                 ident = origin.ident,
@@ -88,11 +89,11 @@ impl Topic {
     pub(crate) fn undeclared<T: DeserializeOwned + 'static>(
         name: &str,
         codec: Codec,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ErrorText> {
         let schema = match (codec, traced::<T>()) {
             (Codec::Automatic, Ok(schema)) => schema,
             (Codec::Automatic, Err(error)) if !error.forbids_carrying() => {
-                return Err(format!(
+                return Err(error_text!(
                     "{error}; for a type without a declaration, call `samples` or `schema` on `streams().topic(name)`"
                 ));
             }
@@ -116,10 +117,10 @@ impl Topic {
         name: &str,
         version: &str,
         codec: Codec,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ErrorText> {
         let schema = codec.stated(name, version, checked::<T>);
         Ok(Self {
-            schema: Some(schema.map_err(|error| error.to_string())?),
+            schema: Some(schema.map_err(ErrorText::of)?),
             ..Self::raw(name)
         })
     }
@@ -143,10 +144,12 @@ impl Topic {
     ///
     /// # Errors
     /// Fails if `T` cannot be traced or the wire format does not support it.
-    pub(crate) fn of_decl<T: DeserializeOwned + 'static>(decl: &TopicDecl) -> Result<Self, String> {
+    pub(crate) fn of_decl<T: DeserializeOwned + 'static>(
+        decl: &TopicDecl,
+    ) -> Result<Self, ErrorText> {
         if decl.options.is_durable {
             let name = decl.type_name;
-            return Err(format!(
+            return Err(error_text!(
                 "`{name}` is a durable topic: use `{name}::producer(&network)` or `::consumer(&network)`"
             ));
         }
@@ -233,19 +236,19 @@ impl Topic {
     }
 
     /// Checks that another producer on this node can share or replace this producer's buffer.
-    pub(crate) fn admits_producer(&self, other: &Self) -> Result<(), String> {
+    pub(crate) fn admits_producer(&self, other: &Self) -> Result<(), ErrorText> {
         self.compare(other.schema.as_ref())?;
         let name = &self.name;
         if self.options.key != other.options.key {
-            return Err(format!(
+            return Err(error_text!(
                 "only one of this node's producers of `{name}` has a key"
             ));
         }
         if self.own_fence().conflicts_with(other.own_fence()) {
-            return Err(self.conflict());
+            return Err(self.conflict().into());
         }
         match self.fence {
-            Some(token) if other.fence < self.fence => Err(format!(
+            Some(token) if other.fence < self.fence => Err(error_text!(
                 "this node produces `{name}` with the greater fencing token {token}"
             )),
             _ if other.options != self.options
@@ -266,7 +269,7 @@ impl Topic {
     ///
     /// # Errors
     /// Returns a description of the difference.
-    pub(crate) fn compare(&self, consumers: Option<&Schema>) -> Result<(), String> {
+    pub(crate) fn compare(&self, consumers: Option<&Schema>) -> Result<(), ErrorText> {
         let (mine, other) = match (&self.schema, consumers) {
             (_, Some(other)) if other.is_any_bytes() => return Ok(()),
             (Some(mine), Some(other)) => (mine, other),
@@ -277,19 +280,21 @@ impl Topic {
     }
 
     /// Like `compare`, for the fixed lengths of a consumer's own type.
-    pub(crate) fn compare_lengths(&self, consumers: Option<&Lengths>) -> Result<(), String> {
+    pub(crate) fn compare_lengths(&self, consumers: Option<&Lengths>) -> Result<(), ErrorText> {
         let both = self.lengths().zip(consumers);
         self.refusal(both.and_then(|(mine, other)| mine.difference(other)))
     }
 
     /// Like `compare`, for the content of messages that travel as JSON. Fails only if the consumer can read no message.
-    pub(crate) fn compare_outline(&self, consumers: Option<&Outline>) -> Result<(), String> {
+    pub(crate) fn compare_outline(&self, consumers: Option<&Outline>) -> Result<(), ErrorText> {
         let both = self
             .schema
             .as_ref()
             .and_then(Schema::outline)
             .zip(consumers);
-        self.refusal(both.and_then(|(mine, other)| mine.check_reader(other).err()))
+        self.refusal(
+            both.and_then(|(mine, other)| mine.check_reader(other).err().map(String::from)),
+        )
     }
 
     /// The outline of a consumer's type, if its messages travel as JSON.
@@ -303,10 +308,10 @@ impl Topic {
         self.schema.as_ref()?.lengths()
     }
 
-    fn refusal(&self, difference: Option<String>) -> Result<(), String> {
+    fn refusal(&self, difference: Option<String>) -> Result<(), ErrorText> {
         match difference {
             None => Ok(()),
-            Some(difference) => Err(format!(
+            Some(difference) => Err(error_text!(
                 "producer (here) and consumer (there) declare topic `{}` differently: {difference}",
                 self.name
             )),
@@ -330,10 +335,10 @@ pub(crate) const MAX_TOPICS: usize = MAX_LISTED / 32 * 15;
 const MAX_NAME: usize = 256;
 
 /// Checks that the topic name can be announced.
-pub(crate) fn check_name(name: &str) -> Result<(), String> {
+pub(crate) fn check_name(name: &str) -> Result<(), ErrorText> {
     let len = name.len();
     if len > MAX_NAME {
-        return Err(format!(
+        return Err(error_text!(
             "the topic's name has {len} bytes, and at most {MAX_NAME} can be announced"
         ));
     }

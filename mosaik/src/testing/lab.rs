@@ -184,7 +184,7 @@ impl Lab {
             self.reach(due);
             group.solo().fire().map_err(|why| LabError::Timer {
                 group: group.group.name().into(),
-                why,
+                why: why.into(),
             })?;
         }
         self.reach(end);
@@ -246,7 +246,7 @@ impl Lab {
         self.groups.all().iter().try_for_each(|opened| {
             opened.solo().restart().map_err(|why| LabError::Snapshot {
                 group: opened.group.name().into(),
-                why,
+                why: why.into(),
             })
         })
     }
@@ -263,8 +263,14 @@ impl Lab {
         self.groups.all().iter().try_for_each(|opened| {
             let compare = |restarts| opened.solo().compare(opened.program(), restarts);
             let name = || opened.group.name().to_owned();
-            compare(false).map_err(|why| LabError::Differs { group: name(), why })?;
-            compare(true).map_err(|why| LabError::Snapshot { group: name(), why })
+            compare(false).map_err(|why| LabError::Differs {
+                group: name(),
+                why: why.into(),
+            })?;
+            compare(true).map_err(|why| LabError::Snapshot {
+                group: name(),
+                why: why.into(),
+            })
         })
     }
 
@@ -315,10 +321,10 @@ impl fmt::Debug for Lab {
 fn switch(own: &SoloGroup, revision: u32) -> Result<(), LabError> {
     let group = own.group.name().to_owned();
     match own.program().schemas().switch_to(revision) {
-        Ok(switch) => own
-            .solo()
-            .switch(switch)
-            .map_err(|why| LabError::Snapshot { group, why }),
+        Ok(switch) => own.solo().switch(switch).map_err(|why| LabError::Snapshot {
+            group,
+            why: why.into(),
+        }),
         Err(why) => panic!("`{group}` cannot switch: {why}"),
     }
 }

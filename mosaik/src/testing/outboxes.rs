@@ -10,6 +10,7 @@ use super::{
     now::Now as _,
 };
 use crate::{
+    error_text::ErrorText,
     groups::{Group, decode_all, solo::LEADER},
     outbox::solo::{Job, SoloOutbox},
     rt::lock,
@@ -53,7 +54,7 @@ impl Lab {
     pub fn deliver_next<M>(&self, group: &Group<M>, outbox: &str) -> Result<(), LabError> {
         let outbox = self.outbox(group, outbox);
         self.deliver_oldest(&outbox)
-            .map_err(|why| stuck(&outbox, why))
+            .map_err(|why| stuck(&outbox, why.into()))
     }
 
     /// Returns all messages of a durable topic that outboxes have [delivered](Self::deliver) to it, oldest first.
@@ -103,7 +104,7 @@ impl Lab {
     ) -> Result<(), LabError> {
         let outbox = self.outbox(group, outbox);
         self.as_leader(|| outbox.complete(&output))
-            .map_err(|why| stuck(&outbox, why))
+            .map_err(|why| stuck(&outbox, why.into()))
     }
 
     /// Gives up the oldest message of an outbox with `run` or `otherwise`, as `mosaik outbox skip` does. `otherwise` gets the message.
@@ -113,7 +114,7 @@ impl Lab {
     #[track_caller]
     pub fn skip<M>(&self, group: &Group<M>, outbox: &str) -> Result<(), LabError> {
         let outbox = self.outbox(group, outbox);
-        outbox.skip().map_err(|why| stuck(&outbox, why))
+        outbox.skip().map_err(|why| stuck(&outbox, why.into()))
     }
 
     /// Empties the links, or else the outboxes with effects.
@@ -135,7 +136,7 @@ impl Lab {
             for outbox in busy {
                 match self.pass_backlog(&outbox).await {
                     Ok(count) => moved += count,
-                    Err(why) => failed.push((outbox, why)),
+                    Err(why) => failed.push((outbox, why.into())),
                 }
             }
         }
@@ -146,7 +147,7 @@ impl Lab {
     }
 
     /// Passes on the messages that an outbox holds now, and returns their number.
-    async fn pass_backlog(&self, outbox: &SoloOutbox) -> Result<usize, String> {
+    async fn pass_backlog(&self, outbox: &SoloOutbox) -> Result<usize, ErrorText> {
         let backlog = outbox.backlog();
         if outbox.is_link() {
             return (0..backlog)
@@ -158,15 +159,19 @@ impl Lab {
         for job in outbox.jobs()? {
             match self.try_job(outbox, job).await? {
                 Some(why) if outbox.is_concurrent() => first_failure = first_failure.or(Some(why)),
-                Some(why) => return Err(why),
+                Some(why) => return Err(why.into()),
                 None => {}
             }
         }
-        first_failure.map_or(Ok(backlog), Err)
+        first_failure.map_or(Ok(backlog), |why| Err(why.into()))
     }
 
     /// Gives a job one try. Returns why its messages stay, or fails if a method of the state panics.
-    async fn try_job(&self, outbox: &SoloOutbox, mut job: Job) -> Result<Option<String>, String> {
+    async fn try_job(
+        &self,
+        outbox: &SoloOutbox,
+        mut job: Job,
+    ) -> Result<Option<String>, ErrorText> {
         // An earlier `otherwise` may have panicked.
         self.as_leader(|| outbox.give_up(&mut job, None))?;
         if job.is_empty() {
@@ -185,7 +190,7 @@ impl Lab {
                 return Ok(None);
             }
             Ok(Err(call)) => call,
-            Err(back_off) => return Ok(Some(back_off)),
+            Err(back_off) => return Ok(Some(back_off.into())),
         };
         self.as_leader(|| {
             outbox.count_failure(&job, &call, &self.failures, now)?;
@@ -194,7 +199,7 @@ impl Lab {
         Ok((!job.is_empty()).then(|| format!("its effect fails: {}", call.error)))
     }
 
-    fn deliver_oldest(&self, outbox: &SoloOutbox) -> Result<(), String> {
+    fn deliver_oldest(&self, outbox: &SoloOutbox) -> Result<(), ErrorText> {
         let message = self.as_leader(|| outbox.deliver(&self.groups))?;
         lock(&self.datums).extend(message);
         Ok(())

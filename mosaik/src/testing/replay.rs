@@ -88,7 +88,7 @@ impl<S: ListedStore> Replay<S> {
     /// # Errors
     /// Fails if the file is unreadable, or if a writer with the type `S` could not join the recorded store.
     pub fn open_store(path: impl AsRef<Path>) -> Result<Self, ReplayError> {
-        let listing = S::listing().map_err(ReplayError::Unfit)?;
+        let listing = S::listing().map_err(|why| ReplayError::Unfit(why.into()))?;
         let of = listing
             .state_type
             .expect("the listing of a store has its type");

@@ -3,6 +3,7 @@
 use crate::{
     collections::ListedStore,
     declare::Declared,
+    error_text::ErrorText,
     groups::{Application, DeclaredGroup, Listing},
     keyed,
     network::ProgramSchemas,
@@ -64,8 +65,8 @@ impl ProgramSchemas {
         Ok(self)
     }
 
-    fn with_listing(mut self, listing: Result<Listing, String>) -> Result<Self, SchemaError> {
-        self.add_group(listing.map_err(SchemaError::Refused)?);
+    fn with_listing(mut self, listing: Result<Listing, ErrorText>) -> Result<Self, SchemaError> {
+        self.add_group(listing.map_err(|why| SchemaError::Refused(why.into()))?);
         Ok(self)
     }
 }

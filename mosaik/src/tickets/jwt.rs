@@ -220,7 +220,7 @@ impl Jwt {
             }
         }
         for listed in &self.listed {
-            listed.check(&all).map_err(Fault::Unmet)?;
+            listed.check(&all).map_err(|why| Fault::Unmet(why.into()))?;
         }
         Ok(claims)
     }

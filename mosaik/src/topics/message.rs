@@ -56,13 +56,13 @@ pub(crate) enum Request {
     Queue(String, Call),
     /// Returns `()`.
     Heartbeat(Heartbeat),
-    /// Makes dead letters of a share's unreadable jobs: those with these offsets, or all. Returns `Result<u64, String>`.
+    /// Makes dead letters of a share's unreadable jobs: those with these offsets, or all. Returns `Result<u64, ErrorText>`.
     Bury(String, Option<Vec<u64>>),
     /// Returns the name of each share with postponed jobs, their number, and the shortest remaining delay.
     Postponed,
     /// Returns the `Open<JobPage>` of a share, or `None` for an unknown share. Only the leader answers.
     Jobs(String, JobQuery),
-    /// An order for this share, which only the leader carries out. Returns `Result<Open<QueueOutcome>, String>`.
+    /// An order for this share, which only the leader carries out. Returns `Result<Open<QueueOutcome>, ErrorText>`.
     Order(String, QueueOrder),
     /// Returns an `Open<DelayedPage>`.
     Delayed(DelayedQuery),

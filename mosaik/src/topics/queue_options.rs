@@ -6,6 +6,7 @@ use super::state::{
     consumer::{MAX_SHARES, check_name},
     limits::Capacity,
 };
+use crate::error_text::{ErrorText, error_text};
 
 pub(crate) struct QueueOptions {
     /// The queues that exist without a worker.
@@ -47,9 +48,9 @@ impl QueueOptions {
         }
     }
 
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), ErrorText> {
         if self.names.len() > MAX_SHARES {
-            return Err(format!("a topic has at most {MAX_SHARES} queues"));
+            return Err(error_text!("a topic has at most {MAX_SHARES} queues"));
         }
         // Each queue would be paused from its start.
         if self.letters.count == 0 || self.letters.bytes == 0 {

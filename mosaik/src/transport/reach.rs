@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{
     pki_types::{CertificateDer, pem::PemObject as _},
 };
 
-use crate::{id::PeerAddr, rt};
+use crate::{error_text::ErrorText, id::PeerAddr, rt};
 
 /// How an endpoint is reached from outside its local network. Default: not at all.
 #[derive(Clone, Default)]
@@ -148,13 +148,13 @@ fn published(external: BTreeSet<SocketAddr>) -> AddrFilter {
 ///
 /// # Errors
 /// Returns the reason if there is no certificate, or if one is damaged.
-pub(crate) fn parse_authorities(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+pub(crate) fn parse_authorities(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, ErrorText> {
     let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let certificates = certificates.map_err(|error| error.to_string())?;
+    let certificates = certificates.map_err(ErrorText::of)?;
     for certificate in &certificates {
         let added = RootCertStore::empty().add(certificate.clone());
-        added.map_err(|error| error.to_string())?;
+        added.map_err(ErrorText::of)?;
     }
     match certificates.is_empty() {
         true => Err("it holds no certificate".into()),

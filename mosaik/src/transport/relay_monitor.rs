@@ -16,7 +16,10 @@ use iroh_relay::{
 };
 
 use super::causes::shown;
-use crate::rt::{self, Instant};
+use crate::{
+    error_text::{ErrorText, error_text},
+    rt::{self, Instant},
+};
 
 /// The time between two pings.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
@@ -62,7 +65,7 @@ impl Monitor {
     }
 
     /// Waits for the next sign that the relay works, or for the cause of a failed attempt to connect.
-    pub(super) async fn next(&mut self) -> Result<(), String> {
+    pub(super) async fn next(&mut self) -> Result<(), ErrorText> {
         let mut limit = CONNECT_TIMEOUT;
         if let Some(client) = &mut self.client {
             if answers(client).await {
@@ -81,8 +84,8 @@ impl Monitor {
                 source: handshake::Error::ServerDeniedAuth { .. },
                 ..
             })) => {}
-            Some(Err(error)) => return Err(self.cause(&shown(&error))),
-            None => return Err(format!("no answer within {limit:?}")),
+            Some(Err(error)) => return Err(self.cause(&shown(&error)).into()),
+            None => return Err(error_text!("no answer within {limit:?}")),
         }
         Ok(())
     }

@@ -197,13 +197,13 @@ impl Routes {
         loop {
             let verdict = monitor.next().await;
             has_worked |= verdict.is_ok();
-            if self.record(&url, verdict.clone().err()) {
+            if self.record(&url, verdict.clone().err().map(String::from)) {
                 match &verdict {
                     Ok(()) => info!(relay = %url, "a relay works again"),
                     Err(why) if is_given || has_worked => {
-                        warn!(relay = %url, why, "a relay cannot be used")
+                        warn!(relay = %url, ?why, "a relay cannot be used")
                     }
-                    Err(why) => debug!(relay = %url, why, "a relay cannot be used"),
+                    Err(why) => debug!(relay = %url, ?why, "a relay cannot be used"),
                 }
                 self.choose_home(&endpoint).await;
             }

@@ -128,9 +128,7 @@ impl<'a> Hasher<'a> {
     fn check_room(&self, words: usize) -> Result<(), Unwritable> {
         match words < self.words_left {
             true => Ok(()),
-            false => Err(Unwritable::new(
-                "the value is too large for a quick digest".into(),
-            )),
+            false => Err(Unwritable::new("the value is too large for a quick digest")),
         }
     }
 

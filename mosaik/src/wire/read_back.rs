@@ -78,7 +78,7 @@ fn check(decode: Decode<'_>, sent: Sent<'_>, rules: &Rules) -> Result<(), Unwrit
 pub(crate) fn check_units(sent: u32, read: Remarks) -> Result<(), Unwritable> {
     let why = "a field writes nothing for this value, and readers expect it: remove its `with`";
     match read.units < sent {
-        true => Err(Unwritable::new(why.into())),
+        true => Err(Unwritable::new(why)),
         false => Ok(()),
     }
 }
@@ -109,7 +109,7 @@ fn check_variants(read: &dyn Encodable, original: WriteOriginal<'_>) -> Result<(
         return Ok(());
     }
     Err(Unwritable::new(
-        "readers would get another variant: remove `skip_deserializing` from the variant that is sent".into(),
+        "readers would get another variant: remove `skip_deserializing` from the variant that is sent",
     ))
 }
 

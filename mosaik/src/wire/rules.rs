@@ -460,8 +460,8 @@ fn agreed(mut indices: impl Iterator<Item = u32>) -> Option<Option<u32>> {
 pub(crate) struct Unwritable(Box<str>);
 
 impl Unwritable {
-    pub(crate) fn new(text: String) -> Self {
-        Self(text.into())
+    pub(crate) fn new(text: impl Into<String>) -> Self {
+        Self(text.into().into())
     }
 }
 

@@ -6,6 +6,7 @@ use postcard::de_flavors::Flavor;
 use serde::de::DeserializeOwned;
 
 use super::{DecodeError, decode_first};
+use crate::error_text::{ErrorText, error_text};
 
 /// The number of bytes that are in memory before a value is decoded: 4 MiB. An item of a collection is
 /// no larger, so a user's `Deserialize` never meets the end of the window.
@@ -64,7 +65,7 @@ impl<'a> Window<'a> {
     }
 
     /// Decodes the next value.
-    pub(crate) fn value<T: DeserializeOwned>(&mut self) -> Result<T, String> {
+    pub(crate) fn value<T: DeserializeOwned>(&mut self) -> Result<T, ErrorText> {
         let mut value = None;
         self.advance(type_name::<T>(), &mut |bytes| {
             let (decoded, rest) = decode_first(bytes)?;
@@ -96,8 +97,8 @@ impl<'a> Window<'a> {
     /// Calls `item` for each item of the next sequence.
     pub(crate) fn sequence(
         &mut self,
-        item: &mut dyn FnMut(&mut Self) -> Result<(), String>,
-    ) -> Result<(), String> {
+        item: &mut dyn FnMut(&mut Self) -> Result<(), ErrorText>,
+    ) -> Result<(), ErrorText> {
         for index in 0..self.value::<u64>()? {
             item(self).map_err(|why| format!("item {index}: {why}"))?;
         }
@@ -105,7 +106,7 @@ impl<'a> Window<'a> {
     }
 
     /// Passes over the next value, whose type has this name.
-    pub(crate) fn advance(&mut self, name: &str, decode: Decode<'_>) -> Result<(), String> {
+    pub(crate) fn advance(&mut self, name: &str, decode: Decode<'_>) -> Result<(), ErrorText> {
         if self.bytes.len() - self.at < LOOKAHEAD {
             self.fetch(2 * LOOKAHEAD as u64)?;
         }
@@ -120,7 +121,7 @@ impl<'a> Window<'a> {
                 {
                     self.fetch(self.bytes.len() as u64)?;
                 }
-                Err(error) => return Err(undecodable(name, &error)),
+                Err(error) => return Err(undecodable(name, &error).into()),
             }
         }
     }
@@ -129,8 +130,8 @@ impl<'a> Window<'a> {
     pub(crate) fn part(
         &mut self,
         most: usize,
-        read: impl FnOnce(&[u8], bool) -> Result<usize, String>,
-    ) -> Result<(), String> {
+        read: impl FnOnce(&[u8], bool) -> Result<usize, ErrorText>,
+    ) -> Result<(), ErrorText> {
         if self.bytes.len() - self.at < most {
             self.fetch(most.max(LOOKAHEAD) as u64)?;
         }
@@ -141,16 +142,16 @@ impl<'a> Window<'a> {
     }
 
     /// Brings all remaining bytes into memory.
-    pub(crate) fn rest(&mut self) -> Result<&[u8], String> {
+    pub(crate) fn rest(&mut self) -> Result<&[u8], ErrorText> {
         self.fetch(u64::MAX)?;
         Ok(&self.bytes[self.at..])
     }
 
     /// Fails if other bytes than the expected trailer remain.
-    pub(crate) fn end(&mut self) -> Result<(), String> {
+    pub(crate) fn end(&mut self) -> Result<(), ErrorText> {
         self.check_end().map_err(|error| match error {
-            DecodeError::Trailing { extra } => format!("{extra} bytes are left over"),
-            error => error.to_string(),
+            DecodeError::Trailing { extra } => error_text!("{extra} bytes are left over"),
+            error => ErrorText::of(error),
         })
     }
 
@@ -191,9 +192,9 @@ impl<'a> Window<'a> {
         Ok(taken)
     }
 
-    fn fetch(&mut self, wanted: u64) -> Result<(), String> {
+    fn fetch(&mut self, wanted: u64) -> Result<(), ErrorText> {
         if let Some(error) = &self.failure {
-            return Err(error.to_string());
+            return Err(ErrorText::of(error));
         }
         if self.unfetched == 0 {
             return Ok(());
@@ -209,7 +210,7 @@ impl<'a> Window<'a> {
             bytes.reserve(usize::try_from(wanted).unwrap_or_default());
             match fetch(wanted, bytes) {
                 Ok(unfetched) => self.unfetched = unfetched,
-                Err(error) => return Err(self.failure.insert(error).to_string()),
+                Err(error) => return Err(ErrorText::of(self.failure.insert(error))),
             }
         }
         Ok(())

@@ -5,6 +5,8 @@
 
 #[path = "../../../mosaik/src/compact/mod.rs"]
 pub(crate) mod compact;
+#[path = "../../../mosaik/src/error_text.rs"]
+pub(crate) mod error_text;
 #[path = "../../../mosaik/src/id/mod.rs"]
 pub mod id;
 #[path = "../../../mosaik/src/groups/proto/mod.rs"]

@@ -10,6 +10,7 @@ use crate::{
         variables::Credential,
         watcher::Watcher,
     },
+    error_text::ErrorText,
     network::values::read_secret,
     services::Metadata,
 };
@@ -169,11 +170,11 @@ impl Call {
     }
 }
 
-fn parse_metadata(entry: &str) -> Result<Metadata, String> {
+fn parse_metadata(entry: &str) -> Result<Metadata, ErrorText> {
     Ok(Metadata::from_iter([split_entry(entry)?]))
 }
 
-fn read_metadata(entry: &str) -> Result<Metadata, String> {
+fn read_metadata(entry: &str) -> Result<Metadata, ErrorText> {
     let (key, file) = split_entry(entry)?;
     Ok(Metadata::from_iter([(key, read_secret(file)?)]))
 }

@@ -20,6 +20,7 @@ use crate::{
         table::{self, HashTrie, Sorted, Span, Table},
         ttl::{Deadlines, Expiry},
     },
+    error_text::ErrorText,
     wire::{self, Rules, Window},
 };
 
@@ -417,7 +418,7 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
         read.hash_keys(hasher);
     }
 
-    fn read_back(window: &mut Window<'_>) -> Result<(), String> {
+    fn read_back(window: &mut Window<'_>) -> Result<(), ErrorText> {
         window.value::<Stamp>()?;
         let mut order = Ascending::default();
         window.sequence(&mut |window| {

@@ -23,6 +23,7 @@ use crate::{
         stamp::Stamp,
         table::{self, Span},
     },
+    error_text::ErrorText,
     wire::{Rules, Window},
 };
 
@@ -498,7 +499,7 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
         (read.min.is_empty(), read.max.is_empty()).hash(hasher);
     }
 
-    fn read_back(window: &mut Window<'_>) -> Result<(), String> {
+    fn read_back(window: &mut Window<'_>) -> Result<(), ErrorText> {
         snapshot::read_back::<P, K, V>(window)
     }
 

@@ -17,6 +17,7 @@ use crate::{
         stamp::Stamp,
         table::{Span, Table as _},
     },
+    error_text::ErrorText,
     wire::{Rules, Window},
 };
 
@@ -252,7 +253,7 @@ impl<T: Key> State for SetState<T> {
         read.hash_keys(hasher);
     }
 
-    fn read_back(window: &mut Window<'_>) -> Result<(), String> {
+    fn read_back(window: &mut Window<'_>) -> Result<(), ErrorText> {
         window.value::<Stamp>()?;
         let mut order = Ascending::<T>::default();
         window.sequence(&mut |window| order.check(&window.value()?).map_err(codec::changed_key))

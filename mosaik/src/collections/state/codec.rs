@@ -8,7 +8,10 @@ use std::{fmt, marker::PhantomData};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser::SerializeSeq as _};
 
 use super::stamp::Stamp;
-use crate::wire;
+use crate::{
+    error_text::{ErrorText, error_text},
+    wire,
+};
 
 /// Returns the encoded size of the largest item, in bytes. An item that cannot be encoded counts as
 /// too large.
@@ -142,8 +145,8 @@ pub(crate) fn check_differ(mut stamps: Vec<Stamp>) -> Result<(), InvalidSnapshot
 }
 
 /// The error of a read-back whose keys are out of order or repeated.
-pub(crate) fn changed_key(why: InvalidSnapshot) -> String {
-    format!("a key changes when it is encoded and decoded, so {why}")
+pub(crate) fn changed_key(why: InvalidSnapshot) -> ErrorText {
+    error_text!("a key changes when it is encoded and decoded, so {why}")
 }
 
 /// The reason why a decoded state is invalid. The snapshot is corrupt and must be replaced.

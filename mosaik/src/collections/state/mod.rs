@@ -17,7 +17,10 @@ use std::ops::Bound;
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::wire::{Rules, Window};
+use crate::{
+    error_text::ErrorText,
+    wire::{Rules, Window},
+};
 use changes::Edit;
 use pager::{PageError, Pager};
 use rows::{Found, Row, Rows, Written};
@@ -154,7 +157,7 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     ///
     /// # Errors
     /// Says which item cannot be read.
-    fn read_back(window: &mut Window<'_>) -> Result<(), String> {
+    fn read_back(window: &mut Window<'_>) -> Result<(), ErrorText> {
         window.value::<Self>().map(drop)
     }
 

@@ -9,7 +9,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::rows::{self, Row, Written};
-use crate::wire::{self, DecodeError, Encodable, Rules};
+use crate::{
+    error_text::ErrorText,
+    wire::{self, DecodeError, Encodable, Rules},
+};
 
 /// A page ends with the row that reaches this size: 256 KiB.
 const MAX_BYTES: usize = 256 * 1024;
@@ -34,7 +37,7 @@ pub enum PageError {
     /// The request does not fit the collection.
     Invalid(String),
     /// A row cannot be encoded.
-    Failed(String),
+    Failed(ErrorText),
 }
 
 impl PageError {

@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::wire::{self, DecodeError, Encodable, Rules};
+use crate::{
+    error_text::{ErrorText, error_text},
+    wire::{self, DecodeError, Encodable, Rules},
+};
 
 /// An item of a collection, or a change. A part that the row does not have is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +39,7 @@ pub(crate) enum Verb {
 }
 
 /// A row, or the reason why it cannot be encoded.
-pub(crate) type Written = Result<Row, String>;
+pub(crate) type Written = Result<Row, ErrorText>;
 pub(crate) type Rows<'a> = Box<dyn Iterator<Item = Written> + Send + 'a>;
 
 impl Row {
@@ -90,7 +93,7 @@ fn found(key: &dyn Encodable, rules: &Rules, find: &dyn Fn() -> Option<Written>)
 }
 
 fn invalid_key(error: DecodeError) -> Found {
-    Err(format!("the key is invalid: {error}"))
+    Err(error_text!("the key is invalid: {error}"))
 }
 
 /// Boxes rows through a closure, whose table of methods is smaller than that of an iterator.
@@ -101,10 +104,10 @@ pub(crate) fn boxed<'a>(mut rows: impl Iterator<Item = Written> + Send + 'a) -> 
     from_fn(Box::new(move || rows.next()))
 }
 
-pub(crate) type Found = Result<(Bytes, Option<Row>), String>;
+pub(crate) type Found = Result<(Bytes, Option<Row>), ErrorText>;
 
-pub(super) fn encode(value: &dyn Encodable, rules: &Rules) -> Result<Bytes, String> {
+pub(super) fn encode(value: &dyn Encodable, rules: &Rules) -> Result<Bytes, ErrorText> {
     let mut bytes = Vec::new();
-    wire::write_erased(value, rules, &mut bytes).map_err(|error| error.to_string())?;
+    wire::write_erased(value, rules, &mut bytes).map_err(ErrorText::of)?;
     Ok(bytes.into())
 }

@@ -16,6 +16,7 @@ use crate::{
         shared::Stamped,
         stamp::{Stamp, Stamps},
     },
+    error_text::ErrorText,
     wire::{Rules, Window},
 };
 
@@ -403,7 +404,7 @@ impl<T: Value> State for VecState<T> {
         (read.back.is_some(), read.len.is_some()).hash(hasher);
     }
 
-    fn read_back(window: &mut Window<'_>) -> Result<(), String> {
+    fn read_back(window: &mut Window<'_>) -> Result<(), ErrorText> {
         window.value::<Stamp>()?;
         window.sequence(&mut |window| window.value::<(Stamp, T)>().map(drop))
     }

@@ -9,6 +9,7 @@ use super::{
     transfer::Transfer,
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{
         Groups,
         common::{error::Refusal, options},
@@ -76,17 +77,17 @@ impl MemberClient<'_> {
     /// Like [`ask`](Self::ask), for an operation on several members. The inner error says why this member has failed.
     ///
     /// Only a refusal is an outer error, because the operator must correct its credentials before it asks any other member.
-    pub(super) async fn ask_or_explain<T, R: Order<Response = Result<T, String>>>(
+    pub(super) async fn ask_or_explain<T, R: Order<Response = Result<T, ErrorText>>>(
         &self,
         request: R,
-    ) -> Result<Result<T, String>, Refusal> {
+    ) -> Result<Result<T, ErrorText>, Refusal> {
         match self.ask(request).await {
             Ok(result) => Ok(result),
             Err(AskError::Refused(why)) => Err(why),
             Err(why @ (AskError::Busy | AskError::Unanswered(Unanswered::NoPart))) => {
-                Ok(Err(why.to_string()))
+                Ok(Err(ErrorText::of(why)))
             }
-            Err(why) => Ok(Err(format!("it does not answer: {why}"))),
+            Err(why) => Ok(Err(error_text!("it does not answer: {why}"))),
         }
     }
 

@@ -85,7 +85,7 @@ impl Groups {
                     let member = self.member_at(report.id, *peer, key);
                     // One member's failure does not keep the others from compacting.
                     let result = member.ask_or_explain(Compact { through: version }).await;
-                    result.map_err(CompactError::Refused)?
+                    result.map_err(CompactError::Refused)?.map_err(String::from)
                 }
                 Ok(_) => Err("it does not follow the leader's charter".into()),
                 Err(why) => Err(format!("it does not answer: {why}")),
@@ -100,7 +100,7 @@ impl Groups {
         }
         if let Err(why) = results {
             members.retain(|(peer, _)| *peer != first_leader);
-            members.push((first_leader, Err(why)));
+            members.push((first_leader, Err(why.into())));
         }
         members.order();
         Ok(Compacted { version, members })

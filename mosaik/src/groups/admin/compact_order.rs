@@ -7,6 +7,7 @@ use super::{
     request::{Compact, DropResults, Order},
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         member::{
             driver::rescue_copies, local_member::LocalMember, peers::PeerTable, replica::Replica,
@@ -33,7 +34,7 @@ impl Order for DropResults {
     async fn execute(self, _: &PeerTable, member: &LocalMember) -> Self::Response {
         let replica = member.serving().borrow().clone().ok_or(STOPPED)?;
         let dropped = rt::timeout(WORK_LIMIT, replica.drop_results()).await;
-        dropped.map_err(|_| LATE)?.map_err(|why| why.to_string())?;
+        dropped.map_err(|_| LATE)?.map_err(ErrorText::of)?;
         Ok(())
     }
 }
@@ -53,7 +54,7 @@ async fn compact(
     peer_table: &PeerTable,
     member: &LocalMember,
     through: u64,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, ErrorText> {
     let replica = member.serving().borrow().clone().ok_or(STOPPED)?;
     tokio::select! {
         biased;
@@ -86,12 +87,10 @@ async fn compact(
         .collect())
 }
 
-async fn erase(member: &LocalMember, replica: &Replica, through: u64) -> Result<(), String> {
+async fn erase(member: &LocalMember, replica: &Replica, through: u64) -> Result<(), ErrorText> {
     let deadline = rt::now() + WORK_LIMIT;
     let compacted = rt::timeout_at(deadline, replica.compact_through(through)).await;
-    compacted
-        .map_err(|_| LATE)?
-        .map_err(|why| why.to_string())?;
+    compacted.map_err(|_| LATE)?.map_err(ErrorText::of)?;
     let released = ScratchPlace::until_released(member.shared().peer(), member.group());
     rt::timeout_at(deadline, released)
         .await

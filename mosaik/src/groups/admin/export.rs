@@ -431,7 +431,7 @@ async fn prepare_log(
     }
     let is_current = catch_up(member, &replica).await;
     let ready = recording::until_ready(&replica, after).await;
-    ready.map_err(ExportRefused::Image)?;
+    ready.map_err(|why| ExportRefused::Image(why.into()))?;
     Ok((replica, LogStart { is_current }))
 }
 
@@ -541,7 +541,7 @@ impl Chunks {
     ) -> Result<(ExportStart, Self), ExportRefused> {
         check_whole(stopped.shared.program().keeps_files, copies_files)?;
         let image = Box::pin(stopped.image()).await;
-        let image = image.map_err(ExportRefused::Image)?;
+        let image = image.map_err(|why| ExportRefused::Image(why.into()))?;
         let image = image.ok_or(ExportRefused::NoState)?;
         let shared = &stopped.shared;
         let version = image.last().index;

@@ -725,7 +725,7 @@ impl ImportReplicator {
             let state = match older {
                 Some(from) => replica
                     .convert_export(&from, &state)
-                    .map_err(ImportRefused::Unreadable)?
+                    .map_err(|why| ImportRefused::Unreadable(why.into()))?
                     .into(),
                 None => state,
             };

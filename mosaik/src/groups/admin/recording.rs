@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     declare::Described,
+    error_text::{ErrorText, error_text},
     groups::{
         machine::{
             recorder::Standing,
@@ -48,7 +49,10 @@ impl Opens for ReadLog {
 }
 
 /// Waits until the replica may continue a recording that ends at `after`. An error says why it may not.
-pub(super) async fn until_ready(replica: &Replica, after: Option<Position>) -> Result<(), String> {
+pub(super) async fn until_ready(
+    replica: &Replica,
+    after: Option<Position>,
+) -> Result<(), ErrorText> {
     let recorder = replica.comparison().recorder();
     let trusted = rt::timeout(READY_TIMEOUT, recorder.until(Standing::is_sound)).await;
     trusted.map_err(|_| "its results are in doubt; ask another member")?;
@@ -59,7 +63,7 @@ pub(super) async fn until_ready(replica: &Replica, after: Option<Position>) -> R
         .and_then(|after| after.last)
         .map_or(0, |last| last.index);
     let reached = rt::timeout(READY_TIMEOUT, replica.progress().wait_for(needed)).await;
-    reached.map_err(|_| format!("it has not applied entry {needed}; ask another member"))
+    reached.map_err(|_| error_text!("it has not applied entry {needed}; ask another member"))
 }
 
 /// Sends the frames that follow `after`. Stops early if the replica stops, or comes into doubt.

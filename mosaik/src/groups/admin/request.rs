@@ -15,6 +15,7 @@ use super::{
     upgrade_order::Upgrade,
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         client::charter_requests::CharterRequest,
         common::error::{CharterError, RecoverError},
@@ -85,12 +86,12 @@ macro_rules! requests {
 requests! {
     Recover => Result<(), RecoverError>,
     ChangeCharter => Result<(), CharterError>,
-    UpgradeSchema => Result<u32, String>,
-    Verify => Result<Verified, String>,
-    Repair => Result<(), String>,
+    UpgradeSchema => Result<u32, ErrorText>,
+    Verify => Result<Verified, ErrorText>,
+    Repair => Result<(), ErrorText>,
     Steer => steer::Answer,
-    DropResults => Result<(), String>,
-    Compact => Result<Vec<String>, String>,
+    DropResults => Result<(), ErrorText>,
+    Compact => Result<Vec<String>, ErrorText>,
     ReadLastImport => Option<LastImport>,
     ExportState => Result<ExportStart, ExportRefused>,
     ImportState => (),

@@ -13,6 +13,7 @@ use super::{
     upgrade_order::Upgrade,
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         Groups,
         common::error::Refusal,
@@ -198,8 +199,8 @@ impl Groups {
             if recounts && count == Err(Unanswered::TimedOut) {
                 count = self.count_on(report.id, peer, None).await;
             }
-            let count = count.unwrap_or_else(|error| Err(error.to_string()));
-            let count = count.inspect_err(|why| debug!(%peer, why, "no count of early values"));
+            let count = count.unwrap_or_else(|error| Err(ErrorText::of(error)));
+            let count = count.inspect_err(|why| debug!(%peer, ?why, "no count of early values"));
             EarlyValues::of(peer, count.unwrap_or_default())
         });
         join_all(asked).await.into_iter().flatten().collect()
@@ -275,6 +276,9 @@ impl Groups {
         };
         let leader = self.member_at(report.id, leader, key);
         let result = leader.ask(UpgradeSchema(order)).await?;
-        Ok((result.map_err(UpgradeError::Failed)?, early))
+        Ok((
+            result.map_err(|why| UpgradeError::Failed(why.into()))?,
+            early,
+        ))
     }
 }

@@ -9,6 +9,7 @@ use super::{
     request::{Order, UpgradeSchema},
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{
         member::{local_member::LocalMember, peers::PeerTable, schema_status::SchemaStatus},
         proto::upgrade::Wait,
@@ -49,7 +50,7 @@ impl Order for UpgradeSchema {
 }
 
 impl Upgrade {
-    async fn run(self, local_member: &LocalMember) -> Result<(), String> {
+    async fn run(self, local_member: &LocalMember) -> Result<(), ErrorText> {
         let replica = local_member
             .serving()
             .borrow()
@@ -58,8 +59,8 @@ impl Upgrade {
         let group = local_member.shared().name();
         let show = suggest("group show {}", &[group]);
         let deposed =
-            &format!("it has lost the lead or its quorum; {show} lists the voters that answer");
-        let in_doubt = &format!(
+            &error_text!("it has lost the lead or its quorum; {show} lists the voters that answer");
+        let in_doubt = &error_text!(
             "it has lost the lead or its quorum, but the order may still take effect; see {show}"
         );
         let index = replica.read_index().await.map_err(|_| deposed)?;
@@ -103,7 +104,9 @@ impl Upgrade {
             .filter(|(_, status)| status.program != newer.program);
         let others: Vec<_> = others.map(|(peer, _)| *peer).collect();
         if !others.is_empty() {
-            return Err(Wait::Peers(others).describe(&suggest("group upgrade {}", &[group])));
+            return Err(Wait::Peers(others)
+                .describe(&suggest("group upgrade {}", &[group]))
+                .into());
         }
         let mut status = local_member.shared().status().subscribe();
         tokio::select! {

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     compact::Order as _,
+    error_text::ErrorText,
     groups::{
         api::handle::Groups,
         common::error::Refusal,
@@ -97,7 +98,10 @@ impl Groups {
         Ok(Verification {
             version: verified.index,
             has_states: verified.has_states,
-            members,
+            members: members
+                .into_iter()
+                .map(|(peer, digest)| (peer, digest.map_err(String::from)))
+                .collect(),
             other_releases: verified.other_releases,
         })
     }
@@ -178,12 +182,15 @@ impl Groups {
         &self,
         group: GroupId,
         peer: PeerId,
-        order: impl Order<Response = Result<T, String>>,
+        order: impl Order<Response = Result<T, ErrorText>>,
         key: Option<&str>,
     ) -> Result<T, RepairError> {
         let result = self.member_at(group, peer, key).ask_or_explain(order).await;
         let result = result.map_err(RepairError::Refused)?;
-        result.map_err(|why| RepairError::Failed { peer, why })
+        result.map_err(|why| RepairError::Failed {
+            peer,
+            why: why.into(),
+        })
     }
 }
 

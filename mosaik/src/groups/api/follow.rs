@@ -26,6 +26,7 @@ use super::{
     group_client::GroupClient,
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         client::{
             pages::{FOLLOW_FROM, next_page},
@@ -219,7 +220,7 @@ impl<E: DeserializeOwned + Send + 'static> Follower<E> {
                     version: Version(index),
                     events: reading
                         .decode(&events)
-                        .map_err(GroupError::ResultEncoding)?,
+                        .map_err(|why| GroupError::ResultEncoding(why.into()))?,
                 },
                 None => Followed::Reset(Version(reading.from.after)),
             };
@@ -318,7 +319,7 @@ pub(super) struct Reading {
     resolve: Option<Resolve>,
 }
 
-type Resolve = fn(&Schema, &Schema) -> Result<Plan, String>;
+type Resolve = fn(&Schema, &Schema) -> Result<Plan, ErrorText>;
 
 impl Reading {
     pub(super) fn new(
@@ -349,7 +350,7 @@ impl Reading {
                 if !page.schema.is_empty() && page.schema != self.schema {
                     self.plan = self
                         .plan_for(&page.schema)
-                        .map_err(GroupError::ResultEncoding)?;
+                        .map_err(|why| GroupError::ResultEncoding(why.into()))?;
                     self.schema = page.schema;
                 }
                 (self.from, self.entries) = (next, page.entries);
@@ -438,22 +439,22 @@ impl Reading {
         }
     }
 
-    fn plan_for(&self, written: &Bytes) -> Result<Option<Plan>, String> {
+    fn plan_for(&self, written: &Bytes) -> Result<Option<Plan>, ErrorText> {
         let own = self.caller.shared.program().events().map(|(_, own)| own);
-        let decode = |bytes| Schema::decode(bytes).map_err(|error| error.to_string());
+        let decode = |bytes| Schema::decode(bytes).map_err(ErrorText::of);
         own.filter(|own| *own != written)
             .zip(self.resolve)
             .map(|(own, resolve)| resolve(&decode(own)?, &decode(written)?))
             .transpose()
     }
 
-    fn decode<E: DeserializeOwned>(&self, bytes: &[u8]) -> Result<Vec<E>, String> {
+    fn decode<E: DeserializeOwned>(&self, bytes: &[u8]) -> Result<Vec<E>, ErrorText> {
         each_event(bytes)
             .map(|event| {
-                let event = event.map_err(|error| error.to_string())?;
+                let event = event.map_err(ErrorText::of)?;
                 match &self.plan {
                     Some(plan) => plan.decode(event),
-                    None => wire::decode(event).map_err(|error| error.to_string()),
+                    None => wire::decode(event).map_err(ErrorText::of),
                 }
             })
             .collect()

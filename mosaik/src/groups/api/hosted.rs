@@ -6,6 +6,7 @@ use std::{any::Any, io, sync::Arc};
 
 use super::handle::Groups;
 use crate::{
+    error_text::ErrorText,
     groups::{
         client::local_group::LocalGroup,
         machine::QueryError,
@@ -51,7 +52,7 @@ impl Groups {
     }
 
     /// Whether this node has a member of the group, or a member's log.
-    pub(crate) async fn holds(&self, name: &str) -> Result<bool, String> {
+    pub(crate) async fn holds(&self, name: &str) -> Result<bool, ErrorText> {
         Ok(self.joined_options(name).is_some()
             || stored::has_member(&self.inner, GroupId::from_name(name)).await?)
     }
@@ -84,7 +85,7 @@ impl Groups {
     }
 
     /// Erases the log and the files of a group whose member has ended.
-    pub(crate) async fn erase(&self, name: &str) -> Result<(), String> {
+    pub(crate) async fn erase(&self, name: &str) -> Result<(), ErrorText> {
         stored::erase(&self.inner, GroupId::from_name(name)).await
     }
 

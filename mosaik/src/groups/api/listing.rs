@@ -1,9 +1,12 @@
 //! Describes a group for a file of schemas.
 
-use crate::groups::{
-    common::options::Options,
-    machine::{Application, Program, ProgramType, StateType},
-    schema::GroupTypes,
+use crate::{
+    error_text::{ErrorText, error_text},
+    groups::{
+        common::options::Options,
+        machine::{Application, Program, ProgramType, StateType},
+        schema::GroupTypes,
+    },
 };
 
 /// The name, the types and the options of one group.
@@ -22,19 +25,19 @@ pub struct Listing {
 
 impl Listing {
     /// Describes a member without a node. Fails if each node would refuse the types or the options.
-    pub(crate) fn of<M: Application>(name: &str, options: Options) -> Result<Self, String> {
+    pub(crate) fn of<M: Application>(name: &str, options: Options) -> Result<Self, ErrorText> {
         Self::of_type(const { ProgramType::of::<M>() }, name, options)
-            .map_err(|why| format!("`{name}`: {why}"))
+            .map_err(|why| error_text!("`{name}`: {why}"))
     }
 
-    fn of_type(of: &ProgramType, name: &str, options: Options) -> Result<Self, String> {
-        let (program, fingerprint) = Program::of_type(of).map_err(|why| why.to_string())?;
+    fn of_type(of: &ProgramType, name: &str, options: Options) -> Result<Self, ErrorText> {
+        let (program, fingerprint) = Program::of_type(of).map_err(ErrorText::of)?;
         let resolved = options.resolve(1, true, fingerprint);
         Ok(Self {
             name: name.into(),
             types: GroupTypes::of(program.schemas()),
             is_placed: false,
-            options: Some(resolved.map_err(|why| why.to_string())?.options),
+            options: Some(resolved.map_err(ErrorText::of)?.options),
             has_data_dir: None,
             state_type: None,
         })

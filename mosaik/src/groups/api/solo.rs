@@ -8,6 +8,7 @@ use std::{
 use super::group::Group;
 use crate::{
     compact::VecMap,
+    error_text::ErrorText,
     groups::{
         client::local_group::{LocalGroup, Setup},
         common::status::Phase,
@@ -113,7 +114,7 @@ impl SoloGroup {
         has_assignment: bool,
         revision: Option<u32>,
         inputs: Arc<Mutex<Inputs>>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ErrorText> {
         let assigned_name = has_assignment.then(|| Arc::<str>::from(name));
         let (program, local, machines) = empty(of, assigned_name.clone(), revision)?;
         let separate =
@@ -201,8 +202,8 @@ fn empty(
     of: &'static StateType,
     assigned_name: Option<Arc<str>>,
     revision: Option<u32>,
-) -> Result<(Program, AnyLocal, Machines), String> {
-    let (mut program, _) = Program::of_type(of.program).map_err(|why| why.to_string())?;
+) -> Result<(Program, AnyLocal, Machines), ErrorText> {
+    let (mut program, _) = Program::of_type(of.program).map_err(ErrorText::of)?;
     program.assigned_name = assigned_name;
     if let Some(revision) = revision {
         let schemas = program.schemas();

@@ -4,11 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::groups::{
-    common::error::GroupError,
-    machine::Outputs,
-    proto::blob::Blob,
-    schema::{Role, SchemaTag, Translation, Untranslatable},
+use crate::{
+    error_text::ErrorText,
+    groups::{
+        common::error::GroupError,
+        machine::Outputs,
+        proto::blob::Blob,
+        schema::{Role, SchemaTag, Translation, Untranslatable},
+    },
 };
 
 /// Commands or a query, converted for one schema. A retry must send the same bytes, because the
@@ -50,7 +53,7 @@ impl Encoded {
     }
 
     /// Converts the results of all calls to the program's types.
-    pub(super) fn results(&self, bytes: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn results(&self, bytes: &[u8]) -> Result<Vec<u8>, ErrorText> {
         self.translation.receive(self.result, &self.methods, bytes)
     }
 
@@ -78,7 +81,9 @@ impl Encoded {
         for (output, method) in Outputs::decode(outputs).ok()?.iter().zip(&self.methods) {
             match self.translation.receive(self.result, &[*method], output) {
                 Ok(output) => bytes.extend(output),
-                Err(why) => tracing::warn!(why, "this program cannot read the output of a command"),
+                Err(why) => {
+                    tracing::warn!(?why, "this program cannot read the output of a command")
+                }
             }
             ends.push(bytes.len());
         }

@@ -254,7 +254,7 @@ impl ClientSession {
                 Ok(Ok(answer)) if let Some(encoded) = &encoded => {
                     let bytes = encoded
                         .results(&answer.bytes)
-                        .map_err(GroupError::ResultEncoding)?
+                        .map_err(|why| GroupError::ResultEncoding(why.into()))?
                         .into();
                     return Ok(Ok(Answer { bytes, ..answer }));
                 }

@@ -1,6 +1,6 @@
 //! Catches the panics of user code, which includes a state's `Clone`, `Drop` and serde implementations.
 
-use crate::rt;
+use crate::{error_text::ErrorText, rt};
 
 /// Panic messages are truncated to this size: 1 KiB.
 pub(crate) const MAX_MESSAGE: usize = 1024;
@@ -14,8 +14,8 @@ pub(crate) fn refuse(why: String) -> ! {
 }
 
 /// Runs user code and converts a panic into its message.
-pub(crate) fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
-    guarded_command(run).map_err(|(message, _)| message)
+pub(crate) fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, ErrorText> {
+    guarded_command(run).map_err(|(message, _)| message.into())
 }
 
 /// Like [`guarded`]. An error also says whether it is a [refusal](refuse).

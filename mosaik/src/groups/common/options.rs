@@ -366,7 +366,7 @@ impl Options {
         }
         let timing = self.timing();
         if let Some(timing) = timing {
-            timing.check().map_err(bad)?;
+            timing.check().map_err(|why| bad(why.into()))?;
         }
         let keys = self.keys();
         let terms = Terms {

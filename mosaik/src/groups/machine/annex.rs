@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     compact::VecMap,
+    error_text::{ErrorText, error_text},
     groups::{
         common::principal::Principal,
         proto::level::Level,
@@ -129,7 +130,7 @@ impl Annex {
     }
 
     /// Decodes the annex at the start of a stored state, if there is one.
-    pub(super) fn read(window: &mut Window<'_>) -> Result<Self, String> {
+    pub(super) fn read(window: &mut Window<'_>) -> Result<Self, ErrorText> {
         let mut is_stored = false;
         window.part(MAGIC.len(), |start, _| {
             is_stored = start == MAGIC;
@@ -140,7 +141,7 @@ impl Annex {
         }
         let level: u8 = window.value()?;
         if level != Level::V6.number() {
-            return Err(format!(
+            return Err(error_text!(
                 "the state has format level {level}, which this version cannot read"
             ));
         }
@@ -148,7 +149,7 @@ impl Annex {
     }
 
     /// Like `read`, and also returns the bytes after the annex.
-    pub(crate) fn split(bytes: &[u8]) -> Result<(Self, &[u8]), String> {
+    pub(crate) fn split(bytes: &[u8]) -> Result<(Self, &[u8]), ErrorText> {
         let mut window = Window::of(bytes);
         let annex = Self::read(&mut window)?;
         Ok((annex, &bytes[bytes.len() - window.remaining()..]))

@@ -9,6 +9,7 @@ use super::{
     levels::Levels, lost_event,
 };
 use crate::{
+    error_text::ErrorText,
     groups::proto::{cursor::Cursor, timers::AnyKey},
     schema::{Dropped, Transcoder},
     wire::{self, DecodeError, Encodable, Rules, Unwritable, Window},
@@ -23,7 +24,7 @@ pub(super) const MAX_OUTPUT: usize = 8 * 1024 * 1024;
 pub type Rebase<I> = Box<dyn FnOnce(&mut I, (u64, u64))>;
 
 /// Checks that an encoded image can be decoded, without building the image.
-pub(crate) type ReadItems = fn(&mut Window<'_>) -> Result<(), String>;
+pub(crate) type ReadItems = fn(&mut Window<'_>) -> Result<(), ErrorText>;
 
 /// A type that a group can replicate: any [`StateMachine`], or any type with `#[mosaik::group]`.
 ///
@@ -333,7 +334,7 @@ impl Reply {
 
     /// Replaces the last output with the bytes that a member with the older type writes. Returns
     /// whether the encoding for digests differs.
-    fn translate(&mut self, start: usize, transcoder: &Transcoder) -> Result<bool, String> {
+    fn translate(&mut self, start: usize, transcoder: &Transcoder) -> Result<bool, ErrorText> {
         let older = transcoder.convert(&self.bytes.split_off(start), Dropped::Ignored)?;
         let plain = transcoder.target().released(&older)?;
         let differs = plain != older;

@@ -24,6 +24,7 @@ use super::{
     used_commands::UsedCommands,
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         common::{principal::Principal, status::TimerPanic},
         proto::{
@@ -178,7 +179,7 @@ impl Applier {
     }
 
     /// Returns an applier with a copy of the state, which no reader sees.
-    pub(super) fn fork(&self, judge: Judge) -> Result<Self, String> {
+    pub(super) fn fork(&self, judge: Judge) -> Result<Self, ErrorText> {
         self.recorder.make_room(&self.machine);
         let machine = self.recorder.charge(|| self.machine.fork())?;
         let mut fork = Self::unreset(machine, self.charter_id, None);
@@ -373,13 +374,17 @@ impl Applier {
         match self.machine.switch(switch) {
             Ok(()) => {}
             Err(SwitchError::Unfit(reason)) => {
-                return Err(FatalError::Switch { index, reason }.into());
+                return Err(FatalError::Switch {
+                    index,
+                    reason: reason.into(),
+                }
+                .into());
             }
             Err(SwitchError::Failed(why)) => {
-                tracing::error!(index, why, "the switch to new types failed on this member");
+                tracing::error!(index, ?why, "the switch to new types failed on this member");
                 // Without an outcome in the entry, the switch may have succeeded on other members.
                 return match self.checks.decides_alone(&self.machine) {
-                    true => Err(self.fall_behind(index, Cause::SwitchFailed(why))),
+                    true => Err(self.fall_behind(index, Cause::SwitchFailed(why.into()))),
                     false => Ok(false),
                 };
             }

@@ -16,6 +16,7 @@ use super::{
     state_type::{DynImage, Sink, StateType},
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{
         common::guard::{dropping, guarded},
         proto::level::Level,
@@ -28,7 +29,7 @@ use crate::{
 const JSON_ADVICE: &str = "if a part is meant for JSON, wrap it as `mosaik::json::Json<T>`";
 
 /// Checks that this program can restore the bytes that an [`Encode`] wrote.
-pub(crate) type ReadBack = Box<dyn FnOnce(&mut Window<'_>) -> Result<(), String> + Send>;
+pub(crate) type ReadBack = Box<dyn FnOnce(&mut Window<'_>) -> Result<(), ErrorText> + Send>;
 
 /// A copy of a state, for a snapshot, an export or a switch.
 pub(crate) struct Captured {
@@ -64,7 +65,7 @@ impl Captured {
     pub(super) fn new(
         of: &'static StateType,
         rules: Arc<Rules>,
-        taken: Result<Box<dyn DynImage>, String>,
+        taken: Result<Box<dyn DynImage>, ErrorText>,
     ) -> Self {
         let round_trip = Arc::new(RoundTrip {
             of,
@@ -177,7 +178,7 @@ impl RoundTrip {
         Ok(())
     }
 
-    fn read_back(&self, window: &mut Window<'_>) -> Result<(), String> {
+    fn read_back(&self, window: &mut Window<'_>) -> Result<(), ErrorText> {
         if let Some(read_items) = self.of.read_items {
             read_items(window)?;
             return window.end();
@@ -190,9 +191,12 @@ impl RoundTrip {
         self.decode(&mut Window::of(unconverted), expected)
     }
 
-    fn decode(&self, window: &mut Window<'_>, expected: Option<Expected>) -> Result<(), String> {
+    fn decode(&self, window: &mut Window<'_>, expected: Option<Expected>) -> Result<(), ErrorText> {
         let name = (self.of.image_name)();
-        let panicked = |message| format!("`{name}`: {}", RestoreError::Panicked { message });
+        let panicked = |message: ErrorText| {
+            let message = message.into();
+            error_text!("`{name}`: {}", RestoreError::Panicked { message })
+        };
         let image = guarded(|| decode_image(self.of, window, Level::CURRENT)).map_err(panicked)?;
         let image = image.map_err(|error| match error {
             RestoreError::Unknown(error) => wire::undecodable(name, &error),
@@ -201,7 +205,7 @@ impl RoundTrip {
         let compared = expected.map_or(Ok(()), |expected| self.compare(&*image, expected));
         let state = guarded(|| image.into_state()).map_err(panicked)?;
         dropping(|| drop(state));
-        compared.map_err(|error| format!("`{name}`: {error}"))
+        compared.map_err(|error| error_text!("`{name}`: {error}"))
     }
 
     fn compare(&self, decoded: &dyn DynImage, expected: Expected) -> Result<(), Unwritable> {

@@ -7,12 +7,13 @@ use std::{
 
 use super::layer::Look;
 use crate::{
+    error_text::ErrorText,
     groups::schema::{Runs, Selector},
     rt::lock,
 };
 
 /// Converts the previous state. Returns `None` if that state cannot be read now. An error has the text of a panic.
-type Convert = Box<dyn Fn() -> Result<Option<Box<dyn Any + Send + Sync>>, String> + Send>;
+type Convert = Box<dyn Fn() -> Result<Option<Box<dyn Any + Send + Sync>>, ErrorText> + Send>;
 
 /// A converted copy of the previous state. The first read after each change makes a new copy.
 pub(super) struct Converted(Mutex<Cache>);
@@ -53,8 +54,8 @@ impl Converted {
             match (cache.convert)() {
                 Ok(copy) => cache.copy = copy.map(Arc::from),
                 Err(why) => {
-                    tracing::error!(why, "converting the previous state panicked");
-                    cache.panic = Some(why);
+                    tracing::error!(?why, "converting the previous state panicked");
+                    cache.panic = Some(why.into());
                 }
             }
         }

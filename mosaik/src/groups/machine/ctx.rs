@@ -145,7 +145,7 @@ impl Ctx {
         match &self.emitter {
             Some(emitter) => {
                 if let Err(why) = emitter.emit(&event, (self.item, self.command)) {
-                    self.lost_event.get_or_init(|| why);
+                    self.lost_event.get_or_init(|| why.into());
                 }
             }
             None => {

@@ -11,6 +11,7 @@ use super::{
     applier::{ApplyError, Judge},
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         proto::{
             log_id::LogId,
@@ -36,7 +37,7 @@ pub(crate) enum DraftError {
 
 impl Draft {
     /// Copies the state of a replica. An error is the message of a panic in the state's `Clone`.
-    pub(crate) fn of(replica: &Applier) -> Result<Self, String> {
+    pub(crate) fn of(replica: &Applier) -> Result<Self, ErrorText> {
         Ok(Self(Box::new(replica.fork(Judge::Leader)?)))
     }
 

@@ -11,6 +11,7 @@ use tracing::{error, warn};
 
 use super::{event_budget::EventBudget, event_value::Value};
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::proto::journal::{Journal, SavedEvents, each_event},
     rt::{self, lock},
     schema::{Plan, Schema},
@@ -26,9 +27,9 @@ pub(super) struct EventType {
     /// Whether a value has a fixed length, which the encoded schema does not show.
     pub(super) has_lengths: bool,
     pub(super) rules: Rules,
-    pub(super) convert: fn(Value, &Rules, &mut Vec<u8>) -> Result<Remarks, String>,
+    pub(super) convert: fn(Value, &Rules, &mut Vec<u8>) -> Result<Remarks, ErrorText>,
     pub(super) read_back: ReadBack,
-    pub(super) resolve: fn(&Schema, &Schema) -> Result<Plan, String>,
+    pub(super) resolve: fn(&Schema, &Schema) -> Result<Plan, ErrorText>,
     pub(super) is_readable: fn(&Plan, &[u8]) -> bool,
 }
 
@@ -38,15 +39,15 @@ impl EventType {
         value: Value,
         rules: &Rules,
         bytes: &mut Vec<u8>,
-    ) -> Result<Remarks, String> {
+    ) -> Result<Remarks, ErrorText> {
         let event = E::deserialize(value).map_err(|error| {
             format!("it cannot be converted to `{}`: {error}", type_name::<E>())
         })?;
-        wire::write(&event, rules, bytes).map_err(|error| error.to_string())
+        wire::write(&event, rules, bytes).map_err(ErrorText::of)
     }
 
     /// Reads a written event back, if the samples have not proved that followers get that event.
-    fn check(&self, bytes: &[u8], units: u32, write: WriteOriginal<'_>) -> Result<(), String> {
+    fn check(&self, bytes: &[u8], units: u32, write: WriteOriginal<'_>) -> Result<(), ErrorText> {
         let original = self.rules.is_partial().then_some(write);
         if original.is_none() && units == 0 {
             return Ok(());
@@ -56,7 +57,7 @@ impl EventType {
             units,
             original,
         };
-        (self.read_back)(sent, &self.rules).map_err(|error| error.to_string())
+        (self.read_back)(sent, &self.rules).map_err(ErrorText::of)
     }
 
     /// Whether a plan decodes an event as an `E`. A panic in the user's `Deserialize` must not stop
@@ -161,13 +162,13 @@ impl Emitter {
         &self,
         event: &E,
         emitted_by: (u32, u32),
-    ) -> Result<(), String> {
+    ) -> Result<(), ErrorText> {
         let of = &self.of;
         let mut bytes = Vec::new();
         let write = |rules: &Rules, out: &mut Vec<u8>| match TypeId::of::<E>() == of.id {
-            true => wire::write(event, rules, out).map_err(|error| error.to_string()),
+            true => wire::write(event, rules, out).map_err(ErrorText::of),
             false => rt::caught(|| {
-                let value = Value::of(event).map_err(|error| error.to_string())?;
+                let value = Value::of(event).map_err(ErrorText::of)?;
                 (of.convert)(value, rules, out)
             })
             .unwrap_or_else(|_| Err("its conversion panicked".into())),
@@ -181,7 +182,7 @@ impl Emitter {
             let event = type_name::<E>();
             error!(%error, event, "an event is lost, so event followers reset");
             lock(&self.journal).lose();
-            return Err(format!("its event of type `{event}` is lost: {error}"));
+            return Err(error_text!("its event of type `{event}` is lost: {error}"));
         }
         // The event was just encoded, so it has a digest.
         let digest = wire::digest(event, &[]).unwrap_or_default();

@@ -25,6 +25,7 @@ use super::{
     state_type::{DynImage, DynState, StateType},
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         common::guard::{dropping, guarded, guarded_command},
         proto::{cursor::Cursor, level::Level, timers::AnyKey},
@@ -73,7 +74,7 @@ pub(super) struct BatchNotes {
 
 /// Digests a clone of a state, without the given fields. If the flag is set, digests the copy that
 /// encoding and decoding makes of the clone.
-pub(super) type Digest = Box<dyn Fn(&[String], bool) -> Result<u64, String> + Send>;
+pub(super) type Digest = Box<dyn Fn(&[String], bool) -> Result<u64, ErrorText> + Send>;
 
 /// Converts a state of the `previous` type.
 pub(super) type IntoCurrent = fn(Box<dyn Any>) -> Box<dyn DynState>;
@@ -185,14 +186,14 @@ impl ErasedState {
     }
 
     /// Runs one timer method. An error is the message of a panic, and the state is then torn.
-    pub(super) fn run_timer(&self, ctx: &Ctx, method: &str, key: &AnyKey) -> Result<(), String> {
+    pub(super) fn run_timer(&self, ctx: &Ctx, method: &str, key: &AnyKey) -> Result<(), ErrorText> {
         let mut slot = self.local.shared.write();
         let ran = guarded(|| {
             within_layer((self.of.layer)(), &mut slot.state, ctx, |state| {
                 state.run_timer(ctx, method, key)
             })
         });
-        let ran = ran.and_then(|ran| ran.ok_or_else(|| "its key has another type".to_owned()));
+        let ran = ran.and_then(|ran| ran.ok_or_else(|| "its key has another type".into()));
         if ran.is_err() {
             self.tear(&mut slot);
         }
@@ -216,15 +217,15 @@ impl ErasedState {
     }
 
     /// Returns a copy of the state that shares nothing mutable with it.
-    pub(super) fn duplicate(&self) -> Result<Box<dyn DynState>, String> {
+    pub(super) fn duplicate(&self) -> Result<Box<dyn DynState>, ErrorText> {
         let image = self.image()?;
         if !*self.has_shared_cells.get_or_init(self.of.has_shared_cells) {
             return guarded(|| image.into_state());
         }
         // A clone of an `Arc<Mutex<_>>` would let the copy change this state.
         let bytes = self.captured(Ok(image)).into_bytes();
-        let bytes = bytes.map_err(|error| error.to_string())?;
-        state_of(self.of, &bytes).map_err(|error| error.to_string())
+        let bytes = bytes.map_err(ErrorText::of)?;
+        state_of(self.of, &bytes).map_err(ErrorText::of)
     }
 
     pub(super) fn rules(&self) -> &Arc<Rules> {
@@ -254,9 +255,9 @@ impl ErasedState {
         (self.of.with_queue)(&mut |queue| {
             checked = decode(self.of, queue, count, commands, numbers).and_then(|batch| {
                 let probed = guarded(|| probes.then(|| batch.probe()));
-                probed
-                    .map(drop)
-                    .map_err(|message| CheckError::Probe { message })
+                probed.map(drop).map_err(|message| CheckError::Probe {
+                    message: message.into(),
+                })
             });
         });
         checked
@@ -272,7 +273,11 @@ impl ErasedState {
                 Err(AskError::Answer(why)) => Err(QueryError::Answer(why)),
             }
         });
-        answered.unwrap_or_else(|message| Err(QueryError::Panicked { message }))
+        answered.unwrap_or_else(|message| {
+            Err(QueryError::Panicked {
+                message: message.into(),
+            })
+        })
     }
 
     /// Lets the layer answer a query, or else the state.
@@ -287,7 +292,7 @@ impl ErasedState {
     }
 
     /// Copies the state. An error is the message of a panic.
-    pub(super) fn image(&self) -> Result<Box<dyn DynImage>, String> {
+    pub(super) fn image(&self) -> Result<Box<dyn DynImage>, ErrorText> {
         let shared = self.local.shared.clone();
         let is_large = self.is_large.clone();
         rt::copying(is_large.load(Relaxed), move || {
@@ -321,12 +326,14 @@ impl ErasedState {
             return Ok(None);
         };
         let image = guarded(|| decode_image(self.of, &mut Window::of(bytes), Level::CURRENT));
-        let mut image = image.map_err(|message| RestoreError::Panicked { message })??;
+        let mut image = image.map_err(|message| RestoreError::Panicked {
+            message: message.into(),
+        })??;
         rebase(&mut *image, now);
         Ok(Some(self.captured(Ok(image))))
     }
 
-    fn captured(&self, taken: Result<Box<dyn DynImage>, String>) -> Captured {
+    fn captured(&self, taken: Result<Box<dyn DynImage>, ErrorText>) -> Captured {
         Captured::new(self.of, self.rules.clone(), taken)
     }
 
@@ -336,20 +343,18 @@ impl ErasedState {
         let rules = self.rules.clone();
         let of = self.of;
         let digest = move |ignored: &[String], is_copied: bool| {
-            let mut image = taken.as_ref().map_err(String::clone)?;
+            let mut image = taken.as_ref().map_err(ErrorText::clone)?;
             let copy;
             if is_copied {
                 let mut bytes = Vec::new();
-                image
-                    .write(&rules, &mut bytes)
-                    .map_err(|error| error.to_string())?;
-                bytes.extend(encode_annex(of, &**image).map_err(|error| error.to_string())?);
-                let state = state_of(of, &bytes).map_err(|error| error.to_string())?;
+                image.write(&rules, &mut bytes).map_err(ErrorText::of)?;
+                bytes.extend(encode_annex(of, &**image).map_err(ErrorText::of)?);
+                let state = state_of(of, &bytes).map_err(ErrorText::of)?;
                 drop(bytes);
                 copy = state.image();
                 image = &copy;
             }
-            digest_image(of, &**image, ignored).map_err(|error| error.to_string())
+            digest_image(of, &**image, ignored).map_err(ErrorText::of)
         };
         Box::new(digest)
     }
@@ -375,7 +380,9 @@ impl ErasedState {
     /// Decodes a state only to check it.
     pub(super) fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
         let state = state_of(self.of, bytes)?;
-        guarded(|| drop(state)).map_err(|message| RestoreError::Panicked { message })
+        guarded(|| drop(state)).map_err(|message| RestoreError::Panicked {
+            message: message.into(),
+        })
     }
 
     pub(super) fn imported(&self, charter_id: [u8; 16], index: u64) {
@@ -406,7 +413,7 @@ impl ErasedState {
             let former = match into_current {
                 Some(convert) => guarded(|| convert(state))
                     .inspect_err(|why| {
-                        tracing::error!(why, "converting the previous state panicked")
+                        tracing::error!(?why, "converting the previous state panicked")
                     })
                     .ok()?,
                 None => state,
@@ -417,7 +424,9 @@ impl ErasedState {
     }
 
     fn default_state(&self) -> Result<Box<dyn DynState>, RestoreError> {
-        guarded(self.of.default).map_err(|message| RestoreError::Panicked { message })
+        guarded(self.of.default).map_err(|message| RestoreError::Panicked {
+            message: message.into(),
+        })
     }
 
     pub(super) fn hide(&self) {
@@ -475,7 +484,9 @@ fn state_in(
     allowed: Level,
 ) -> Result<Box<dyn DynState>, RestoreError> {
     let restored = guarded(|| Ok(decode_image(of, window, allowed)?.into_state()));
-    restored.map_err(|message| RestoreError::Panicked { message })?
+    restored.map_err(|message| RestoreError::Panicked {
+        message: message.into(),
+    })?
 }
 
 /// Runs a command or a timer between the hooks of the state's layer.
@@ -527,5 +538,7 @@ fn decode<'a>(
             extra => Err(CheckError::Trailing { extra }),
         }
     });
-    decoded.map_err(|message| CheckError::Panicked { message })?
+    decoded.map_err(|message| CheckError::Panicked {
+        message: message.into(),
+    })?
 }

@@ -5,6 +5,7 @@ use super::{
     entry::MAX_COMMANDS,
 };
 use crate::{
+    error_text::ErrorText,
     groups::{common::status::TimerPanic, proto::level::Level},
     wire::DecodeError,
 };
@@ -14,10 +15,10 @@ use crate::{
 pub(crate) enum SwitchError {
     /// This program cannot follow the switch, although other members may.
     #[error("{0}")]
-    Unfit(String),
+    Unfit(ErrorText),
     /// The state cannot be converted on any member.
     #[error("{0}")]
-    Failed(String),
+    Failed(ErrorText),
 }
 
 /// Why a batch was not applied.
@@ -73,7 +74,7 @@ pub(crate) enum CheckError {
     TooMany { count: u32 },
     /// The commands cannot be converted to this program's types.
     #[error("{0}")]
-    Schema(String),
+    Schema(ErrorText),
     /// The command type's `Deserialize` implementation has a bug.
     #[error("decoding a command panicked: {message}")]
     Panicked { message: String },
@@ -104,7 +105,7 @@ pub(crate) enum RestoreError {
     Unknown(#[from] DecodeError),
     /// The state cannot be converted to this program's types.
     #[error("{0}")]
-    Schema(String),
+    Schema(ErrorText),
     /// The state comes from a later version, or from a group whose format level has risen further.
     #[error(
         "the state has format level {found}, but this member's version of mosaik or its group has only level {allowed}"

@@ -4,6 +4,7 @@ use serde::de::DeserializeOwned;
 
 use super::{annex::Annex, stored_state::before_trailer};
 use crate::{
+    error_text::ErrorText,
     groups::snapshot::export_file::{Export, ExportFileError},
     wire,
 };
@@ -15,7 +16,9 @@ impl Export {
     /// # Errors
     /// If the state is not a `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, ExportFileError> {
-        let (bytes, before_timers) = self.user_state().map_err(ExportFileError::Type)?;
+        let (bytes, before_timers) = self
+            .user_state()
+            .map_err(|why| ExportFileError::Type(why.into()))?;
         let decoded = wire::decode(bytes).or_else(|error| match before_timers {
             Some(state) => wire::decode(state),
             None => Err(error),
@@ -24,7 +27,7 @@ impl Export {
     }
 
     /// The bytes after the annex, and the same without their end if they end like timers.
-    pub(crate) fn user_state(&self) -> Result<(&[u8], Option<&[u8]>), String> {
+    pub(crate) fn user_state(&self) -> Result<(&[u8], Option<&[u8]>), ErrorText> {
         let (_, bytes) = Annex::split(&self.state)?;
         Ok((bytes, before_trailer(bytes)))
     }

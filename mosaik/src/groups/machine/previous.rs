@@ -12,6 +12,7 @@ use super::{
     state_type::{DynState, StateType, typed, wrong_type},
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{
         common::guard::guarded,
         schema::{Runs, Selector},
@@ -100,15 +101,15 @@ impl PreviousState {
     }
 
     /// Converts a copy of the state to the current type. An error says why the switch fails.
-    pub(super) fn convert(&self) -> Result<Captured, String> {
+    pub(super) fn convert(&self) -> Result<Captured, ErrorText> {
         // During a replay the state is hidden from readers, but complete.
         let old = guarded(|| (self.of.copy)(&self.old.local.shared.read().state));
         self.convert_state(old.map_err(|message| format!("`Clone` panicked: {message}"))?)
     }
 
     /// Like `convert`, for an encoded state of the previous type.
-    pub(super) fn convert_encoded(&self, bytes: &[u8]) -> Result<Captured, String> {
-        self.convert_state(state_of(self.of.state, bytes).map_err(|error| error.to_string())?)
+    pub(super) fn convert_encoded(&self, bytes: &[u8]) -> Result<Captured, ErrorText> {
+        self.convert_state(state_of(self.of.state, bytes).map_err(ErrorText::of)?)
     }
 
     /// Notifies readers of the current type that the state has changed.
@@ -116,7 +117,7 @@ impl PreviousState {
         self.converted.invalidate();
     }
 
-    fn convert_state(&self, old: Box<dyn DynState>) -> Result<Captured, String> {
+    fn convert_state(&self, old: Box<dyn DynState>) -> Result<Captured, ErrorText> {
         let before = contents(self.of.state, &*old);
         let new = guarded(|| (self.of.convert)(old));
         let new = new.map_err(|message| format!("`From` panicked: {message}"))?;
@@ -130,7 +131,7 @@ fn contents(of: &StateType, state: &dyn DynState) -> Vec<Content> {
     (of.layer)().map_or_else(Vec::new, |layer| layer.contents(state))
 }
 
-fn check_kept(old: &[Content], mut new: Vec<Content>) -> Result<(), String> {
+fn check_kept(old: &[Content], mut new: Vec<Content>) -> Result<(), ErrorText> {
     let declared = Vec::from_iter(new.iter().map(|content| content.field));
     for Content {
         field,
@@ -143,7 +144,7 @@ fn check_kept(old: &[Content], mut new: Vec<Content>) -> Result<(), String> {
         match new.iter().position(|content| content.facts == *facts) {
             Some(at) => drop(new.remove(at)),
             None if *worth == Worth::Always || (*worth == Worth::WhileDeclared && is_declared) => {
-                return Err(format!(
+                return Err(error_text!(
                     "`From` would drop {what}; move that field into the new state"
                 ));
             }

@@ -22,6 +22,7 @@ use self::{
 };
 use super::{Machine, state::DIGEST_EVERY};
 use crate::{
+    error_text::ErrorText,
     groups::proto::seal::{Behind, Point, Seal, Typed},
     rt::{lock, watch},
     wire,
@@ -71,7 +72,7 @@ struct Inner {
     /// The term in which this member runs entries on a draft.
     drafted_term: Option<u64>,
     /// Why the last clone for a draft has failed.
-    clone_failure: Option<String>,
+    clone_failure: Option<ErrorText>,
     /// The one method that was in each entry which this build has failed to reproduce.
     suspect: Option<u64>,
 }
@@ -306,11 +307,11 @@ impl Recorder {
         lock(&self.inner).drafted_term == Some(term)
     }
 
-    pub(crate) fn clone_failure(&self) -> Option<String> {
+    pub(crate) fn clone_failure(&self) -> Option<ErrorText> {
         lock(&self.inner).clone_failure.clone()
     }
 
-    pub(crate) fn set_clone_failure(&self, why: Option<String>) {
+    pub(crate) fn set_clone_failure(&self, why: Option<ErrorText>) {
         if std::mem::replace(&mut lock(&self.inner).clone_failure, why.clone()) != why {
             self.wake();
         }

@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     compact::{Opaque, VecSet},
+    error_text::ErrorText,
     groups::{
         common::status::TimerPanic,
         proto::{
@@ -135,7 +136,7 @@ impl Machine {
     }
 
     /// Like `blank`, with a copy of the state. Only the applier may call this, between two entries.
-    pub(super) fn fork(&self) -> Result<Self, String> {
+    pub(super) fn fork(&self) -> Result<Self, ErrorText> {
         let fork = self.blank();
         let selection = fork.schemas.get();
         let copy = self.state.capture(&selection, ErasedState::duplicate);
@@ -538,19 +539,23 @@ impl Machine {
     }
 
     /// Converts an exported state from an older schema to the current types, as a switch does.
-    pub(crate) fn convert_export(&self, from: &Selection, bytes: &[u8]) -> Result<Vec<u8>, String> {
-        let stored = StoredState::split(from, bytes).map_err(|error| error.to_string())?;
+    pub(crate) fn convert_export(
+        &self,
+        from: &Selection,
+        bytes: &[u8],
+    ) -> Result<Vec<u8>, ErrorText> {
+        let stored = StoredState::split(from, bytes).map_err(ErrorText::of)?;
         let state = match &self.state.previous {
             Some(previous) if from.runs == Ok(Runs::Previous) => {
                 let converted = previous.convert_encoded(stored.state)?;
-                encoded(converted).map_err(|error| error.to_string())?
+                encoded(converted).map_err(ErrorText::of)?
             }
             _ => read_state(from, stored.state)?.into_owned(),
         };
         let schema = &self.schemas.current().schema;
         self.check_retired(schema, Some(&state))?;
         let converted = stored.with(state).switched(from, schema)?;
-        converted.join().map_err(|error| error.to_string())
+        converted.join().map_err(ErrorText::of)
     }
 
     /// Adapts an exported state to this group's time and uptime. Returns `None` if the state can be
@@ -667,7 +672,7 @@ impl Machine {
     }
 
     /// Counts the values in the state that the group's schema lacks. Encodes the whole state.
-    pub(crate) fn early_values(&self) -> Result<Losses, String> {
+    pub(crate) fn early_values(&self) -> Result<Losses, ErrorText> {
         self.outage().between_undos(CHECK_RETRIES, || {
             let selection = self.schemas.get();
             let Some(writer) = selection.early_value_finder() else {
@@ -698,7 +703,7 @@ impl Machine {
             self.state
                 .current
                 .check_state(&state)
-                .map_err(|error| SwitchError::Failed(error.to_string()))
+                .map_err(|error| SwitchError::Failed(ErrorText::of(error)))
         })
     }
 
@@ -715,7 +720,7 @@ impl Machine {
                         .running(&next)
                         .decode(&mut Window::of(&own), next.state.level)
                 })
-                .map_err(|error| SwitchError::Failed(error.to_string()))?,
+                .map_err(|error| SwitchError::Failed(ErrorText::of(error)))?,
             // The state stays as it is, and only its timers change.
             None => Box::new(|| {}),
         };
@@ -795,15 +800,12 @@ impl Machine {
     }
 
     /// Checks that the collections which `schema` retires are empty, in an encoded state or else in the running state.
-    fn check_retired(&self, schema: &GroupSchema, encoded: Option<&[u8]>) -> Result<(), String> {
+    fn check_retired(&self, schema: &GroupSchema, encoded: Option<&[u8]>) -> Result<(), ErrorText> {
         if schema.retired_slots().is_empty() {
             return Ok(());
         }
         let filled = self.filled_slots(encoded);
-        schema.check_retired(
-            &filled.map_err(|error| error.to_string())?,
-            encoded.is_some(),
-        )
+        schema.check_retired(&filled.map_err(ErrorText::of)?, encoded.is_some())
     }
 }
 
@@ -826,13 +828,13 @@ fn read_commands<'a>(
     }
     let read = translation
         .read_commands(count, bytes)
-        .map_err(|error| CheckError::Schema(error.why))?;
+        .map_err(|error| CheckError::Schema(error.why.into()))?;
     Ok((read.bytes.into(), read.methods))
 }
 
 fn encoded(state: Captured) -> Result<Vec<u8>, SwitchError> {
     let bytes = state.into_bytes();
-    bytes.map_err(|error| SwitchError::Failed(error.to_string()))
+    bytes.map_err(|error| SwitchError::Failed(ErrorText::of(error)))
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use super::{
     replay::{self, Records},
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{
         common::error::GroupError,
         proto::{
@@ -69,7 +70,7 @@ pub(crate) struct Solo {
     inputs: Arc<Mutex<Inputs>>,
     progress: Arc<AppliedIndex>,
     /// Makes an empty state for a comparison.
-    separate: Box<dyn Fn() -> Result<Machines, String> + Send + Sync>,
+    separate: Box<dyn Fn() -> Result<Machines, ErrorText> + Send + Sync>,
     history: Mutex<History>,
 }
 
@@ -88,8 +89,8 @@ impl Solo {
         inputs: Arc<Mutex<Inputs>>,
         progress: Arc<AppliedIndex>,
         machines: Machines,
-        separate: Box<dyn Fn() -> Result<Machines, String> + Send + Sync>,
-    ) -> Result<Self, String> {
+        separate: Box<dyn Fn() -> Result<Machines, ErrorText> + Send + Sync>,
+    ) -> Result<Self, ErrorText> {
         let Inputs { now, seed, .. } = *lock(&inputs);
         let hash = blake3::hash(&[&seed.to_le_bytes(), name.as_bytes()].concat());
         let charter = CharterId::from_bytes(std::array::from_fn(|at| hash.as_bytes()[at]));
@@ -140,8 +141,8 @@ impl Solo {
             }),
             Item::Close { session },
         ];
-        let stopped = |why| GroupError::Stopped {
-            why,
+        let stopped = |why: ErrorText| GroupError::Stopped {
+            why: why.into(),
             may_be_applied: true,
         };
         let mut replies = self.append(&mut history, items).map_err(stopped)?;
@@ -171,7 +172,7 @@ impl Solo {
     }
 
     /// Applies a switch as one entry.
-    pub(crate) fn switch(&self, switch: Switch) -> Result<(), String> {
+    pub(crate) fn switch(&self, switch: Switch) -> Result<(), ErrorText> {
         let mut history = lock(&self.history);
         let replies = self.append(&mut history, vec![Item::Switch(Box::new(switch))])?;
         // The checkpoint stands for the snapshot that a node takes after a switch.
@@ -188,7 +189,7 @@ impl Solo {
     }
 
     /// Fires the due timers. Stops at a timer that panics, and at a loop.
-    pub(crate) fn fire(&self) -> Result<(), String> {
+    pub(crate) fn fire(&self) -> Result<(), ErrorText> {
         let mut history = lock(&self.history);
         let mut repeats = 0;
         let now = lock(&self.inputs).now;
@@ -209,12 +210,12 @@ impl Solo {
             )?;
             let applier = &history.replica.applier;
             if applier.timer_panics().0 != panics {
-                return Err(applier.timer_panics().1.message.clone());
+                return Err(applier.timer_panics().1.message.clone().into());
             }
             if let Some(repeat) = applier.timers().last_firing.repeat {
                 repeats += 1;
                 if repeats == MAX_REPEATS {
-                    return Err(format!(
+                    return Err(error_text!(
                         "the timer `{}` keeps being set to a time that has passed",
                         repeat.method
                     ));
@@ -225,12 +226,12 @@ impl Solo {
     }
 
     /// Replaces the state with a copy that was encoded and decoded.
-    pub(crate) fn restart(&self) -> Result<(), String> {
+    pub(crate) fn restart(&self) -> Result<(), ErrorText> {
         lock(&self.history).replica.restart()
     }
 
     /// Applies the log to a new replica, and describes the first difference. If `restarts`, that replica passes through snapshots.
-    pub(crate) fn compare(&self, program: &Program, restarts: bool) -> Result<(), String> {
+    pub(crate) fn compare(&self, program: &Program, restarts: bool) -> Result<(), ErrorText> {
         let History {
             replica,
             log,
@@ -252,17 +253,23 @@ impl Solo {
         for (at, (record, expected)) in log.iter().zip(outcomes).enumerate() {
             let (_, outcome) = other.apply(record, log)?;
             if outcome.results != expected.results {
-                return Err(format!("{} has another result", describe(record, program)));
+                return Err(error_text!(
+                    "{} has another result",
+                    describe(record, program)
+                ));
             }
             if outcome.events != expected.events {
-                return Err(format!("{} emits other events", describe(record, program)));
+                return Err(error_text!(
+                    "{} emits other events",
+                    describe(record, program)
+                ));
             }
             twin.apply(record, log)?;
             let precedes_delivery = !is_order(record, program)
                 && log.get(at + 1).is_some_and(|next| is_order(next, program));
             let is_due = precedes_delivery || at.is_multiple_of(log.len().div_ceil(MAX_DIGESTS));
             if is_due && other.digest()? != twin.digest()? {
-                return Err(format!(
+                return Err(error_text!(
                     "the state differs after {}",
                     describe(record, program)
                 ));
@@ -277,7 +284,7 @@ impl Solo {
         }
     }
 
-    fn append(&self, history: &mut History, items: Vec<Item>) -> Result<Vec<ItemReply>, String> {
+    fn append(&self, history: &mut History, items: Vec<Item>) -> Result<Vec<ItemReply>, ErrorText> {
         let now = lock(&self.inputs).now;
         let index = history.log.len() as u64;
         let uptime = now - std::mem::replace(&mut history.now, now);
@@ -292,7 +299,7 @@ impl Solo {
             kind: Kind::Commands {
                 format: ENTRY_FORMAT,
             },
-            payload: entry.encode().map_err(text)?,
+            payload: entry.encode().map_err(ErrorText::of)?,
         };
         let (replies, outcome) = history.replica.apply(&record, &history.log)?;
         history.log.push(record);
@@ -321,9 +328,9 @@ impl Replica {
         [machine, reader]: Machines,
         group: GroupId,
         charter: CharterId,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ErrorText> {
         Ok(Self {
-            applier: Applier::new(machine, charter, None).map_err(text)?,
+            applier: Applier::new(machine, charter, None).map_err(ErrorText::of)?,
             reader,
             snapshots: SnapshotStore::memory(group, charter),
         })
@@ -333,23 +340,23 @@ impl Replica {
         &mut self,
         record: &Record,
         log: &[Record],
-    ) -> Result<(Vec<ItemReply>, Outcome), String> {
+    ) -> Result<(Vec<ItemReply>, Outcome), ErrorText> {
         let applied =
             replay::apply(&mut self.applier, record, &self.snapshots, &log).now_or_never();
         let replies = applied
             .expect("a log in memory never waits")
-            .map_err(text)?
+            .map_err(ErrorText::of)?
             .expect("a replica whose own run counts is never behind");
         self.applier.settle();
         Ok((replies, self.applier.outcome()))
     }
 
-    fn restart(&mut self) -> Result<(), String> {
+    fn restart(&mut self) -> Result<(), ErrorText> {
         let image = self.applier.freeze().ok_or("the replica has stopped")?;
         let mut content = Vec::new();
-        (image.encode)(&mut content).map_err(text)?;
+        (image.encode)(&mut content).map_err(ErrorText::of)?;
         drop(image.encode);
-        (image.read_back)(Window::of(&content)).map_err(text)?;
+        (image.read_back)(Window::of(&content)).map_err(ErrorText::of)?;
         self.restore(&content, image.events)?;
         self.applier.keep();
         Ok(())
@@ -360,17 +367,17 @@ impl Replica {
         &mut self,
         content: &[u8],
         events: Option<SavedEvents>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ErrorText> {
         let decoded = self.applier.restoring()(&mut Window::of(content));
         let restored = decoded.map(|(state, replace)| {
             replace();
             self.applier.restored(state, events);
         });
         self.applier.settle();
-        restored.map_err(text)
+        restored.map_err(ErrorText::of)
     }
 
-    fn digest(&self) -> Result<Typed, String> {
+    fn digest(&self) -> Result<Typed, ErrorText> {
         self.reader.freeze().digest()
     }
 }
@@ -408,8 +415,4 @@ fn first_command(record: &Record, program: &Program) -> String {
         None if matches!(items[..], [Item::Switch(_)]) => "the switch".into(),
         None => "a timer".into(),
     }
-}
-
-fn text(error: impl fmt::Display) -> String {
-    error.to_string()
 }

@@ -10,6 +10,7 @@ use super::{
     replica_machine::RestoreIn, used_commands::UsedCommands,
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         machine::FatalError,
         proto::{
@@ -126,7 +127,7 @@ impl State {
     }
 
     /// Decodes and checks the metadata at the front of a snapshot.
-    pub(super) fn read(window: &mut Window<'_>) -> Result<Self, String> {
+    pub(super) fn read(window: &mut Window<'_>) -> Result<Self, ErrorText> {
         let mut first_byte = 0;
         window.part(1, |bytes, _| {
             first_byte = bytes.first().copied().unwrap_or_default();
@@ -137,7 +138,7 @@ impl State {
                 found: first_byte,
                 allowed: Level::CURRENT,
             };
-            return Err(later.to_string());
+            return Err(ErrorText::of(later));
         }
         let mut found = None;
         window.advance(std::any::type_name::<Self>(), &mut |bytes| {

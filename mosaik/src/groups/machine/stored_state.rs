@@ -27,6 +27,7 @@ use super::{
     timers::{SharedTimers, trailer},
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         common::guard::guarded,
         proto::{seal::Typed, timers::Timers},
@@ -83,7 +84,7 @@ impl<S> StoredState<S> {
         selection: &Selection,
         window: &mut Window<'_>,
         read: impl FnOnce(&mut Window<'_>) -> Result<S, E>,
-        unfit: fn(String) -> E,
+        unfit: fn(ErrorText) -> E,
     ) -> Result<Self, E> {
         let annex = Annex::read(window).map_err(unfit)?;
         let reader = state_reader(selection).map_err(unfit)?;
@@ -116,7 +117,7 @@ impl<S> StoredState<S> {
         let result = read(&mut converted);
         match converted.into_failure() {
             // To `read`, a failed conversion looks like an early end, so its error would mislead.
-            Some(why) => Err(unfit(why.to_string())),
+            Some(why) => Err(unfit(ErrorText::of(why))),
             None => Ok(Self {
                 state: result?,
                 trailer: converter.trailer,
@@ -150,7 +151,11 @@ impl<S> StoredState<S> {
     ///
     /// # Errors
     /// Fails if `to` lacks the method of a timer that a command has set.
-    pub(super) fn switched(mut self, from: &Selection, to: &GroupSchema) -> Result<Self, String> {
+    pub(super) fn switched(
+        mut self,
+        from: &Selection,
+        to: &GroupSchema,
+    ) -> Result<Self, ErrorText> {
         let methods = to.timers();
         let before = self.trailer.timers.unwrap_or_default();
         let after = before.switched(&from.timers.written, &methods)?;
@@ -255,7 +260,7 @@ impl Trailer {
     }
 
     /// Decodes the rest of a window that has passed the user's state.
-    fn read(window: &mut Window<'_>, has_timers: bool) -> Result<Self, String> {
+    fn read(window: &mut Window<'_>, has_timers: bool) -> Result<Self, ErrorText> {
         if !has_timers {
             window.end()?;
             return Ok(Self::default());
@@ -272,11 +277,9 @@ impl Trailer {
     }
 
     /// Extends the digest of the user's state.
-    fn digest(&self, of_state: u64) -> Result<u64, String> {
+    fn digest(&self, of_state: u64) -> Result<u64, ErrorText> {
         match &self.timers {
-            Some(timers) => {
-                wire::digest(&(of_state, timers), &[]).map_err(|error| error.to_string())
-            }
+            Some(timers) => wire::digest(&(of_state, timers), &[]).map_err(ErrorText::of),
             None => Ok(of_state),
         }
     }
@@ -305,13 +308,13 @@ impl StoredState<u64> {
 }
 
 impl<S> StoredState<S> {
-    fn extend_digest(&self, of_state: u64) -> Result<u64, String> {
+    fn extend_digest(&self, of_state: u64) -> Result<u64, ErrorText> {
         let digest = self.trailer.digest(of_state)?;
         // Recordings store the digests of states from before the annex.
         if self.annex.is_empty() {
             return Ok(digest);
         }
-        wire::digest(&(digest, &self.annex), &[]).map_err(|error| error.to_string())
+        wire::digest(&(digest, &self.annex), &[]).map_err(ErrorText::of)
     }
 }
 
@@ -330,16 +333,16 @@ impl FrozenState {
         rounds.all(|_| self.digest_of_copy() == digest)
     }
 
-    pub(crate) fn digest(&self) -> Result<Typed, String> {
+    pub(crate) fn digest(&self) -> Result<Typed, ErrorText> {
         self.typed(false)
     }
 
     /// The digest of the state after it was encoded and decoded.
-    pub(crate) fn digest_of_copy(&self) -> Result<Typed, String> {
+    pub(crate) fn digest_of_copy(&self) -> Result<Typed, ErrorText> {
         self.typed(true)
     }
 
-    fn typed(&self, is_copied: bool) -> Result<Typed, String> {
+    fn typed(&self, is_copied: bool) -> Result<Typed, ErrorText> {
         let of_state = guarded(|| (self.copy.state)(&self.of.ignored, is_copied)).flatten()?;
         Ok(Typed {
             schema: self.of.schema,
@@ -362,12 +365,12 @@ struct Converter<'a, 'w> {
 
 impl Converter<'_, '_> {
     /// Appends the next part of the state, and estimates the number of bytes that follow.
-    fn fetch(&mut self, out: &mut Vec<u8>) -> Result<u64, String> {
+    fn fetch(&mut self, out: &mut Vec<u8>) -> Result<u64, ErrorText> {
         let is_done = match &mut self.conversion {
             Some(conversion) => {
                 self.stored
                     .part(PART, |part, is_last| conversion.feed(part, is_last))?;
-                conversion.release(out).map_err(|error| error.to_string())?;
+                conversion.release(out).map_err(ErrorText::of)?;
                 conversion.is_done()
             }
             None => {
@@ -391,7 +394,7 @@ impl Converter<'_, '_> {
 pub(super) fn read_state<'a>(
     selection: &Selection,
     bytes: &'a [u8],
-) -> Result<Cow<'a, [u8]>, String> {
+) -> Result<Cow<'a, [u8]>, ErrorText> {
     let mut state: Cow<'_, [u8]> = match state_reader(selection)? {
         Some(reader) => reader.convert(bytes, Dropped::MustBeDefault)?.into(),
         None => bytes.into(),
@@ -403,7 +406,7 @@ pub(super) fn read_state<'a>(
     Ok(state)
 }
 
-fn state_reader(selection: &Selection) -> Result<Option<&Arc<Transcoder>>, String> {
+fn state_reader(selection: &Selection) -> Result<Option<&Arc<Transcoder>>, ErrorText> {
     let translation = selection.needed_translation()?;
     translation.map_or(Ok(None), Translation::state_reader)
 }
@@ -416,7 +419,7 @@ pub(super) fn switched_state(
     now: &Selection,
     own: Vec<u8>,
     forward: Option<&Transcoder>,
-) -> Result<(Vec<u8>, Losses), String> {
+) -> Result<(Vec<u8>, Losses), ErrorText> {
     let encode: Encode = Box::new(move |to| to.write_all(&own));
     let reset = Cell::default();
     let written =
@@ -426,7 +429,7 @@ pub(super) fn switched_state(
         Some(forward) => forward.pipe(&written, Dropped::MustBeDefault, &mut state),
         None => written(&mut state).map(|()| Ok(Losses::new())),
     };
-    result.map_err(|error| error.to_string())??;
+    result.map_err(ErrorText::of)??;
     Ok((state, reset.into_inner()))
 }
 
@@ -485,6 +488,6 @@ impl io::Write for Trimmer<'_> {
     }
 }
 
-fn unfit_state(why: String) -> io::Error {
+fn unfit_state(why: ErrorText) -> io::Error {
     Unencodable::state(format!("{UNFIT_STATE}: {why}"))
 }

@@ -6,6 +6,7 @@ use super::{
     import::{ImportContext, Imports, Step},
     state::State,
 };
+use crate::error_text::ErrorText;
 
 const SWITCHED: &str = "the data holds a switch to other types";
 
@@ -17,28 +18,26 @@ pub(crate) struct Trial {
 
 impl Trial {
     /// Checks the content of the snapshot, if there is one.
-    pub(crate) fn begin(machine: Machine, snapshot: Option<&[u8]>) -> Result<Self, String> {
+    pub(crate) fn begin(machine: Machine, snapshot: Option<&[u8]>) -> Result<Self, ErrorText> {
         let mut imports = Imports::default();
         if let Some(content) = snapshot {
-            let (state, rest) = State::decode(content).map_err(|error| error.to_string())?;
+            let (state, rest) = State::decode(content).map_err(ErrorText::of)?;
             if state.schema.tag.number > 0 {
                 return Err(SWITCHED.into());
             }
-            machine
-                .check_state(rest)
-                .map_err(|error| error.to_string())?;
+            machine.check_state(rest).map_err(ErrorText::of)?;
             imports = state.imports;
         }
         Ok(Self { machine, imports })
     }
 
     /// Checks the next entry of the log.
-    pub(crate) fn check(&mut self, payload: &[u8]) -> Result<(), String> {
-        let entry = Entry::decode(payload).map_err(|error| error.to_string())?;
+    pub(crate) fn check(&mut self, payload: &[u8]) -> Result<(), ErrorText> {
+        let entry = Entry::decode(payload).map_err(ErrorText::of)?;
         for item in entry.items {
             if let Some(batch) = item.batch() {
                 let checked = self.machine.check(batch.count, batch.commands, &mut |_| {});
-                checked.map_err(|error| error.to_string())?;
+                checked.map_err(ErrorText::of)?;
             }
             match item {
                 Item::Switch(_) => return Err(SWITCHED.into()),
@@ -49,7 +48,7 @@ impl Trial {
         Ok(())
     }
 
-    fn check_import(&mut self, step: Step) -> Result<(), String> {
+    fn check_import(&mut self, step: Step) -> Result<(), ErrorText> {
         // This context refuses no import, so each state that a replay could restore is decoded.
         let context = ImportContext {
             commands: false,
@@ -61,6 +60,6 @@ impl Trial {
             checked = self.machine.check_state(state);
             checked.is_ok()
         });
-        checked.map_err(|error| error.to_string())
+        checked.map_err(ErrorText::of)
     }
 }

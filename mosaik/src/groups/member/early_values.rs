@@ -10,6 +10,7 @@ use tracing::warn;
 
 use super::local_member::LocalMember;
 use crate::{
+    error_text::ErrorText,
     groups::{
         message::peer::Header,
         proto::upgrade::Wait,
@@ -142,7 +143,7 @@ async fn fetch(connection: Connection, group: GroupId, after: Option<u64>) -> Co
     let limit = after.map_or(LAST_TIMEOUT, |_| NEW_TIMEOUT);
     match rt::timeout(limit, ask(&connection, group, after)).await {
         Ok(Ok(count)) => count,
-        Ok(Err(error)) => Err(error.to_string()),
+        Ok(Err(error)) => Err(ErrorText::of(error)),
         Err(_) => Err("it does not answer".into()),
     }
 }

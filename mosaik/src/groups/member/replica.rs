@@ -14,6 +14,7 @@ use super::{
     rights,
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         common::right::GuardedCommand,
         leader::{
@@ -506,18 +507,22 @@ impl Replica {
     }
 
     /// Converts an exported state from an older schema to the current types.
-    pub(crate) fn convert_export(&self, from: &Selection, bytes: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn convert_export(
+        &self,
+        from: &Selection,
+        bytes: &[u8],
+    ) -> Result<Vec<u8>, ErrorText> {
         self.checker.convert_export(from, bytes)
     }
 
     /// Adapts an exported state to the group's time and uptime. Returns `None` if the state can be
     /// imported as it is.
-    pub(crate) fn rebase(&self, bytes: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    pub(crate) fn rebase(&self, bytes: &[u8]) -> Result<Option<Vec<u8>>, ErrorText> {
         let clock = self.applied.time().map_or(0, |(clock, _)| clock);
         let rebased = self.checker.rebase(bytes, (clock, self.uptime()));
-        let rebased = rebased.map_err(|error| error.to_string())?;
+        let rebased = rebased.map_err(ErrorText::of)?;
         let bytes = rebased.map(|state| state.into_bytes()).transpose();
-        bytes.map_err(|error| error.to_string())
+        bytes.map_err(ErrorText::of)
     }
 
     /// Waits until the published status covers the entry at `index`, or the replica has stopped.
@@ -527,18 +532,16 @@ impl Replica {
     }
 
     /// The slots of a store's collections that are not empty.
-    pub(crate) fn filled_slots(&self) -> Result<Vec<usize>, String> {
-        self.checker
-            .filled_slots(None)
-            .map_err(|error| error.to_string())
+    pub(crate) fn filled_slots(&self) -> Result<Vec<usize>, ErrorText> {
+        self.checker.filled_slots(None).map_err(ErrorText::of)
     }
 
     /// Tries a switch on a copy of the state.
-    pub(crate) async fn check_switch(&self, switch: Switch) -> Result<(), String> {
+    pub(crate) async fn check_switch(&self, switch: Switch) -> Result<(), ErrorText> {
         let checker = self.checker.clone();
         rt::blocking(move || checker.check_switch(&switch))
             .await
-            .map_err(|error| error.to_string())
+            .map_err(ErrorText::of)
     }
 
     /// Counts the early values in a copy of the state.

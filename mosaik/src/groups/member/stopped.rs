@@ -8,6 +8,7 @@ use std::{fmt, sync::Arc};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{
         client::local_group::LocalGroup,
         common::keys::GroupKeys,
@@ -27,7 +28,7 @@ pub(crate) struct Stopped {
     pub(crate) charter_id: CharterId,
     pub(crate) log: GroupLog,
     /// The snapshots, or the reason why they cannot be read.
-    pub(crate) store: Result<SnapshotStore, String>,
+    pub(crate) store: Result<SnapshotStore, ErrorText>,
     /// Makes a machine with a state of its own.
     pub(crate) machine: Arc<dyn Fn() -> Machine + Send + Sync>,
     /// Held during an export, because all machines of a program share the selected schema.
@@ -44,13 +45,13 @@ impl Stopped {
     ///
     /// # Errors
     /// Fails if the log cannot be read, or if the log needs a snapshot that cannot be restored.
-    pub(crate) async fn image(&self) -> Result<Option<Image>, String> {
+    pub(crate) async fn image(&self) -> Result<Option<Image>, ErrorText> {
         self.image_before(LogId::next_index(self.log.committed()))
             .await
     }
 
     /// Like `image`, with the entries before `end`, whether they are committed or not.
-    pub(crate) async fn image_before(&self, mut end: u64) -> Result<Option<Image>, String> {
+    pub(crate) async fn image_before(&self, mut end: u64) -> Result<Option<Image>, ErrorText> {
         let store = match &self.store {
             Ok(store) => store.clone(),
             Err(_) if self.log.ends().0.is_none() => {
@@ -61,13 +62,13 @@ impl Stopped {
         loop {
             match replay::rebuild((self.machine)(), &store, &self.log, end).await {
                 Ok(applier) if let Some(index) = applier.first_difference() => {
-                    return Err(format!(
+                    return Err(error_text!(
                         "this build cannot reproduce entry {index}; start the build that has written it"
                     ));
                 }
                 Ok(applier) => return Ok(applier.image()),
                 Err((index, error)) if index == 0 || is_unreadable(&error) => {
-                    return Err(error.to_string());
+                    return Err(ErrorText::of(error));
                 }
                 Err((index, error)) => {
                     tracing::warn!(%error, index, "the export ends before an entry that cannot be applied");

@@ -8,7 +8,10 @@ use std::{num::NonZeroU64, sync::Arc};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::compact::VecMap;
+use crate::{
+    compact::VecMap,
+    error_text::{ErrorText, error_text},
+};
 
 /// The key of a timer, without its type. The encoding is part of the disk format.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -153,11 +156,11 @@ impl Timers {
         &self,
         old: &[TimerMethod],
         new: &[TimerMethod],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ErrorText> {
         let mut after = self.clone();
         for method in old.iter().filter(|method| !new.contains(method)) {
             if let (Some(table), None) = (after.0.remove(&method.name), method.every) {
-                return Err(format!(
+                return Err(error_text!(
                     "the new types lack the {}, which is still set {} time(s); keep that method, or order \
                      the switch once those timers have fired",
                     method.clause(),

@@ -14,6 +14,8 @@ use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+use crate::error_text::{ErrorText, error_text};
+
 /// Shortest heartbeat interval. With shorter intervals, busy machines would cause spurious
 /// elections.
 const MIN_HEARTBEAT: Duration = Duration::from_millis(10);
@@ -95,9 +97,11 @@ impl Timing {
     }
 
     /// Validates the timing. The error names the option to change.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), ErrorText> {
         if self.heartbeat < MIN_HEARTBEAT {
-            return Err(format!("`heartbeat` must be at least {MIN_HEARTBEAT:?}"));
+            return Err(error_text!(
+                "`heartbeat` must be at least {MIN_HEARTBEAT:?}"
+            ));
         }
         if self.election_min < self.heartbeat.saturating_mul(2)
             || self.election_max <= self.election_min
@@ -108,7 +112,9 @@ impl Timing {
             );
         }
         if self.election_max > MAX_ELECTION {
-            return Err(format!("`election_timeout` must end by {MAX_ELECTION:?}"));
+            return Err(error_text!(
+                "`election_timeout` must end by {MAX_ELECTION:?}"
+            ));
         }
         Ok(())
     }

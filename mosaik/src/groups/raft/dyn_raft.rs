@@ -28,6 +28,7 @@ use super::{
     types::{Proposal, RaftLogId, RaftMembership, RaftVote, Types},
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         machine::{Draft, image::Image},
         proto::session::Holder,
@@ -52,7 +53,7 @@ pub(crate) trait SnapshotSource {
     }
 
     /// Copies the state for the leader's draft.
-    fn draft(&self) -> Result<Draft, String> {
+    fn draft(&self) -> Result<Draft, ErrorText> {
         Err("this state machine has no draft".into())
     }
 
@@ -156,7 +157,7 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     fn log_end(&self) -> BoxFuture<'_, Result<Option<RaftLogId>, Fatal<Types>>>;
 
     /// See [`SnapshotSource::draft`].
-    fn draft(&self) -> BoxFuture<'_, Result<Result<Draft, String>, Fatal<Types>>>;
+    fn draft(&self) -> BoxFuture<'_, Result<Result<Draft, ErrorText>, Fatal<Types>>>;
 
     /// See [`SnapshotSource::catch_up`].
     fn catch_up(&self, copy: Snapshot) -> BoxFuture<'_, Result<io::Result<()>, Fatal<Types>>>;
@@ -331,7 +332,7 @@ where
         self.scope.boxed(last)
     }
 
-    fn draft(&self) -> BoxFuture<'_, Result<Result<Draft, String>, Fatal<Types>>> {
+    fn draft(&self) -> BoxFuture<'_, Result<Result<Draft, ErrorText>, Fatal<Types>>> {
         self.scope.boxed(
             self.raft
                 .with_state_machine(|machine| ready(machine.draft()).boxed()),

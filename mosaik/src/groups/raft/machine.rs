@@ -26,6 +26,7 @@ use super::{
     types::{self, RaftLogId, Reply, Types},
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         machine::{
             Applier, Draft, FatalError, ItemReply, Judge, Machine, Superseded, applied_index,
@@ -577,7 +578,7 @@ impl SnapshotSource for RaftMachine {
         self.applier.holders()
     }
 
-    fn draft(&self) -> Result<Draft, String> {
+    fn draft(&self) -> Result<Draft, ErrorText> {
         Draft::of(&self.applier)
     }
 

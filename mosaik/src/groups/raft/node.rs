@@ -41,6 +41,7 @@ use super::{
     types::{self, Proposal, Reply, Types},
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         machine::{Draft, image::Image},
         proto::{
@@ -126,7 +127,7 @@ impl Config {
             ..RaftConfig::default()
         };
         let checked = config.validate();
-        checked.map_err(|error| StartError::Timing(error.to_string()))
+        checked.map_err(|error| StartError::Timing(ErrorText::of(error)))
     }
 }
 
@@ -328,7 +329,7 @@ impl Node {
     }
 
     /// Copies the replica's state for the leader's draft. The inner error says why the state has no copy.
-    pub(crate) async fn draft(&self) -> Result<Result<Draft, String>, ReadError> {
+    pub(crate) async fn draft(&self) -> Result<Result<Draft, ErrorText>, ReadError> {
         let draft = self.core().draft().await;
         draft.map_err(|_| ReadError::Stopped)
     }
@@ -796,7 +797,7 @@ fn leader(forward: &ForwardToLeader<Types>) -> Option<MemberId> {
 pub(crate) enum StartError {
     /// Correct the timing of the group.
     #[error("the timing cannot be used: {0}")]
-    Timing(String),
+    Timing(ErrorText),
     /// The stored log or state is unusable.
     #[error("the log or the state cannot be read: {0}")]
     Storage(String),

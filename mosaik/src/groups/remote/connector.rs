@@ -501,7 +501,10 @@ impl Connector {
             .filter(|_| !is_related);
         let is_other_kind = schema.is_named != self.dialer.version.named && !program.is_dynamic();
         if why.is_some() || is_other_kind {
-            info!(why, "the types of a member do not fit this client");
+            info!(
+                why = why.map(|why| &**why),
+                "the types of a member do not fit this client"
+            );
             return Err(Unserved::Refused(refusal));
         }
         Ok(Arc::new(translation))

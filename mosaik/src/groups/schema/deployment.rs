@@ -11,6 +11,7 @@ use super::{
     selector::Selector,
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     schema::{FullSchema, Schema, Transcoder, ValueChange},
     wire,
 };
@@ -80,7 +81,7 @@ impl GroupTypes {
     }
 
     /// Lists the leaves that accept other values than in `deployed`.
-    pub(crate) fn value_changes(&self, deployed: &Self) -> Result<Vec<ValueChange>, String> {
+    pub(crate) fn value_changes(&self, deployed: &Self) -> Result<Vec<ValueChange>, ErrorText> {
         let previous = self.previous.as_deref();
         let runs = runs(&self.current, previous, &deployed.current)?;
         let running = previous
@@ -109,14 +110,14 @@ impl GroupTypes {
 
     /// The declared type of the events, if any. The outer `None` means that version 0.1.1 has saved
     /// these types, without their events.
-    fn events(&self) -> Result<Option<Option<Arc<FullSchema>>>, String> {
+    fn events(&self) -> Result<Option<Option<Arc<FullSchema>>>, ErrorText> {
         let attached = self.current.state().and_then(|state| state.attachment());
         let events = attached.map(wire::decode).transpose();
-        events.map_err(|error| format!("the saved type of the events is damaged: {error}"))
+        events.map_err(|error| error_text!("the saved type of the events is damaged: {error}"))
     }
 
     /// Checks that event followers of each program can read the events of the other. Returns a note.
-    fn check_events(&self, deployed: &Self) -> Result<&'static str, String> {
+    fn check_events(&self, deployed: &Self) -> Result<&'static str, ErrorText> {
         match (deployed.events()?, self.events()?) {
             (None, Some(Some(_))) | (Some(Some(_)), None) => {
                 Ok("; the events are not checked, because one file is from mosaik 0.1.1")
@@ -149,7 +150,7 @@ impl GroupTypes {
     }
 
     /// Describes the deployment over `deployed`. An error says why the members would be refused.
-    pub(crate) fn replacing(&self, deployed: &Self) -> Result<String, String> {
+    pub(crate) fn replacing(&self, deployed: &Self) -> Result<String, ErrorText> {
         let old = &deployed.current;
         let new = &self.current;
         let previous = self.previous.as_deref();
@@ -185,7 +186,7 @@ impl GroupTypes {
             if let Err(why) = both.and_then(Transcoder::without_renames) {
                 // A query may change at will, but a forgotten alias is rarely meant.
                 if is_convertible && !role.is_replicated() {
-                    return Err(format!("{}: {why}", a.what));
+                    return Err(error_text!("{}: {why}", a.what));
                 }
                 text += &format!(
                     "; calls between the versions can fail, because of {}: {why}",

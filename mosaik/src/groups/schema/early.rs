@@ -5,14 +5,14 @@
 
 use std::fmt;
 
-use crate::{compact::VecMap, id::PeerId, schema::Losses};
+use crate::{compact::VecMap, error_text::ErrorText, id::PeerId, schema::Losses};
 
 /// What to do about early values.
 pub(crate) const ADVICE: &str = "ask `Ctx::schema_has` before a command stores a new field or variant; a restart or \
                                  the switch resets such fields, and such variants make the replicas differ";
 
 /// A member's early values, or the reason why they are not known.
-pub(crate) type Count = Result<Losses, String>;
+pub(crate) type Count = Result<Losses, ErrorText>;
 
 /// The values of one field or variant that commands have stored before the switch, on one member.
 #[derive(Clone, Debug, PartialEq, Eq)]

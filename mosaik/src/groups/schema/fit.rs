@@ -7,6 +7,7 @@ use super::{
     model::{GroupSchema, Part, Role},
     revision::Revisions,
 };
+use crate::error_text::{ErrorText, error_text};
 
 /// The type that applies the commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +24,7 @@ impl Runs {
         current: Revisions,
         previous: Option<Revisions>,
         written: u32,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ErrorText> {
         match previous {
             Some(previous) if self == Self::Previous && written <= current.newest => {
                 previous.check("the `previous` type", written)?;
@@ -41,9 +42,9 @@ pub(crate) fn runs(
     current: &GroupSchema,
     previous: Option<&GroupSchema>,
     written: &GroupSchema,
-) -> Result<Runs, String> {
+) -> Result<Runs, ErrorText> {
     if (current.is_named, current.is_store()) != (written.is_named, written.is_store()) {
-        return Err(format!(
+        return Err(error_text!(
             "this program has {}, and the group {}",
             kind(current),
             kind(written)
@@ -61,7 +62,7 @@ pub(crate) fn runs(
     }
     if let Some(lost) = written_timers.iter().find(|timer| !timer.is_among(&timers)) {
         let lost = lost.clause();
-        return Err(format!(
+        return Err(error_text!(
             "this program lacks the group's {}; only `previous` can remove a timer or change its key",
             lost.escape_debug()
         ));
@@ -72,7 +73,7 @@ pub(crate) fn runs(
         .iter()
         .find(|setting| setting.among(&settings).is_none())
     {
-        return Err(format!(
+        return Err(error_text!(
             "this program lacks the group's `{} {}`; only `previous` can remove or change that declaration",
             lost.kind.escape_debug(),
             lost.names[0].escape_debug()
@@ -85,13 +86,15 @@ pub(crate) fn runs(
     Ok(Runs::Current)
 }
 
-fn check(written: &GroupSchema, role: Role, old: &Part, new: &Part) -> Result<(), String> {
+fn check(written: &GroupSchema, role: Role, old: &Part, new: &Part) -> Result<(), ErrorText> {
     if written.never_writes(old) {
         return Ok(());
     }
     if role == Role::Keys {
         let difference = written.key_difference(&old.full.schema, &new.full.schema);
-        return difference.map_or(Ok(()), |why| Err(format!("they cannot change, and {why}")));
+        return difference.map_or(Ok(()), |why| {
+            Err(error_text!("they cannot change, and {why}"))
+        });
     }
     let forward = written.transcoder(role, &old.full, &new.full)?;
     let changes = forward.changes();
@@ -100,16 +103,16 @@ fn check(written: &GroupSchema, role: Role, old: &Part, new: &Part) -> Result<()
         .first()
         .or(changes.lost_variants.first())
     {
-        return Err(format!(
+        return Err(error_text!(
             "this program lacks `{lost}`, so it would lose values"
         ));
     }
     if let Some(narrowed) = &changes.narrowed {
-        return Err(narrowed.clone());
+        return Err(narrowed.clone().into());
     }
     let is_computed = role != Role::Arguments && !written.is_store();
     if let Some(widened) = changes.widened.as_ref().filter(|_| is_computed) {
-        return Err(format!(
+        return Err(error_text!(
             "{widened}, so only the older members would overflow"
         ));
     }

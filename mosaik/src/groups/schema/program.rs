@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
+    error_text::ErrorText,
     groups::proto::versions::Methods,
     schema::{FullSchema, Schema},
     wire::{self, DecodeError},
@@ -30,7 +31,7 @@ pub(crate) fn skip<T: DeserializeOwned>(bytes: &[u8]) -> Result<&[u8], DecodeErr
 }
 
 /// Walks the arguments of a command that consists of several types, one after another.
-pub(crate) type Compound = fn(&mut dyn Cursor) -> Result<(), String>;
+pub(crate) type Compound = fn(&mut dyn Cursor) -> Result<(), ErrorText>;
 
 /// A position in commands that are being converted.
 pub(crate) trait Cursor {
@@ -41,7 +42,7 @@ pub(crate) trait Cursor {
     fn copy(&mut self, len: usize);
 
     /// Converts one value.
-    fn convert(&mut self, role: Role, number: u64) -> Result<(), String>;
+    fn convert(&mut self, role: Role, number: u64) -> Result<(), ErrorText>;
 
     /// Whether the group lacks the collection with this write command.
     fn is_gained(&self, number: u64) -> bool;
@@ -52,8 +53,8 @@ pub(crate) trait Cursor {
 
 impl dyn Cursor + '_ {
     /// Copies and returns a value of one of the library's own types.
-    pub(crate) fn pass<T: DeserializeOwned>(&mut self) -> Result<T, String> {
-        let (value, rest) = wire::decode_first(self.rest()).map_err(|error| error.to_string())?;
+    pub(crate) fn pass<T: DeserializeOwned>(&mut self) -> Result<T, ErrorText> {
+        let (value, rest) = wire::decode_first(self.rest()).map_err(ErrorText::of)?;
         self.copy(self.rest().len() - rest.len());
         Ok(value)
     }

@@ -5,6 +5,8 @@
 
 use std::{fmt, ops::RangeInclusive};
 
+use crate::error_text::{ErrorText, error_text};
+
 /// The revision of a group that declares none.
 pub(crate) const FIRST_REVISION: u32 = 1;
 
@@ -38,7 +40,7 @@ impl Revisions {
     }
 
     /// Checks that commands can run in the revision `written`. `owner` names the type in the error.
-    pub(super) fn check(self, owner: &str, written: u32) -> Result<(), String> {
+    pub(super) fn check(self, owner: &str, written: u32) -> Result<(), ErrorText> {
         if self.contains(written) {
             return Ok(());
         }
@@ -53,7 +55,7 @@ impl Revisions {
                 "declare `{wider}`, and keep the older behaviour until each member has passed the switch"
             )
         };
-        Err(format!(
+        Err(error_text!(
             "the group's log is at revision {written}, and {owner} has `{self}`; {remedy}"
         ))
     }

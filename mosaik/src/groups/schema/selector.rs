@@ -17,6 +17,7 @@ use super::{
     translation::Translation,
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::proto::{
         founding::charter::CharterId,
         timers::TimerMethod,
@@ -74,7 +75,7 @@ pub(crate) struct Selection {
     /// The schema that the group writes.
     pub(crate) written: Arc<GroupSchema>,
     /// The type that applies commands, or the reason why the program cannot hold a replica.
-    pub(crate) runs: Result<Runs, String>,
+    pub(crate) runs: Result<Runs, ErrorText>,
     /// The schema of that type.
     pub(crate) running: Arc<ProgramSchema>,
     pub(crate) members: Arc<Members>,
@@ -262,7 +263,7 @@ impl Selector {
     fn judge(&self, record: &PlacedSchema) -> Placed {
         let selection = self.preview(&record.schema, &SchemaState::default());
         match &selection.runs {
-            Err(why) => Placed::Unfit(why.clone()),
+            Err(why) => Placed::Unfit(why.to_string()),
             Ok(_) if selection.is_pending() => Placed::Older {
                 schema: record.schema.clone(),
                 is_slight: selection.is_slight(),
@@ -363,22 +364,24 @@ impl Selector {
     }
 
     /// The current types in one of their declared revisions.
-    pub(crate) fn current_at(&self, revision: u32) -> Result<Arc<GroupSchema>, String> {
+    pub(crate) fn current_at(&self, revision: u32) -> Result<Arc<GroupSchema>, ErrorText> {
         let ProgramSchema {
             schema, revisions, ..
         } = &**self.current();
         match revisions.contains(revision) {
             true => Ok(schema.at_revision(revision)),
-            false => Err(format!("revision {revision} is outside its `{revisions}`")),
+            false => Err(error_text!(
+                "revision {revision} is outside its `{revisions}`"
+            )),
         }
     }
 
     /// The switch to a later revision, for a group that writes the current types.
-    pub(crate) fn switch_to(&self, revision: u32) -> Result<Switch, String> {
+    pub(crate) fn switch_to(&self, revision: u32) -> Result<Switch, ErrorText> {
         let now = self.get();
         let written = now.written.revision();
         if revision <= written {
-            return Err(format!(
+            return Err(error_text!(
                 "it is at revision {written}, and a revision only rises"
             ));
         }
@@ -423,7 +426,7 @@ impl Versions {
         let mut runs = runs(&current.schema, previous.map(|old| &*old.schema), &written)
             .and_then(|runs| runs.in_revision(current.revisions, previous_revisions, revision));
         if runs != Ok(Runs::Previous) && state.has_retired(&current.schema, &written) {
-            runs = Err(format!(
+            runs = Err(error_text!(
                 "the group has switched to schema {}, and this program has older types",
                 state.tag.number
             ));
@@ -517,7 +520,7 @@ impl Selection {
     }
 
     /// Returns the translation if the running type needs it. An error says why no type can run.
-    pub(crate) fn needed_translation(&self) -> Result<Option<&Translation>, String> {
+    pub(crate) fn needed_translation(&self) -> Result<Option<&Translation>, ErrorText> {
         let translates = self.runs.clone()? == Runs::Current && self.is_pending();
         Ok(translates.then_some(&self.translation))
     }

@@ -9,7 +9,10 @@
 use std::sync::Arc;
 
 use super::model::{GroupSchema, Part, RETIRED, Role};
-use crate::schema::{FullSchema, Schema, Transcoder};
+use crate::{
+    error_text::{ErrorText, error_text},
+    schema::{FullSchema, Schema, Transcoder},
+};
 
 /// The name of the command that writes to several collections if its reads are still valid.
 pub(crate) const TRANSACTION: &str = "transaction";
@@ -65,7 +68,7 @@ impl GroupSchema {
     }
 
     /// Checks that no retired collection is among the slots that hold items, in a saved or a running state.
-    pub(crate) fn check_retired(&self, filled: &[usize], is_saved: bool) -> Result<(), String> {
+    pub(crate) fn check_retired(&self, filled: &[usize], is_saved: bool) -> Result<(), ErrorText> {
         let remedy = match is_saved {
             true => "restore it with the release that wrote it, on empty data directories",
             false => {
@@ -74,7 +77,7 @@ impl GroupSchema {
         };
         let mut retired = self.retired_slots().into_iter();
         match retired.find(|slot| filled.contains(slot)) {
-            Some(slot) => Err(format!(
+            Some(slot) => Err(error_text!(
                 "{} is not empty, so it cannot be retired; {remedy}",
                 label(&self.collections[slot])
             )),
@@ -90,13 +93,13 @@ impl GroupSchema {
     }
 
     /// Checks that this program has each collection of `written` in its slot.
-    pub(crate) fn check_slots(&self, written: &Self) -> Result<(), String> {
+    pub(crate) fn check_slots(&self, written: &Self) -> Result<(), ErrorText> {
         let stored = written.store_commands();
         if let Some(lost) = stored
             .iter()
             .find(|command| self.slot_of(command).is_none())
         {
-            return Err(format!(
+            return Err(error_text!(
                 "this program lacks {}; give a renamed field `#[collection(name = \"{}\")]`, and keep an \
                  unwanted field in its place with `#[collection(retired)]`",
                 label(lost),
@@ -105,14 +108,14 @@ impl GroupSchema {
         }
         for (own, stored) in self.store_commands().iter().zip(stored) {
             if own != stored {
-                return Err(format!(
+                return Err(error_text!(
                     "{} is in the place of {}; keep the order of the fields, and add new fields at the end",
                     label(own),
                     label(stored)
                 ));
             }
             if written.is_retired(own) && !self.is_retired(own) {
-                return Err(format!(
+                return Err(error_text!(
                     "{} is retired for ever; keep `#[collection(retired)]`, and add a new field at the end",
                     label(own)
                 ));
@@ -147,7 +150,7 @@ impl GroupSchema {
         role: Role,
         from: &Arc<FullSchema>,
         to: &Arc<FullSchema>,
-    ) -> Result<Transcoder, String> {
+    ) -> Result<Transcoder, ErrorText> {
         if role != Role::State || !self.is_store() {
             return Transcoder::new(from, to);
         }

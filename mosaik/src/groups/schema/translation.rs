@@ -12,12 +12,13 @@ use super::{
 };
 use crate::{
     compact::VecMap,
+    error_text::{ErrorText, error_text},
     rt,
     schema::{Dropped, Transcoder},
 };
 
 /// The conversion of each changed type in one direction, or the reason why there is none.
-type Transcoders = VecMap<Key, Result<Arc<Transcoder>, String>>;
+type Transcoders = VecMap<Key, Result<Arc<Transcoder>, ErrorText>>;
 
 /// The conversions between the local program and one schema of a group.
 #[derive(Debug)]
@@ -59,7 +60,7 @@ impl Translation {
                     .transcoder(key.0, from, to)
                     .and_then(Transcoder::without_renames)
                     .map(Arc::new)
-                    .map_err(|why| format!("{}: {why}", own.what))
+                    .map_err(|why| error_text!("{}: {why}", own.what))
             };
             inbound.insert(key, plan(&written.full, &own.full));
             outbound.insert(key, plan(&own.full, &written.full));
@@ -67,7 +68,7 @@ impl Translation {
         let mut gained = Vec::new();
         let slots = program.slots.iter().skip(group.store_commands().len());
         for (slot, command) in slots.zip(program.schema.gained_since(group)) {
-            let why = format!("the store gains {} at the switch", label(command));
+            let why = error_text!("the store gains {} at the switch", label(command));
             inbound.insert((Role::Arguments, slot.number), Err(why.clone()));
             outbound.insert((Role::Arguments, slot.number), Err(why));
             gained.push(*slot);
@@ -99,7 +100,7 @@ impl Translation {
     }
 
     /// Lists the reasons why a client cannot call methods.
-    pub(crate) fn unusable_methods(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn unusable_methods(&self) -> impl Iterator<Item = &ErrorText> {
         let calls = self
             .outbound
             .iter()
@@ -154,7 +155,10 @@ impl Translation {
             .walk(&self.outbound, Dropped::MustBeDefault, bytes)
             .calls(call, count)?;
         for &method in &sent.methods {
-            find(&self.inbound, (result, method)).map_err(|why| Untranslatable { method, why })?;
+            find(&self.inbound, (result, method)).map_err(|why| Untranslatable {
+                method,
+                why: why.into(),
+            })?;
         }
         Ok(sent)
     }
@@ -165,7 +169,7 @@ impl Translation {
         role: Role,
         methods: &[u64],
         bytes: &[u8],
-    ) -> Result<Vec<u8>, String> {
+    ) -> Result<Vec<u8>, ErrorText> {
         let mut walk = self.walk(&self.inbound, Dropped::Ignored, bytes);
         for method in methods {
             walk.convert(role, *method)?;
@@ -191,12 +195,12 @@ impl Translation {
     }
 
     /// The conversion of the state for the program, if the state needs one.
-    pub(crate) fn state_reader(&self) -> Result<Option<&Arc<Transcoder>>, String> {
+    pub(crate) fn state_reader(&self) -> Result<Option<&Arc<Transcoder>>, ErrorText> {
         find(&self.inbound, STATE)
     }
 
     /// The conversion of the state for the group, if the state needs one.
-    pub(crate) fn state_writer(&self) -> Result<Option<&Arc<Transcoder>>, String> {
+    pub(crate) fn state_writer(&self) -> Result<Option<&Arc<Transcoder>>, ErrorText> {
         find(&self.outbound, STATE)
     }
 
@@ -223,12 +227,12 @@ impl Translation {
     }
 }
 
-fn find(transcoders: &Transcoders, key: Key) -> Result<Option<&Arc<Transcoder>>, String> {
+fn find(transcoders: &Transcoders, key: Key) -> Result<Option<&Arc<Transcoder>>, ErrorText> {
     transcoders
         .get(&key)
         .map(Result::as_ref)
         .transpose()
-        .map_err(String::clone)
+        .map_err(ErrorText::clone)
 }
 
 /// One pass over encoded calls or results, which converts each value of a changed type and copies the others.
@@ -262,7 +266,10 @@ impl Walk<'_> {
                 Some((number, walk)) if number == method => walk(&mut self),
                 _ => self.convert(role, method),
             };
-            converted.map_err(|why| Untranslatable { method, why })?;
+            converted.map_err(|why| Untranslatable {
+                method,
+                why: why.into(),
+            })?;
             methods.push(method);
         }
         Ok(Translated {
@@ -296,7 +303,7 @@ impl Cursor for Walk<'_> {
         &mut self.out
     }
 
-    fn convert(&mut self, role: Role, number: u64) -> Result<(), String> {
+    fn convert(&mut self, role: Role, number: u64) -> Result<(), ErrorText> {
         if let Some(transcoder) = find(self.transcoders, (role, number))? {
             self.rest = transcoder.convert_first(self.rest, self.dropped, &mut self.out)?;
             return Ok(());
@@ -308,7 +315,7 @@ impl Cursor for Walk<'_> {
             .get(&(role, number))
             .ok_or("the method is unknown")?;
         let rest = rt::caught(|| skip(self.rest)).map_err(|_| "decoding a value panicked")?;
-        self.copy(self.rest.len() - rest.map_err(|error| error.to_string())?.len());
+        self.copy(self.rest.len() - rest.map_err(ErrorText::of)?.len());
         Ok(())
     }
 }

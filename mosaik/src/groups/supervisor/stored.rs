@@ -14,6 +14,7 @@ use super::{
 use crate::{
     compact::VecMap,
     declare::{DefaultName, StoredState},
+    error_text::ErrorText,
     groups::{
         member::{
             driver::stored_schemas,
@@ -82,14 +83,14 @@ pub(crate) fn find_unjoined(node: Arc<Node>) {
                 Ok(()) => return,
                 Err(why) => lock(&node.state)
                     .unjoined
-                    .send_modify(|logs| logs.on_failure(why)),
+                    .send_modify(|logs| logs.on_failure(why.into())),
             }
             rt::sleep(REOPEN).await;
         }
     });
 }
 
-async fn list_unjoined(node: &Arc<Node>) -> Result<(), String> {
+async fn list_unjoined(node: &Arc<Node>) -> Result<(), ErrorText> {
     let stored = list(node).await?;
     let mut state_types = VecMap::new();
     for (group, name) in &stored.groups {
@@ -114,11 +115,11 @@ async fn list_unjoined(node: &Arc<Node>) -> Result<(), String> {
 /// Records that the program has left a group before its member could start. Peers may still count on the stored vote.
 pub(super) async fn note_left(node: &Arc<Node>, group: GroupId) {
     if let Err(why) = in_time(mark_left(node, group)).await {
-        warn!(why, "{UNRECORDED_DEPARTURE}");
+        warn!(?why, "{UNRECORDED_DEPARTURE}");
     }
 }
 
-async fn mark_left(node: &Arc<Node>, group: GroupId) -> Result<(), String> {
+async fn mark_left(node: &Arc<Node>, group: GroupId) -> Result<(), ErrorText> {
     let Some(storage) = open(node).await? else {
         return Ok(());
     };
@@ -133,7 +134,7 @@ async fn mark_left(node: &Arc<Node>, group: GroupId) -> Result<(), String> {
 }
 
 /// Whether the disk has the log of a member of this group.
-pub(crate) async fn has_member(node: &Arc<Node>, group: GroupId) -> Result<bool, String> {
+pub(crate) async fn has_member(node: &Arc<Node>, group: GroupId) -> Result<bool, ErrorText> {
     let Some(storage) = open(node).await? else {
         return Ok(false);
     };
@@ -147,7 +148,7 @@ pub(crate) async fn has_member(node: &Arc<Node>, group: GroupId) -> Result<bool,
 /// Erases the log and the files of a group whose member has ended, and forgets that member's failure.
 ///
 /// The caller must hold an export of the state, or a leader's word that this node is no member.
-pub(crate) async fn erase(node: &Arc<Node>, group: GroupId) -> Result<(), String> {
+pub(crate) async fn erase(node: &Arc<Node>, group: GroupId) -> Result<(), ErrorText> {
     node.peer_table.set_stopped(group, None);
     erase_data(node, group).await?;
     lock(&node.failed).remove(&(group, Side::Member));
@@ -159,7 +160,7 @@ pub(crate) async fn erase(node: &Arc<Node>, group: GroupId) -> Result<(), String
     Ok(())
 }
 
-pub(super) async fn erase_data(node: &Arc<Node>, group: GroupId) -> Result<(), String> {
+pub(super) async fn erase_data(node: &Arc<Node>, group: GroupId) -> Result<(), ErrorText> {
     if let Some(storage) = open(node).await? {
         // A new incarnation keeps a later member from passing for the voter that had this log.
         let boot = rt::random_u64();
@@ -169,7 +170,7 @@ pub(super) async fn erase_data(node: &Arc<Node>, group: GroupId) -> Result<(), S
     if let Some(dir) = &node.config.dir {
         let snapshots = dir.join(SNAPSHOTS);
         let removed = rt::blocking(move || remove_files(&snapshots, group)).await;
-        removed.map_err(|error| error.to_string())?;
+        removed.map_err(ErrorText::of)?;
     }
     Ok(())
 }
@@ -182,12 +183,12 @@ fn remove_files(dir: &Path, group: GroupId) -> io::Result<()> {
     fs::sync_dir(dir)
 }
 
-async fn list(node: &Arc<Node>) -> Result<Stored, String> {
+async fn list(node: &Arc<Node>) -> Result<Stored, ErrorText> {
     let mut stored = Stored::default();
     let Some(storage) = open(node).await? else {
         return Ok(stored);
     };
-    for (group, state) in storage.states().await.map_err(|error| error.to_string())? {
+    for (group, state) in storage.states().await.map_err(ErrorText::of)? {
         if let Some(charter) = charter_id(&state.metadata) {
             stored.charters.push((group, *charter.as_bytes()));
         }
@@ -213,12 +214,12 @@ async fn list(node: &Arc<Node>) -> Result<Stored, String> {
 }
 
 /// Opens the storage, unless the directory holds no logs.
-pub(super) async fn open(node: &Arc<Node>) -> Result<Option<Storage>, String> {
+pub(super) async fn open(node: &Arc<Node>) -> Result<Option<Storage>, ErrorText> {
     let Some(dir) = node.config.dir.clone() else {
         return Ok(None);
     };
     let has_logs = rt::blocking(move || aside::has_logs(&dir)).await;
-    if !has_logs.map_err(|error| error.to_string())? {
+    if !has_logs.map_err(ErrorText::of)? {
         return Ok(None);
     }
     // The node keeps trying to open its disk, but this caller gets the first failure.
@@ -227,22 +228,22 @@ pub(super) async fn open(node: &Arc<Node>) -> Result<Option<Storage>, String> {
     tokio::select! {
         biased;
         storage = opened => Ok(Some(storage.ok_or(SHUT_DOWN)?)),
-        _ = failure.changed() => Err(failure.borrow().clone()),
+        _ = failure.changed() => Err(failure.borrow().clone().into()),
     }
 }
 
-async fn in_time<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+async fn in_time<T>(work: impl Future<Output = Result<T, ErrorText>>) -> Result<T, ErrorText> {
     rt::timeout(TIMEOUT, work).await.map_err(|_| OPENING)?
 }
 
-async fn state_of(storage: &Storage, group: GroupId) -> Result<Option<GroupState>, String> {
+async fn state_of(storage: &Storage, group: GroupId) -> Result<Option<GroupState>, ErrorText> {
     let state = storage.state(group).await;
-    state.map_err(|error| error.to_string())
+    state.map_err(ErrorText::of)
 }
 
-async fn write(storage: &Storage, group: GroupId, op: Op) -> Result<(), String> {
+async fn write(storage: &Storage, group: GroupId, op: Op) -> Result<(), ErrorText> {
     let written = async { storage.open_group(group).await?.write(vec![op]).await };
-    written.await.map_err(|error| error.to_string())
+    written.await.map_err(ErrorText::of)
 }
 
 /// Whether a charter may list the owner of this log.

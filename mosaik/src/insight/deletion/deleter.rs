@@ -15,6 +15,7 @@ use tokio::sync::{Mutex, oneshot};
 use super::proto::{Answer, Backlog, Holding, Request};
 use crate::{
     compact::{VecMap, VecSet},
+    error_text::{ErrorText, error_text},
     groups::{
         Groups,
         facts::GroupFacts,
@@ -45,7 +46,7 @@ impl Responder for Deleter {
         Box::pin(async move {
             let answer = match wire::decode(&request) {
                 Ok(request) => self.execute(request).await,
-                Err(error) => Err(format!("it cannot read the request: {error}")),
+                Err(error) => Err(error_text!("it cannot read the request: {error}")),
             };
             wire::encode(&answer)
         })
@@ -82,7 +83,7 @@ impl Deleter {
             let result = deleter.handle(request).await;
             drop(turn);
             // The caller may have been cancelled.
-            drop(answer.send(result.map_err(|error| error.to_string())));
+            drop(answer.send(result.map_err(ErrorText::of)));
         });
         answered
             .await

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     compact::VecMap,
+    error_text::ErrorText,
     groups::layer::{StoredLog, Unfinished},
     id::{PeerId, TOPIC_PREFIX, keyed},
     status::suggest,
@@ -85,7 +86,7 @@ pub(super) enum Request {
 }
 
 /// The node's holding after the request, or the reason for its failure.
-pub(super) type Answer = Result<Holding, String>;
+pub(super) type Answer = Result<Holding, ErrorText>;
 
 /// One node's part in a group. A directory stands for its keys too.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

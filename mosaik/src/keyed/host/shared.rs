@@ -15,6 +15,7 @@ use super::records::Records;
 use crate::{
     compact::VecMap,
     discovery,
+    error_text::ErrorText,
     groups::{
         Group, Groups, Options, Refusal,
         facts::LocalGroup,
@@ -84,7 +85,7 @@ pub(super) struct Held {
 
 impl Host {
     /// Says why this node cannot begin to host a key, if it cannot. Fails if the disk does.
-    pub(super) async fn objection(&self, key: &str) -> Result<Option<String>, String> {
+    pub(super) async fn objection(&self, key: &str) -> Result<Option<String>, ErrorText> {
         let name = self.access.name(key);
         let me = self.access.me().short();
         if !(self.kind.is_key)(key) {

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     compact::VecMap,
     declare::Place,
+    error_text::{ErrorText, error_text},
     groups::GroupTypes,
     id::{TOPIC_PREFIX, keyed},
     schema::{FullSchema, Schema, Transcoder},
@@ -94,7 +95,7 @@ impl SchemaDiff {
             }
             Finding::Unserved { declared_name, .. } => {
                 let harm = "the calls of old clients would fail";
-                Err(vanishes(declared_name, harm)).into()
+                Err(ErrorText::from(vanishes(declared_name, harm))).into()
             }
         }
     }
@@ -116,7 +117,7 @@ impl fmt::Display for SchemaDiff {
 }
 
 impl Vanished {
-    fn judge(&self, is_confirmed: bool) -> Result<String, String> {
+    fn judge(&self, is_confirmed: bool) -> Result<String, ErrorText> {
         let name = &self.name;
         let mut afterwards = String::new();
         if self.has_data {
@@ -130,7 +131,7 @@ impl Vanished {
             (Some(new), true) => format!("`{}` would start empty", new.escape_debug()),
             (Some(new), false) => format!("no old node knows `{}`", new.escape_debug()),
         };
-        Err(vanishes(name, &harm) + afterwards.as_str())
+        Err(error_text!("{}{afterwards}", vanishes(name, &harm)))
     }
 }
 
@@ -160,7 +161,7 @@ impl ProgramSchemas {
     /// Options are compared only if both programs have saved them, as members do since mosaik 0.1.4.
     pub fn diff(&self, next: &Self) -> SchemaDiff {
         let mut lines = Vec::new();
-        let mut add = |kind: &str, name: &str, found: Result<Finding, String>| {
+        let mut add = |kind: &str, name: &str, found: Result<Finding, ErrorText>| {
             let finding = found.unwrap_or_else(|why| Finding::Compared(Err(why).into()));
             lines.push((format!("{kind} `{}`", name.escape_debug()), finding));
         };
@@ -196,7 +197,7 @@ impl ProgramSchemas {
         }
     }
 
-    fn diff_group(&self, next: &Self, name: &str) -> Result<Finding, String> {
+    fn diff_group(&self, next: &Self, name: &str) -> Result<Finding, ErrorText> {
         let Some(old) = self.groups.get(name) else {
             return Ok(Finding::plain("added"));
         };
@@ -245,11 +246,11 @@ impl ProgramSchemas {
             .map(|name| declared_name(name).into())
     }
 
-    fn service(&self, name: &str) -> Result<Option<SavedService>, String> {
+    fn service(&self, name: &str) -> Result<Option<SavedService>, ErrorText> {
         saved::read(self.topics.get(name).map(Arc::as_ref))
     }
 
-    fn diff_topic(&self, next: &Self, name: &str) -> Result<Finding, String> {
+    fn diff_topic(&self, next: &Self, name: &str) -> Result<Finding, ErrorText> {
         let Some(old) = self.topics.get(name) else {
             return Ok(Finding::plain("added"));
         };
@@ -305,7 +306,7 @@ fn diff_method(
     carriers: [&FullSchema; 2],
     path: &str,
     method: &str,
-) -> Result<Finding, String> {
+) -> Result<Finding, ErrorText> {
     let (old, new) = match (old.methods.get(method), new.methods.get(method)) {
         (None, _) => return Ok(Finding::plain("added, so its calls need a new server")),
         (_, None) => return Ok(Finding::unserved(path, method)),
@@ -341,7 +342,7 @@ fn diff_method(
 
 fn outlines<T: DeserializeOwned>(
     [old, new]: [&FullSchema; 2],
-) -> Result<[SavedOutlines; 2], String> {
+) -> Result<[SavedOutlines; 2], ErrorText> {
     Ok([
         SavedOutlines::after::<T>(old)?,
         SavedOutlines::after::<T>(new)?,
@@ -356,7 +357,7 @@ fn compare_json(
     place: &Place,
     schema: &Schema,
     harms: [&str; 2],
-) -> Result<(), String> {
+) -> Result<(), ErrorText> {
     let Some((old, new)) = old.get(place)?.zip(new.get(place)?) else {
         verdict.note_json(schema.json_places());
         return Ok(());
@@ -385,7 +386,7 @@ fn compare_json(
     Ok(())
 }
 
-fn compare_methods(old: &MethodTypes, new: &MethodTypes) -> Result<Verdict, String> {
+fn compare_methods(old: &MethodTypes, new: &MethodTypes) -> Result<Verdict, ErrorText> {
     if old.is_stream != new.is_stream {
         return Err(
             "only one program declares an answer stream; add a method with another name".into(),
@@ -419,13 +420,13 @@ fn compare_methods(old: &MethodTypes, new: &MethodTypes) -> Result<Verdict, Stri
 }
 
 /// Lists the variants that only `new` has. Fails if an old reader cannot read all other values.
-fn added_variants(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<Vec<String>, String> {
+fn added_variants(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<Vec<String>, ErrorText> {
     let transcoder = Transcoder::new(new, old)?;
     transcoder.check_common_variants()?;
     Ok(transcoder.changes().lost_variants.clone())
 }
 
-fn compare_messages(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<String, String> {
+fn compare_messages(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<String, ErrorText> {
     if !old.differs_from(new) {
         return Ok("unchanged".into());
     }
@@ -437,7 +438,7 @@ fn compare_messages(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<Stri
     Ok("read by name in both directions".into())
 }
 
-fn check_codec(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<(), String> {
+fn check_codec(old: &Arc<FullSchema>, new: &Arc<FullSchema>) -> Result<(), ErrorText> {
     // A string has the bytes of a leaf, and gets its own objection.
     if new.schema.is_json() && !old.schema.is_json() && Transcoder::new(old, new).is_err() {
         return Err("the whole type now travels as JSON, which old nodes cannot read; wrap only the new part as \

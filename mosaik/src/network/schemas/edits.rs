@@ -1,7 +1,7 @@
 //! Says when each edit of an option takes effect, or why it cannot be deployed node by node.
 
 use super::saved::{KeyMark, SavedLimits, SavedMember, SavedTopic};
-use crate::{id::keyed, schema::ValueChange, status::suggest};
+use crate::{error_text::ErrorText, id::keyed, schema::ValueChange, status::suggest};
 
 /// The findings about one name.
 #[derive(Clone, Debug, Default)]
@@ -30,12 +30,12 @@ pub(super) enum Confirmation {
     Accepting,
 }
 
-impl From<Result<String, String>> for Verdict {
-    fn from(finding: Result<String, String>) -> Self {
+impl From<Result<String, ErrorText>> for Verdict {
+    fn from(finding: Result<String, ErrorText>) -> Self {
         let mut verdict = Self::default();
         match finding {
             Ok(how) => verdict.notes.push(how),
-            Err(why) => verdict.objections.push(why),
+            Err(why) => verdict.objections.push(why.into()),
         }
         verdict
     }
@@ -43,7 +43,7 @@ impl From<Result<String, String>> for Verdict {
 
 impl Verdict {
     /// Adds the changes of accepted values, unless the types do not fit anyway.
-    pub(super) fn with_values(mut self, changes: Result<Vec<ValueChange>, String>) -> Self {
+    pub(super) fn with_values(mut self, changes: Result<Vec<ValueChange>, ErrorText>) -> Self {
         match changes {
             _ if !self.objections.is_empty() => {}
             Ok(changes) => {
@@ -53,7 +53,7 @@ impl Verdict {
                     }
                 }
             }
-            Err(why) => self.objections.push(why),
+            Err(why) => self.objections.push(why.into()),
         }
         self
     }

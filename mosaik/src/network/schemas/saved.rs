@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::{
     compact::VecMap,
     declare::{Place, TopicOptions},
+    error_text::ErrorText,
     groups::{Durability, Options, check_of_key},
     network::joining::{self, Nodes},
     schema::{FullSchema, Schema, leaf::Outline},
@@ -105,7 +106,7 @@ impl SavedOutlines {
     }
 
     /// Reads the outlines that follow options of the type `T`. There are none in a file of 0.1.4 or older.
-    pub(super) fn after<T: DeserializeOwned>(schema: &FullSchema) -> Result<Self, String> {
+    pub(super) fn after<T: DeserializeOwned>(schema: &FullSchema) -> Result<Self, ErrorText> {
         let Some(bytes) = schema.options() else {
             return Ok(Self::default());
         };
@@ -115,7 +116,7 @@ impl SavedOutlines {
         }
     }
 
-    pub(super) fn get(&self, place: &Place) -> Result<Option<Outline>, String> {
+    pub(super) fn get(&self, place: &Place) -> Result<Option<Outline>, ErrorText> {
         self.0
             .get(place)
             .map(|bytes| Outline::decode(bytes))
@@ -196,13 +197,15 @@ pub(super) fn attach(schema: &mut FullSchema, options: &impl Serialize) {
 }
 
 /// Returns `None` if the schema was saved without options.
-pub(super) fn read<T: DeserializeOwned>(schema: Option<&FullSchema>) -> Result<Option<T>, String> {
+pub(super) fn read<T: DeserializeOwned>(
+    schema: Option<&FullSchema>,
+) -> Result<Option<T>, ErrorText> {
     let Some(bytes) = schema.and_then(FullSchema::options) else {
         return Ok(None);
     };
     match wire::decode_first(bytes) {
         Ok((options, _)) => Ok(Some(options)),
-        Err(error) => Err(damaged(error)),
+        Err(error) => Err(damaged(error).into()),
     }
 }
 

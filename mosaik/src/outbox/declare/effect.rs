@@ -11,6 +11,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::commands::{Value, cast};
 use crate::{
+    error_text::ErrorText,
     groups::{Resources, append},
     outbox::{
         fields::{self, Needs},
@@ -81,7 +82,7 @@ pub struct Pace {
     pub retries: Retries,
 }
 
-type Start<T, O> = dyn Fn(Vec<(EffectKey, T)>, Resources) -> BoxFuture<'static, Result<Vec<O>, String>>
+type Start<T, O> = dyn Fn(Vec<(EffectKey, T)>, Resources) -> BoxFuture<'static, Result<Vec<O>, ErrorText>>
     + Send
     + Sync;
 
@@ -106,7 +107,7 @@ impl<T: Send + 'static, O: Send + 'static> Run<T, O> {
         Self(
             F::needs(),
             Box::new(move |batch, resources| {
-                Box::pin(async move { effect.start((batch,), &resources).await })
+                Box::pin(async move { Ok(effect.start((batch,), &resources).await?) })
             }),
         )
     }
@@ -119,7 +120,10 @@ impl<T: Send + 'static> Run<T, ()> {
             F::needs(),
             Box::new(move |batch, resources| {
                 let outputs = vec![(); batch.len()];
-                Box::pin(async move { effect.start((batch,), &resources).await.map(|()| outputs) })
+                Box::pin(async move {
+                    effect.start((batch,), &resources).await?;
+                    Ok(outputs)
+                })
             }),
         )
     }
@@ -164,7 +168,7 @@ impl<T, O> fmt::Debug for Run<T, O> {
 }
 
 /// An unreadable command in the log would stop all replicas.
-fn readable<O: DeserializeOwned>(bytes: Vec<u8>) -> Result<Vec<u8>, String> {
+fn readable<O: DeserializeOwned>(bytes: Vec<u8>) -> Result<Vec<u8>, ErrorText> {
     wire::decode::<O>(&bytes)
         .map_err(|error| format!("its output cannot be read back: {error}"))?;
     Ok(bytes)
@@ -181,12 +185,12 @@ pub(crate) fn schema<O: Serialize + DeserializeOwned>() -> Vec<u8> {
     })
 }
 
-fn converted(kept: &Kept, schema: &[u8]) -> Result<Vec<u8>, String> {
+fn converted(kept: &Kept, schema: &[u8]) -> Result<Vec<u8>, ErrorText> {
     if kept.schema == schema {
         return Ok(kept.value.clone());
     }
-    let [old, new] = [&kept.schema[..], schema]
-        .map(|encoded| wire::decode(encoded).map_err(|error| error.to_string()));
+    let [old, new] =
+        [&kept.schema[..], schema].map(|encoded| wire::decode(encoded).map_err(ErrorText::of));
     let transcoder = Transcoder::new(&old?, &new?)?.without_renames()?;
     transcoder.convert(&kept.value, Dropped::Ignored)
 }
@@ -205,7 +209,7 @@ mod tests {
     }
 
     /// Keeps a [`Receipt`], and reads it as the output `O` of a later release.
-    fn revived<O: Serialize + DeserializeOwned>() -> Result<O, String> {
+    fn revived<O: Serialize + DeserializeOwned>() -> Result<O, ErrorText> {
         let kept = Kept {
             position: Position::default(),
             schema: schema::<Receipt>(),

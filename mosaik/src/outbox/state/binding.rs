@@ -4,9 +4,12 @@
 
 use std::any::Any;
 
-use crate::groups::{
-    Ctx,
-    layer::{Setting, SettingId},
+use crate::{
+    error_text::ErrorText,
+    groups::{
+        Ctx,
+        layer::{Setting, SettingId},
+    },
 };
 
 /// A field of a state that has one of the attributes.
@@ -24,7 +27,7 @@ pub(crate) struct Label {
 }
 
 /// Says why the receiver of an outbox could never take a message.
-pub(crate) type CheckMessage = fn(&dyn Any) -> Result<(), String>;
+pub(crate) type CheckMessage = fn(&dyn Any) -> Result<(), ErrorText>;
 
 impl Label {
     /// The field's setting, from the switch that brings the field.

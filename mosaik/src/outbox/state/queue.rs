@@ -11,6 +11,7 @@ use super::{
     quoted,
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{Ctx, layer::refuse},
     wire,
 };
@@ -200,10 +201,10 @@ pub(crate) fn size<T: Serialize>(message: &T) -> usize {
 }
 
 /// The [check](super::binding::CheckMessage) of a message with this encoded size.
-pub(crate) fn check_size(size: usize, limit: usize) -> Result<(), String> {
+pub(crate) fn check_size(size: usize, limit: usize) -> Result<(), ErrorText> {
     match size <= limit {
         true => Ok(()),
-        false => Err(format!(
+        false => Err(error_text!(
             "it has {size} bytes, and its receiver takes {limit}"
         )),
     }

@@ -14,6 +14,7 @@ use super::{
     turn::{OwnOutbox, RETRY, Trouble},
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         GroupError, Groups, number,
         turns::{HAND_OVER, Outage, announce_end, caught, to_next_voter},
@@ -333,7 +334,7 @@ impl<'a> Effects<'a> {
                 self.commit(first, done).await;
                 return Ok(());
             }
-            Ok(Err(error)) => ("fails".into(), error),
+            Ok(Err(error)) => ("fails".into(), error.into()),
             Err(_) => (
                 format!("exceeds its `timeout` of {timeout:?}"),
                 timed_out(timeout),
@@ -420,7 +421,7 @@ impl<'a> Effects<'a> {
         job: &[Position],
         number: Try,
         next: &NextTry,
-    ) -> Result<Vec<Done>, String> {
+    ) -> Result<Vec<Done>, ErrorText> {
         let turn = self.outbox.turn;
         let _running = turn
             .attempts
@@ -450,9 +451,7 @@ impl<'a> Effects<'a> {
             (positions, outputs)
         };
         let (positions, outputs) = self.outbox.read(start).await;
-        let outputs = caught(outputs.map(Ok))
-            .await
-            .map_err(|panic| panic.to_string())??;
+        let outputs = caught(outputs.map(Ok)).await.map_err(ErrorText::of)??;
         pair_outputs(positions, outputs)
     }
 

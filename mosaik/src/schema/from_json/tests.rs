@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
+    error_text::ErrorText,
     schema::{Lengths, Schema, Type, lengths, model::Table},
     wire,
 };
@@ -174,7 +175,7 @@ fn float_takes_no_rounded_integer_and_no_lost_number() {
 }
 
 /// Encodes JSON for a type in which all `Bytes` have five bytes.
-fn with_five_bytes<T: DeserializeOwned>(json: &str) -> Result<Vec<u8>, String> {
+fn with_five_bytes<T: DeserializeOwned>(json: &str) -> Result<Vec<u8>, ErrorText> {
     let schema = Schema::trace::<T>().unwrap();
     let super::Kind::Traced(table) = &schema.kind else {
         panic!("the schema is not traced");

@@ -9,6 +9,7 @@ use super::{
     writer::{Text, to_text},
 };
 use crate::{
+    error_text::ErrorText,
     schema::reader::{Read, Reader, Source},
     wire,
 };
@@ -16,11 +17,11 @@ use crate::{
 /// Reads a value through the deserializer that each declared type has already met in its trace.
 ///
 /// A command may store the error of a `Json::get`, so all versions must give it the same text.
-pub(crate) fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+pub(crate) fn read<T: DeserializeOwned>(text: &str) -> Result<T, ErrorText> {
     read_with(text, |source| Reader::read(source))
 }
 
-fn read_with<T>(text: &str, read: Read<T>) -> Result<T, String> {
+fn read_with<T>(text: &str, read: Read<T>) -> Result<T, ErrorText> {
     // Each `match` saves copies of the functions of `Result` for each type.
     match Node::parse(text) {
         Ok(node) => match read(&mut *node.source()) {
@@ -32,11 +33,11 @@ fn read_with<T>(text: &str, read: Read<T>) -> Result<T, String> {
 }
 
 /// Reads a message that consists of one leaf. An error names the rejected field.
-pub(crate) fn read_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub(crate) fn read_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ErrorText> {
     read_message_with(bytes, |source| Reader::read(source))
 }
 
-pub(crate) fn read_message_with<T>(bytes: &[u8], read: Read<T>) -> Result<T, String> {
+pub(crate) fn read_message_with<T>(bytes: &[u8], read: Read<T>) -> Result<T, ErrorText> {
     match text_of(bytes) {
         Ok(text) => match read_with(text, read) {
             Ok(value) => Ok(value),
@@ -54,14 +55,14 @@ pub(crate) fn is_err(bytes: &[u8]) -> bool {
     wire::decode::<&[u8]>(bytes).is_ok_and(|text| text.starts_with(br#"{"Err""#))
 }
 
-pub(super) fn text_of(bytes: &[u8]) -> Result<&str, String> {
-    wire::decode(bytes).map_err(|error| error.to_string())
+pub(super) fn text_of(bytes: &[u8]) -> Result<&str, ErrorText> {
+    wire::decode(bytes).map_err(ErrorText::of)
 }
 
 /// Reads a value, and writes it again.
 pub(crate) fn rewrite<T: Serialize + DeserializeOwned>(
     source: &mut dyn Source<'_>,
-) -> Result<Text, String> {
+) -> Result<Text, ErrorText> {
     match Reader::read::<T>(source) {
         Ok(value) => to_text(&value),
         Err(error) => Err(error.into_text()),
@@ -69,14 +70,14 @@ pub(crate) fn rewrite<T: Serialize + DeserializeOwned>(
 }
 
 /// Returns `text` if readers get the value that it was written from.
-pub(crate) fn verified(text: Text, rewrite: Rewrite) -> Result<String, String> {
+pub(crate) fn verified(text: Text, rewrite: Rewrite) -> Result<String, ErrorText> {
     verified_with(text, &rewrite)
 }
 
 pub(crate) fn verified_with(
     text: Text,
-    rewrite: &dyn Fn(&mut dyn Source<'_>) -> Result<Text, String>,
-) -> Result<String, String> {
+    rewrite: &dyn Fn(&mut dyn Source<'_>) -> Result<Text, ErrorText>,
+) -> Result<String, ErrorText> {
     let again = rewrite(&mut *Node::parse(&text.json)?.source());
     let again = again.map_err(|why| format!("its JSON cannot be read back: {why}"))?;
     if !is_same(&text.json, &again.json)? {
@@ -92,7 +93,7 @@ pub(crate) fn verified_with(
 }
 
 /// Equal maps and sets may list their entries in different orders.
-pub(super) fn is_same(one: &str, other: &str) -> Result<bool, String> {
+pub(super) fn is_same(one: &str, other: &str) -> Result<bool, ErrorText> {
     let unordered = |text: &str| Node::parse(text)?.normalized(true);
     Ok(one == other || unordered(one)? == unordered(other)?)
 }

@@ -3,10 +3,10 @@
 use std::cell::Cell;
 
 use super::writer::Text;
-use crate::schema::reader::Source;
+use crate::{error_text::ErrorText, schema::reader::Source};
 
 /// [`rewrite`](super::rewrite) for one type.
-pub(crate) type Rewrite = fn(&mut dyn Source<'_>) -> Result<Text, String>;
+pub(crate) type Rewrite = fn(&mut dyn Source<'_>) -> Result<Text, ErrorText>;
 
 thread_local! {
     /// A type can pass nothing to the deserializer that traces it.

@@ -21,13 +21,17 @@ use super::{
     tree::{Content, Node},
     trials::{ODD_VALUE, Outcome, Subject, Trials, unknown},
 };
-use crate::{compact::Order as _, schema::reader::Source};
+use crate::{
+    compact::Order as _,
+    error_text::{ErrorText, error_text},
+    schema::reader::Source,
+};
 
 /// The advice in the error for a text that needs too many trials.
 const REMEDY: &str = "use the primary names of fields, leave out defaults, or send less at once";
 
 /// Checks the text of a leaf that this thread is reading, if a caller has demanded that.
-pub(crate) fn check_leaf(text: &str, rewrite: Rewrite) -> Result<(), String> {
+pub(crate) fn check_leaf(text: &str, rewrite: Rewrite) -> Result<(), ErrorText> {
     match demand() {
         Demand::Nothing => {}
         Demand::Known => check_known(text, rewrite).unwrap_or_else(report_unknown),
@@ -37,7 +41,7 @@ pub(crate) fn check_leaf(text: &str, rewrite: Rewrite) -> Result<(), String> {
 }
 
 /// Fails if the type rejects the text, ignores a field, or changes a number.
-fn check_exact(text: &str, rewrite: Rewrite) -> Result<(), String> {
+fn check_exact(text: &str, rewrite: Rewrite) -> Result<(), ErrorText> {
     let given = Node::parse(text)?;
     let written = rewrite(&mut *given.source())
         .map_err(|error| locate(text, error, &|source| rewrite(source).err()))?
@@ -46,7 +50,7 @@ fn check_exact(text: &str, rewrite: Rewrite) -> Result<(), String> {
 }
 
 /// Like [`check_exact`], for a message that travels entirely as JSON, which is a single string in postcard.
-pub(crate) fn check_exact_message(bytes: &[u8], rewrite: Rewrite) -> Result<(), String> {
+pub(crate) fn check_exact_message(bytes: &[u8], rewrite: Rewrite) -> Result<(), ErrorText> {
     check_exact(text_of(bytes)?, rewrite)
 }
 
@@ -54,7 +58,7 @@ pub(crate) fn check_exact_message(bytes: &[u8], rewrite: Rewrite) -> Result<(), 
 /// finds its new fields even where no outline shows them, as in an enum with `tag`.
 ///
 /// Even `0` and `[]` count as values, because they may stand for a `Some`, as in `limit: Some(0)`.
-fn check_known(text: &str, rewrite: Rewrite) -> Result<(), String> {
+fn check_known(text: &str, rewrite: Rewrite) -> Result<(), ErrorText> {
     // Whoever reads a malformed or rejected text gets the type's own reason.
     let Ok(given) = Node::parse(text) else {
         return Ok(());
@@ -70,7 +74,7 @@ fn check_known(text: &str, rewrite: Rewrite) -> Result<(), String> {
 }
 
 /// Like [`check_known`], for a message that travels entirely as JSON.
-pub(crate) fn check_known_message(bytes: &[u8], rewrite: Rewrite) -> Result<(), String> {
+pub(crate) fn check_known_message(bytes: &[u8], rewrite: Rewrite) -> Result<(), ErrorText> {
     check_known(text_of(bytes)?, rewrite)
 }
 
@@ -83,7 +87,7 @@ enum Loss {
     FieldWithValue,
 }
 
-fn compare(given: &Node<'_>, written: &str, rewrite: Rewrite, loss: Loss) -> Result<(), String> {
+fn compare(given: &Node<'_>, written: &str, rewrite: Rewrite, loss: Loss) -> Result<(), ErrorText> {
     if written == given.text {
         return Ok(());
     }
@@ -143,7 +147,7 @@ struct Spare<'t>(BTreeMap<String, Vec<&'t str>>);
 impl<'t> Check<'t> {
     /// Compares a given value and its children with the written ones. An ignored field fails at once, while missing
     /// numbers are collected and judged after the walk.
-    fn value(&mut self, place: Place<'_, 't>) -> Result<(), String> {
+    fn value(&mut self, place: Place<'_, 't>) -> Result<(), ErrorText> {
         let (kept_items, kept_entries) = match place.kept.map(|node| &node.content) {
             Some(Content::Array(items, _)) => (&items[..], &[][..]),
             Some(Content::Object(entries)) => (&[][..], &entries[..]),
@@ -181,7 +185,7 @@ impl<'t> Check<'t> {
                     let found = keys.binary_search_by_key(&&**field, |(key, _)| *key).ok();
                     let kept = found.map(|at| &kept_entries[keys[at].1].1);
                     if kept.is_none() && self.is_ignored(&path, given, keys.len())? {
-                        return Err(unknown(&path));
+                        return Err(unknown(&path).into());
                     }
                     self.value(Place {
                         path: &path,
@@ -208,7 +212,7 @@ impl<'t> Check<'t> {
         path: &str,
         value: &Node<'_>,
         neighbours: usize,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, ErrorText> {
         if self.loss == Loss::FieldWithValue && value.text == "null" {
             return Ok(false);
         }
@@ -252,7 +256,7 @@ impl<'t> Check<'t> {
     }
 
     /// Looks for the missing numbers elsewhere. Each written number stands for only one given number.
-    fn missing_numbers(mut self, written: &'t Node<'t>) -> Result<(), String> {
+    fn missing_numbers(mut self, written: &'t Node<'t>) -> Result<(), ErrorText> {
         if self.missing.is_empty() {
             return Ok(());
         }
@@ -265,9 +269,9 @@ impl<'t> Check<'t> {
             .iter()
             .find(|place| spare.shows_rounding(place))
         {
-            Some(place) if place.field.is_empty() => Err(rounded(place.given.text)),
+            Some(place) if place.field.is_empty() => Err(rounded(place.given.text).into()),
             Some(Place { field, given, .. }) => {
-                Err(format!("`{field:.100}`: {}", rounded(given.text)))
+                Err(error_text!("`{field:.100}`: {}", rounded(given.text)))
             }
             None => Ok(()),
         }

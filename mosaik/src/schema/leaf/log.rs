@@ -8,6 +8,7 @@ use super::{
     tree::{Content, Node},
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     rt,
     schema::{
         model::Type,
@@ -123,9 +124,9 @@ pub(super) fn observe(text: &str, offset: usize, read: &dyn Fn(&mut dyn Source<'
 /// `rejection` reads a value, and returns the type's reason if that fails.
 pub(super) fn locate(
     text: &str,
-    error: String,
-    rejection: &dyn Fn(&mut dyn Source<'_>) -> Option<String>,
-) -> String {
+    error: ErrorText,
+    rejection: &dyn Fn(&mut dyn Source<'_>) -> Option<ErrorText>,
+) -> ErrorText {
     let Ok(root) = Node::parse(text) else {
         return error;
     };
@@ -151,7 +152,7 @@ pub(super) fn locate(
     }
     let path = failed.map(|address| path_to(&root, address));
     match (path, reason.into_inner()) {
-        (Some(path), Some(reason)) if !path.is_empty() => format!("`{path}`: {reason}"),
+        (Some(path), Some(reason)) if !path.is_empty() => error_text!("`{path}`: {reason}"),
         _ => error,
     }
 }

@@ -8,15 +8,18 @@ use super::{
     outline::{Cursor, Outline},
     tree::{Content, Node},
 };
-use crate::schema::model::Table;
+use crate::{
+    error_text::{ErrorText, error_text},
+    schema::model::Table,
+};
 
 /// Fails if an object in the message has a value that `reader` ignores, and lacks one of the reader's fields. The
 /// reader would take that field's default, although the ignored value may be meant for it.
-pub(crate) fn check_renames_in(bytes: &[u8], reader: &Outline) -> Result<(), String> {
+pub(crate) fn check_renames_in(bytes: &[u8], reader: &Outline) -> Result<(), ErrorText> {
     check(&Node::parse(text_of(bytes)?)?, reader.cursor(Table::ROOT))
 }
 
-fn check(node: &Node<'_>, at: Option<Cursor<'_>>) -> Result<(), String> {
+fn check(node: &Node<'_>, at: Option<Cursor<'_>>) -> Result<(), ErrorText> {
     let Some(at) = at else {
         return Ok(());
     };
@@ -31,7 +34,7 @@ fn check(node: &Node<'_>, at: Option<Cursor<'_>>) -> Result<(), String> {
                 && let Some(new) = at.field_besides(entries.iter().map(|(key, _)| &**key))
             {
                 let owner = at.ty().name().unwrap_or("value");
-                return Err(format!(
+                return Err(error_text!(
                     "`{owner}.{old}` is written, but `{owner}.{new}` is read in its place; if that is a rename, give the \
                      field its earlier name in `#[serde(alias = \"…\")]`, and otherwise keep `{old}` as an optional field \
                      until the messages from before mosaik 0.2.0 have expired"

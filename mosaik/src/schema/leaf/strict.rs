@@ -2,13 +2,13 @@
 
 use std::cell::Cell;
 
-use crate::rt;
+use crate::{error_text::ErrorText, rt};
 
 thread_local! {
     /// A deserializer can pass nothing to the types that it reads.
     static DEMAND: Cell<Demand> = const { Cell::new(Demand::Nothing) };
     /// The last unknown field. An error wouldn't do, because postcard drops its text and an `untagged` enum hides it.
-    static UNKNOWN: Cell<Option<String>> = const { Cell::new(None) };
+    static UNKNOWN: Cell<Option<ErrorText>> = const { Cell::new(None) };
 }
 
 /// What a leaf demands of its text.
@@ -22,13 +22,15 @@ pub(super) enum Demand {
 }
 
 /// While `decode` runs, a leaf takes only a text that its type keeps exactly.
-pub(crate) fn strictly(decode: &mut dyn FnMut() -> Result<(), String>) -> Result<(), String> {
+pub(crate) fn strictly(decode: &mut dyn FnMut() -> Result<(), ErrorText>) -> Result<(), ErrorText> {
     let decoded = demanding(Demand::Exact, || rt::caught(decode));
     decoded.unwrap_or_else(|_| Err("the type has panicked".into()))
 }
 
 /// Runs `decode`, and fails if the type of a leaf ignores a field that has a value.
-pub(crate) fn denying_unknown<T>(decode: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+pub(crate) fn denying_unknown<T>(
+    decode: impl FnOnce() -> Result<T, ErrorText>,
+) -> Result<T, ErrorText> {
     UNKNOWN.set(None);
     let decoded = demanding(Demand::Known, decode)?;
     UNKNOWN.take().map_or(Ok(decoded), Err)
@@ -44,7 +46,7 @@ pub(super) fn demand() -> Demand {
 }
 
 /// Makes the enclosing [`denying_unknown`] fail.
-pub(super) fn report_unknown(why: String) {
+pub(super) fn report_unknown(why: ErrorText) {
     UNKNOWN.set(Some(why));
 }
 

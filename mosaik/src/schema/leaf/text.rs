@@ -7,7 +7,10 @@ use super::{
     outline::{Cursor, Outline},
     tree::{self, Content, MAX_DEPTH, Node, skip_separators, take_end, take_string, take_word},
 };
-use crate::schema::model::{Table, Type};
+use crate::{
+    error_text::ErrorText,
+    schema::model::{Table, Type},
+};
 
 /// Takes the JSON of a scalar, and its type if the outline has one. Returns other JSON for it, or `None` to keep it.
 ///
@@ -22,7 +25,7 @@ pub(in crate::schema) fn copy(
     outline: Option<&Outline>,
     respell: Respell<'_>,
     out: &mut Vec<u8>,
-) -> Result<(), String> {
+) -> Result<(), ErrorText> {
     tree::check_grammar(text)?;
     let root = outline.and_then(|outline| outline.cursor(Table::ROOT));
     copy_value(&mut text, root, 0, respell, out)
@@ -34,12 +37,14 @@ fn copy_value(
     depth: usize,
     respell: Respell<'_>,
     out: &mut Vec<u8>,
-) -> Result<(), String> {
+) -> Result<(), ErrorText> {
     skip_separators(rest);
     let start = *rest;
     let marked = Marked::parse(start);
     let [opening, closing] = match start.bytes().next() {
-        Some(b'[' | b'{') if marked.is_none() && depth == MAX_DEPTH => return Err(tree::too_deep()),
+        Some(b'[' | b'{') if marked.is_none() && depth == MAX_DEPTH => {
+            return Err(tree::too_deep().into());
+        }
         Some(b'[') => *b"[]",
         Some(b'{') if marked.is_none() => *b"{}",
         first => {

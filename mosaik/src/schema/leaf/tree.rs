@@ -7,6 +7,7 @@ use serde_json::{Number, Value};
 
 use crate::{
     compact::Order as _,
+    error_text::{ErrorText, error_text},
     wire::{digest_bytes, mix},
 };
 
@@ -37,7 +38,7 @@ pub(super) enum Content<'t> {
 }
 
 impl<'t> Node<'t> {
-    pub(crate) fn parse(mut text: &'t str) -> Result<Self, String> {
+    pub(crate) fn parse(mut text: &'t str) -> Result<Self, ErrorText> {
         check_grammar(text)?;
         Self::take(&mut text, 0)
     }
@@ -58,11 +59,11 @@ impl<'t> Node<'t> {
     }
 
     /// Takes the next value from the rest of a valid text.
-    fn take(rest: &mut &'t str, depth: usize) -> Result<Self, String> {
+    fn take(rest: &mut &'t str, depth: usize) -> Result<Self, ErrorText> {
         skip_separators(rest);
         let start = *rest;
         let content = match start.bytes().next() {
-            Some(b'[' | b'{') if depth == MAX_DEPTH => return Err(too_deep()),
+            Some(b'[' | b'{') if depth == MAX_DEPTH => return Err(too_deep().into()),
             Some(b'[') => {
                 *rest = &start[1..];
                 let mut items = Vec::new();
@@ -78,7 +79,7 @@ impl<'t> Node<'t> {
                     let key = take_string(rest)?;
                     // With a feature, a reader's serde_json would parse the value of such a key, in place of the object.
                     if matches!(&*key, RAW_VALUE | RAW_NUMBER) {
-                        return Err(format!("the key {key:?} is reserved"));
+                        return Err(error_text!("the key {key:?} is reserved"));
                     }
                     entries.push((key, Self::take(rest, depth + 1)?));
                 }
@@ -100,11 +101,11 @@ impl<'t> Node<'t> {
     }
 
     /// The text with sorted keys and without spaces. Fails if an object has a key twice.
-    pub(crate) fn sorted(&self) -> Result<String, String> {
+    pub(crate) fn sorted(&self) -> Result<String, ErrorText> {
         self.normalized(false)
     }
 
-    pub(super) fn normalized(&self, sorts_arrays: bool) -> Result<String, String> {
+    pub(super) fn normalized(&self, sorts_arrays: bool) -> Result<String, ErrorText> {
         let mut parts = Vec::new();
         match &self.content {
             Content::Word => Ok(self.text.into()),
@@ -123,7 +124,7 @@ impl<'t> Node<'t> {
                     entries.iter().map(|(key, _)| &**key).zip(0..).collect();
                 keys.order();
                 if let Some(pair) = keys.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-                    return Err(format!("an object has the key {:?} twice", pair[0].0));
+                    return Err(error_text!("an object has the key {:?} twice", pair[0].0));
                 }
                 for (key, at) in keys {
                     let value = entries[at].1.normalized(sorts_arrays)?;
@@ -181,10 +182,10 @@ pub(super) fn quoted(text: &str) -> String {
 }
 
 /// Checks a text without recursion. The functions below take only texts that have passed.
-pub(super) fn check_grammar(text: &str) -> Result<(), String> {
+pub(super) fn check_grammar(text: &str) -> Result<(), ErrorText> {
     match serde_json::from_str::<IgnoredAny>(text) {
         Ok(_) => Ok(()),
-        Err(error) => Err(format!("not JSON: {error}")),
+        Err(error) => Err(error_text!("not JSON: {error}")),
     }
 }
 
@@ -207,7 +208,7 @@ pub(super) fn take_word(rest: &mut &str) {
     *rest = rest.trim_start_matches(is_in_word);
 }
 
-pub(super) fn take_string<'t>(rest: &mut &'t str) -> Result<Cow<'t, str>, String> {
+pub(super) fn take_string<'t>(rest: &mut &'t str) -> Result<Cow<'t, str>, ErrorText> {
     let bytes = rest.as_bytes();
     let mut end = 1;
     while bytes[end] != b'"' {
@@ -218,5 +219,5 @@ pub(super) fn take_string<'t>(rest: &mut &'t str) -> Result<Cow<'t, str>, String
     if !string.contains('\\') {
         return Ok(Cow::Borrowed(&string[1..end]));
     }
-    serde_json::from_str(string).map_err(|error| format!("not JSON: {error}"))
+    serde_json::from_str(string).map_err(|error| error_text!("not JSON: {error}"))
 }

@@ -7,7 +7,10 @@ use super::{
     strict::leniently,
     tree::{Content, Node},
 };
-use crate::schema::reader::{Rejections, Source};
+use crate::{
+    error_text::{ErrorText, error_text},
+    schema::reader::{Rejections, Source},
+};
 
 /// A value that a field rejects or keeps, unless the type ignores that field.
 pub(super) const ODD_VALUE: &str = r#"[{"\u0000":[]},-0.5]"#;
@@ -103,7 +106,7 @@ impl<'t> Trials<'t> {
         path: &str,
         subject: Subject,
         trial: &dyn Fn(&Self) -> Outcome,
-    ) -> Result<Outcome, String> {
+    ) -> Result<Outcome, ErrorText> {
         // Variants of an `untagged` enum may have the same keys. Without a hidden error, each value has the first variant.
         if self.read_bytes < SEPARATE_BYTES || !self.hidden_errors().is_empty() {
             self.count_trial()?;
@@ -121,7 +124,7 @@ impl<'t> Trials<'t> {
         &mut self,
         similarity: Similarity,
         trial: &dyn Fn(&Self) -> Outcome,
-    ) -> Result<Outcome, String> {
+    ) -> Result<Outcome, ErrorText> {
         if let Some(outcome) = self.shared.get(&similarity) {
             return Ok(outcome.clone());
         }
@@ -132,11 +135,11 @@ impl<'t> Trials<'t> {
     }
 
     /// Fails if another trial would exceed [`MAX_BYTES`].
-    pub(super) fn count_trial(&mut self) -> Result<(), String> {
+    pub(super) fn count_trial(&mut self) -> Result<(), ErrorText> {
         self.read_bytes += self.given.text.len();
         match self.read_bytes <= MAX_BYTES {
             true => Ok(()),
-            false => Err(format!(
+            false => Err(error_text!(
                 "too many fields need a check for a text of this size: {}",
                 self.remedy
             )),
@@ -144,7 +147,7 @@ impl<'t> Trials<'t> {
     }
 
     /// The variant of the innermost object. Tags take trials to find, so this happens only on demand.
-    fn variant(&mut self) -> Result<usize, String> {
+    fn variant(&mut self) -> Result<usize, ErrorText> {
         let mut variant = 0;
         for depth in 0..self.open.len() {
             variant = match self.open[depth].variant {
@@ -156,7 +159,7 @@ impl<'t> Trials<'t> {
         Ok(variant)
     }
 
-    fn variant_at(&mut self, depth: usize, outer: usize) -> Result<usize, String> {
+    fn variant_at(&mut self, depth: usize, outer: usize) -> Result<usize, ErrorText> {
         let node = self.open[depth].node;
         let Content::Object(entries) = &node.content else {
             return Ok(outer);

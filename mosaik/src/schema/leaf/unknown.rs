@@ -8,7 +8,11 @@ use super::{
     outline::{Cursor, Outline},
     tree::{Content, Node, quoted},
 };
-use crate::{schema::model::Table, wire};
+use crate::{
+    error_text::{ErrorText, error_text},
+    schema::model::Table,
+    wire,
+};
 
 /// Encodes a message that consists of one leaf again, with only the fields that `reader` has.
 ///
@@ -18,7 +22,7 @@ pub(crate) fn without_unknown(
     bytes: &[u8],
     reader: &Outline,
     writer: Rewrite,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, ErrorText> {
     let text = text_of(bytes)?;
     let mut removed = BTreeSet::new();
     let known = known_part(
@@ -30,10 +34,10 @@ pub(crate) fn without_unknown(
         let again = writer(&mut *Node::parse(&known)?.source());
         if !again.is_ok_and(|again| is_same(&again.json, text) == Ok(true)) {
             let names = Vec::from_iter(removed).join("` or `");
-            return Err(format!("`{names}` is unknown, and has a value"));
+            return Err(error_text!("`{names}` is unknown, and has a value"));
         }
     }
-    wire::encode(&known).map_err(|error| error.to_string())
+    wire::encode(&known).map_err(ErrorText::of)
 }
 
 fn known_part(node: &Node<'_>, at: Option<Cursor<'_>>, removed: &mut BTreeSet<String>) -> String {

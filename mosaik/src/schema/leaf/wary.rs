@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     compact::Order as _,
+    error_text::ErrorText,
     schema::reader::{Read, ReadError, Source},
 };
 
@@ -27,7 +28,7 @@ const MAX_TUPLE: usize = 16;
 const MAX_LARGE_OBJECTS: usize = 16;
 
 /// Fails if the type rejects a message that consists of one leaf, ignores a field, or changes a number.
-pub(crate) fn check_read_message(bytes: &[u8], read: Read<()>) -> Result<(), String> {
+pub(crate) fn check_read_message(bytes: &[u8], read: Read<()>) -> Result<(), ErrorText> {
     let text = text_of(bytes)?;
     let given = Node::parse(text)?;
     let buffered = RefCell::default();
@@ -62,7 +63,7 @@ struct Check<'t> {
 
 impl<'t> Check<'t> {
     /// Checks a value without a name.
-    fn item(&mut self, path: &str, given: &'t Node<'t>, position: usize) -> Result<(), String> {
+    fn item(&mut self, path: &str, given: &'t Node<'t>, position: usize) -> Result<(), ErrorText> {
         let is_container = matches!(given.content, Content::Array(..) | Content::Object(_));
         if !self.is_buffered(given) || !(is_container || may_be_rounded(given)) {
             return self.members(path, given);
@@ -71,7 +72,7 @@ impl<'t> Check<'t> {
         self.buffered_value(path, given, &outcome)
     }
 
-    fn field(&mut self, path: &str, given: &'t Node<'t>) -> Result<(), String> {
+    fn field(&mut self, path: &str, given: &'t Node<'t>) -> Result<(), ErrorText> {
         if !self.is_buffered(given) {
             return self.members(path, given);
         }
@@ -79,10 +80,10 @@ impl<'t> Check<'t> {
         // A flattened `Option` and an `untagged` enum hide the error of a field, which then adds to the count.
         if outcome.is_accepted && outcome.rejections.all.len() <= self.trials.hidden_errors().len()
         {
-            return Err(unknown(path));
+            return Err(unknown(path).into());
         }
         if outcome.is_accepted && self.involves_passed_variant(&outcome) {
-            return Err(undecided(path, "dropped"));
+            return Err(undecided(path, "dropped").into());
         }
         self.buffered_value(path, given, &outcome)
     }
@@ -92,7 +93,7 @@ impl<'t> Check<'t> {
         path: &str,
         given: &'t Node<'t>,
         outcome: &Outcome,
-    ) -> Result<(), String> {
+    ) -> Result<(), ErrorText> {
         // A `Value` keeps all that the buffer holds, and the source has checked the numbers of the buffer.
         if expects_any_value(outcome) {
             return Ok(());
@@ -102,12 +103,12 @@ impl<'t> Check<'t> {
         }
         let expected = &outcome.rejections.expected;
         if is_rounded(given.text, expected) {
-            return Err(rounded(given.text));
+            return Err(rounded(given.text).into());
         }
         // The first type that takes the number may belong to a variant that has failed elsewhere.
         let any_rounds = expected.chunks(1).any(|name| is_rounded(given.text, name));
         if any_rounds && self.involves_passed_variant(outcome) {
-            return Err(undecided(path, "rounded"));
+            return Err(undecided(path, "rounded").into());
         }
         Ok(())
     }
@@ -119,7 +120,7 @@ impl<'t> Check<'t> {
         !hidden.all(|before| errors.any(|error| error == before))
     }
 
-    fn members(&mut self, path: &str, given: &'t Node<'t>) -> Result<(), String> {
+    fn members(&mut self, path: &str, given: &'t Node<'t>) -> Result<(), ErrorText> {
         match &given.content {
             Content::Array(items, _) => {
                 let path = format!("{path}[]");
@@ -148,7 +149,12 @@ impl<'t> Check<'t> {
         self.buffered.binary_search(&value.address()).is_ok()
     }
 
-    fn spoil(&mut self, path: &str, value: &Node<'_>, position: usize) -> Result<Outcome, String> {
+    fn spoil(
+        &mut self,
+        path: &str,
+        value: &Node<'_>,
+        position: usize,
+    ) -> Result<Outcome, ErrorText> {
         let subject = Subject::Buffered { position };
         self.trials
             .run(path, subject, &|trials| trials.spoil(value))
@@ -159,7 +165,7 @@ impl<'t> Check<'t> {
         &mut self,
         object: &Node<'_>,
         entries: &[Entry<'_>],
-    ) -> Result<bool, String> {
+    ) -> Result<bool, ErrorText> {
         const NEW_FIELD: &str = r#"{"\u0000":"#;
         let buffered = entries.iter().filter(|(_, value)| self.is_buffered(value));
         if buffered.count() <= 2 || object.text.len() < self.large_bytes {

@@ -18,7 +18,12 @@ use serde::{
 };
 
 use super::tree::{self, MAX_DEPTH, RAW_NUMBER, RAW_VALUE, WRAPPED};
-use crate::{compact::Order as _, schema::reader::Mark, wire::Unwritable};
+use crate::{
+    compact::Order as _,
+    error_text::{ErrorText, error_text},
+    schema::reader::Mark,
+    wire::Unwritable,
+};
 
 type Written = Result<(), Unwritable>;
 
@@ -31,14 +36,14 @@ pub(crate) struct Text {
 }
 
 impl Text {
-    pub(crate) fn sorted(self) -> Result<Self, String> {
+    pub(crate) fn sorted(self) -> Result<Self, ErrorText> {
         let json = tree::Node::parse(&self.json)?.sorted()?;
         Ok(Self { json, ..self })
     }
 }
 
 /// Writes a value. An error names the innermost field that has failed.
-pub(crate) fn to_text<T: Serialize>(value: &T) -> Result<Text, String> {
+pub(crate) fn to_text<T: Serialize>(value: &T) -> Result<Text, ErrorText> {
     write(value, variant_of(value))
 }
 
@@ -57,18 +62,18 @@ fn significant(variant: Mark, rust_name: &str) -> u64 {
     }
 }
 
-fn write(value: &dyn ToJson, variant: u64) -> Result<Text, String> {
+fn write(value: &dyn ToJson, variant: u64) -> Result<Text, ErrorText> {
     let mut writer = Writer {
         types: variant,
         ..Writer::default()
     };
     match (value.write_json(&mut writer), writer.failed_field) {
         (Ok(()), _) => Ok(Text {
-            json: String::from_utf8(writer.out).map_err(|error| error.to_string())?,
+            json: String::from_utf8(writer.out).map_err(ErrorText::of)?,
             types: writer.types,
         }),
-        (Err(error), None) => Err(error.to_string()),
-        (Err(error), Some(field)) => Err(format!("in the field `{field}`, {error}")),
+        (Err(error), None) => Err(ErrorText::of(error)),
+        (Err(error), Some(field)) => Err(error_text!("in the field `{field}`, {error}")),
     }
 }
 
@@ -151,7 +156,7 @@ impl Writer {
             Some(b'"') => {}
             Some(b'[' | b'{' | b'n') => {
                 return Err(Unwritable::new(
-                    "a key in JSON must be a string or a number: use a list of pairs".into(),
+                    "a key in JSON must be a string or a number: use a list of pairs",
                 ));
             }
             _ => {
@@ -183,7 +188,7 @@ impl Writer {
         value.write_json(self)?;
         if self.out[start..] == *b"null" {
             return Err(Unwritable::new(
-                "a `Some` is written as `null`, and would arrive as `None`".into(),
+                "a `Some` is written as `null`, and would arrive as `None`",
             ));
         }
         Ok(())

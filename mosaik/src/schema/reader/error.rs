@@ -4,6 +4,8 @@ use std::{cell::RefCell, fmt};
 
 use serde::de::{self, Expected, Unexpected};
 
+use crate::error_text::ErrorText;
+
 /// The error of a reader. Generic code moves and drops it often, so it is one pointer.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.cause)]
@@ -72,9 +74,9 @@ impl ReadError {
         self.0.cause
     }
 
-    pub(crate) fn into_text(self) -> String {
+    pub(crate) fn into_text(self) -> ErrorText {
         let Failure { cause, message, .. } = *self.0;
-        message.unwrap_or_else(|| cause.to_string())
+        message.unwrap_or_else(|| cause.to_string()).into()
     }
 
     pub(crate) fn wanted(&self) -> Option<Wanted> {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{full::FullSchema, plan::Plan, probe::plan_by_position};
 use crate::{
     compact::VecMap,
+    error_text::ErrorText,
     rt,
     schema::{
         Kind, Readable, Schema,
@@ -69,7 +70,7 @@ impl FullSchema {
             Err(reason) => {
                 tracing::warn!(
                     type_name = ty.rust_name,
-                    reason,
+                    ?reason,
                     "the accepted values cannot be saved"
                 );
             }
@@ -77,7 +78,7 @@ impl FullSchema {
     }
 
     /// Compares this deployed type with the `next` type. Without both records, finds only strings that become JSON.
-    pub(crate) fn value_changes(&self, next: &Self) -> Result<Vec<ValueChange>, String> {
+    pub(crate) fn value_changes(&self, next: &Self) -> Result<Vec<ValueChange>, ErrorText> {
         let turned = self.schema.strings_turned_json(&next.schema).into_iter();
         let turned = turned.map(|leaf| ValueChange {
             leaf,
@@ -103,8 +104,8 @@ impl FullSchema {
 }
 
 impl Accepted {
-    fn of(ty: Readable, schema: &Table) -> Result<Self, String> {
-        let (table, tape) = trace::record(ty).map_err(|error| error.to_string())?;
+    fn of(ty: Readable, schema: &Table) -> Result<Self, ErrorText> {
+        let (table, tape) = trace::record(ty).map_err(ErrorText::of)?;
         table.check()?;
         let trials = Trials {
             ty,
@@ -124,8 +125,8 @@ impl Accepted {
         Ok(Self { table, leaves })
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let (accepted, _) = wire::decode_first::<Self>(bytes).map_err(|error| error.to_string())?;
+    fn decode(bytes: &[u8]) -> Result<Self, ErrorText> {
+        let (accepted, _) = wire::decode_first::<Self>(bytes).map_err(ErrorText::of)?;
         accepted.table.check()?;
         Ok(accepted)
     }

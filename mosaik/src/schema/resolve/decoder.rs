@@ -8,21 +8,24 @@ use super::{
     path::path,
     plan::{Plan, Step, VariantId},
 };
-use crate::schema::{
-    model::{CHANGED, Type},
-    reader::{
-        Container, Empty, Identifier, Layout, Mark, Member, ReadError, Reader, RustType, Source,
+use crate::{
+    error_text::{ErrorText, error_text},
+    schema::{
+        model::{CHANGED, Type},
+        reader::{
+            Container, Empty, Identifier, Layout, Mark, Member, ReadError, Reader, RustType, Source,
+        },
     },
 };
 
 impl Plan {
     /// Decodes exactly one value of the type that the plan was made for.
-    pub(crate) fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, String> {
+    pub(crate) fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, ErrorText> {
         self.decode_with(bytes, |source| Reader::read(source))
     }
 
     /// Like `decode`, but compiles `T::deserialize` once more, without dynamic calls.
-    pub(crate) fn decode_message<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, String> {
+    pub(crate) fn decode_message<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, ErrorText> {
         Reader::read(&mut Decoder::new(self, bytes)).map_err(ReadError::into_text)
     }
 
@@ -30,7 +33,7 @@ impl Plan {
         &self,
         bytes: &[u8],
         read: fn(&mut dyn Source<'_>) -> Result<T, ReadError>,
-    ) -> Result<T, String> {
+    ) -> Result<T, ErrorText> {
         read(Decoder::new(self, bytes).erased()).map_err(ReadError::into_text)
     }
 
@@ -40,7 +43,7 @@ impl Plan {
         bytes: &[u8],
         read: fn(&mut dyn Source<'_>) -> Result<(), ReadError>,
         arguments: &[String],
-    ) -> Result<(), String> {
+    ) -> Result<(), ErrorText> {
         let mut decoder = Decoder::new(self, bytes);
         let Err(reason) = read(decoder.erased()).map_err(ReadError::into_text) else {
             return Ok(());
@@ -48,7 +51,7 @@ impl Plan {
         Err(
             match &*path(&self.writer, bytes, decoder.failed, arguments) {
                 "" => reason,
-                path => format!("`{path}`: {reason}"),
+                path => error_text!("`{path}`: {reason}"),
             },
         )
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use super::input::{FieldId, Owner, Spans, spans};
 use crate::{
     compact::{VecMap, VecSet},
+    error_text::ErrorText,
     schema::{
         Kind, Lengths, Schema,
         model::{Body, Field, OR, Table, Type},
@@ -118,12 +119,12 @@ impl FullSchema {
     }
 
     /// Converts an encoded value to the bytes that `wire::write_released` gives for the value.
-    pub(crate) fn released(&self, bytes: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn released(&self, bytes: &[u8]) -> Result<Vec<u8>, ErrorText> {
         let table = match self.table() {
             Some(table) if !self.omitted.is_empty() => table,
             _ => return Ok(bytes.to_vec()),
         };
-        let spans = spans(table, bytes).map_err(|error| error.to_string())?;
+        let spans = spans(table, bytes).map_err(ErrorText::of)?;
         let omitted = outermost(&spans, |field, range| {
             self.omitted.contains(&field) && bytes[range] == [0]
         });

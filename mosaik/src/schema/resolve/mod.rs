@@ -41,7 +41,7 @@ pub(crate) use self::{
 };
 pub(super) use self::{pairing::widens, probe::Samples};
 use super::{Kind, Readable, Schema, SchemaError, leaf, trace};
-use crate::compact::VecSet;
+use crate::{compact::VecSet, error_text::ErrorText};
 
 /// Reads a `T` from the bytes of another version of `T`, as a consumer does.
 ///
@@ -91,7 +91,9 @@ impl<T: DeserializeOwned> Resolver<T> {
             false => Some(Schema::trace::<T>()?.resolve::<T>(written)),
         };
         Ok(Self {
-            plan: plan.transpose().map_err(SchemaError::Incompatible)?,
+            plan: plan
+                .transpose()
+                .map_err(|why| SchemaError::Incompatible(why.into()))?,
             reader: PhantomData,
         })
     }
@@ -106,7 +108,7 @@ impl<T: DeserializeOwned> Resolver<T> {
             Some(plan) => plan.decode_message(bytes),
             None => leaf::read_message(bytes),
         };
-        decoded.map_err(SchemaError::Datum)
+        decoded.map_err(|why| SchemaError::Datum(why.into()))
     }
 }
 
@@ -118,29 +120,29 @@ impl<T> fmt::Debug for Resolver<T> {
 
 impl Schema {
     /// Plans how `T`, whose schema this is, reads values of `written`. An error gives the reason.
-    pub(crate) fn resolve<T: DeserializeOwned>(&self, written: &Self) -> Result<Plan, String> {
+    pub(crate) fn resolve<T: DeserializeOwned>(&self, written: &Self) -> Result<Plan, ErrorText> {
         self.resolve_strictly(Readable::of::<T>(), written)
     }
 
-    fn resolve_strictly(&self, ty: Readable, written: &Self) -> Result<Plan, String> {
+    fn resolve_strictly(&self, ty: Readable, written: &Self) -> Result<Plan, ErrorText> {
         let plan = self.resolve_readable(ty, written)?;
         plan.check_renames()?;
         Ok(plan)
     }
 
     /// Like [`resolve`](Self::resolve), but leaves [`Plan::check_renames`] to the caller.
-    pub(crate) fn resolve_readable(&self, ty: Readable, written: &Self) -> Result<Plan, String> {
+    pub(crate) fn resolve_readable(&self, ty: Readable, written: &Self) -> Result<Plan, ErrorText> {
         let (plan, trials) = self.plan_with_trials(written)?;
         trace::run_trials(ty, trials)?;
         Ok(plan)
     }
 
     /// The plan by which a peer with this schema reads values of `written`, if its type accepts them.
-    pub(crate) fn plan_of_peer(&self, written: &Self) -> Result<Plan, String> {
+    pub(crate) fn plan_of_peer(&self, written: &Self) -> Result<Plan, ErrorText> {
         self.plan_with_trials(written).map(|(plan, _)| plan)
     }
 
-    fn plan_with_trials(&self, written: &Self) -> Result<(Plan, VecSet<trace::Trial>), String> {
+    fn plan_with_trials(&self, written: &Self) -> Result<(Plan, VecSet<trace::Trial>), ErrorText> {
         written.keeps_lengths(self)?;
         let kinds = (self.with_aliases().kind, written.with_aliases().kind);
         let (Kind::Traced(reader), Kind::Traced(writer)) = kinds else {

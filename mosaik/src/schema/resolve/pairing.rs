@@ -4,9 +4,12 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use crate::schema::{
-    difference::replaced,
-    model::{Body, Field, OR, Ref, Table, Type, Variant},
+use crate::{
+    error_text::{ErrorText, error_text},
+    schema::{
+        difference::replaced,
+        model::{Body, Field, OR, Ref, Table, Type, Variant},
+    },
 };
 
 /// The maximum number of types and members to pair. A peer's schema can cause quadratically many.
@@ -79,7 +82,7 @@ impl<'a, S> Pairing<'a, S> {
     }
 
     /// Takes the next pair, whose step the planner must [`set`](Self::set).
-    pub(super) fn next_pair(&mut self) -> Result<Option<Pair>, String> {
+    pub(super) fn next_pair(&mut self) -> Result<Option<Pair>, ErrorText> {
         if self.work > MAX_WORK {
             return Err("the schemas are too large to read by name".into());
         }
@@ -176,7 +179,7 @@ impl<'a, S> Pairing<'a, S> {
         owner: &str,
         sides: [&'n [M]; 2],
         name: fn(&M) -> &str,
-    ) -> Result<(Vec<Match<'n>>, bool), String> {
+    ) -> Result<(Vec<Match<'n>>, bool), ErrorText> {
         let [written, read] = sides.map(|members| Vec::from_iter(members.iter().map(name)));
         self.work += read.len() + written.len();
         let matches = match_names(owner, &read, &written)?;
@@ -190,7 +193,7 @@ impl<'a, S> Pairing<'a, S> {
         &mut self,
         owner: &str,
         sides: [&'n [Field]; 2],
-    ) -> Result<(Vec<Match<'n>>, bool), String> {
+    ) -> Result<(Vec<Match<'n>>, bool), ErrorText> {
         let [written, read] = sides;
         let (matches, is_unchanged) = self.members(owner, sides, |field| &field.name)?;
         let mut is_written = vec![false; read.len()];
@@ -212,9 +215,9 @@ impl<'a, S> Pairing<'a, S> {
     }
 
     /// Refuses a change inside a map key.
-    pub(super) fn allow_change(&self, label: &str) -> Result<(), String> {
+    pub(super) fn allow_change(&self, label: &str) -> Result<(), ErrorText> {
         match self.in_key {
-            true => Err(format!(
+            true => Err(error_text!(
                 "{label} is part of a map key, and keys cannot change"
             )),
             false => Ok(()),
@@ -227,9 +230,9 @@ fn match_names<'n>(
     owner: &str,
     read: &[&str],
     written: &[&'n str],
-) -> Result<Vec<Match<'n>>, String> {
+) -> Result<Vec<Match<'n>>, ErrorText> {
     if is_numbered(read) || is_numbered(written) {
-        return Err(format!(
+        return Err(error_text!(
             "`{owner}` has aliases, and one of the schemas lacks their names"
         ));
     }
@@ -244,13 +247,15 @@ fn match_names<'n>(
             .filter_map(|name| Some((*known.get(name)?, name)));
         let first = found.next();
         if first.is_some_and(|(first, _)| found.any(|(at, _)| at != first)) {
-            return Err(format!("`{names}` matches two members of `{owner}`"));
+            return Err(error_text!("`{names}` matches two members of `{owner}`"));
         }
         matches.push(first);
     }
     // Without this check, a struct of optional fields would read any other struct.
     if !read.is_empty() && !written.is_empty() && matches.iter().all(Option::is_none) {
-        return Err(format!("`{owner}` shares no name with the written type"));
+        return Err(error_text!(
+            "`{owner}` shares no name with the written type"
+        ));
     }
     Ok(matches)
 }

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     compact::{VecMap, VecSet},
+    error_text::{ErrorText, error_text},
     schema::{
         model::{Body, Field, OR, Ref, Table, Type, Variant},
         render::expression,
@@ -52,7 +53,7 @@ pub(super) enum VariantId {
 
 impl Plan {
     /// Returns the plan, and the trials that the reader's type must pass before the plan is used.
-    pub(super) fn new(reader: &Table, writer: Table) -> Result<(Self, VecSet<Trial>), String> {
+    pub(super) fn new(reader: &Table, writer: Table) -> Result<(Self, VecSet<Trial>), ErrorText> {
         let mut planner = Planner {
             pairs: Pairing::new(&writer, reader),
             trials: VecSet::new(),
@@ -78,8 +79,8 @@ impl Plan {
     }
 
     /// Fails if a field seems to be renamed without an alias, so that the reader would get its default.
-    pub(crate) fn check_renames(&self) -> Result<(), String> {
-        self.replaced.clone().map_or(Ok(()), Err)
+    pub(crate) fn check_renames(&self) -> Result<(), ErrorText> {
+        self.replaced.clone().map_or(Ok(()), |why| Err(why.into()))
     }
 }
 
@@ -90,7 +91,7 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    fn step(&mut self, pair: &Pair) -> Result<Step, String> {
+    fn step(&mut self, pair: &Pair) -> Result<Step, ErrorText> {
         let writer = self.pairs.writer;
         let reader = self.pairs.reader;
         let mismatch = || {
@@ -113,7 +114,7 @@ impl Planner<'_> {
             Shape::Other(w, r) if w == r || (!self.pairs.in_key && widens(w, r)) => {
                 Step::Primitive(w.clone())
             }
-            Shape::Other(..) => return Err(mismatch()),
+            Shape::Other(..) => return Err(mismatch().into()),
         })
     }
 
@@ -128,7 +129,7 @@ impl Planner<'_> {
         id: StructId,
         source: Owner,
         bodies: [&Body; 2],
-    ) -> Result<Step, String> {
+    ) -> Result<Step, ErrorText> {
         match bodies {
             [Body::Unit, Body::Unit] => Ok(Step::Primitive(Type::Unit)),
             [Body::Tuple(w), Body::Tuple(r)] if w.len() == r.len() => {
@@ -136,7 +137,7 @@ impl Planner<'_> {
                 Ok(Step::ByPosition(self.pairs.by_position(&label, w, r)))
             }
             [Body::Struct(w), Body::Struct(r)] => self.fields(owner, id, source, [w, r]),
-            _ => Err(format!(
+            _ => Err(error_text!(
                 "`{owner}` has changed, and only fields with names can be added or removed"
             )),
         }
@@ -148,7 +149,7 @@ impl Planner<'_> {
         id: StructId,
         source: Owner,
         sides: [&[Field]; 2],
-    ) -> Result<Step, String> {
+    ) -> Result<Step, ErrorText> {
         let [written, read] = sides;
         let (matches, is_unchanged) = self.pairs.fields(owner, sides)?;
         let mut steps = Vec::new();
@@ -191,7 +192,7 @@ impl Planner<'_> {
         owner: &str,
         source: Ref,
         sides: [&[Variant]; 2],
-    ) -> Result<Step, String> {
+    ) -> Result<Step, ErrorText> {
         let [written, read] = sides;
         let (matches, is_unchanged) = self.pairs.members(owner, sides, |variant| &variant.name)?;
         if !is_unchanged {

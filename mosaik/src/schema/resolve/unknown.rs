@@ -8,6 +8,7 @@ use super::{
     pairing::StepId,
     plan::{Plan, Step},
 };
+use crate::error_text::ErrorText;
 
 impl Plan {
     /// The paths of the written fields that the reader skips, such as `Order.memo`.
@@ -19,10 +20,9 @@ impl Plan {
     ///
     /// # Errors
     /// Names the first field with another value, or says why the bytes are malformed.
-    pub(crate) fn check_unknown(&self, bytes: &[u8], writer: &FullSchema) -> Result<(), String> {
+    pub(crate) fn check_unknown(&self, bytes: &[u8], writer: &FullSchema) -> Result<(), ErrorText> {
         let walk = Walk { plan: self, writer };
-        walk.value(0, &mut Input::new(bytes))
-            .map_err(|error| error.to_string())
+        walk.value(0, &mut Input::new(bytes)).map_err(ErrorText::of)
     }
 }
 

@@ -576,7 +576,7 @@ fn compare(
         }));
     });
     if is_writing {
-        let panicked = Unwritable::new("`Serialize` has panicked".into());
+        let panicked = Unwritable::new("`Serialize` has panicked");
         learn(&Read::default(), Err(panicked));
     }
     let is_cut = compared.is_ok() && tracer.is_cut;

@@ -7,6 +7,7 @@
 use super::{MAX_TOTAL_VALUES, Tracer};
 use crate::{
     compact::VecSet,
+    error_text::{ErrorText, error_text},
     schema::{
         model::OR,
         reader::{Names, Readable, TraceError},
@@ -29,7 +30,7 @@ pub(crate) struct Trial {
 }
 
 /// Runs all trials on `ty`. An error gives the reason for the first failure.
-pub(crate) fn run_trials(ty: Readable, trials: VecSet<Trial>) -> Result<(), String> {
+pub(crate) fn run_trials(ty: Readable, trials: VecSet<Trial>) -> Result<(), ErrorText> {
     if trials.is_empty() {
         return Ok(());
     }
@@ -38,11 +39,11 @@ pub(crate) fn run_trials(ty: Readable, trials: VecSet<Trial>) -> Result<(), Stri
     tracer.search = super::needed_search(ty);
     let traced = tracer.table(ty);
     if let Some(reason) = tracer.failed_trial {
-        return Err(reason);
+        return Err(reason.into());
     }
     traced.map_err(|error| format!("the changed type cannot be tried: {error}"))?;
     match tracer.trials.first() {
-        Some(trial) => Err(format!("`{}` cannot be tried", trial.label)),
+        Some(trial) => Err(error_text!("`{}` cannot be tried", trial.label)),
         None => Ok(()),
     }
 }

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     discovery::{Entry, Subset},
+    error_text::ErrorText,
     id::PeerId,
     mesh::{Admission, Claim, PeerTasks},
     rt::{self, Backoff, lock},
@@ -163,7 +164,10 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
     };
     let opened = match peer == routes.node.mesh.me {
         true => {
-            let (pipe, methods) = routes.node.open_local(&hello).map_err(Route::Unavailable)?;
+            let (pipe, methods) = routes
+                .node
+                .open_local(&hello)
+                .map_err(|why| Route::Unavailable(why.into()))?;
             Opened {
                 pipe,
                 methods,
@@ -177,7 +181,9 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
     if opened.methods.len() != routes.methods().len() {
         return Err(Route::Unavailable(Malformed.to_string()));
     }
-    let described = opened.described.map_err(Route::Unavailable)?;
+    let described = opened
+        .described
+        .map_err(|why| Route::Unavailable(why.into()))?;
     let methods = routes.methods().iter().zip(opened.methods);
     let methods = methods
         .map(|(own, other)| agree(own, &other?, &described, routes.config.is_checked))
@@ -224,7 +230,7 @@ async fn open(routes: &Arc<Routes>, peer: PeerId) -> Result<Arc<Session>, Route>
 
 struct Opened {
     pipe: Pipe,
-    methods: Vec<Result<Signature, String>>,
+    methods: Vec<Result<Signature, ErrorText>>,
     /// Read after the session has opened. If it describes a later server, the session takes no call anyway.
     described: Description,
     admission: Option<Admission>,
@@ -239,7 +245,7 @@ async fn open_remote(routes: &Routes, peer: PeerId, hello: Hello) -> Result<Open
         Route::Unavailable(format!("the server cannot be reached: {error}"))
     })?;
     let admission = routes.config.requirements.admit(mesh, &connection).await;
-    let admission = admission.map_err(Route::Excluded)?;
+    let admission = admission.map_err(|why| Route::Excluded(why.into()))?;
     let failed =
         |error: LinkError| Route::Unavailable(format!("the session was not opened: {error}"));
     let request =
@@ -289,7 +295,7 @@ fn agree(
     other: &Signature,
     described: &[Served],
     is_checked: bool,
-) -> Result<Agreed, String> {
+) -> Result<Agreed, ErrorText> {
     let served = described
         .iter()
         .find(|served| served.server.name == other.name);

@@ -15,6 +15,7 @@ use super::{
     routes::{Config, Routes, Target},
 };
 use crate::{
+    error_text::ErrorText,
     id::PeerId,
     schema::{FullSchema, Schema},
     services::{
@@ -51,11 +52,11 @@ impl DynamicMethod {
         node: Arc<Node>,
         service: &str,
         server: PeerId,
-    ) -> Result<Vec<Self>, String> {
+    ) -> Result<Vec<Self>, ErrorText> {
         let connection = node.mesh.connect(&server).await;
         let connection = connection.map_err(|error| format!("it cannot be reached: {error}"))?;
         let asked = connect::describe(&connection, service);
-        let methods = asked.await.map_err(|error| error.to_string())??;
+        let methods = asked.await.map_err(ErrorText::of)??;
         let method = |served: Served| {
             Ok(Self {
                 node: node.clone(),

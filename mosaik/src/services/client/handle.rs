@@ -165,7 +165,7 @@ impl Client {
         routes.node.add_client(Arc::<Routes>::downgrade(&routes));
         match &routes.config.methods {
             Ok(_) => connect::start(&routes),
-            Err(reason) => warn!(service = routes.config.name, reason, "client refused"),
+            Err(reason) => warn!(service = routes.config.name, ?reason, "client refused"),
         }
         Self {
             lease: Opaque::new(Arc::new(Lease(routes))),
@@ -327,13 +327,7 @@ impl Client {
         types: TypeId,
         is_stream: bool,
     ) -> Result<(usize, &Declaration), &str> {
-        let methods = self
-            .lease
-            .0
-            .config
-            .methods
-            .as_ref()
-            .map_err(String::as_str)?;
+        let methods = self.lease.0.config.methods.as_ref().map_err(|why| &**why)?;
         let mut methods = methods.iter().enumerate();
         let found = methods.find(|(_, method)| {
             method.options.name == name

@@ -12,6 +12,7 @@ use super::session::Session;
 use crate::{
     compact::VecMap,
     discovery::is_similar,
+    error_text::ErrorText,
     id::{PeerId, PeerNames, Sentence},
     rt::{self, Instant, Tasks, lock, watch},
     services::{
@@ -36,7 +37,7 @@ pub(super) const SHUT_DOWN: &str = "the network has shut down";
 pub(super) struct Config {
     pub(super) name: String,
     /// The methods, or the reason why the client is refused.
-    pub(super) methods: Result<Vec<Declaration>, String>,
+    pub(super) methods: Result<Vec<Declaration>, ErrorText>,
     pub(super) timeout: Duration,
     pub(super) fail_fast: bool,
     /// Whether the servers must check the values in each request, because this client lacks the types.

@@ -12,6 +12,7 @@ use foldhash::HashMap;
 use tokio::sync::Notify;
 
 use crate::{
+    error_text::ErrorText,
     id::PeerId,
     rt::{self, Instant, lock},
     services::{
@@ -55,7 +56,7 @@ pub(super) struct Agreed {
 pub(super) struct Session {
     pub(super) peer: PeerId,
     /// For each method of the client: the agreement, or the reason why there is none.
-    pub(super) methods: Vec<Result<Agreed, String>>,
+    pub(super) methods: Vec<Result<Agreed, ErrorText>>,
     /// One history for each method of the client.
     pub(super) histories: Vec<Arc<History>>,
     /// Whether the server's node is ready, according to the catalog.
@@ -108,7 +109,7 @@ struct Inbox {
 impl Session {
     pub(super) fn new(
         peer: PeerId,
-        methods: Vec<Result<Agreed, String>>,
+        methods: Vec<Result<Agreed, ErrorText>>,
         histories: Vec<Arc<History>>,
         outbox: Arc<Outbox>,
         round_trip: Duration,

@@ -14,7 +14,7 @@ use super::{
     transit::Stamp,
 };
 pub use crate::status::Outcome;
-use crate::wire::trace_context::TraceContext;
+use crate::{error_text::ErrorText, wire::trace_context::TraceContext};
 
 /// The largest encoded request, answer or item of a stream, in bytes: 16 MiB.
 pub const MAX_MESSAGE: usize = 16 * 1024 * 1024;
@@ -58,7 +58,7 @@ pub(crate) enum JsonCheck {
 }
 
 /// The methods of a server, or the reason for a refusal.
-pub(crate) type Description = Result<Vec<Served>, String>;
+pub(crate) type Description = Result<Vec<Served>, ErrorText>;
 
 /// One method of a server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -94,7 +94,7 @@ pub(crate) enum Welcome {
     Accepted {
         session: u64,
         /// For each method of the client: the server's declaration, or the reason why the method cannot be called.
-        methods: Vec<Result<Signature, String>>,
+        methods: Vec<Result<Signature, ErrorText>>,
     },
     Refused(String),
     /// The client lacks a ticket, or fails a predicate of the server.

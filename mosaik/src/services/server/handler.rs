@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     compact::Opaque,
+    error_text::ErrorText,
     metrics, rt,
     services::{
         error::CallRefusal,
@@ -87,7 +88,7 @@ impl Handler {
         options: MethodOptions,
         types: &Types,
         Function(function): Function,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ErrorText> {
         let is_stream = matches!(function, Kind::Stream(_));
         Ok(Self {
             declaration: Arc::new(Declaration::new(options, types, is_stream)?),

@@ -23,6 +23,7 @@ use super::{
     state::{Job, ReplyTo, Server},
 };
 use crate::{
+    error_text::ErrorText,
     id::PeerId,
     metrics,
     rt::{self, Instant, lock},
@@ -51,7 +52,7 @@ const CLOSING: &str = "the server is closing";
 
 /// The handlers for the methods of one client, in the client's order.
 #[derive(Debug)]
-pub(crate) struct Bindings(Vec<Result<Binding, String>>);
+pub(crate) struct Bindings(Vec<Result<Binding, ErrorText>>);
 
 #[derive(Debug)]
 struct Binding {
@@ -97,7 +98,7 @@ impl Bindings {
     }
 
     /// The methods of a `Welcome`.
-    pub(crate) fn signatures(&self) -> Vec<Result<Signature, String>> {
+    pub(crate) fn signatures(&self) -> Vec<Result<Signature, ErrorText>> {
         let signature = |binding: &Binding| binding.handler.declaration.signature.clone();
         let bindings = self.0.iter().map(Result::as_ref);
         bindings

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     declare::{self, Declaration, Declared, MessageEncoder},
+    error_text::{ErrorText, error_text},
     schema::{Origin, leaf},
     streams::{
         consumer::{job_tracker::JobTracker, receive_queue::ReceiveQueue},
@@ -85,7 +86,7 @@ impl Streams {
         self.builder_of(declared::<T>())
     }
 
-    pub(super) fn producer_of<T>(&self, topic: Result<Topic, String>) -> ProducerBuilder<T> {
+    pub(super) fn producer_of<T>(&self, topic: Result<Topic, ErrorText>) -> ProducerBuilder<T> {
         ProducerBuilder {
             streams: self.clone(),
             topic: topic.and_then(named),
@@ -95,11 +96,11 @@ impl Streams {
 
     pub(super) fn builder_of<T: 'static>(
         &self,
-        topic: Result<Topic, String>,
+        topic: Result<Topic, ErrorText>,
     ) -> ConsumerBuilder<T> {
         let (topic, refused) = match topic.and_then(named) {
             Ok(topic) => (topic, None),
-            Err(reason) => (Topic::refused::<T>(), Some(reason)),
+            Err(reason) => (Topic::refused::<T>(), Some(reason.into())),
         };
         let request = Request {
             streams: self.clone(),
@@ -120,17 +121,16 @@ impl Streams {
 }
 
 /// Refuses a topic whose name cannot be announced.
-fn named(topic: Topic) -> Result<Topic, String> {
+fn named(topic: Topic) -> Result<Topic, ErrorText> {
     topic::check_name(&topic.name).map_err(|error| {
         format!("{error}: give it another with `name = \"…\"` or `streams().topic(…)`")
     })?;
     Ok(topic)
 }
 
-fn declared<T: Declared>() -> Result<Topic, String> {
+fn declared<T: Declared>() -> Result<Topic, ErrorText> {
     let decl = T::declaration();
-    declare::register_instance(Declaration::Topic(decl.clone()))
-        .map_err(|error| error.to_string())?;
+    declare::register_instance(Declaration::Topic(decl.clone())).map_err(ErrorText::of)?;
     Ok(Topic::of_decl::<T>(&decl)?.with_origin(Origin::of::<T>(), leaf::rewrite::<T>))
 }
 
@@ -139,7 +139,7 @@ fn declared<T: Declared>() -> Result<Topic, String> {
 #[must_use = "call `build` to get the producer"]
 pub struct ProducerBuilder<T> {
     streams: Streams,
-    topic: Result<Topic, String>,
+    topic: Result<Topic, ErrorText>,
     marker: PhantomData<fn(T)>,
 }
 
@@ -181,8 +181,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
     /// Creates the producer.
     pub fn build(self) -> Producer<T> {
         let written = self.topic.and_then(|topic| {
-            let writing = MessageEncoder::of_message::<T>(topic.schema.as_ref())
-                .map_err(|error| error.to_string())?;
+            let writing =
+                MessageEncoder::of_message::<T>(topic.schema.as_ref()).map_err(ErrorText::of)?;
             let topic = topic.with_origin(Origin::of::<T>(), leaf::rewrite::<T>);
             Ok((writing.with_key(topic.options.key.clone()), topic))
         });
@@ -190,7 +190,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
         match written {
             Ok((writing, topic)) => Producer::new(node.guard(topic), writing),
             Err(reason) => Producer::new(
-                node.refused_guard(Topic::refused::<T>(), reason),
+                node.refused_guard(Topic::refused::<T>(), reason.into()),
                 Arc::default(),
             ),
         }
@@ -458,7 +458,9 @@ struct Request {
 impl Request {
     fn subscribe(mut self, share: Option<(String, Terms)>) -> Subscription {
         let filter = self.filter(share);
-        let refused = self.refused.or(filter.as_ref().err().cloned());
+        let refused = self
+            .refused
+            .or(filter.as_ref().err().map(ErrorText::to_string));
         let queue = ReceiveQueue::new(Arc::new(self.topic), self.window as u64, refused);
         queue.raise_fence(Fence {
             token: self.resume.fence,
@@ -474,17 +476,17 @@ impl Request {
         driver::subscribe(&self.streams.node, queue)
     }
 
-    fn filter(&mut self, share: Option<(String, Terms)>) -> Result<Filter, String> {
+    fn filter(&mut self, share: Option<(String, Terms)>) -> Result<Filter, ErrorText> {
         let resumes = self.resume != Position::default();
         if resumes && self.resume.topic != self.topic.name {
-            return Err(format!(
+            return Err(error_text!(
                 "the position belongs to the topic `{}`",
                 self.resume.topic
             ));
         }
         let is_passive = self.preferences.presence == Presence::Passive;
         match (share, self.keys.take(), self.history) {
-            (Some((name, _)), ..) if name.len() > MAX_SHARE_NAME => Err(format!(
+            (Some((name, _)), ..) if name.len() > MAX_SHARE_NAME => Err(error_text!(
                 "the share's name is longer than {MAX_SHARE_NAME} bytes"
             )),
             (Some(_), ..) if is_passive || self.preferences.marks_history_end => {
@@ -495,7 +497,7 @@ impl Request {
                 Err("a share cannot be combined with `keys`, `history` or `resume`".into())
             }
             (None, Some(keys), _) if keys.len() > MAX_KEYS => {
-                Err(format!("a consumer can select at most {MAX_KEYS} keys"))
+                Err(error_text!("a consumer can select at most {MAX_KEYS} keys"))
             }
             (None, None, u32::MAX) => Ok(Filter::All),
             (None, keys, history) => Ok(Filter::Some { keys, history }),

@@ -14,6 +14,7 @@ use super::{
 use crate::{
     declare::{self, Codec, KeyOf, Lag, TopicOptions, topic_setters},
     discovery::Entry,
+    error_text::ErrorText,
     schema::samples_setter,
     streams::topic::Topic,
     tickets::TicketValidator,
@@ -130,7 +131,7 @@ impl<T: DeserializeOwned + Send + 'static> NamedTopic<T> {
         self.streams.builder_of(self.resolved())
     }
 
-    fn resolved(&self) -> Result<Topic, String> {
+    fn resolved(&self) -> Result<Topic, ErrorText> {
         let mut options = self.options.clone();
         if let Some(declared) = declare::topic_of_type(TypeId::of::<T>()) {
             options.key = options.key.or_else(|| declared.options.key.clone());

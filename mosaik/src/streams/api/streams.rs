@@ -7,6 +7,7 @@ use tracing::{debug, warn};
 
 use crate::{
     declare::{Draft, Predicates},
+    error_text::ErrorText,
     id::{PeerId, TopicId},
     mesh::Mesh,
     rt::{self, Instant, join_all},
@@ -81,7 +82,7 @@ impl Streams {
         &self,
         name: &str,
         asker: Option<&Connection>,
-    ) -> Result<Draft, String> {
+    ) -> Result<Draft, ErrorText> {
         let mut topics = self.node.produced();
         topics.extend(self.node.consumed());
         for topic in topics {

@@ -75,7 +75,7 @@ impl Negotiation {
                     plan: Arc::new(plan),
                 }
             }
-            Err(reason) => Reading::Impossible(reason),
+            Err(reason) => Reading::Impossible(reason.into()),
         };
     }
 

@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 use tracing::warn;
 
 use super::{shares::Inheritance, topic_producer::TopicProducer};
-use crate::rt::{self, Instant};
+use crate::{
+    error_text::{ErrorText, error_text},
+    rt::{self, Instant},
+};
 
 /// The number of topics with kept shares at which a producer of a further topic needs an idle topic to give way.
 const MAX_TOPICS: usize = 16_384;
@@ -50,11 +53,11 @@ impl FormerShares {
     pub(crate) fn make_room(
         &mut self,
         may_have_worker: impl Fn(&str) -> bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), ErrorText> {
         let idle = (self.0.iter())
             .filter(|(topic, kept)| kept.shares.owes_no_report() && !may_have_worker(topic));
         let Some((topic, _)) = idle.min_by_key(|(_, kept)| kept.closed) else {
-            return Err(format!(
+            return Err(error_text!(
                 "this node keeps the shares of {MAX_TOPICS} topics without a producer, and each has a worker or \
                  unreported jobs: `flush` and `remove_share` before a producer is dropped"
             ));

@@ -193,7 +193,7 @@ async fn admit(
     let lengths = request.lengths.as_deref().map(Lengths::decode).transpose();
     let lengths = lengths.map_err(|error| (CloseCode::SchemaMismatch, error.to_string()))?;
     let outline = request.outline.as_deref().map(Outline::decode).transpose();
-    let outline = outline.map_err(|why| (CloseCode::Malformed, why))?;
+    let outline = outline.map_err(|why| (CloseCode::Malformed, why.into()))?;
     let compared = topic
         .compare(schema.as_ref())
         .and_then(|()| topic.compare_lengths(lengths.as_ref()))
@@ -204,7 +204,7 @@ async fn admit(
             let predicates = &topic.options.producer_requires;
             node.mesh().admit(connection, tickets, predicates).await
         }
-        Err(difference) => Err((CloseCode::SchemaMismatch, difference)),
+        Err(difference) => Err((CloseCode::SchemaMismatch, difference.into())),
     };
     admitted.inspect_err(|denied| note_refusal(node, peer, &topic.name, denied))
 }

@@ -396,7 +396,7 @@ impl Session {
             .and_then(|()| produced.compare_lengths(own.lengths()))
             .and_then(|()| produced.compare_outline(own.read_outline().as_deref()));
         if let Err(difference) = compared {
-            return AttemptEnd::Refused(CloseCode::SchemaMismatch, difference);
+            return AttemptEnd::Refused(CloseCode::SchemaMismatch, difference.into());
         }
         let consumer = Identity {
             peer: self.peer,

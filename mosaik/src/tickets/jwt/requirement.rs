@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+use crate::error_text::{ErrorText, error_text};
+
 /// A value that a claim must list.
 #[derive(Clone, Debug)]
 pub(super) enum Listed {
@@ -11,16 +13,18 @@ pub(super) enum Listed {
 
 impl Listed {
     /// Returns the reason if the claims do not list the value.
-    pub(super) fn check(&self, claims: &Value) -> Result<(), String> {
+    pub(super) fn check(&self, claims: &Value) -> Result<(), ErrorText> {
         match self {
             Self::Element { claim, value } => match find(claims, claim) {
                 Some(found) if elements(found).contains(value) => Ok(()),
-                Some(_) => Err(format!("its claim `{claim}` does not contain {value}")),
-                None => Err(format!("it has no claim `{claim}`")),
+                Some(_) => Err(error_text!("its claim `{claim}` does not contain {value}")),
+                None => Err(error_text!("it has no claim `{claim}`")),
             },
             Self::Scope(scopes) => {
                 let lacking = scopes.split(' ').find(|scope| !has_scope(claims, scope));
-                lacking.map_or(Ok(()), |scope| Err(format!("it lacks the scope `{scope}`")))
+                lacking.map_or(Ok(()), |scope| {
+                    Err(error_text!("it lacks the scope `{scope}`"))
+                })
             }
         }
     }

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     discovery::{AccessTicket, network_digest},
+    error_text::{ErrorText, error_text},
     id::{NetworkId, PeerId},
     rt,
 };
@@ -81,19 +82,17 @@ impl Attester {
         let quote = quote
             .await
             .unwrap_or_else(|_| Err("the source panicked".into()));
-        let quote = quote.map_err(TdxError::Source)?.into();
+        let quote = quote.map_err(|why| TdxError::Source(why.into()))?.into();
         let claim = Claim { expiry_ms, quote };
         Ok((claim.encode(), claim.expiry()))
     }
 }
 
 /// A useless quote must not replace a ticket that is still valid.
-fn checked_quote(source: &dyn QuoteSource, report_data: &[u8; 64]) -> Result<Vec<u8>, String> {
-    let bytes = source
-        .quote(report_data)
-        .map_err(|error| error.to_string())?;
+fn checked_quote(source: &dyn QuoteSource, report_data: &[u8; 64]) -> Result<Vec<u8>, ErrorText> {
+    let bytes = source.quote(report_data).map_err(ErrorText::of)?;
     if bytes.len() > MAX_QUOTE {
-        return Err(format!("the quote has more than {MAX_QUOTE} bytes"));
+        return Err(error_text!("the quote has more than {MAX_QUOTE} bytes"));
     }
     let quote = Quote::parse(&bytes).map_err(|error| format!("the quote is damaged: {error}"))?;
     if quote

@@ -6,7 +6,10 @@ use std::{
 };
 
 use super::guest::{Guest, Measurement};
-use crate::rt::lock;
+use crate::{
+    error_text::{ErrorText, error_text},
+    rt::lock,
+};
 
 /// The allowed images. Clones share the list. An empty list admits no peer.
 #[derive(Clone, Debug)]
@@ -40,7 +43,7 @@ impl Images {
     }
 
     /// A refusal names the registers in which the guest differs from the nearest image.
-    pub(super) fn check(&self, guest: &Guest) -> Result<(), String> {
+    pub(super) fn check(&self, guest: &Guest) -> Result<(), ErrorText> {
         let images = lock(&self.0).images.clone();
         let differences = images.iter().map(|image| image.differences(guest));
         let why = match differences.min_by_key(Vec::len) {
@@ -48,7 +51,7 @@ impl Images {
             Some(nearest) => nearest.join(", "),
             None => "the list of images is empty".into(),
         };
-        Err(format!("its image is not allowed: {why}"))
+        Err(error_text!("its image is not allowed: {why}"))
     }
 }
 

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     discovery::{AccessTicket, Entry},
+    error_text::{ErrorText, error_text},
     tickets::{Rejection, TicketValidator, Validity},
 };
 
@@ -49,13 +50,16 @@ impl Tdx {
     }
 
     /// Returns the time until which the verdict admits its holder.
-    fn judge(&self, verdict: &Verdict, now: SystemTime) -> Result<SystemTime, String> {
+    fn judge(&self, verdict: &Verdict, now: SystemTime) -> Result<SystemTime, ErrorText> {
         let guest = verdict.guest.as_ref().map_err(ToString::to_string)?;
         if guest.valid_until <= now {
             return Err("the verifier's collateral has expired".into());
         }
         if !self.statuses.contains(&guest.status) {
-            return Err(format!("its platform has the status {:?}", guest.status));
+            return Err(error_text!(
+                "its platform has the status {:?}",
+                guest.status
+            ));
         }
         self.images.check(guest)?;
         Ok(guest.valid_until.min(verdict.request.claim.expiry()))
@@ -77,7 +81,9 @@ impl TicketValidator for Tdx {
         let verdict = self.collateral.verdict(&request, now)?;
         let judged = self.judge(&verdict, now);
         if verdict.request == request {
-            return judged.map(Validity::Until).map_err(Rejection::Invalid);
+            return judged
+                .map(Validity::Until)
+                .map_err(|why| Rejection::Invalid(why.into()));
         }
         match judged {
             // The previous ticket bridges a renewal. After a restart, the peer may run another image.

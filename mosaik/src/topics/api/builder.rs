@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     declare::{Draft, GroupDecl, Lag, TopicDecl, TypeCache, once},
+    error_text::ErrorText,
     groups::{
         Durability, Group, GroupBuilder, GroupExplanation, Groups, Listing, Member, Options,
         Refusal, When, setters,
@@ -195,7 +196,10 @@ impl<T: DurableTopic> TopicBuilder<T> {
         let checked = self.limits.check().and(self.queues.check());
         match checked.and_then(|()| codec_of::<T>()) {
             Ok(codec) => (builder, codec),
-            Err(why) => (builder.refused(Refusal::BadOptions(why)), Codec::default()),
+            Err(why) => (
+                builder.refused(Refusal::BadOptions(why.into())),
+                Codec::default(),
+            ),
         }
     }
 }
@@ -224,7 +228,7 @@ pub(crate) fn listing(
     declaration: &TopicDecl,
     limits: [Option<u64>; 3],
     mut options: Options,
-) -> (Result<Listing, String>, SavedLimits) {
+) -> (Result<Listing, ErrorText>, SavedLimits) {
     options.durable = Durability::Required;
     let group = Listing::of::<Log>(&format!("{GROUP_PREFIX}{}", declaration.name), options);
     let limits = declared_limits(declaration, limits);
@@ -258,8 +262,8 @@ pub fn topic_group<T: DurableTopic>() -> GroupDecl {
     }
 }
 
-pub(super) fn codec_of<T: DurableTopic>() -> Result<Codec, String> {
-    static FOUND: LazyLock<TypeCache<Result<Codec, String>>> = LazyLock::new(TypeCache::default);
+pub(super) fn codec_of<T: DurableTopic>() -> Result<Codec, ErrorText> {
+    static FOUND: LazyLock<TypeCache<Result<Codec, ErrorText>>> = LazyLock::new(TypeCache::default);
     once(&FOUND, TypeId::of::<T>(), || {
         Codec::of::<T>(&T::declaration())
     })

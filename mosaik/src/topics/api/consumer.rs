@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 
 use super::{condition::TopicWhen, worker::DurableWorkerBuilder};
 use crate::{
+    error_text::ErrorText,
     groups::layer::Reporter,
     outbox::OutboxMark,
     rt::{self, lock, next_method},
@@ -310,12 +311,15 @@ impl<T: DeserializeOwned + 'static> DurableConsumer<T> {
         let payload = payload.ok_or_else(|| "its record is malformed".into());
         let message: T = payload
             .and_then(|payload| self.codec.decode(run.layout, payload))
-            .map_err(|why: String| {
+            .map_err(|why: ErrorText| {
                 let register = || DecodeFailures::register(&self.cursor.access);
                 let failures = self.failures.get_or_insert_with(register);
                 failures.last.note_failure(&why);
                 self.unreadable = Some(Mutex::new(rt::sleep(ERROR_PAUSE).boxed()));
-                let error = ReadError::Unreadable { position, why };
+                let error = ReadError::Unreadable {
+                    position,
+                    why: why.into(),
+                };
                 self.cursor.report_error(&error);
                 error
             })?;

@@ -6,6 +6,7 @@ use futures::FutureExt as _;
 
 use super::builder::{DurableTopic, codec_of, group_builder, options_of};
 use crate::{
+    error_text::ErrorText,
     groups::{GroupError, Unavailable, layer::Caller},
     outbox::{
         Address, Delivery, DeliveryError, Envelope, Outbox, Queue, Receipt, Receiver, check_size,
@@ -36,7 +37,8 @@ pub fn publish_outbox<M: 'static, T: DurableTopic>(
         address: Address::Topic(
             || T::declaration().name,
             |queue, at| {
-                let codec = codec_of::<T>().map_err(GroupError::ArgumentEncoding)?;
+                let codec =
+                    codec_of::<T>().map_err(|why| GroupError::ArgumentEncoding(why.into()))?;
                 Ok(encode_message::<T>(&codec, queue, at)?.1)
             },
         ),
@@ -54,7 +56,7 @@ pub fn publish_outbox<M: 'static, T: DurableTopic>(
     all.link_to(field, limit, receiver);
 }
 
-fn check<T: DurableTopic>(message: &dyn Any) -> Result<(), String> {
+fn check<T: DurableTopic>(message: &dyn Any) -> Result<(), ErrorText> {
     let message: &T = message.downcast_ref().expect("the field has this type");
     // A type that no topic can store is a fault of the build, which the link reports. The next release can deliver the message.
     let Ok(codec) = codec_of::<T>() else {
@@ -96,7 +98,7 @@ fn deliver<T: DurableTopic>(
         ))
     };
     match codec_of::<T>()
-        .map_err(GroupError::ArgumentEncoding)
+        .map_err(|why| GroupError::ArgumentEncoding(why.into()))
         .and_then(encode)
     {
         Ok((codec, batch)) => append(Writer::new(caller, codec), batch).boxed(),
@@ -115,7 +117,7 @@ fn encode_message<T: DurableTopic>(
         .expect("the field has this type");
     let (key, payload) = codec
         .encode(outbox.get(at))
-        .map_err(GroupError::ArgumentEncoding)?;
+        .map_err(|why| GroupError::ArgumentEncoding(why.into()))?;
     if payload.len() > MAX_DATUM {
         return Err(GroupError::TooLarge {
             len: payload.len(),

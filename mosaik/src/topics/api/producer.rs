@@ -328,7 +328,10 @@ impl<T: Serialize + 'static> DurableProducer<T> {
         datum: T,
     ) -> Result<Sent<DelayedId>, AppendError> {
         let writer = &self.batcher.writer;
-        let (key, payload) = writer.codec.encode(&datum).map_err(AppendError::Encode)?;
+        let (key, payload) = writer
+            .codec
+            .encode(&datum)
+            .map_err(|why| AppendError::Encode(why.into()))?;
         check_size(payload.len())?;
         let id = once.unwrap_or_else(|| DelayedId(rt::random_bytes()));
         let message = Waiting {
@@ -353,7 +356,7 @@ impl<T: Serialize + 'static> DurableProducer<T> {
             .writer
             .codec
             .encode(&message)
-            .map_err(AppendError::Encode)?;
+            .map_err(|why| AppendError::Encode(why.into()))?;
         self.batcher.push(
             Record {
                 key,

@@ -7,6 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     compact::VecMap,
     declare::{KeyOf, MessageEncoder, TopicDecl},
+    error_text::{ErrorText, error_text},
     groups::GroupExplanation,
     rt,
     schema::{
@@ -23,7 +24,7 @@ const OTHER_CODEC: &str =
 const UNTYPED: &str =
     "the type has changed, and only a program with the new type can send its first message";
 
-type Resolve = fn(&Schema, &Schema) -> Result<Plan, String>;
+type Resolve = fn(&Schema, &Schema) -> Result<Plan, ErrorText>;
 
 /// The default belongs to a refused handle.
 #[derive(Clone, Default)]
@@ -35,7 +36,7 @@ pub(crate) struct Codec {
     /// For a handle without a type, the declared type that its layout stands for.
     declared: Option<Arc<FullSchema>>,
     /// The way to read each known layout.
-    readings: VecMap<u64, Result<Reading, String>>,
+    readings: VecMap<u64, Result<Reading, ErrorText>>,
 }
 
 /// How the own type reads the messages of one layout.
@@ -51,7 +52,7 @@ enum Reading {
 impl Codec {
     pub(crate) fn of<T: Serialize + DeserializeOwned + 'static>(
         declaration: &TopicDecl,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ErrorText> {
         let refused = |error| {
             format!(
                 "`{}` at {}: {error}",
@@ -92,13 +93,13 @@ impl Codec {
     pub(crate) fn encode<T: Serialize + 'static>(
         &self,
         message: &T,
-    ) -> Result<(Option<Key>, Vec<u8>), String> {
+    ) -> Result<(Option<Key>, Vec<u8>), ErrorText> {
         let mut payload = Vec::new();
         let key = self
             .encoder
             .write(message, &mut payload)
             .and_then(|()| self.encoder.key(message, Key::EMPTY));
-        Ok((key.map_err(|error| error.to_string())?, payload))
+        Ok((key.map_err(ErrorText::of)?, payload))
     }
 
     /// Returns the schema by which the requests of idempotency keys are [digested](Schema::content_digest).
@@ -112,7 +113,7 @@ impl Codec {
     ///
     /// The type may lack or change variants, because no message need have them. If a message does, a consumer gets
     /// an error for it. Returns those variants.
-    pub(super) fn check_reads(&self, written: &Layout) -> Result<Vec<String>, String> {
+    pub(super) fn check_reads(&self, written: &Layout) -> Result<Vec<String>, ErrorText> {
         let own = match &self.declared {
             Some(declared) if written.schema != self.layout.schema => declared,
             _ => match (self.plan(written)?, &self.own) {
@@ -130,7 +131,7 @@ impl Codec {
     ///
     /// Only the layout of the topic's newest message settles that. An older layout also fails if one release has removed a
     /// field, and a later release has added another.
-    pub(super) fn check_renames(&self, written: &Layout) -> Result<(), String> {
+    pub(super) fn check_renames(&self, written: &Layout) -> Result<(), ErrorText> {
         if written.schema == self.layout.schema {
             return Ok(());
         }
@@ -166,7 +167,7 @@ impl Codec {
         }
     }
 
-    fn reading_of(&self, written: &Layout) -> Result<Reading, String> {
+    fn reading_of(&self, written: &Layout) -> Result<Reading, ErrorText> {
         let Some(plan) = self.plan(written)? else {
             return Ok(Reading::Direct);
         };
@@ -177,7 +178,7 @@ impl Codec {
     }
 
     /// Returns a codec that also decodes this layout.
-    pub(crate) fn reading(&self, layout: &Layout) -> Result<Self, String> {
+    pub(crate) fn reading(&self, layout: &Layout) -> Result<Self, ErrorText> {
         let mut codec = self.clone();
         codec.learn(std::slice::from_ref(layout));
         match codec.readings.get(&layout.id()) {
@@ -187,7 +188,7 @@ impl Codec {
     }
 
     /// See [`Schema::check_exact`].
-    pub(crate) fn check_exact(&self, payload: &[u8]) -> Result<(), String> {
+    pub(crate) fn check_exact(&self, payload: &[u8]) -> Result<(), ErrorText> {
         self.encoder.check_exact(payload)
     }
 
@@ -196,8 +197,8 @@ impl Codec {
         &self,
         written: &Layout,
         payload: &[u8],
-        error: String,
-    ) -> String {
+        error: ErrorText,
+    ) -> ErrorText {
         match (&self.own, written.decode()) {
             (Some((own, _)), Ok(written)) => {
                 own.schema
@@ -233,7 +234,7 @@ impl Codec {
         &self,
         layout: u64,
         payload: &[u8],
-    ) -> Result<T, String> {
+    ) -> Result<T, ErrorText> {
         let reading = self
             .readings
             .get(&layout)
@@ -245,12 +246,12 @@ impl Codec {
             }
             _ if self.encoder.is_json() => leaf::read_message(payload),
             Reading::Planned(plan) => plan.decode_message(payload),
-            _ => wire::decode(payload).map_err(|error| error.to_string()),
+            _ => wire::decode(payload).map_err(ErrorText::of),
         });
         decoded.map_err(|_| "the type's `Deserialize` has panicked")?
     }
 
-    fn plan(&self, written: &Layout) -> Result<Option<Arc<Plan>>, String> {
+    fn plan(&self, written: &Layout) -> Result<Option<Arc<Plan>>, ErrorText> {
         if written.schema == self.layout.schema {
             return Ok(None);
         }
@@ -268,7 +269,7 @@ impl Codec {
         let plan = resolve(&own.schema, &written.schema).or_else(|why| {
             let rest = Transcoder::without_changed_variants(written, own);
             resolve(&own.schema, &rest.schema).map_err(|_| match has_other_codec {
-                true => format!("{why}; {OTHER_CODEC}"),
+                true => error_text!("{why};  {OTHER_CODEC}"),
                 false => why,
             })
         })?;
@@ -296,7 +297,7 @@ mod tests {
     }
 
     /// Reads a message of a layout that has no outline, as the versions before 0.2.0 have stored it.
-    fn read_without_outline(message: &Value) -> Result<Order, String> {
+    fn read_without_outline(message: &Value) -> Result<Order, ErrorText> {
         let mut codec = Codec::of::<Order>(&TopicDecl {
             name: "orders",
             type_name: type_name::<Order>(),

@@ -29,7 +29,10 @@ impl Checker {
 
     pub(super) fn check(&self, layout: &Layout, payloads: &[Bytes]) -> Result<Verdict, Failure> {
         // During a deployment, another member may read this layout.
-        let codec = self.codec.reading(layout).map_err(Failure::Unavailable)?;
+        let codec = self
+            .codec
+            .reading(layout)
+            .map_err(|why| Failure::Unavailable(why.into()))?;
         let id = layout.id();
         let decode = |payload: &[u8]| {
             codec.check_exact(payload)?;

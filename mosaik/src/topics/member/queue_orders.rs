@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::queues::{Queue, READ_TIME};
 use crate::{
+    error_text::ErrorText,
     rt,
     topics::{
         message::JobQuery,
@@ -121,7 +122,7 @@ impl Queue {
     /// Changes the dispatcher, and waits until the batch with that change is stored.
     async fn commit<T>(
         &self,
-        change: impl FnOnce(&mut Dispatcher, &Share) -> Result<T, String>,
+        change: impl FnOnce(&mut Dispatcher, &Share) -> Result<T, ErrorText>,
     ) -> Result<T, Setback> {
         let changed = self.with_share(|dispatcher, share| {
             let result = change(dispatcher, share)?;

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::payloads::{Jobs, Payloads, RETRY_WINDOW};
 use crate::{
     compact::VecMap,
+    error_text::{ErrorText, error_text},
     groups::Group,
     metrics,
     rt::{self, Instant, lock},
@@ -77,7 +78,7 @@ impl Queues {
         &self,
         share: &str,
         offsets: Option<Vec<u64>>,
-    ) -> Option<Result<u64, String>> {
+    ) -> Option<Result<u64, ErrorText>> {
         let queue = self.get(share)?;
         let burial = async {
             match offsets {
@@ -342,7 +343,7 @@ impl Queue {
     }
 
     /// Workers see only the first job of a blocked key, so this waits while they try the later jobs.
-    async fn bury_all(&self) -> Result<u64, String> {
+    async fn bury_all(&self) -> Result<u64, ErrorText> {
         let deadline = rt::now() + LONG_POLL;
         let (heads, followers) = self.change(|dispatcher| {
             let heads = dispatcher.unreadable();
@@ -373,7 +374,7 @@ impl Queue {
         };
         match obstacle {
             None => Ok(buried),
-            Some(why) => Err(format!(
+            Some(why) => Err(error_text!(
                 "{buried} job(s) are buried, but their keys may still be blocked, because {why}; try again"
             )),
         }
@@ -409,14 +410,14 @@ impl Queue {
         is_blocked.then_some("the workers have changed")
     }
 
-    async fn bury(&self, offsets: &[u64]) -> Result<u64, String> {
+    async fn bury(&self, offsets: &[u64]) -> Result<u64, ErrorText> {
         let name = &self.name;
         let unreadable = lock(&self.dispatcher).unreadable();
         if let Some(offset) = offsets
             .iter()
             .find(|offset| unreadable.binary_search(offset).is_err())
         {
-            return Err(format!(
+            return Err(error_text!(
                 "the workers of the share `{name}` have not found job {offset} unreadable"
             ));
         }
@@ -443,7 +444,7 @@ impl Queue {
         });
         match buried.unwrap_or(0) {
             all if all == offsets.len() => Ok(all as u64),
-            some => Err(format!(
+            some => Err(error_text!(
                 "only {some} of {} jobs are buried: if the share `{name}` is paused, discard dead letters, and try again",
                 offsets.len()
             )),

@@ -11,6 +11,7 @@ use super::{
     report, seek,
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{
         Refusal,
         layer::{Reporter, Responder},
@@ -188,16 +189,16 @@ async fn carry_out(
     replica: &TopicReplica,
     share: &str,
     order: QueueOrder,
-) -> Result<Result<Open<QueueOutcome>, String>, Failure> {
+) -> Result<Result<Open<QueueOutcome>, ErrorText>, Failure> {
     let queue = match led_queue(replica, share).await {
         Ok(Some(queue)) => queue,
-        Ok(None) => return Ok(Err(unknown("share", share))),
+        Ok(None) => return Ok(Err(unknown("share", share).into())),
         // A failure would leave the operator in doubt.
-        Err(why) => return Ok(Err(format!("nothing has changed, so try again: {why}"))),
+        Err(why) => return Ok(Err(error_text!("nothing has changed, so try again: {why}"))),
     };
     match queue.during_turn(queue.carry_out(order)).await {
         Some(Ok(outcome)) => Ok(Ok(Open(outcome))),
-        Some(Err(Setback::Refused(why))) => Ok(Err(why)),
+        Some(Err(Setback::Refused(why))) => Ok(Err(why.into())),
         Some(Err(Setback::Gone)) | None => Err(deposed()),
     }
 }
@@ -232,9 +233,9 @@ async fn bury(
     replica: &TopicReplica,
     share: &str,
     offsets: Option<Vec<u64>>,
-) -> Result<Result<u64, String>, Failure> {
+) -> Result<Result<u64, ErrorText>, Failure> {
     if !current(replica, |log| log.shares.contains_key(share)).await? {
-        return Ok(Err(unknown("share", share)));
+        return Ok(Err(unknown("share", share).into()));
     }
     let buried = replica.queues.bury(share, offsets).await;
     buried.ok_or_else(deposed)

@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::view::{MemberView, OperatorError, Place};
 use crate::{
+    error_text::ErrorText,
     groups::GroupError,
     id::PeerId,
     streams::Key,
@@ -155,8 +156,8 @@ impl Connection {
         request: &Request,
     ) -> Result<T, OperatorError> {
         let leader = self.leader().await?;
-        match self.ask::<Result<T, String>>(leader, request).await {
-            Ok(outcome) => outcome.map_err(OperatorError::Refused),
+        match self.ask::<Result<T, ErrorText>>(leader, request).await {
+            Ok(outcome) => outcome.map_err(|why| OperatorError::Refused(why.into())),
             Err(Failure::Read(error)) => Err(refused(error)),
             Err(Failure::Unavailable(why)) => Err(OperatorError::InDoubt(why)),
         }

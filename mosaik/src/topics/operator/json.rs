@@ -9,6 +9,7 @@ use tracing::warn;
 use crate::{
     compact::{VecMap, VecSet},
     declare::{Converter, Description, Place},
+    error_text::ErrorText,
     schema::{JsonText, Schema, Transcoder},
     topics::state::block::Layout,
 };
@@ -18,7 +19,7 @@ use crate::{
 pub(crate) struct Schemas {
     /// Applies to the layouts that are learned later.
     pub(crate) description: Description,
-    known: VecMap<u64, Result<Schema, String>>,
+    known: VecMap<u64, Result<Schema, ErrorText>>,
     converter: Option<Converter>,
     /// The conversion of each layout that differs from the declared type, and fits it.
     conversions: VecMap<u64, Transcoder>,
@@ -63,13 +64,13 @@ impl Schemas {
         let why = match self.known.get(&layout) {
             Some(Ok(schema)) => match schema.to_large_json(payload) {
                 Ok(value) => return Ok(value),
-                Err(error) => error.to_string(),
+                Err(error) => ErrorText::of(error),
             },
             Some(Err(why)) => why.clone(),
             None => "its schema is not known".into(),
         };
         if self.warned.insert(layout) {
-            warn!(why, "a message cannot be decoded");
+            warn!(?why, "a message cannot be decoded");
         }
         Err(json!({ "undecoded": HEXLOWER.encode(payload) }).into())
     }

@@ -60,7 +60,10 @@ impl RawProducer {
             Some(layout) => (layout, declared),
             None => (checked_layout(&topic, newest).await?, None),
         };
-        let schema = layout.decode().map_err(OperatorError::Refused)?.schema;
+        let schema = layout
+            .decode()
+            .map_err(|why| OperatorError::Refused(why.into()))?
+            .schema;
         let checks = Checks::start(&topic, layout.clone());
         let codec = || Codec::untyped(layout.clone(), declared.clone());
         Ok(Self {

@@ -222,7 +222,8 @@ impl TopicView {
             has_key: layout.has_key,
             definition: layout
                 .decode()
-                .map_or_else(|why| why, |full| full.schema.to_string()),
+                .map_or_else(|why| why, |full| full.schema.to_string().into())
+                .into(),
         });
         let mut schemas: Vec<_> = schemas.collect();
         schemas.order_by_key(|view| (view.last_offset, view.has_key, view.definition.clone()));

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::position::{Hash, TopicPosition, shortened};
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::number,
     outbox::LinkId,
     schema::{FullSchema, Schema, leaf::Outline},
@@ -136,12 +137,12 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    pub(crate) fn new(schema: &Schema, has_key: bool) -> Result<Self, String> {
+    pub(crate) fn new(schema: &Schema, has_key: bool) -> Result<Self, ErrorText> {
         let mut full = FullSchema::bare(schema);
         if let Some(outline) = schema.outline() {
             full.attach(outline.encode());
         }
-        let schema = wire::encode(&full).map_err(|error| error.to_string())?;
+        let schema = wire::encode(&full).map_err(ErrorText::of)?;
         Ok(Self {
             schema: schema.into(),
             has_key,
@@ -161,7 +162,8 @@ impl Layout {
         Outline::decode(self.decode().ok()?.attachment()?).ok()
     }
 
-    pub(crate) fn decode(&self) -> Result<FullSchema, String> {
-        wire::decode(&self.schema).map_err(|error| format!("its schema cannot be decoded: {error}"))
+    pub(crate) fn decode(&self) -> Result<FullSchema, ErrorText> {
+        wire::decode(&self.schema)
+            .map_err(|error| error_text!("its schema cannot be decoded: {error}"))
     }
 }

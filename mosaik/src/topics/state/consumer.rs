@@ -8,7 +8,10 @@ use super::{
     position::TopicPosition,
     share::Share,
 };
-use crate::groups::Ctx;
+use crate::{
+    error_text::{ErrorText, error_text},
+    groups::Ctx,
+};
 
 const MAX_CONSUMERS: usize = 4096;
 pub(crate) const MAX_SHARES: usize = 64;
@@ -109,10 +112,10 @@ impl Command for Claim {
     }
 }
 
-pub(crate) fn check_name(name: &str) -> Result<(), String> {
+pub(crate) fn check_name(name: &str) -> Result<(), ErrorText> {
     if !(1..=MAX_NAME).contains(&name.len()) || name.contains(|c: char| c.is_control() || c == '#')
     {
-        return Err(format!(
+        return Err(error_text!(
             "the name of a consumer or a share has 1 to {MAX_NAME} bytes, without `#` or control characters"
         ));
     }

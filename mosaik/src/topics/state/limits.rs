@@ -4,6 +4,8 @@ use std::{collections::VecDeque, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+use crate::error_text::ErrorText;
+
 /// The least and the greatest `retain_bytes`: 64 KiB and 1 TiB. The greatest bounds the manifest.
 pub(crate) const RETAIN_BYTES: (u64, u64) = (64 << 10, 1 << 40);
 /// The size at which a segment is sealed: 8 MiB, or less in a topic with room for fewer than `MIN_SEGMENTS`.
@@ -33,7 +35,7 @@ impl Limits {
         keeps_unread: true,
     };
 
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), ErrorText> {
         if !(RETAIN_BYTES.0..=RETAIN_BYTES.1).contains(&self.retain_bytes) {
             return Err("`retain_bytes` must be between 64 KiB and 1 TiB".into());
         }

@@ -13,6 +13,7 @@ use crate::{
         stamp::Stamp,
         table::HashTrie,
     },
+    error_text::ErrorText,
     wire::Window,
 };
 
@@ -39,7 +40,9 @@ impl<'de, P: Key, K: Key, V: Value> Deserialize<'de> for QueueState<P, K, V> {
 }
 
 /// Decodes an encoded queue, and keeps only its keys, which are in no order.
-pub(super) fn read_back<P: Key, K: Key, V: Value>(window: &mut Window<'_>) -> Result<(), String> {
+pub(super) fn read_back<P: Key, K: Key, V: Value>(
+    window: &mut Window<'_>,
+) -> Result<(), ErrorText> {
     window.value::<(Stamp, Option<Limit>)>()?;
     let mut places = Ascending::default();
     let mut keys = HashTrie::default();

@@ -14,6 +14,7 @@ use futures::FutureExt as _;
 
 use crate::{
     declare::{Converter, Description, Place},
+    error_text::ErrorText,
     groups::{
         Groups,
         api::{caller::Caller, follow::Reading},
@@ -209,7 +210,9 @@ impl DynamicFollower {
         let Some((version, events)) = self.reading.next().await? else {
             return Ok((self.reading.from, None));
         };
-        let events = self.decode(&events).map_err(GroupError::ResultEncoding)?;
+        let events = self
+            .decode(&events)
+            .map_err(|why| GroupError::ResultEncoding(why.into()))?;
         let cursor = Cursor {
             after: version,
             ..self.reading.from
@@ -217,12 +220,12 @@ impl DynamicFollower {
         Ok((cursor, Some(events)))
     }
 
-    fn decode(&mut self, events: &[u8]) -> Result<Vec<JsonText>, String> {
+    fn decode(&mut self, events: &[u8]) -> Result<Vec<JsonText>, ErrorText> {
         let encoded = &self.reading.schema;
         let known = match self.schema.take().filter(|(known, ..)| known == encoded) {
             Some(known) => known,
             None => {
-                let schema = Schema::decode(encoded).map_err(|error| error.to_string())?;
+                let schema = Schema::decode(encoded).map_err(ErrorText::of)?;
                 let conversion = (self.converter.as_ref()).and_then(|converter| {
                     converter.conversion_from(&FullSchema::bare(&schema).into())
                 });
@@ -233,15 +236,13 @@ impl DynamicFollower {
         let (_, schema, conversion) = self.schema.insert(known);
         each_event(events)
             .map(|event| {
-                let event = event.map_err(|error| error.to_string())?;
+                let event = event.map_err(ErrorText::of)?;
                 if let (Some(converter), Some(conversion)) = (&self.converter, &conversion)
                     && let Some(value) = converter.to_json(conversion, event)
                 {
                     return Ok(value);
                 }
-                schema
-                    .to_large_json(event)
-                    .map_err(|error| error.to_string())
+                schema.to_large_json(event).map_err(ErrorText::of)
             })
             .collect()
     }

@@ -9,6 +9,7 @@ use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 
 use super::{Inner, REST, Recorder};
 use crate::{
+    error_text::ErrorText,
     groups::{
         common::guard::dropping,
         machine::{Machine, stored_state::FrozenState},
@@ -79,7 +80,7 @@ pub(crate) type DigestCopy = LazyLock<Digested, Box<dyn FnOnce() -> Digested + S
 
 /// The digest of a copy of the state.
 pub(crate) struct Digested {
-    pub(crate) digest: Result<Typed, String>,
+    pub(crate) digest: Result<Typed, ErrorText>,
     /// The time of the copy and of its digest.
     pub(crate) cost: Duration,
     /// The time of the digest alone.

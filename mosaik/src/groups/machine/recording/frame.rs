@@ -254,9 +254,8 @@ impl Assembler {
         let metadata = match incoming.metadata {
             Some(metadata) => metadata,
             None if incoming.content.is_empty() => State::default(),
-            None => {
-                State::read(&mut Window::of(&incoming.content)).map_err(ReplayError::Damaged)?
-            }
+            None => State::read(&mut Window::of(&incoming.content))
+                .map_err(|why| ReplayError::Damaged(why.into()))?,
         };
         let position = Position {
             charter: incoming.start.charter,

@@ -18,6 +18,7 @@ use super::{
     transcript::Transcript,
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{
         machine::{
             Application, Entry, FatalError, ImportReply, ItemReply, Machine, Program, StateType,
@@ -210,7 +211,11 @@ impl Rerun {
                 Some(Part::Types(types)) => {
                     let schemas = self.run.program.schemas();
                     schemas.set_base(types.base.clone());
-                    schemas.get().runs.clone().map_err(ReplayError::Unfit)?;
+                    schemas
+                        .get()
+                        .runs
+                        .clone()
+                        .map_err(|why| ReplayError::Unfit(why.into()))?;
                     if let Some(transcript) = &mut self.transcript {
                         transcript.calls.set_types(types.clone())?;
                     }
@@ -321,16 +326,16 @@ impl Run {
         let (mut program, _) = Program::of_type(of.program).map_err(|why| unfit(&why))?;
         program.assigned_name = start.is_placed.then(|| start.group.as_str().into());
         program.schemas().set_base(start.types.base.clone());
-        check_fit(&program, &beginning.metadata).map_err(ReplayError::Unfit)?;
+        check_fit(&program, &beginning.metadata).map_err(|why| ReplayError::Unfit(why.into()))?;
 
         let machine = Machine::new(of, &program);
         let group = GroupId::from_name(&start.group);
         let mut replica = Replica::new([machine.share(), machine], group, start.charter)
-            .map_err(ReplayError::Unfit)?;
+            .map_err(|why| ReplayError::Unfit(why.into()))?;
         if !beginning.snapshot.is_empty() {
             replica
                 .restore(&beginning.snapshot, None)
-                .map_err(ReplayError::Unfit)?;
+                .map_err(|why| ReplayError::Unfit(why.into()))?;
         }
         Ok(Self {
             start,
@@ -386,7 +391,7 @@ impl Run {
 }
 
 /// Checks the program as a group with this metadata checks a new member.
-fn check_fit(program: &Program, metadata: &State) -> Result<(), String> {
+fn check_fit(program: &Program, metadata: &State) -> Result<(), ErrorText> {
     let schemas = program.schemas();
     let selection = schemas.preview(&schemas.get().base, &metadata.schema);
     selection.runs.clone()?;
@@ -398,7 +403,7 @@ fn check_fit(program: &Program, metadata: &State) -> Result<(), String> {
     match used.find(|method| !schemas.has_command(**method)) {
         Some(method) => {
             let name = selection.written.command_name(*method);
-            Err(format!(
+            Err(error_text!(
                 "it lacks the command `{}`, which the group has used",
                 name.escape_debug()
             ))

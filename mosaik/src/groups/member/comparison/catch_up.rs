@@ -10,6 +10,7 @@ use tracing::{debug, warn};
 
 use super::{Comparison, handle::Choice};
 use crate::{
+    error_text::ErrorText,
     groups::{
         machine::{replay, unsealed},
         member::snapshot_copy,
@@ -188,13 +189,12 @@ impl Comparison {
     }
 
     /// Replays the committed log on a separate state, with this member's own outcomes, and installs the result.
-    async fn ignore_seals(&self, node: &Node, runs_effects: bool) -> Result<(), String> {
-        let text = |error: &dyn std::fmt::Display| error.to_string();
+    async fn ignore_seals(&self, node: &Node, runs_effects: bool) -> Result<(), ErrorText> {
         let log = &self.parts.log;
         let store = &self.parts.store;
         let end = LogId::next_index(node.status().borrow().applied);
         let rebuilt = replay::rebuild(self.parts.checker.blank(), store, log, end).await;
-        let own = rebuilt.map_err(|(_, error)| text(&error))?;
+        let own = rebuilt.map_err(|(_, error)| ErrorText::of(error))?;
         let was_stray = log_metadata::contradicted(&log.state().metadata).is_some();
         if (was_stray || own.stray_completion().is_some()) && !runs_effects {
             return Err(REPEATS_EFFECTS.into());
@@ -202,9 +202,9 @@ impl Comparison {
         let image = own.freeze().ok_or("it has applied no entry")?;
         drop(own);
         let index = image.last.index;
-        let copy = store.write(image).await.map_err(|error| text(&error))?;
+        let copy = store.write(image).await.map_err(ErrorText::of)?;
         let forgotten = vec![unsealed::forget_points(), log_metadata::contradicts(None)];
-        log.write(forgotten).await.map_err(|error| text(&error))?;
+        log.write(forgotten).await.map_err(ErrorText::of)?;
 
         warn!(
             index,
@@ -216,6 +216,6 @@ impl Comparison {
                 behind.cause = Cause::Differs(Aspect::State);
             }
         });
-        self.install(node, copy).await.map_err(|error| text(&error))
+        self.install(node, copy).await.map_err(ErrorText::of)
     }
 }

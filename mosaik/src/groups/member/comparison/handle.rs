@@ -9,6 +9,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::{
     compact::VecMap,
+    error_text::ErrorText,
     groups::{
         common::orders::{Order, OrderQueue},
         leader::drafts::Drafts,
@@ -54,10 +55,10 @@ pub(crate) struct Comparison {
     /// Asks the leader's marker for a mark.
     pub(super) mark_wanted: Arc<Notify>,
     /// The orders of operators who have chosen this replica as the right one.
-    pub(super) choices: OrderQueue<Choice, Result<(), String>>,
+    pub(super) choices: OrderQueue<Choice, Result<(), ErrorText>>,
     pub(super) has_choice: Notify,
     /// The orders for the driver.
-    repairs: OrderQueue<PeerId, Result<(), String>>,
+    repairs: OrderQueue<PeerId, Result<(), ErrorText>>,
     /// Held during a comparison on request.
     pub(super) verifying: tokio::sync::Mutex<()>,
 }
@@ -77,7 +78,7 @@ pub(super) struct Choice {
 }
 
 /// An operator's order to replace the local state with the state of the requested peer.
-pub(crate) type RepairOrder = Order<PeerId, Result<(), String>>;
+pub(crate) type RepairOrder = Order<PeerId, Result<(), ErrorText>>;
 
 /// The result of the comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -147,7 +148,7 @@ impl Comparison {
 
     /// Makes the local state a copy of the state of `from`. If `from` is this member, accepts the
     /// local state as right. The receiver fails if the replica stops first.
-    pub(crate) fn repair(&self, from: PeerId) -> oneshot::Receiver<Result<(), String>> {
+    pub(crate) fn repair(&self, from: PeerId) -> oneshot::Receiver<Result<(), ErrorText>> {
         if from == self.parts.me.peer {
             return self.accept(false);
         }
@@ -158,7 +159,7 @@ impl Comparison {
     }
 
     /// Lets the replica ignore the seals so far. Without `runs_effects`, fails if a finished effect could run again.
-    pub(crate) fn accept(&self, runs_effects: bool) -> oneshot::Receiver<Result<(), String>> {
+    pub(crate) fn accept(&self, runs_effects: bool) -> oneshot::Receiver<Result<(), ErrorText>> {
         let result = self.choices.submit(Choice { runs_effects });
         self.has_choice.notify_one();
         result

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Comparison;
 use crate::{
+    error_text::ErrorText,
     groups::{
         machine::recorder::Capture,
         message::peer::Question,
@@ -52,7 +53,7 @@ pub(crate) struct Verified {
     /// Whether the digests cover the states. They always cover the replies.
     pub(crate) has_states: bool,
     /// Each connected member with its digest, or with the reason why there is none.
-    pub(crate) members: Vec<(PeerId, Result<u64, String>)>,
+    pub(crate) members: Vec<(PeerId, Result<u64, ErrorText>)>,
     /// The members that could not be compared because they run another release, which is normal during a deployment.
     pub(crate) other_releases: Vec<PeerId>,
 }
@@ -106,7 +107,7 @@ impl Comparison {
             if let Err(NoDigest::OtherTypes | NoDigest::OtherBuild) = digest {
                 verified.other_releases.push(peer);
             }
-            let digest = digest.map_err(|why| why.to_string());
+            let digest = digest.map_err(ErrorText::of);
             verified.members.push((peer, digest));
         }
         verified

@@ -10,11 +10,14 @@ use std::{fmt::Display, path::PathBuf, sync::Arc};
 use tracing::error;
 
 use super::host::Host;
-use crate::groups::{
-    common::{error::Unavailable, status::GroupStatus},
-    member::replica::Replica,
-    proto::log_id::LogId,
-    raft::Contradiction,
+use crate::{
+    error_text::ErrorText,
+    groups::{
+        common::{error::Unavailable, status::GroupStatus},
+        member::replica::Replica,
+        proto::log_id::LogId,
+        raft::Contradiction,
+    },
 };
 
 /// The number of attempts after which files that cannot be read count as damaged.
@@ -120,7 +123,7 @@ impl Rescue {
     /// commit index on disk lags behind the acknowledgements.
     ///
     /// Both results describe the loss. After an error, the next call continues with the step that failed.
-    pub(super) async fn save(&mut self, host: &Host) -> Result<String, String> {
+    pub(super) async fn save(&mut self, host: &Host) -> Result<String, ErrorText> {
         let lost = &self.lost;
         let charter_id = self.replica.charter_id();
         let not_yet =
@@ -144,7 +147,7 @@ impl Rescue {
         let path = match image {
             Ok(Some(image)) => save(image).await.map_err(|error| not_yet(&error))?,
             Ok(None) => None,
-            Err(why) if self.failed_reads < MAX_READS => return Err(not_yet(&why)),
+            Err(why) if self.failed_reads < MAX_READS => return Err(not_yet(&why).into()),
             Err(why) => {
                 return Ok(format!(
                     "{message}; the later entries of its log cannot be read: {why}"

@@ -17,6 +17,7 @@ use super::{
 use crate::groups::common::assignment::Gate;
 use crate::{
     discovery::OtherProtocol,
+    error_text::ErrorText,
     groups::{
         client::local_group::LocalGroup,
         common::options::ResolvedOptions,
@@ -812,7 +813,7 @@ impl Host {
         };
         // Opening removes stale files, so it must not happen once the group may run again.
         let store = self.open_store(charter_id).await;
-        let files = self.files(charter_id, store.map_err(|error| error.to_string()));
+        let files = self.files(charter_id, store.map_err(ErrorText::of));
         self.parts.peer_table.set_stopped(self.group(), Some(files));
     }
 
@@ -820,7 +821,7 @@ impl Host {
     pub(super) fn files(
         &self,
         charter_id: CharterId,
-        store: Result<SnapshotStore, String>,
+        store: Result<SnapshotStore, ErrorText>,
     ) -> Stopped {
         Stopped {
             shared: self.parts.shared.clone(),

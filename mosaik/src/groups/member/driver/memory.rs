@@ -21,6 +21,7 @@ use super::{
     types::file,
 };
 use crate::{
+    error_text::ErrorText,
     groups::{
         common::{
             error::RecoverError,
@@ -433,7 +434,7 @@ pub(super) async fn export(
         return Ok(true);
     }
     let store = match host.open_store(charter_id).await {
-        Err(error @ OpenError::Damaged { .. }) => Err(error.to_string()),
+        Err(error @ OpenError::Damaged { .. }) => Err(ErrorText::of(error)),
         opened => Ok(opened.map_err(DriverExit::storage)?),
     };
     let end = LogId::next_index(host.log().ends().1);
@@ -461,10 +462,10 @@ pub(super) async fn export(
         Ok(None) => {}
         // The storage is reopened and verified, and only that can show damage.
         Err(why) if host.parts().storage.failure().borrow().is_some() => {
-            return Err(DriverExit::Storage(why));
+            return Err(DriverExit::Storage(why.into()));
         }
         Err(why) => {
-            error!(%charter_id, why, "leaving the charter; its state is damaged, and cannot be saved");
+            error!(%charter_id, ?why, "leaving the charter; its state is damaged, and cannot be saved");
             return Ok(false);
         }
     }

@@ -41,6 +41,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
+    error_text::ErrorText,
     groups::{
         client::charter_requests::CharterRequests,
         common::{
@@ -604,7 +605,7 @@ impl Recovery {
         charter: &Charter,
         judge: Judge,
         unfenced: BTreeSet<MemberId>,
-    ) -> Result<Result<(), String>, DriverExit> {
+    ) -> Result<Result<(), ErrorText>, DriverExit> {
         // Write the founding record atomically with the log. Otherwise a crash could leave an
         // orphaned log.
         let mut also = Vec::new();
@@ -612,7 +613,7 @@ impl Recovery {
             also.push(founding_note(&sealed(charter))?);
         }
         if let Err(behind) = host.descend(charter, judge, also).await? {
-            return Ok(Err(self.refuse(host, &behind)));
+            return Ok(Err(self.refuse(host, &behind).into()));
         }
         host.member().set_claim(None);
         host.member().forgive();

@@ -30,6 +30,7 @@ use super::{
     running::{Request, header},
 };
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{
         common::{error::Unavailable, problem::GroupProblem, status::GroupStatus},
         machine::unsealed,
@@ -56,7 +57,7 @@ const HAND_OVER: Duration = Duration::from_secs(2);
 /// Maximum number of states that automatic repairs save in one run. A bad build would fill the disk.
 const MAX_SAVED: u32 = 3;
 
-type Fetched = Result<(SnapshotStore, Snapshot), String>;
+type Fetched = Result<(SnapshotStore, Snapshot), ErrorText>;
 
 /// The driver's state for comparisons and repairs.
 #[derive(Default)]
@@ -214,7 +215,7 @@ impl Repair {
     fn fail(&mut self, why: String) {
         if let Some(order) = self.order.take() {
             // The operator may have given up.
-            drop(order.done.send(Err(why.clone())));
+            drop(order.done.send(Err(why.clone().into())));
         }
         if self.retries.failure.as_ref() != Some(&why) {
             warn!(%why, "this member cannot be repaired yet");
@@ -275,7 +276,7 @@ impl Repair {
         if let Step::Fetched { result, .. } = std::mem::take(&mut self.step) {
             match *result {
                 Ok((store, snapshot)) => return self.replace(host, store, snapshot),
-                Err(why) => self.fail(why),
+                Err(why) => self.fail(why.into()),
             }
         }
         // An operator is waiting for the answer, so an order skips the back-off.
@@ -387,7 +388,7 @@ impl Repair {
                     }
                     Ok(None) => {}
                     Err(error) if is_ordered || rt::is_transient(&error) => {
-                        return Err(format!("its state cannot be saved: {error}"));
+                        return Err(error_text!("its state cannot be saved: {error}"));
                     }
                     // The leader has the right state, so this failure does not hold the repair back.
                     Err(error) => warn!(%error, "cannot save the state before its repair"),
@@ -396,7 +397,7 @@ impl Repair {
             let fetched = snapshot_copy::fetch(&source.conn.connection, header, &store).await;
             let from = source.member.peer.short();
             let snapshot = fetched.map_err(|error| {
-                format!("the snapshot of {from} cannot be fetched or stored: {error}")
+                error_text!("the snapshot of {from} cannot be fetched or stored: {error}")
             })?;
             Ok((store, snapshot))
         }
@@ -454,7 +455,7 @@ impl Repair {
             self.exports.finish_repair();
             self.history.count_repair(new.why, is_ordered);
         }
-        let late = || "its log has moved past the snapshot; try again".to_owned();
+        let late = || error_text!("its log has moved past the snapshot; try again");
         let order = new.order;
         let result = is_installed.then_some(()).ok_or_else(late);
         // The operator may have given up.

@@ -441,7 +441,7 @@ impl Driver {
         let message = loop {
             match Box::pin(rescue.save(&self.host)).await {
                 Ok(message) => break message,
-                Err(message) => self.data_loss.note_lost_commands(message),
+                Err(message) => self.data_loss.note_lost_commands(message.into()),
             }
             self.publish_status()?;
             let stopped = self.host.events().0.wait_for(|stop| *stop != Stop::No);
@@ -756,7 +756,9 @@ impl Driver {
                             .refound(&mut self.host, &charter, judge, unfenced),
                     );
                 // The writer has just replayed this log, so only a command that is not deterministic fails here.
-                founded.await?.map_err(DriverExit::Halted)?;
+                founded
+                    .await?
+                    .map_err(|why| DriverExit::Halted(why.into()))?;
                 self.founding.clear_timers();
                 self.host
                     .member()
@@ -802,7 +804,7 @@ impl Driver {
                     .await?
                 {
                     return self
-                        .start_raft(ancestor.ok_or(DriverExit::Halted(why))?)
+                        .start_raft(ancestor.ok_or(DriverExit::Halted(why.into()))?)
                         .await;
                 }
                 (self.rivals, self.arbiter) = Default::default();
@@ -910,7 +912,7 @@ impl Driver {
         if status.online {
             self.retirement
                 .judge(&self.host)
-                .map_err(DriverExit::Halted)?;
+                .map_err(|why| DriverExit::Halted(why.into()))?;
         }
         self.host.shared().set_status(status);
         Ok(())

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::{
+    error_text::ErrorText,
     groups::{
         common::orders::{Order, OrderQueue},
         proto::membership::{Goal, Objection},
@@ -13,12 +14,12 @@ use crate::{
 /// The orders that wait for the driver.
 #[derive(Debug, Default)]
 pub(crate) struct Orders {
-    pub(crate) switches: OrderQueue<(), Result<(), String>>,
+    pub(crate) switches: OrderQueue<(), Result<(), ErrorText>>,
     pub(crate) goals: OrderQueue<GoalRequest, Result<Progress, Objection>>,
 }
 
 /// An order to switch to the new schema now.
-pub(crate) type SwitchOrder = Order<(), Result<(), String>>;
+pub(crate) type SwitchOrder = Order<(), Result<(), ErrorText>>;
 
 pub(crate) type GoalOrder = Order<GoalRequest, Result<Progress, Objection>>;
 

@@ -3,11 +3,11 @@
 use tokio::sync::oneshot;
 
 use super::{GoalRequest, LocalMember, Notice, Orders, Progress};
-use crate::groups::proto::membership::Objection;
+use crate::{error_text::ErrorText, groups::proto::membership::Objection};
 
 impl LocalMember {
     /// Asks the driver to switch the schema now. Dropping the receiver withdraws the order.
-    pub(crate) fn order_switch(&self) -> oneshot::Receiver<Result<(), String>> {
+    pub(crate) fn order_switch(&self) -> oneshot::Receiver<Result<(), ErrorText>> {
         let result = self.orders.switches.submit(());
         self.wake_driver();
         result

@@ -28,6 +28,7 @@ use std::{
 };
 
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::storage::{engine::Change, error::OpenError},
     rt::fs::{self, File},
     wire,
@@ -137,7 +138,7 @@ fn decode(bytes: &[u8], id: u64) -> Option<(u64, &[u8])> {
 }
 
 /// Finds the commits after `checkpoint`. A crash tears only the last frame, so a gap is damage.
-fn recover(bytes: &[u8], id: u64, checkpoint: u64) -> Result<Vec<Vec<Change>>, String> {
+fn recover(bytes: &[u8], id: u64, checkpoint: u64) -> Result<Vec<Vec<Change>>, ErrorText> {
     (0..bytes.len())
         .step_by(ALIGNMENT)
         .filter_map(|offset| decode(&bytes[offset..], id))
@@ -145,11 +146,11 @@ fn recover(bytes: &[u8], id: u64, checkpoint: u64) -> Result<Vec<Vec<Change>>, S
         .zip(checkpoint + 1..)
         .map(|((sequence, body), expected)| {
             if sequence != expected {
-                return Err(format!(
+                return Err(error_text!(
                     "the file has commit {sequence}, but commit {expected} is neither here nor in the database"
                 ));
             }
-            wire::decode(body).map_err(|error| format!("commit {sequence}: {error}"))
+            wire::decode(body).map_err(|error| error_text!("commit {sequence}: {error}"))
         })
         .collect()
 }

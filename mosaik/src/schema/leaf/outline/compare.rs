@@ -9,11 +9,14 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::model::{Outline, Owner};
-use crate::schema::{
-    difference::replaced,
-    model::{Body, Field, Ref, Table, Type, Variant, is_named},
-    render::expression,
-    resolve::widens,
+use crate::{
+    error_text::ErrorText,
+    schema::{
+        difference::replaced,
+        model::{Body, Field, Ref, Table, Type, Variant, is_named},
+        render::expression,
+        resolve::widens,
+    },
 };
 
 /// The most members that one comparison matches. A peer's outline can cause quadratically many.
@@ -33,19 +36,19 @@ pub(crate) struct Misfit {
 
 impl Outline {
     /// Fails if `reader` can read none of the messages of this type, or seems to have renamed a field.
-    pub(crate) fn check_reader(&self, reader: &Self) -> Result<(), String> {
+    pub(crate) fn check_reader(&self, reader: &Self) -> Result<(), ErrorText> {
         let mut misfits = self.misfits(reader).into_iter();
         match misfits.find(|misfit| misfit.is_certain) {
-            Some(misfit) => Err(misfit.text),
+            Some(misfit) => Err(misfit.text.into()),
             None => Ok(()),
         }
     }
 
     /// Fails if `reader` seems to have renamed a field, so that it would get the field's default.
-    pub(crate) fn check_renames(&self, reader: &Self) -> Result<(), String> {
+    pub(crate) fn check_renames(&self, reader: &Self) -> Result<(), ErrorText> {
         let mut misfits = self.misfits(reader).into_iter();
         match misfits.find(|misfit| misfit.is_certain && misfit.is_replacement) {
-            Some(misfit) => Err(misfit.text),
+            Some(misfit) => Err(misfit.text.into()),
             None => Ok(()),
         }
     }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     compact::{VecMap, VecSet},
+    error_text::{ErrorText, error_text},
     schema::model::{Body, Field, OR, Ref, Table, Type, is_named},
     wire,
 };
@@ -56,12 +57,12 @@ impl Outline {
     }
 
     /// Reads an outline from a peer or from a file.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let damaged = |why| format!("the outline of the JSON is damaged: {why}");
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, ErrorText> {
+        let damaged = |why: ErrorText| error_text!("the outline of the JSON is damaged: {why}");
         let (mut outline, rest) =
-            wire::decode_first::<Self>(bytes).map_err(|error| damaged(error.to_string()))?;
+            wire::decode_first::<Self>(bytes).map_err(|error| damaged(ErrorText::of(error)))?;
         if !rest.is_empty() {
-            outline.decimals = wire::decode(rest).map_err(|error| damaged(error.to_string()))?;
+            outline.decimals = wire::decode(rest).map_err(|error| damaged(ErrorText::of(error)))?;
         }
         outline.table.check().map_err(damaged)?;
         Ok(outline)

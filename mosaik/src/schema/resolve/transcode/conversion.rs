@@ -10,6 +10,7 @@ use serde::{
 use super::plan::{Plan, Step};
 use crate::{
     compact::VecMap,
+    error_text::ErrorText,
     schema::{
         model::{Ref, Table, Type},
         resolve::{
@@ -108,10 +109,9 @@ impl<'a> Conversion<'a> {
     /// Converts the next part of the value, and returns the number of bytes that it has used.
     ///
     /// The other bytes follow the value if the conversion [is done](Self::is_done). Otherwise the next part must begin with them.
-    pub(crate) fn feed(&mut self, part: &[u8], is_last: bool) -> Result<usize, String> {
+    pub(crate) fn feed(&mut self, part: &[u8], is_last: bool) -> Result<usize, ErrorText> {
         let mut input = Input::new(part);
-        self.run(&mut input, is_last)
-            .map_err(|error| error.to_string())?;
+        self.run(&mut input, is_last).map_err(ErrorText::of)?;
         if let Some(start) = self.marks.last() {
             let open_drop = self.stack.iter().find_map(|(frame, _)| match frame {
                 Frame::Drop { default, .. } => Some(default.map_or(0, <[u8]>::len)),

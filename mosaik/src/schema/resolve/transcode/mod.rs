@@ -14,7 +14,10 @@ use self::{
     plan::{Changes, Plan},
 };
 use super::{full::FullSchema, input::most_values};
-use crate::schema::Kind;
+use crate::{
+    error_text::{ErrorText, error_text},
+    schema::Kind,
+};
 
 const STATED: &str = "a stated schema cannot be read by name";
 
@@ -29,7 +32,7 @@ pub(crate) struct Transcoder {
 
 impl Transcoder {
     /// Plans the conversion. An error says why no value can be converted.
-    pub(crate) fn new(from: &Arc<FullSchema>, to: &Arc<FullSchema>) -> Result<Self, String> {
+    pub(crate) fn new(from: &Arc<FullSchema>, to: &Arc<FullSchema>) -> Result<Self, ErrorText> {
         Self::planned(from, to, None)
     }
 
@@ -39,7 +42,7 @@ impl Transcoder {
         from: &Arc<FullSchema>,
         to: &Arc<FullSchema>,
         is_copied: &[bool],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ErrorText> {
         Self::planned(from, to, Some(is_copied))
     }
 
@@ -47,7 +50,7 @@ impl Transcoder {
         from: &Arc<FullSchema>,
         to: &Arc<FullSchema>,
         list: Option<&[bool]>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ErrorText> {
         let (source, target) = from.table().zip(to.table()).ok_or(STATED)?;
         from.schema.keeps_lengths(&to.schema)?;
         let (plan, changes) = plan::plan((from, source), (to, target), list)?;
@@ -60,18 +63,24 @@ impl Transcoder {
     }
 
     /// Checks that a reader with the schema `to` reads every value of the schema `from`.
-    pub(crate) fn check_reader(from: &Arc<FullSchema>, to: &Arc<FullSchema>) -> Result<(), String> {
+    pub(crate) fn check_reader(
+        from: &Arc<FullSchema>,
+        to: &Arc<FullSchema>,
+    ) -> Result<(), ErrorText> {
         let transcoder = Self::new(from, to)?.without_renames()?;
         transcoder.check_common_variants()?;
         match transcoder.changes.lost_variants.first() {
-            Some(name) => Err(format!("the consumer lacks `{name}`")),
+            Some(name) => Err(error_text!("the consumer lacks `{name}`")),
             None => Ok(()),
         }
     }
 
     /// Fails if a field seems to be renamed without an alias, so that the target would get its default.
-    pub(crate) fn without_renames(mut self) -> Result<Self, String> {
-        self.changes.replaced.take().map_or(Ok(self), Err)
+    pub(crate) fn without_renames(mut self) -> Result<Self, ErrorText> {
+        self.changes
+            .replaced
+            .take()
+            .map_or(Ok(self), |why| Err(why.into()))
     }
 
     /// Returns `from` as if `to` lacked each variant whose fields it cannot read.
@@ -86,10 +95,14 @@ impl Transcoder {
     }
 
     /// Like `check_reader`, but only for the values whose variants the reader has.
-    pub(crate) fn check_common_variants(&self) -> Result<(), String> {
+    pub(crate) fn check_common_variants(&self) -> Result<(), ErrorText> {
         let denied = self.changes.denied.as_ref();
         let denied = denied.map(|field| format!("the consumer denies {field}"));
-        self.changes.narrowed.clone().or(denied).map_or(Ok(()), Err)
+        self.changes
+            .narrowed
+            .clone()
+            .or(denied)
+            .map_or(Ok(()), |why| Err(why.into()))
     }
 
     pub(crate) fn changes(&self) -> &Changes {
@@ -101,7 +114,7 @@ impl Transcoder {
     }
 
     /// Begins the conversion of a value that has at most `len` bytes.
-    pub(crate) fn begin(&self, dropped: Dropped, len: usize) -> Result<Conversion<'_>, String> {
+    pub(crate) fn begin(&self, dropped: Dropped, len: usize) -> Result<Conversion<'_>, ErrorText> {
         let source = self.from.table().ok_or(STATED)?;
         Ok(Conversion::new(
             &self.plan,
@@ -117,7 +130,7 @@ impl Transcoder {
         bytes: &'a [u8],
         dropped: Dropped,
         out: &mut Vec<u8>,
-    ) -> Result<&'a [u8], String> {
+    ) -> Result<&'a [u8], ErrorText> {
         let mut conversion = self.begin(dropped, bytes.len())?;
         conversion.out = mem::take(out);
         let used = conversion.feed(bytes, true);
@@ -126,7 +139,7 @@ impl Transcoder {
     }
 
     /// Converts exactly one value.
-    pub(crate) fn convert(&self, bytes: &[u8], dropped: Dropped) -> Result<Vec<u8>, String> {
+    pub(crate) fn convert(&self, bytes: &[u8], dropped: Dropped) -> Result<Vec<u8>, ErrorText> {
         let mut out = Vec::with_capacity(bytes.len());
         check_end(self.convert_first(bytes, dropped, &mut out)?.len())?;
         Ok(out)
@@ -138,7 +151,7 @@ impl Transcoder {
         source: Source<'_>,
         dropped: Dropped,
         to: &mut dyn io::Write,
-    ) -> io::Result<Result<Losses, String>> {
+    ) -> io::Result<Result<Losses, ErrorText>> {
         let mut conversion = match self.begin(dropped, usize::MAX) {
             Ok(conversion) => conversion,
             Err(why) => return Ok(Err(why)),
@@ -148,16 +161,16 @@ impl Transcoder {
     }
 
     /// Counts the fields and variants that the target lacks, in the value that `source` encodes.
-    pub(crate) fn losses(&self, source: Source<'_>) -> Result<Losses, String> {
+    pub(crate) fn losses(&self, source: Source<'_>) -> Result<Losses, ErrorText> {
         self.pipe(source, Dropped::Counted, &mut io::sink())
-            .map_err(|error| error.to_string())?
+            .map_err(ErrorText::of)?
     }
 }
 
 /// Refuses the bytes that follow a value.
-fn check_end(extra: usize) -> Result<(), String> {
+fn check_end(extra: usize) -> Result<(), ErrorText> {
     match extra {
         0 => Ok(()),
-        _ => Err(format!("{extra} bytes left over after a value")),
+        _ => Err(error_text!("{extra} bytes left over after a value")),
     }
 }

@@ -3,7 +3,10 @@
 use std::io;
 
 use super::conversion::{Conversion, PART};
-use crate::schema::resolve::input::{TOO_NESTED, most_values};
+use crate::{
+    error_text::ErrorText,
+    schema::resolve::input::{TOO_NESTED, most_values},
+};
 
 /// Writes exactly one value.
 pub(crate) type Source<'a> = &'a dyn Fn(&mut dyn io::Write) -> io::Result<()>;
@@ -13,7 +16,7 @@ pub(super) fn run(
     conversion: &mut Conversion<'_>,
     source: Source<'_>,
     to: &mut dyn io::Write,
-) -> io::Result<Result<(), String>> {
+) -> io::Result<Result<(), ErrorText>> {
     let allowed = conversion.values_left;
     let mut pipe = Pipe {
         conversion,
@@ -24,7 +27,7 @@ pub(super) fn run(
     };
     let written = source(&mut pipe).and_then(|()| pipe.convert(true));
     if let Some(why) = pipe.failure {
-        return Ok(Err(why));
+        return Ok(Err(why.into()));
     }
     written?;
     // The limit is that of a value in memory, whose length is known only now.
@@ -52,7 +55,7 @@ impl Pipe<'_, '_> {
                     self.pending.drain(..used);
                     return self.conversion.release(self.to);
                 }
-                Err(why) => self.failure = Some(why),
+                Err(why) => self.failure = Some(why.into()),
             }
         }
         Err(io::ErrorKind::InvalidData.into())

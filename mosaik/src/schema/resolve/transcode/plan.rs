@@ -4,6 +4,7 @@ use std::{mem, slice};
 
 use crate::{
     compact::VecSet,
+    error_text::{ErrorText, error_text},
     schema::{
         model::{Body, Field, Ref, Table, Type, Variant},
         render::expression,
@@ -54,7 +55,7 @@ pub(super) enum Step {
         /// The type of the source.
         ty: Ref,
         /// For each variant of the source: the target's index and the step, or an error.
-        variants: Vec<Result<(usize, StepId), String>>,
+        variants: Vec<Result<(usize, StepId), ErrorText>>,
     },
 }
 
@@ -86,7 +87,7 @@ pub(super) fn plan(
     from: Side<'_>,
     to: Side<'_>,
     mut list: Option<&[bool]>,
-) -> Result<(Plan, Changes), String> {
+) -> Result<(Plan, Changes), ErrorText> {
     let mut planner = Planner::new(from, to);
     let is_list = list.is_some();
     while let Some(pair) = planner.pairs.next_pair()? {
@@ -166,7 +167,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn step(&mut self, pair: &Pair) -> Result<Step, String> {
+    fn step(&mut self, pair: &Pair) -> Result<Step, ErrorText> {
         let label = &pair.label;
         let source = self.pairs.writer;
         let target = self.pairs.reader;
@@ -197,11 +198,11 @@ impl<'a> Planner<'a> {
                     error: format!("{label} is out of the range of {}", expression(target, to)),
                 }
             }
-            Shape::Other(..) => return Err(change()),
+            Shape::Other(..) => return Err(change().into()),
         })
     }
 
-    fn list(&mut self, roots: &Pair, is_copied: &[bool]) -> Result<Step, String> {
+    fn list(&mut self, roots: &Pair, is_copied: &[bool]) -> Result<Step, ErrorText> {
         let split = |table: &Table, list: Ref| match table.get(list) {
             Type::Tuple(items) if items.len() == 2 => Ok((items[0], items[1])),
             _ => Err("a list has too few items"),
@@ -221,7 +222,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Records that bytes change.
-    fn rewrites(&mut self, label: &str) -> Result<(), String> {
+    fn rewrites(&mut self, label: &str) -> Result<(), ErrorText> {
         self.changes.rewrites = true;
         self.pairs.allow_change(label)
     }
@@ -232,7 +233,7 @@ impl<'a> Planner<'a> {
         names: &[String],
         owners: [Owner; 2],
         bodies: [&Body; 2],
-    ) -> Result<Step, String> {
+    ) -> Result<Step, ErrorText> {
         let label = format!("`{}`", names[0]);
         let mut each = |a: &[Ref], b: &[Ref]| Ok(Step::Each(self.pairs.by_position(&label, a, b)));
         match bodies {
@@ -240,7 +241,7 @@ impl<'a> Planner<'a> {
             [Body::NewType(a), Body::NewType(b)] => each(&[*a], &[*b]),
             [Body::Tuple(a), Body::Tuple(b)] if a.len() == b.len() => each(a, b),
             [Body::Struct(a), Body::Struct(b)] => self.fields(names, owners, [a, b]),
-            _ => Err(format!(
+            _ => Err(error_text!(
                 "{label} has changed, and only fields with names can be added"
             )),
         }
@@ -251,7 +252,7 @@ impl<'a> Planner<'a> {
         names: &[String],
         [source, target]: [Owner; 2],
         [from, to]: [&[Field]; 2],
-    ) -> Result<Step, String> {
+    ) -> Result<Step, ErrorText> {
         let owner = &names[0];
         let (matches, is_unchanged) = self.pairs.fields(owner, [from, to])?;
         check_distinct(owner, &matches, |at| &to[at].name)?;
@@ -332,7 +333,7 @@ impl<'a> Planner<'a> {
         owner: &str,
         [source, target]: [Ref; 2],
         [from, to]: [&[Variant]; 2],
-    ) -> Result<Step, String> {
+    ) -> Result<Step, ErrorText> {
         let (matches, _) = self
             .pairs
             .members(owner, [from, to], |variant| &variant.name)?;
@@ -341,7 +342,7 @@ impl<'a> Planner<'a> {
         for (index, (variant, matched)) in from.iter().zip(matches).enumerate() {
             let names = paths(&[owner.to_owned()], "::", &variant.name);
             let Some((at, _)) = matched else {
-                steps.push(Err(format!("the other schema lacks `{}`", names[0])));
+                steps.push(Err(error_text!("the other schema lacks `{}`", names[0])));
                 self.changes.lost_variants.extend(names);
                 continue;
             };
@@ -366,10 +367,13 @@ fn check_distinct<'a>(
     owner: &str,
     matches: &[Match<'_>],
     name: impl Fn(usize) -> &'a str,
-) -> Result<(), String> {
+) -> Result<(), ErrorText> {
     let mut taken = VecSet::new();
     match matches.iter().flatten().find(|(at, _)| !taken.insert(*at)) {
-        Some((at, _)) => Err(format!("`{}` matches two members of `{owner}`", name(*at))),
+        Some((at, _)) => Err(error_text!(
+            "`{}` matches two members of `{owner}`",
+            name(*at)
+        )),
         None => Ok(()),
     }
 }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{Dropped, Transcoder};
 use crate::{
+    error_text::ErrorText,
     schema::{FullSchema, Schema},
     wire,
 };
@@ -95,7 +96,7 @@ fn in_parts(
     bytes: &[u8],
     dropped: Dropped,
     size: usize,
-) -> Result<(Vec<u8>, usize), String> {
+) -> Result<(Vec<u8>, usize), ErrorText> {
     let mut conversion = transcoder.begin(dropped, bytes.len())?;
     let mut out = Vec::new();
     let mut part = 0..0;

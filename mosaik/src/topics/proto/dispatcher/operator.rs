@@ -7,14 +7,17 @@
 use std::time::Duration;
 
 use super::Dispatcher;
-use crate::topics::{
-    proto::{
-        backlog::Place,
-        batch::Burial,
-        exchange::Try,
-        orders::{JobFacts, JobState},
+use crate::{
+    error_text::{ErrorText, error_text},
+    topics::{
+        proto::{
+            backlog::Place,
+            batch::Burial,
+            exchange::Try,
+            orders::{JobFacts, JobState},
+        },
+        state::share::{Share, StoredJob},
     },
-    state::share::{Share, StoredJob},
 };
 
 const CANCELLED: &str = "an operator has cancelled the job";
@@ -68,7 +71,7 @@ impl Dispatcher {
     }
 
     /// Ends the delays of these jobs, and returns how many had one. Each job still waits for its key.
-    pub(crate) fn run_now(&mut self, share: &Share, offsets: &[u64]) -> Result<u64, String> {
+    pub(crate) fn run_now(&mut self, share: &Share, offsets: &[u64]) -> Result<u64, ErrorText> {
         for offset in offsets {
             self.check_waiting(share, *offset)?;
         }
@@ -86,7 +89,7 @@ impl Dispatcher {
         share: &Share,
         jobs: Vec<StoredJob>,
         discards: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), ErrorText> {
         for job in &jobs {
             self.check_waiting(share, job.offset)?;
         }
@@ -119,13 +122,13 @@ impl Dispatcher {
         Ok(())
     }
 
-    fn check_waiting(&self, share: &Share, offset: u64) -> Result<(), String> {
+    fn check_waiting(&self, share: &Share, offset: u64) -> Result<(), ErrorText> {
         match self.backlog.place_of(offset) {
-            _ if !share.is_open(offset) => Err(format!("job {offset} is no longer open")),
-            Some(Place::Held) => Err(format!(
+            _ if !share.is_open(offset) => Err(error_text!("job {offset} is no longer open")),
+            Some(Place::Held) => Err(error_text!(
                 "a worker has job {offset} now; try again when its try has ended, and pause the share if the job comes back too soon"
             )),
-            Some(Place::Closing) => Err(format!("job {offset} is just ending")),
+            Some(Place::Closing) => Err(error_text!("job {offset} is just ending")),
             Some(Place::Waiting) | None => Ok(()),
         }
     }

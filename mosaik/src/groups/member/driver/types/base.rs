@@ -220,7 +220,7 @@ impl BaseSchema {
         if let Err(why) = &joined.runs {
             let current = &schemas.current().schema;
             if !has_values && state.has_retired(current, &joined.written) {
-                return Err(DriverExit::Halted(why.clone()));
+                return Err(DriverExit::Halted(why.to_string()));
             }
         }
         let extended = is_same_base
@@ -244,8 +244,10 @@ impl BaseSchema {
             }
             // A newer peer without a replica is about to take this member's base.
             let outranks = SchemaStatus::of(host.member(), false).rank > status.rank;
-            if !outranks && self.misfits.insert(peer, why.clone()).as_ref() != Some(why) {
-                warn!(peer = %peer.short(), why, "this program cannot read the types of a peer");
+            if !outranks
+                && self.misfits.insert(peer, why.to_string()).as_ref() != Some(&why.to_string())
+            {
+                warn!(peer = %peer.short(), ?why, "this program cannot read the types of a peer");
             }
             return Ok(None);
         }

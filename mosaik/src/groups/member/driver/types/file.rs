@@ -12,6 +12,7 @@ use tracing::warn;
 
 use super::super::parts::{DriverExit, DriverParts};
 use crate::{
+    error_text::{ErrorText, error_text},
     groups::{
         common::error::Refusal,
         machine::{Entry, Item, trial::Trial},
@@ -97,12 +98,16 @@ pub(crate) async fn open(
             });
             let found = known.or_else(|lost| {
                 let base = by_fingerprint(parts, log, record);
-                base.map(unswitched).ok_or_else(|| lost.advice(&path))
+                base.map(unswitched)
+                    .ok_or_else(|| lost.advice(&path).into())
             });
             stored = fitting(parts, log, found).await?.map_err(|why| {
                 // The folder of the snapshots is beside the logs.
                 let dir = path.ancestors().nth(2).unwrap_or(&path).to_path_buf();
-                DriverExit::Refused(Refusal::StoredTypes { dir, why })
+                DriverExit::Refused(Refusal::StoredTypes {
+                    dir,
+                    why: why.into(),
+                })
             })?;
         } else if let Some(base) = older_base(schemas, file.as_ref().ok()) {
             stored = unswitched(base);
@@ -144,8 +149,8 @@ fn older_base(schemas: &Selector, file: Option<&StoredSchemas>) -> Option<Arc<Gr
 async fn fitting(
     parts: &DriverParts,
     log: &GroupLog,
-    found: Result<StoredSchemas, String>,
-) -> Result<Result<StoredSchemas, String>, DriverExit> {
+    found: Result<StoredSchemas, ErrorText>,
+) -> Result<Result<StoredSchemas, ErrorText>, DriverExit> {
     let schemas = parts.shared.program().schemas();
     let current = &schemas.current().schema;
     let known = found.clone().unwrap_or_default();
@@ -166,13 +171,13 @@ async fn fitting(
     schemas.set_base(own.base.clone());
     Ok(match Box::pin(decode_values(parts, log)).await? {
         Ok(()) => Ok(own),
-        Err(why) => Err(format!(
+        Err(why) => Err(error_text!(
             "`ignore_stored_types` is set, but this program cannot decode the data: {why}; {UNCHANGED}"
         )),
     })
 }
 
-fn check(schemas: &Selector, stored: StoredSchemas) -> Result<StoredSchemas, String> {
+fn check(schemas: &Selector, stored: StoredSchemas) -> Result<StoredSchemas, ErrorText> {
     let selection = schemas.preview(&stored.base, &stored.state);
     let Err(why) = &selection.runs else {
         return Ok(stored);
@@ -182,7 +187,7 @@ fn check(schemas: &Selector, stored: StoredSchemas) -> Result<StoredSchemas, Str
         && current.schema.store_commands() == selection.written.store_commands()
         && may_ignore(&current.schema, &stored);
     let advice = if may_mean_the_same { ADVICE } else { UNCHANGED };
-    Err(format!("{why}; {advice}"))
+    Err(error_text!("{why}; {advice}"))
 }
 
 /// Whether `ignore_stored_types` has an effect.
@@ -194,7 +199,7 @@ fn may_ignore(current: &GroupSchema, stored: &StoredSchemas) -> bool {
 async fn decode_values(
     parts: &DriverParts,
     log: &GroupLog,
-) -> Result<Result<(), String>, DriverExit> {
+) -> Result<Result<(), ErrorText>, DriverExit> {
     let snapshot = match &parts.dir {
         Some(dir) => SnapshotStore::peek(dir, log).await,
         None => Ok(None),
@@ -210,12 +215,12 @@ async fn decode_values(
         Ok(None) => {}
         Err(error) if error.is_transient() => return Err(DriverExit::storage(error)),
         Err(error @ OpenError::Format { .. }) => return Err(DriverExit::halted(error)),
-        Err(error) => return Ok(Err(error.to_string())),
+        Err(error) => return Ok(Err(ErrorText::of(error))),
     }
     let machine = (parts.machine)();
     let mut trial = match rt::blocking(move || Trial::begin(machine, content.as_deref())).await {
         Ok(trial) => trial,
-        Err(why) => return Ok(Err(format!("the snapshot: {why}"))),
+        Err(why) => return Ok(Err(error_text!("the snapshot: {why}"))),
     };
     loop {
         let records = log.read(next..state.next().max(next), READ_BYTES).await;
@@ -228,7 +233,7 @@ async fn decode_values(
             if matches!(record.kind, Kind::Commands { .. })
                 && let Err(why) = trial.check(&record.payload)
             {
-                return Ok(Err(format!("entry {}: {why}", record.id.index)));
+                return Ok(Err(error_text!("entry {}: {why}", record.id.index)));
             }
         }
     }
@@ -298,10 +303,10 @@ pub(super) fn encode(stored: &StoredSchemas) -> Result<Vec<u8>, DriverExit> {
     Ok(bytes)
 }
 
-fn decode(bytes: &[u8]) -> Result<StoredSchemas, String> {
+fn decode(bytes: &[u8]) -> Result<StoredSchemas, ErrorText> {
     match bytes.split_last_chunk::<32>() {
         Some((content @ [FORMAT, schemas @ ..], digest)) if blake3::hash(content) == *digest => {
-            wire::decode(schemas).map_err(|error| error.to_string())
+            wire::decode(schemas).map_err(ErrorText::of)
         }
         _ => Err("it is damaged, or has another format".into()),
     }
@@ -330,11 +335,11 @@ async fn read(path: PathBuf, has_copy: bool) -> Result<Result<StoredSchemas, Los
     let types = match bytes {
         Ok(bytes) => decode(&bytes),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Err(Lost::Missing)),
-        Err(error) if has_copy => Err(error.to_string()),
+        Err(error) if has_copy => Err(ErrorText::of(error)),
         Err(error) => return Err(DriverExit::Storage(format!("{path}: {error}"))),
     };
     Ok(types.map_err(|why| {
-        warn!(why, %path, "cannot read the types file");
+        warn!(?why, %path, "cannot read the types file");
         Lost::Damaged
     }))
 }

@@ -4,6 +4,7 @@
 //! Only a current replica can tell, so calls wait until the node is about to come online.
 
 use super::super::host::Host;
+use crate::error_text::ErrorText;
 
 /// The check before a node first comes online.
 #[derive(Default)]
@@ -20,7 +21,7 @@ impl RetirementCheck {
     }
 
     /// Judges a current replica. The error says why the node must stop.
-    pub(crate) fn judge(&mut self, host: &Host) -> Result<(), String> {
+    pub(crate) fn judge(&mut self, host: &Host) -> Result<(), ErrorText> {
         if !self.has_passed {
             check_empty(host)?;
             self.has_passed = true;
@@ -31,7 +32,7 @@ impl RetirementCheck {
 }
 
 /// Checks that the collections which the next switch retires are empty on this replica.
-pub(super) fn check_empty(host: &Host) -> Result<(), String> {
+pub(super) fn check_empty(host: &Host) -> Result<(), ErrorText> {
     let now = host.schemas().get();
     match host.replica().filter(|_| now.awaits_retirement()) {
         Some(replica) => now

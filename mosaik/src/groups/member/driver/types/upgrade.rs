@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
+    error_text::ErrorText,
     groups::{
         leader::{proposer::MAX_ITEM, supported_commands::Pause},
         machine::{Item, ItemReply},
@@ -77,12 +78,12 @@ impl Upgrading {
 
     fn collect_failure(&mut self) {
         if let Some(Ok(why)) = self.attempt.as_mut().map(oneshot::Receiver::try_recv) {
-            self.answer(&Err(why.clone()));
+            self.answer(&Err(why.clone().into()));
             self.failure = Some(why);
         }
     }
 
-    fn answer(&mut self, result: &Result<(), String>) {
+    fn answer(&mut self, result: &Result<(), ErrorText>) {
         for order in self.orders.drain(..) {
             order.reply(result.clone());
         }
@@ -138,7 +139,11 @@ impl Upgrading {
             false => None,
         };
         schemas.upgrade().has_retired_items = filled.is_some();
-        let failure = self.failure.clone().or(filled).filter(|_| !is_ordered);
+        let failure = self
+            .failure
+            .clone()
+            .or(filled.map(String::from))
+            .filter(|_| !is_ordered);
         let wait = failure.map_or(wait, Wait::Failed);
         if host.shared().is_led() {
             self.led.get_or_insert_with(rt::now);
@@ -211,9 +216,9 @@ impl Upgrading {
         let surveyed = self.survey.serials();
         changes.occupy(Box::pin(async move {
             if let Err(why) = try_switch(&local_member, &replica, switch, surveyed).await {
-                error!(why, "the group cannot switch to the new types");
+                error!(?why, "the group cannot switch to the new types");
                 // The driver drops the receiver if no switch is pending any more.
-                drop(failed.send(why));
+                drop(failed.send(why.into()));
             }
             Ok(())
         }));
@@ -277,7 +282,7 @@ async fn try_switch(
     replica: &Arc<Replica>,
     switch: Switch,
     surveyed: VecMap<PeerId, u64>,
-) -> Result<(), String> {
+) -> Result<(), ErrorText> {
     let item = Item::Switch(Box::new(switch.clone()));
     if item.size() > MAX_ITEM {
         return Err("the schemas are too large for a log entry".into());
