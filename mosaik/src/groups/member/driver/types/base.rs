@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     compact::VecMap,
+    error_text::ErrorText,
     groups::{
         member::schema_status::{SchemaStatus, StoredSchemas},
         schema::{GroupSchema, Runs, SchemaState, Selection, runs},
@@ -37,7 +38,7 @@ pub(crate) struct BaseSchema {
     /// The schemas of the peers that have another base.
     strangers: Survey,
     /// Why this program cannot read the types of such a peer.
-    misfits: VecMap<PeerId, String>,
+    misfits: VecMap<PeerId, ErrorText>,
     /// The peers with another base that this program can read.
     readable: BTreeSet<PeerId>,
     /// The peers without values whose newer types can read this member's base.
@@ -244,9 +245,7 @@ impl BaseSchema {
             }
             // A newer peer without a replica is about to take this member's base.
             let outranks = SchemaStatus::of(host.member(), false).rank > status.rank;
-            if !outranks
-                && self.misfits.insert(peer, why.to_string()).as_ref() != Some(&why.to_string())
-            {
+            if !outranks && self.misfits.insert(peer, why.clone()).as_ref() != Some(why) {
                 warn!(peer = %peer.short(), ?why, "this program cannot read the types of a peer");
             }
             return Ok(None);
