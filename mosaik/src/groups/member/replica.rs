@@ -479,6 +479,15 @@ impl Replica {
         let unmatched = || ChangeError::Refused("the successor has not matched the log".into());
         // Callers need not wait while the successor catches up.
         let began = rt::now();
+        // Nor need they wait for a restarted successor's first clone, which is slow because it takes fresh memory. After this
+        // mark, the successor knows that it should digest in place, and its draft can reuse that memory.
+        if recorder.copy_budget().is_costly() {
+            let limit = LAST_MATCH + recorder.cost() * 4;
+            let marked = rt::timeout(limit, raft.marker.mark(true)).await;
+            if !matches!(marked, Ok(Ok(_))) {
+                tracing::debug!(?marked, "no mark was set before the pause");
+            }
+        }
         let shown = self.progress.get().unwrap_or(0);
         if !self.comparison.has_shown(to, shown).await {
             return Err(unmatched());

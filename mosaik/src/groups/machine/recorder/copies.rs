@@ -117,8 +117,13 @@ impl Inner {
     }
 
     fn prefers_no_copy(&self) -> bool {
-        // A digest in place measures no clone, so one clone on a busy machine must not decide for good.
-        let clone_time = self.copies.usual();
+        // A digest in place measures no clone, so a clone that a busy machine has delayed must not decide for good. A member
+        // that a deployment has just restarted may have made only one, and commands would wait for a second one at the hand-over.
+        let is_first = self.copies.earlier.is_zero();
+        let clone_time = match is_first {
+            true => self.copies.last,
+            false => self.copies.usual(),
+        };
         let worthwhile = SMALL..=clone_time * IN_PLACE_UP_TO;
         clone_time >= COSTLY_COPY
             && self
@@ -268,7 +273,8 @@ mod tests {
             ([100, 100], Some(millis(120)), true),
             ([100, 100], None, false),
             ([100, 100], Some(SMALL / 2), false),
-            ([0, 100], Some(millis(120)), false),
+            ([0, 100], Some(millis(120)), true),
+            ([1, 100], Some(millis(120)), false),
             ([20, 20], Some(millis(120)), false),
             ([1, 1], Some(millis(1)), false),
         ] {

@@ -160,16 +160,17 @@ impl Departure {
     }
 }
 
-/// A successor must first match the whole log. That takes a digest of a large state, and a copy if its build differs.
+/// A successor must first match the whole log. That takes a clone and two digests of a large state, and a copy if its build
+/// differs.
 fn hand_over_limit(host: &Host) -> Duration {
-    match host.replica() {
-        Some(replica) if !replica.comparison().copiers().is_empty() => REMOVAL_AT_SHUTDOWN,
-        Some(replica) => {
-            let digests = replica.comparison().recorder().cost() * 2;
-            (HAND_OVER + digests).min(REMOVAL_AT_SHUTDOWN)
-        }
-        None => HAND_OVER,
+    let Some(comparison) = host.replica().map(|replica| replica.comparison()) else {
+        return HAND_OVER;
+    };
+    let recorder = comparison.recorder();
+    if recorder.copy_budget().is_costly() || !comparison.copiers().is_empty() {
+        return REMOVAL_AT_SHUTDOWN;
     }
+    (HAND_OVER + recorder.cost() * 2).min(REMOVAL_AT_SHUTDOWN)
 }
 
 /// Whether this member stops for good, and so gives up its place in the membership.
