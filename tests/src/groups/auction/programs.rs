@@ -41,6 +41,8 @@ impl Book {
             self.timer_faults.push(format!("{lot} has another timer"));
         }
         match delay {
+            // Until the switch, a version with timers must behave like the one without.
+            Some(_) if !ctx.has_timer("close") => {}
             Some(delay) if timer.after(delay) && is_kept => {
                 self.open.insert(lot, ctx.now() + delay);
             }
