@@ -230,7 +230,13 @@ fn each(picks: &[Pick], send: &dyn Fn(Pick) -> Result<Any, String>) -> Results {
 }
 
 fn refusal(error: mosaik::GroupError) -> String {
-    assert!(matches!(error, mosaik::GroupError::ArgumentEncoding(_) | mosaik::GroupError::ResultEncoding(_)), "{error}");
+    assert!(
+        matches!(
+            error,
+            mosaik::GroupError::ArgumentEncoding(_) | mosaik::GroupError::ResultEncoding(_)
+        ),
+        "{error}"
+    );
     text(error)
 }
 
