@@ -37,16 +37,10 @@ mod book {
     mod transactions {}
     #[doc = include_str!("../../book/src/map.md")]
     mod map {}
-    #[doc = include_str!("../../book/src/vec.md")]
-    mod vec {}
-    #[doc = include_str!("../../book/src/set.md")]
-    mod set {}
-    #[doc = include_str!("../../book/src/cell.md")]
-    mod cell {}
+    #[doc = include_str!("../../book/src/simple-collections.md")]
+    mod simple_collections {}
     #[doc = include_str!("../../book/src/priority-queue.md")]
     mod priority_queue {}
-    #[doc = include_str!("../../book/src/counter.md")]
-    mod counter {}
     #[doc = include_str!("../../book/src/lock.md")]
     mod lock {}
     #[doc = include_str!("../../book/src/beside-std.md")]
@@ -173,6 +167,8 @@ mod book {
     mod problems {}
     #[doc = include_str!("../../book/src/performance.md")]
     mod performance {}
+    #[doc = include_str!("../../book/src/deploying.md")]
+    mod deploying {}
     #[doc = include_str!("../../book/src/changing-types.md")]
     mod changing_types {}
     #[doc = include_str!("../../book/src/types.md")]
